@@ -167,7 +167,7 @@ impl StandIn {
         fs::copy(env::current_exe().unwrap(), &program).unwrap();
         place(&directory.path().join("fleet-launch"));
         let mut process = Command::new(program)
-            .args(["--exact", "stands_in_for_a_daemon", "--nocapture"])
+            .args(["--exact", "freezing::stands_in_for_a_daemon", "--nocapture"])
             .env(FREEZES, group.path())
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())

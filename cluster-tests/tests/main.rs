@@ -1,0 +1,52 @@
+//! The one program that holds all cluster tests, so that cargo links the tests once.
+//!
+//! `cargo xtask test FILTER` builds the programs under test and runs the tests as root.
+#![allow(clippy::unwrap_used, reason = "a test may")]
+
+mod access;
+mod adoption;
+mod agents;
+mod api;
+mod at_most_once;
+mod backup;
+mod bad_input;
+mod change;
+mod classes;
+mod cli;
+mod explain;
+mod failover;
+mod freezing;
+mod guard;
+mod half_dead;
+mod homes;
+mod homes_follow;
+mod isolation;
+mod joining;
+mod limits;
+mod live;
+mod manifests;
+mod mass_failure;
+mod placement;
+mod recovery;
+mod rolling;
+mod runtimes;
+mod secrets;
+mod stored_data;
+mod tutorial;
+mod versions;
+mod voters;
+mod webhooks;
+
+use std::{fs, path::Path};
+
+#[test]
+fn every_file_of_tests_is_compiled() {
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests");
+    for entry in fs::read_dir(folder).unwrap() {
+        let path = entry.unwrap().path();
+        let name = path.file_stem().unwrap().to_str().unwrap();
+        let line = format!("mod {name};");
+        let listed = include_str!("main.rs").lines().any(|own| own == line);
+        assert!(listed || name == "main", "add `{line}` to cluster-tests/tests/main.rs");
+    }
+}
