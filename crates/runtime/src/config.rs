@@ -4,6 +4,7 @@ use std::{
     collections::BTreeMap,
     fs, io,
     net::{IpAddr, SocketAddr},
+    ops::RangeInclusive,
     path::{Path, PathBuf},
 };
 
@@ -11,7 +12,7 @@ use fleet_text::{Text, TextError, amount, toml};
 use fleet_types::{InvalidLabel, InvalidPortRange, Labels, PortRange, limits::TEXT_BYTES_MAX};
 use serde::{Deserialize, Serialize};
 
-use crate::telemetry;
+use crate::{Timers, telemetry};
 
 /// Treatment of the node's agents when the daemon shuts down.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -75,6 +76,8 @@ pub struct Config {
     pub log_bytes_max: u64,
     /// Log filter, e.g. `info`.
     pub log: String,
+    /// Times for which this node waits while it leads.
+    pub timers: Timers,
     /// Where this node receives webhooks; none if it receives none.
     pub webhooks: Option<Webhooks>,
 }
@@ -96,6 +99,7 @@ impl Default for Config {
             on_shutdown: OnShutdown::Keep,
             log_bytes_max: 16 << 20,
             log: "info,openraft=error".into(),
+            timers: Timers::default(),
             webhooks: None,
         }
     }
@@ -131,6 +135,16 @@ pub enum ConfigError {
         path: PathBuf,
         /// The value to write instead.
         why: &'static str,
+    },
+    /// A timer is outside its range.
+    #[error("timers.{key} = {value}: write a number from {} to {}", range.start(), range.end())]
+    Timer {
+        /// The key.
+        key: &'static str,
+        /// The value, in the unit of the key.
+        value: u64,
+        /// The allowed values.
+        range: RangeInclusive<u64>,
     },
     /// The log filter cannot be read.
     #[error(
@@ -172,6 +186,7 @@ impl Config {
     pub fn check(&self) -> Result<(), ConfigError> {
         self.port_range()?;
         self.labels()?;
+        self.timers.check()?;
         let directories = [("data_dir", &self.data_dir), ("guard_dir", &self.guard_dir)];
         let directories = directories
             .into_iter()
@@ -288,6 +303,15 @@ mod tests {
             let error = wrong.check().unwrap_err().to_string();
             assert!(error.starts_with(said), "{error}");
         }
+    }
+
+    #[test]
+    fn timers_have_units_and_ranges() {
+        let timers = parse("[timers]\nchange_trial_ms = \"1m30s\"").unwrap().timers;
+        assert_eq!(timers, Timers { change_trial_ms: 90_000, ..Timers::default() });
+        let error = parse("timers.voter_gone_leases = 0").unwrap().check().unwrap_err();
+        let said = "timers.voter_gone_leases = 0: write a number from 1 to 15000";
+        assert_eq!(error.to_string(), said);
     }
 
     #[test]

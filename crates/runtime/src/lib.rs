@@ -5,9 +5,11 @@ pub mod clock;
 mod config;
 pub mod priority;
 pub mod telemetry;
+mod timers;
 pub mod watchdog;
 
 pub use config::{Config, ConfigError, OnShutdown, Webhooks};
+pub use timers::Timers;
 
-/// Version of this binary.
+/// Number of the release.
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");

@@ -54,6 +54,7 @@ impl Daemon {
             proposer: proposer.clone(),
             leases: leases.clone(),
             timing: self.timing,
+            timers: self.config.timers,
             identity: self.identity.clone(),
             agent_token_key: secrets.agent_token_key,
             runtimes: runtimes.clone(),

@@ -16,12 +16,10 @@ use fleet_core::{
 use fleet_proto::{host::observation::Update, v1::agent::State as Seen};
 use fleet_types::{AgentId, FleetName, Revision};
 
-use super::{Leader, LiveSettings, Observed, RETRY};
+use super::{Leader, LiveSettings, RETRY};
 
 /// Pause between two looks at running changes.
 const POLL: Duration = Duration::from_millis(500);
-/// Time for which an agent must be ready before its definition counts as good.
-const READY: Duration = Duration::from_secs(10);
 /// Number of exits after which an agent counts as failed.
 const EXITS_MAX: u32 = 2;
 
@@ -41,7 +39,8 @@ struct Watched(BTreeMap<AgentId, Progress>);
 
 impl Watched {
     /// Returns how an agent is with its present definition.
-    fn health(&mut self, state: &State, observed: &Observed, agent: &Agent) -> Health {
+    fn health(&mut self, state: &State, leader: &Leader, agent: &Agent) -> Health {
+        let observed = &leader.observed;
         if agent.desired == Desired::Stopped {
             return Health::Well;
         }
@@ -70,7 +69,8 @@ impl Watched {
         // An agent without a definition that could be bad need not prove anything, and an agent
         // that has taken a new configuration has said so.
         let has_proof = !is_test(agent) || said.update() == Update::Taken;
-        let is_well = has_proof || since.elapsed() >= READY;
+        let trial = Duration::from_millis(leader.timers.change_trial_ms);
+        let is_well = has_proof || since.elapsed() >= trial;
         if is_well { Health::Well } else { Health::Starting }
     }
 }
@@ -103,7 +103,7 @@ pub(super) async fn run(leader: Leader) {
             let live = LiveSettings { runtimes: &leader.runtimes, rules: leader.raft.rules() };
             let step = leader.raft.read(|state| {
                 let fleet = state.fleets().get(&fleet)?;
-                let health = |agent: &Agent| watched.health(state, &leader.observed, agent);
+                let health = |agent: &Agent| watched.health(state, &leader, agent);
                 let takes_live =
                     |agent: &Agent, new: &AgentSpec| live.takes(state, agent, new, fleet.into());
                 next(state, fleet, health, takes_live)

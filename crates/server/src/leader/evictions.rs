@@ -26,9 +26,6 @@ const POLL: Duration = Duration::from_secs(1);
 /// the pass, because planning blocks apply.
 const PAUSE: Duration = Duration::from_millis(100);
 const PAUSE_PER_PASS: u32 = 100;
-/// Time without a node coming or going before agents are moved for balance, in leases. That is one
-/// minute in the default profile. A node that flaps is not worth a move.
-const CALM_LEASES: u64 = 10;
 
 /// Longest time for which a moved agent counts as arriving. Otherwise an agent that never gets
 /// ready would block the other moves for good.
@@ -146,7 +143,8 @@ fn hold_back(copies: &Copies, state: &State, evict: &mut EvictAgents) {
 }
 
 pub(super) async fn run(leader: Leader) {
-    let calm_after = Duration::from_millis(CALM_LEASES * leader.timing.lease_ms);
+    let calm_after =
+        Duration::from_millis(leader.timers.balance_calm_leases * leader.timing.lease_ms);
     let mut index = leader.raft.applied_index();
     let mut moved = leader.raft.read(OngoingMoves::found);
     let (mut seen, mut since) = (leader.raft.read(eligible_nodes), Instant::now());

@@ -33,7 +33,7 @@ use std::{sync::Arc, time::Duration};
 use fleet_client::Identity;
 use fleet_host::runtimes::Runtimes;
 use fleet_raft::Node;
-use fleet_runtime::watchdog::Watchdog;
+use fleet_runtime::{Timers, watchdog::Watchdog};
 use fleet_types::LeaseTiming;
 use tokio::{sync::watch, task::JoinSet};
 
@@ -61,6 +61,8 @@ pub struct Leader {
     pub leases: Arc<Leases>,
     /// Durations of leases and of the waiting times that follow from them.
     pub timing: LeaseTiming,
+    /// Waiting times from this node's configuration.
+    pub timers: Timers,
     /// This node's certificate, with which the leader calls hosts.
     pub identity: Identity,
     /// Key from which the gateway tokens of agents are derived.

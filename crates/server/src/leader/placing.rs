@@ -17,27 +17,29 @@ const POLL: Duration = Duration::from_secs(2);
 /// blocks apply.
 const PAUSE_PER_PASS: u32 = 20;
 
-/// Time for which agents of lost nodes still wait after failover was last paused. Nodes that were
-/// lost together come back one after the other.
-const RETURN_TIME: Duration = Duration::from_secs(60);
-
 /// Returns whether agents of lost nodes must wait for these nodes to come back.
 ///
 /// `suspected` is the number of further nodes that may be lost. `paused` holds the last time when
-/// too many nodes were lost.
-fn must_wait(state: &State, suspected: usize, paused: &mut Option<Instant>) -> bool {
+/// too many nodes were lost, and the agents wait for `patience` after that time.
+fn must_wait(
+    state: &State,
+    suspected: usize,
+    paused: &mut Option<Instant>,
+    patience: Duration,
+) -> bool {
     let is_paused = !is_failover_allowed(state, suspected);
     if state.cluster().is_none_or(|cluster| cluster.moves.rule != MoveRule::Automatic) {
         *paused = None;
     } else if is_paused {
         *paused = Some(Instant::now());
     }
-    is_paused || paused.is_some_and(|at| at.elapsed() < RETURN_TIME)
+    is_paused || paused.is_some_and(|at| at.elapsed() < patience)
 }
 
 pub(super) async fn run(leader: Leader) {
     // We do not know when the previous leader paused failover. Assume that it was just now.
     let mut paused = Some(Instant::now());
+    let patience = Duration::from_millis(leader.timers.node_return_ms);
     let mut index = leader.raft.applied_index();
     let pulse = leader.watchdog.watch("placement of agents");
     loop {
@@ -49,7 +51,7 @@ pub(super) async fn run(leader: Leader) {
             state.unplaced().next()?;
             let suspected = leader.leases.suspected_lost(state, &leader.timing);
             let homes = has_copies.then(|| leader.copies.known(state, state.unplaced()));
-            let paused = must_wait(state, suspected.len(), &mut paused);
+            let paused = must_wait(state, suspected.len(), &mut paused, patience);
             let place = place(state, homes.as_ref(), MOVES_MAX, paused);
             let is_empty = place.moves.is_empty() && place.homes.waiting.is_empty();
             (!is_empty).then_some(place)

@@ -16,11 +16,6 @@ use super::{Leader, RETRY};
 
 /// Pause between two checks.
 const POLL: Duration = Duration::from_secs(1);
-/// Time for which a node must have been up before it may become a voter, in leases.
-const STEADY_LEASES: u64 = 5;
-/// Time for which a voter must have been fenced before another node gets its vote, in leases. That
-/// is one minute in the default profile, which is enough for a machine to restart its daemon.
-const GONE_LEASES: u64 = 10;
 /// Time after which a new voter that is up, but that Raft does not count yet, loses its vote again,
 /// in leases. The node gets no vote for the same time afterwards. The time is long because sending
 /// a large state takes a while.
@@ -58,8 +53,9 @@ pub(super) async fn run(leader: Leader) {
             let (_, began) = *since.entry(node).or_insert((status, Instant::now()));
             let lasted = began.elapsed();
             let is_up = status == NodeStatus::Active && !shunned.contains_key(&node);
-            let steady = is_up && lasted >= leases(STEADY_LEASES);
-            let gone = status == NodeStatus::Fenced && lasted >= leases(GONE_LEASES);
+            let steady = is_up && lasted >= leases(leader.timers.voter_steady_leases);
+            let gone =
+                status == NodeStatus::Fenced && lasted >= leases(leader.timers.voter_gone_leases);
             let uncounted = uncounted.get(&node);
             let stuck = uncounted.is_some_and(|since| since.elapsed() >= leases(STUCK_LEASES));
             if stuck {

@@ -1,0 +1,76 @@
+//! The table `[timers]` of the daemon's configuration file.
+
+use std::ops::RangeInclusive;
+
+use fleet_text::amount;
+use serde::{Deserialize, Serialize};
+
+use crate::ConfigError;
+
+/// Range of a timer in milliseconds: up to a day.
+const MILLISECONDS: RangeInclusive<u64> = 0..=24 * 3_600 * 1_000;
+/// Range of a timer in leases: up to about a day in the default profile.
+const LEASES: RangeInclusive<u64> = 1..=15_000;
+
+/// Times for which the leader waits before it acts. The values of the node that leads count.
+///
+/// Safety depends on none of them. The times that keep an agent from running twice are in
+/// [`fleet_types::LeaseTiming`], and are equal on all nodes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct Timers {
+    /// Time for which a changed agent must be ready before its definition counts as good.
+    #[serde(deserialize_with = "amount::milliseconds")]
+    pub change_trial_ms: u64,
+    /// Time for which agents of lost nodes still wait after failover was last paused. Nodes that
+    /// were lost together come back one after the other.
+    #[serde(deserialize_with = "amount::milliseconds")]
+    pub node_return_ms: u64,
+    /// Time without a node coming or going before agents are moved for balance. A node that flaps
+    /// is not worth a move.
+    pub balance_calm_leases: u64,
+    /// Time for which a node must have been up before it may become a voter.
+    pub voter_steady_leases: u64,
+    /// Time for which a voter must have been fenced before another node gets its vote. The default
+    /// is enough for a machine to restart its daemon.
+    pub voter_gone_leases: u64,
+}
+
+impl Default for Timers {
+    fn default() -> Self {
+        Self {
+            change_trial_ms: 10_000,
+            node_return_ms: 60_000,
+            balance_calm_leases: 10,
+            voter_steady_leases: 5,
+            voter_gone_leases: 10,
+        }
+    }
+}
+
+impl Timers {
+    /// Checks that every timer is within its range.
+    ///
+    /// # Errors
+    /// The first timer that is outside its range.
+    pub fn check(&self) -> Result<(), ConfigError> {
+        let Self {
+            change_trial_ms,
+            node_return_ms,
+            balance_calm_leases,
+            voter_steady_leases,
+            voter_gone_leases,
+        } = *self;
+        let timers = [
+            ("change_trial_ms", change_trial_ms, MILLISECONDS),
+            ("node_return_ms", node_return_ms, MILLISECONDS),
+            ("balance_calm_leases", balance_calm_leases, LEASES),
+            ("voter_steady_leases", voter_steady_leases, LEASES),
+            ("voter_gone_leases", voter_gone_leases, LEASES),
+        ];
+        match timers.into_iter().find(|(_, value, range)| !range.contains(value)) {
+            Some((key, value, range)) => Err(ConfigError::Timer { key, value, range }),
+            None => Ok(()),
+        }
+    }
+}
