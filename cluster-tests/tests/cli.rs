@@ -11,6 +11,19 @@ fn create(name: &str) -> [&str; 5] {
 }
 
 #[test]
+fn the_program_and_its_node_name_the_commit() {
+    let cluster = Cluster::formed(1, "fast");
+    let mut git = std::process::Command::new("git");
+    let commit = git.args(["rev-parse", "--short=7", "HEAD"]).output().unwrap().stdout;
+    let commit = String::from_utf8(commit).unwrap();
+    let version = format!("{}+{}", env!("CARGO_PKG_VERSION"), commit.trim());
+    for asked in ["version", "--version"] {
+        assert_eq!(cluster.ok(&[asked]), format!("fleet-cluster {version}\n"));
+    }
+    assert!(cluster.ok(&["node", "list", "-o", "wide"]).contains(&version));
+}
+
+#[test]
 fn one_command_takes_several_agents_and_reports_each() {
     let cluster = Cluster::formed(1, "fast");
     cluster.ok(&["fleet", "create", "f"]);

@@ -26,6 +26,9 @@ use std::{process::ExitCode, time::Duration};
 use clap::CommandFactory;
 use command_line::{Args, Command};
 
+/// Version of this program with its commit, like `0.3.0+1a2b3c4`.
+const VERSION: &str = env!("FLEET_VERSION");
+
 /// Replaces the C library's allocator, which took a tenth of the processor time of creating an
 /// agent. RocksDB uses jemalloc, too. `.cargo/config.toml` has its settings.
 #[global_allocator]

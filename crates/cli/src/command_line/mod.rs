@@ -35,7 +35,8 @@ use crate::{
 
 /// Runs many agents on a few machines, and restarts them elsewhere when a machine fails.
 #[derive(Parser)]
-#[command(name = "fleet-cluster", version, max_term_width = 100, after_help = EXIT_CODES)]
+#[command(name = "fleet-cluster", version = crate::VERSION)]
+#[command(max_term_width = 100, after_help = EXIT_CODES)]
 pub struct Args {
     /// Options that every command has.
     #[command(flatten)]

@@ -43,8 +43,9 @@ pub async fn run(args: Run) -> Result<ExitCode> {
     }
     config.port_range()?;
     config.labels()?;
+    config.timers.check()?;
     telemetry::start(&config.log);
-    match fleet_server::run(config).await? {
+    match fleet_server::run(config, crate::VERSION).await? {
         Ended::Stopped => Ok(ExitCode::SUCCESS),
         Ended::RoleChanged | Ended::Recovered | Ended::Removed => start_anew(),
     }

@@ -31,7 +31,7 @@ use anyhow::Result;
 
 /// Carries out `version`.
 pub fn version() -> Result<ExitCode> {
-    println!("fleet-cluster {}", fleet_runtime::VERSION);
+    println!("fleet-cluster {}", crate::VERSION);
     Ok(ExitCode::SUCCESS)
 }
 

@@ -43,7 +43,7 @@ use fleet_proto::{
     },
     host::{NodeAddresses, RegisterRequest},
 };
-use fleet_runtime::{Config, OnShutdown, VERSION, telemetry, watchdog::Watchdog};
+use fleet_runtime::{Config, OnShutdown, telemetry, watchdog::Watchdog};
 use fleet_types::{AgentClass, Epoch, LeaseTiming};
 use sd_notify::NotifyState;
 use tokio::{
@@ -81,6 +81,8 @@ pub enum Ended {
 /// A running node, with everything that its parts share.
 struct Daemon {
     config: Config,
+    /// Version of the program, which the node reports to the cluster.
+    version: &'static str,
     data: DataDir,
     me: NodeFile,
     identity: Identity,
@@ -99,7 +101,7 @@ struct Daemon {
 ///
 /// # Errors
 /// When the node cannot start, or has to stop because its storage failed.
-pub async fn run(config: Config) -> Result<Ended> {
+pub async fn run(config: Config, version: &'static str) -> Result<Ended> {
     // Start the watchdog before the storage opens, because opening may take a while.
     let watchdog = start_watchdog()?;
     let data = DataDir::new(&config.data_dir);
@@ -114,7 +116,9 @@ pub async fn run(config: Config) -> Result<Ended> {
     let stop = CancellationToken::new();
     let unreached = watch::Sender::new(None);
     let told = CancellationToken::new();
-    Daemon { config, data, me, identity, timing, stop, told, unreached, watchdog }.run().await
+    Daemon { config, version, data, me, identity, timing, stop, told, unreached, watchdog }
+        .run()
+        .await
 }
 
 /// Returns the IP address that the node's listeners bind.
@@ -256,7 +260,7 @@ impl Daemon {
             runtimes: newest.collect(),
             installed,
             labels: labels(&self.config.labels()?),
-            version: VERSION.into(),
+            version: self.version.into(),
             rules: fleet_core::RULES,
             recovery: self.me.recovery,
             boot_id: boot_id(),
