@@ -13,7 +13,9 @@
 pub mod api;
 pub mod cable;
 mod keeper;
+mod leftovers;
 pub mod oracle;
+mod programs;
 pub mod transcript;
 
 use std::{
@@ -22,21 +24,25 @@ use std::{
     os::unix::fs::{PermissionsExt, symlink},
     path::{Path, PathBuf},
     process::{Child, Command, Output, Stdio},
-    sync::{
-        OnceLock,
-        atomic::{AtomicU32, Ordering},
-    },
+    sync::atomic::{AtomicU32, Ordering},
     thread,
     time::{Duration, Instant},
 };
 
 pub use keeper::{Keeper, cgroup_root};
-use nix::sched::{CloneFlags, setns};
+use nix::{
+    sched::{CloneFlags, setns},
+    unistd::geteuid,
+};
+pub use programs::{binary, release, use_binary};
 use serde_json::Value;
 use tempfile::TempDir;
 use tokio::runtime;
 
 static CLUSTERS: AtomicU32 = AtomicU32::new(0);
+
+/// Timer for tests of changes: each changed agent is tried for 3 s instead of 10 s.
+pub const SHORT_TRIAL: &str = "change_trial_ms = 3000";
 
 /// Result of a command.
 #[derive(Debug)]
@@ -62,37 +68,20 @@ fn sh(command: &str) {
     assert!(output.status.success(), "{command}: {:?}", said(&output));
 }
 
-static BINARY: OnceLock<PathBuf> = OnceLock::new();
-
-/// Tests another binary than the one next to the test program.
-pub fn use_binary(path: &Path) {
-    // A second call has no effect.
-    let _ = BINARY.set(path.to_owned());
-}
-
-/// Returns the binary under test: the one given to [`use_binary`], or else the one next to the test
-/// program.
-pub fn binary() -> PathBuf {
-    if let Some(path) = BINARY.get() {
-        return path.clone();
-    }
-    let own = std::env::current_exe().unwrap();
-    let path = own.ancestors().nth(2).unwrap().join("fleet-cluster");
-    assert!(path.exists(), "{} is missing: cargo build -p fleet-cluster", path.display());
-    path
-}
-
 /// Calls `look` until it returns a value. Fails after `seconds`, with `what` in the message.
 pub fn until<T>(seconds: u64, what: &str, mut look: impl FnMut() -> Option<T>) -> T {
     let end = Instant::now() + Duration::from_secs(seconds);
     // Other processes cannot notify the test, so it has to poll, quickly at first.
     let mut pause = Duration::from_millis(2);
     loop {
+        let began = Instant::now();
         if let Some(found) = look() {
             return found;
         }
         assert!(Instant::now() < end, "{what} did not happen within {seconds} s");
-        std::thread::sleep(pause);
+        // Most looks run the command line. Pause for longer than the look took, so that polling
+        // leaves the processor to the daemons.
+        std::thread::sleep(pause.max((began.elapsed() * 2).min(Duration::from_millis(200))));
         pause = (pause * 2).min(Duration::from_millis(50));
     }
 }
@@ -103,6 +92,8 @@ pub struct Host {
     pub number: u32,
     netns: String,
     dir: PathBuf,
+    /// The host's `fleet-cluster`, with the other programs beside it.
+    binary: PathBuf,
     daemon: Option<Child>,
     /// Guards of the host. The guard of strict agents is first.
     guards: Vec<Keeper>,
@@ -119,6 +110,8 @@ pub struct Cluster {
     /// Loss and delay of the network cables. `None` uses the kernel's virtual cables, which are
     /// perfect.
     cables: Option<cable::Quality>,
+    /// Lines of every host's configuration that set timers.
+    timers: String,
 }
 
 /// A disk on which all writes hang, until this value is dropped.
@@ -138,10 +131,13 @@ impl Cluster {
 
     /// Creates hosts without daemons. Their cables lose and delay frames as `cables` says.
     pub fn wired(count: u32, cables: Option<cable::Quality>) -> Self {
+        assert!(geteuid().is_root(), "cluster tests make namespaces and users: run them as root");
+        leftovers::remove_abandoned();
         let number = CLUSTERS.fetch_add(1, Ordering::Relaxed);
         let prefix = format!("ft{}x{number}", std::process::id());
         // Do not use /tmp, because every agent has a /tmp of its own.
-        let dir = tempfile::Builder::new().prefix("fleet-test").tempdir_in("/var/tmp").unwrap();
+        let name = format!("fleet-test-{prefix}-");
+        let dir = tempfile::Builder::new().prefix(&name).tempdir_in("/var/tmp").unwrap();
         fs::set_permissions(dir.path(), fs::Permissions::from_mode(0o755)).unwrap();
         let switch = format!("{prefix}s");
         sh(&format!(
@@ -149,7 +145,8 @@ impl Cluster {
              ip -n {switch} link add br0 type bridge && ip -n {switch} link set br0 up && \
              ip -n {switch} addr add 10.87.0.254/24 dev br0"
         ));
-        let mut cluster = Self { hosts: Vec::new(), prefix, dir, mutant: None, cables };
+        let timers = String::new();
+        let mut cluster = Self { hosts: Vec::new(), prefix, dir, mutant: None, cables, timers };
         for number in 1..=count {
             cluster.add_host(number);
         }
@@ -159,6 +156,14 @@ impl Cluster {
     /// Plants a mistake in every process, see `fleet_mutants`. Call this before anything starts.
     pub fn plant(mut self, mutant: Option<&'static str>) -> Self {
         self.mutant = mutant;
+        self
+    }
+
+    /// Sets timers on all hosts, like `change_trial_ms = 1000`. Call this before
+    /// [`Cluster::configure`], and before anything starts.
+    pub fn timers(mut self, timers: &str) -> Self {
+        self.timers = format!("timers = {{ {timers} }}\n");
+        self.hosts.iter().for_each(|host| self.configure(host.number, ""));
         self
     }
 
@@ -229,7 +234,8 @@ impl Cluster {
         let memory = memory(&netns);
         fs::create_dir(&memory).unwrap();
         symlink(memory, dir.join("secrets")).unwrap();
-        self.hosts.push(Host { number, netns, dir, daemon: None, guards: Vec::new() });
+        let binary = binary();
+        self.hosts.push(Host { number, netns, dir, binary, daemon: None, guards: Vec::new() });
         self.configure(number, "");
     }
 
@@ -276,8 +282,9 @@ impl Cluster {
     pub fn configure(&self, number: u32, toml: &str) {
         let (cgroup, guards) = (self.cgroup(number), self.guard_dir(number));
         let shared = self.shared();
+        let timers = &self.timers;
         let text = format!(
-            "cgroup = {cgroup:?}\nguard_dir = {guards:?}\nwritable_paths = [{shared:?}]\n{toml}"
+            "cgroup = {cgroup:?}\nguard_dir = {guards:?}\nwritable_paths = [{shared:?}]\n{timers}{toml}"
         );
         fs::write(self.folder(number, "etc").join("config.toml"), text).unwrap();
     }
@@ -322,7 +329,8 @@ impl Cluster {
         }
         let (directory, group) = (self.guard_dir(number), cgroup_root().join(self.cgroup(number)));
         let within = || self.within(number);
-        self.host(number).guards = Keeper::start_all(within, &binary(), &directory, &group);
+        let binary = &self.hosts[number as usize - 1].binary;
+        self.host(number).guards = Keeper::start_all(within, binary, &directory, &group);
     }
 
     /// Replaces a host's guards by guards without two privileges: real-time priority, and
@@ -335,7 +343,8 @@ impl Cluster {
             within.args(["setpriv", "--bounding-set", "-sys_nice,-sys_resource"]);
             within
         };
-        self.host(number).guards = Keeper::start_all(within, &binary(), &directory, &group);
+        let binary = &self.hosts[number as usize - 1].binary;
+        self.host(number).guards = Keeper::start_all(within, binary, &directory, &group);
     }
 
     /// Sends a signal to a host's daemon. The signal must not end the daemon.
@@ -396,7 +405,7 @@ impl Cluster {
     /// Returns the command `fleet-cluster ARGS` on a host.
     fn command(&self, number: u32, args: &[&str]) -> Command {
         let mut command = self.within(number);
-        command.arg(binary()).args(args);
+        command.arg(&self.hosts[number as usize - 1].binary).args(args);
         command
     }
 
@@ -758,27 +767,13 @@ impl Drop for Cluster {
                 }
             }
         }
-        let names: Vec<String> = self
-            .hosts
-            .iter()
-            .map(|h| h.netns.clone())
-            .chain([format!("{}s", self.prefix)])
-            .collect();
-        for name in &names {
-            let _ = Command::new("sh")
-                .args(["-c", &format!("kill -9 $(ip netns pids {name}) 2>/dev/null")])
-                .status();
-        }
+        leftovers::kill_processes(&self.prefix);
         for host in &mut self.hosts {
             if let Some(mut daemon) = host.daemon.take() {
                 let _ = daemon.wait();
             }
             host.guards.clear();
         }
-        for name in &names {
-            let _ = Command::new("ip").args(["netns", "del", name]).status();
-            let _ = fs::remove_dir_all(memory(name));
-        }
-        keeper::remove_groups(&format!("fleet-tests/{}n*", self.prefix));
+        leftovers::remove_namespaces(&self.prefix);
     }
 }

@@ -2,7 +2,7 @@
 //! records.
 //!
 //! Each scenario also runs with a deliberate mistake, which proves that the scenario can fail. The
-//! mistakes need a feature that `cargo xtask check` turns on. Without that feature, the tests that
+//! mistakes need a feature that `cargo xtask test` turns on. Without that feature, the tests that
 //! expect a mistake fail.
 
 use std::{

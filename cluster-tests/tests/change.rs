@@ -1,6 +1,6 @@
 //! Tests changes of agents that run, from the command line to the processes.
 
-use cluster_tests::{Cluster, until};
+use cluster_tests::{Cluster, SHORT_TRIAL, until};
 
 /// Returns a manifest of four agents that run `command`.
 fn manifest(command: &str) -> String {
@@ -17,7 +17,7 @@ fn pids(cluster: &Cluster) -> Vec<u64> {
 
 #[test]
 fn a_manifest_changes_agents_one_after_the_other() {
-    let cluster = Cluster::formed(1, "fast");
+    let cluster = Cluster::hosts(1).timers(SHORT_TRIAL).form(1, "fast");
     let run = |verb: &[&str], text: &str| cluster.cli_with(&[verb, &["-f", "-"]].concat(), text);
     let first = manifest("/bin/sleep, infinity");
     assert_eq!(run(&["apply"], &first).code, 0);
@@ -49,7 +49,7 @@ fn a_manifest_changes_agents_one_after_the_other() {
 
 #[test]
 fn a_good_definition_reaches_every_agent_once() {
-    let cluster = Cluster::formed(3, "fast");
+    let cluster = Cluster::hosts(3).timers(SHORT_TRIAL).form(3, "fast");
     let apply = |word: &str| {
         let command = format!("sh, -c, 'echo {word}; exec sleep infinity'");
         let applied = cluster.cli_with(&["apply", "-f", "-"], &manifest(&command));
@@ -69,7 +69,7 @@ fn a_good_definition_reaches_every_agent_once() {
 
 #[test]
 fn an_agent_changes_only_in_what_is_typed() {
-    let cluster = Cluster::formed(1, "fast");
+    let cluster = Cluster::hosts(1).timers(SHORT_TRIAL).form(1, "fast");
     cluster.ok(&["fleet", "create", "f"]);
     let create = ["agent", "create", "f/a", "--runtime", "exec", "-e", "A=1", "-e", "B=2", "--"];
     cluster.ok(&[&create[..], &["/bin/sleep", "infinity"]].concat());

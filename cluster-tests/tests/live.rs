@@ -2,7 +2,7 @@
 
 use std::{fs, path::PathBuf, time::SystemTime};
 
-use cluster_tests::{Cluster, until};
+use cluster_tests::{Cluster, SHORT_TRIAL, until};
 use serde_json::Value;
 
 /// A runtime whose agents read their configuration again whenever it changes, and log what they
@@ -31,7 +31,7 @@ kind = "none"
 
 /// Creates a cluster of one node with agents of that runtime.
 fn with_readers(agents: usize) -> Cluster {
-    let cluster = Cluster::hosts(1);
+    let cluster = Cluster::hosts(1).timers(SHORT_TRIAL);
     let runtimes = cluster.folder(1, "runtimes");
     fs::create_dir_all(&runtimes).expect("a folder of ours");
     fs::write(runtimes.join("reader.toml"), RUNTIME).expect("a file of ours");

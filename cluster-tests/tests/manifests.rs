@@ -32,7 +32,7 @@ fn fleets(cluster: &Cluster) -> Vec<String> {
 /// Keeps the transcript in the manual as the commands print it.
 #[test]
 fn the_manual_shows_how_a_manifest_changes_agents() {
-    let cluster = Cluster::formed(1, "fast");
+    let cluster = Cluster::hosts(1).timers(SHORT_TRIAL).form(1, "fast");
     let path = cluster.shared().join("shop.yaml");
     let write = |agent: &str| {
         let agent = format!("{{runtime: exec, command: [/bin/sleep, infinity], {agent}}}");

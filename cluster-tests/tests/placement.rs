@@ -81,6 +81,8 @@ fn status_shows_a_node_that_is_refused_for_its_port_range() {
     cluster.ok(&["node", "cordon", "n1"]);
     assert_eq!(create(&cluster, "f/a", &["--allow-overcommit"]).code, 0);
     let pid = cluster.agent("f/a")["pid"].clone();
+    // A refused node gets no lease, and two restarts can take longer than the usual lease.
+    cluster.ok(&["node", "hold", "n2", "--for", "5m"]);
     let refused = |cluster: &Cluster| {
         let said = cluster.cli(&["status", "-o", "json"]).out;
         let status: Value = serde_json::from_str(&said).ok()?;
@@ -176,7 +178,7 @@ fn agents_move_by_hand_by_drain_and_for_balance() {
 
 #[test]
 fn a_node_that_takes_agents_again_gets_its_share_by_itself() {
-    let cluster = Cluster::formed(3, "aggressive");
+    let cluster = Cluster::hosts(3).timers("balance_calm_leases = 2").form(3, "fast");
     cluster.ok(&["fleet", "create", "f"]);
     cluster.ok(&["node", "cordon", "n3"]);
     for number in 1..=6 {

@@ -118,6 +118,9 @@ fn two_of_three_voters_are_lost_and_the_third_continues() {
     let shown = typed(&said, &[&names[..], &["done"]].concat());
     let data = cluster.folder(left, "data").display().to_string();
     let shown = shown.replace(&data, "/var/lib/fleet-cluster");
+    // The manual calls the survivor n1, but an election may have made another node the leader.
+    let shown = shown.replace(&format!("n{left}"), "SURVIVOR").replace(names[1], "n3");
+    let shown = shown.replace(names[0], "n2").replace("SURVIVOR", "n1");
     transcript::check("guides/lost-quorum.md", "fleet-cluster recover", &shown);
     let kept = fs::read_dir(cluster.folder(left, "data")).unwrap();
     let mut kept = kept.map(|entry| entry.unwrap().file_name().into_string().unwrap());

@@ -1,7 +1,6 @@
 //! Checks that the tutorial shows the real output of its commands.
 //!
-//! `FLEET_WRITE_TUTORIAL=1 cargo test -p cluster-tests --test tutorial` writes the current output
-//! into the page.
+//! `FLEET_WRITE_TUTORIAL=1 cargo xtask test tutorial::` writes the current output into the page.
 #![allow(clippy::unwrap_used, reason = "a test may")]
 
 use std::{fs, path::Path, thread, time::Duration};
@@ -23,7 +22,8 @@ fn run(cluster: &mut Cluster, command: &str) -> String {
     match words[..] {
         ["fleet-cluster", ref arguments @ ..] => {
             let said = cluster.cli(arguments);
-            let output = said.err + &said.out;
+            // The reader of the tutorial has the addresses of the quickstart.
+            let output = (said.err + &said.out).replace("10.87.0.", "10.86.0.");
             // Hints are about the machine that runs the test.
             output.split("\nhint: ").next().unwrap_or_default().to_owned()
         }
@@ -72,7 +72,12 @@ fn the_tutorial_shows_what_its_commands_print() {
                 }
             } else if only_reads(command) {
                 until(60, &format!("`{command}` printing {expected:?}"), || {
-                    (masked(&run(&mut cluster, command)) == masked(expected)).then_some(())
+                    let printed = run(&mut cluster, command);
+                    if masked(&printed) != masked(&output) {
+                        println!("$ {command}\n{printed}");
+                    }
+                    output = printed;
+                    (masked(&output) == masked(expected)).then_some(())
                 });
             } else {
                 assert_eq!(masked(last_line(&output)), masked(last_line(expected)), "{command}");

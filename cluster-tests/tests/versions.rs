@@ -7,7 +7,7 @@ use std::{
     process::Command,
 };
 
-use cluster_tests::{Cluster, until};
+use cluster_tests::{Cluster, SHORT_TRIAL, until};
 use serde_json::Value;
 
 /// Definition of a runtime whose versions lie in directories of their own.
@@ -53,7 +53,7 @@ fn install(cluster: &Cluster, host: u32, version: &str) {
 
 /// Creates hosts that know the runtime, without any version yet.
 fn hosts(count: u32) -> Cluster {
-    let cluster = Cluster::hosts(count);
+    let cluster = Cluster::hosts(count).timers(SHORT_TRIAL);
     for host in 1..=count {
         let root = root(&cluster, host);
         fs::create_dir_all(root.join("runtimes")).expect("a folder of ours");

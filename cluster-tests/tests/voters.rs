@@ -34,7 +34,8 @@ fn wait_three_voters(cluster: &Cluster, seconds: u64) -> Vec<String> {
 
 #[test]
 fn a_lost_voter_is_replaced_and_agents_go_on() {
-    let mut cluster = Cluster::formed(4, "fast");
+    let timers = "voter_steady_leases = 2, voter_gone_leases = 4";
+    let mut cluster = Cluster::hosts(4).timers(timers).form(4, "fast");
     wait_voters(&cluster, 10, &["n1", "n2", "n3"]);
     cluster.ok(&["fleet", "create", "f"]);
     for number in 1..=4 {
@@ -74,7 +75,7 @@ fn a_lost_voter_is_replaced_and_agents_go_on() {
 
 #[test]
 fn votes_are_given_and_taken_by_hand() {
-    let cluster = Cluster::formed(4, "fast");
+    let cluster = Cluster::hosts(4).timers("voter_steady_leases = 2").form(4, "fast");
     wait_voters(&cluster, 10, &["n1", "n2", "n3"]);
     let fourth = cluster.cli(&["node", "promote", "n4"]);
     assert!(fourth.code == 5 && fourth.err.contains("ENOUGH_VOTERS"), "{fourth:?}");

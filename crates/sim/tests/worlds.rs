@@ -1,6 +1,6 @@
 //! Simulates clusters with fixed seeds, and proves that the invariants can fail.
 //!
-//! One of the mistakes needs the feature `planted`, which `cargo xtask check` turns on.
+//! One of the mistakes needs the feature `planted`, which `cargo xtask test` turns on.
 
 use std::thread;
 
@@ -31,6 +31,7 @@ fn a_seed_replays_exactly() {
 
 /// Checks that every mistake breaks the first promise within a few seeds.
 #[test]
+#[cfg_attr(not(feature = "planted"), ignore = "needs planted mistakes: cargo xtask test")]
 fn every_mistake_is_caught() {
     let catch = |mistake: Mistake| {
         let world = |seed| run(Options { mistake: Some(mistake), ..options(seed) }).err();

@@ -4,9 +4,10 @@ use std::{env, path::Path, process::Command, time::Instant};
 
 use anyhow::{Result, bail};
 
-use crate::{dependencies, folders, gen_proto, tidy};
+use crate::{dependencies, folders, gen_proto, test, tidy};
 
-fn cargo(root: &Path, args: &[&str], variables: &[(&str, &str)]) -> Result<()> {
+/// Runs cargo with further environment variables, and prints how long cargo took.
+pub fn cargo(root: &Path, args: &[&str], variables: &[(&str, &str)]) -> Result<()> {
     let started = Instant::now();
     println!("── cargo {}", args.join(" "));
     let mut command = Command::new(env!("CARGO"));
@@ -27,7 +28,7 @@ fn cargo(root: &Path, args: &[&str], variables: &[(&str, &str)]) -> Result<()> {
 }
 
 /// Cargo features that let tests plant mistakes in the code they test.
-const PLANTED: &str = "fleet-mutants/planted,fleet-sim/planted";
+pub const PLANTED: &str = "fleet-mutants/planted,fleet-sim/planted";
 
 /// Packages with the programs that run on a node.
 const OURS: [&str; 8] =
@@ -48,7 +49,14 @@ pub fn chaos(root: &Path, args: &[String]) -> Result<()> {
     cargo(root, &args, &[])
 }
 
-/// Runs all checks, and the tests unless `no_tests` is set.
+/// The tests of a check: all tests without a cluster, and the cluster tests that compare
+/// transcripts with the manual.
+const TESTS_OF_A_CHECK: &str = "not package(cluster-tests) | test(/^tutorial::/) \
+    | test(the_manual_shows_how_a_manifest_changes_agents) \
+    | test(two_of_three_voters_are_lost_and_the_third_continues) \
+    | test(a_new_machine_continues_from_a_backup_and_the_worker_comes_back)";
+
+/// Runs all linters, and the quick tests unless `no_tests` is set.
 pub fn run(root: &Path, no_tests: bool) -> Result<()> {
     println!("── tidy");
     tidy::check(root)?;
@@ -58,18 +66,16 @@ pub fn run(root: &Path, no_tests: bool) -> Result<()> {
     folders::check(root)?;
     println!("── generated code");
     gen_proto::check(root)?;
+    println!("── scripts/lint");
+    if !Command::new(root.join("scripts/lint")).status()?.success() {
+        bail!("scripts/lint failed");
+    }
     cargo(root, &["fmt", "--all", "--check"], &[])?;
     cargo(root, &["clippy", "--workspace", "--all-targets", "--", "-D", "warnings"], &[])?;
-    if no_tests {
-        // A run with tests leaves the links in comments out, because that run takes long enough.
-        let warnings = [("RUSTDOCFLAGS", "-D warnings -A rustdoc::private_intra_doc_links")];
-        cargo(root, &["doc", "--workspace", "--no-deps", "--document-private-items"], &warnings)?;
-    } else {
-        // The cluster tests start the programs, which `cargo test` does not build. This command
-        // builds them with the same features as the tests, so that each crate is compiled once.
-        cargo(root, &["build", "--workspace", "--all-targets", "--features", PLANTED], &[])?;
-        // One failing test must not hide the others.
-        cargo(root, &["test", "--workspace", "--no-fail-fast", "--features", PLANTED], &[])?;
+    let warnings = [("RUSTDOCFLAGS", "-D warnings -A rustdoc::private_intra_doc_links")];
+    cargo(root, &["doc", "--workspace", "--no-deps", "--document-private-items"], &warnings)?;
+    if !no_tests {
+        test::nextest(root, &["--filterset", TESTS_OF_A_CHECK])?;
     }
     println!("all is well");
     Ok(())

@@ -6,6 +6,7 @@ mod dependencies;
 mod folders;
 mod gen_proto;
 mod simulate;
+mod test;
 mod tidy;
 
 use std::path::PathBuf;
@@ -16,12 +17,14 @@ use clap::Parser;
 #[derive(Parser)]
 #[command(name = "cargo xtask", about = "The project's own chores")]
 enum Chore {
-    /// Runs every check that a change must pass. Changes nothing.
+    /// Runs the linters, the unit tests and the transcripts of the manual. Changes nothing.
     Check {
         /// Skip the tests.
         #[arg(long)]
         no_tests: bool,
     },
+    /// Builds the programs and runs tests. Cluster tests need root.
+    Test(test::Args),
     /// Formats the code and regenerates what is generated.
     Fix,
     /// Regenerates the Rust of proto/.
@@ -50,6 +53,7 @@ fn main() -> Result<()> {
     let root = PathBuf::from(package).join("../..").canonicalize()?;
     match Chore::parse() {
         Chore::Check { no_tests } => check::run(&root, no_tests),
+        Chore::Test(args) => test::run(&root, &args),
         Chore::Fix => check::fix(&root),
         Chore::GenProto => gen_proto::write(&root),
         Chore::Sim(args) => simulate::run(&args),

@@ -1,0 +1,60 @@
+//! Finds the programs that a cluster runs: those of this checkout, or those of a release.
+
+use std::{
+    env, fs,
+    path::{Path, PathBuf},
+    process::{Command, Stdio},
+    sync::OnceLock,
+};
+
+use crate::Cluster;
+
+/// The programs of a node.
+const PROGRAMS: [&str; 4] = ["fleet-cluster", "fleet-guard", "fleet-init", "fleet-launch"];
+
+static BINARY: OnceLock<PathBuf> = OnceLock::new();
+
+/// Tests another binary than the one that `cargo xtask test` has built.
+pub fn use_binary(path: &Path) {
+    // A second call has no effect.
+    let _ = BINARY.set(path.to_owned());
+}
+
+/// Returns the binary under test: the one given to [`use_binary`], or else the one that
+/// `cargo xtask test` has built.
+///
+/// # Panics
+/// Under plain `cargo test`, which builds no programs and would test those of an earlier build.
+pub fn binary() -> PathBuf {
+    if let Some(path) = BINARY.get() {
+        return path.clone();
+    }
+    let Some(folder) = env::var_os("FLEET_BIN_DIR") else {
+        panic!("cluster tests need freshly built programs: run `cargo xtask test FILTER`");
+    };
+    Path::new(&folder).join("fleet-cluster")
+}
+
+/// Returns the `fleet-cluster` of a released commit, and builds the release if necessary.
+pub fn release(commit: &str) -> PathBuf {
+    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scripts/lib/build-release");
+    let built = Command::new(script).arg(commit).stderr(Stdio::inherit()).output().unwrap();
+    assert!(built.status.success(), "the release {commit} was not built");
+    Path::new(String::from_utf8(built.stdout).unwrap().trim()).join("fleet-cluster")
+}
+
+impl Cluster {
+    /// Installs `binary` and the programs beside it on a host, as `scripts/install` does.
+    ///
+    /// The files replace those of an earlier installation, and processes that run go on.
+    pub fn install(&mut self, number: u32, binary: &Path) {
+        let folder = self.folder(number, "bin");
+        fs::create_dir_all(&folder).unwrap();
+        for program in PROGRAMS {
+            let new = folder.join(program).with_extension("new");
+            fs::copy(binary.with_file_name(program), &new).unwrap();
+            fs::rename(new, folder.join(program)).unwrap();
+        }
+        self.host(number).binary = folder.join("fleet-cluster");
+    }
+}

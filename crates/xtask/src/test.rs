@@ -1,0 +1,51 @@
+//! Implements `cargo xtask test`.
+
+use std::{env, num::NonZero, path::Path, thread};
+
+use anyhow::{Context, Result};
+use clap::Parser;
+
+use crate::check::{PLANTED, cargo};
+
+/// Number of cluster tests that share a core. `.config/nextest.toml` counts with this number.
+const TESTS_PER_CORE: usize = 3;
+
+/// Arguments of `cargo xtask test`.
+#[derive(Parser)]
+pub struct Args {
+    /// Run the tests that are too slow for every run, instead of the others.
+    #[arg(long)]
+    long: bool,
+    /// Parts of test names, like `failover::`, and further arguments of `cargo nextest run`.
+    #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+    filter: Vec<String>,
+}
+
+/// Builds the programs and runs the chosen tests. A run without a filter includes the examples in
+/// comments.
+pub fn run(root: &Path, args: &Args) -> Result<()> {
+    let mut chosen: Vec<&str> = args.filter.iter().map(String::as_str).collect();
+    if args.long {
+        chosen.extend(["--profile", "long"]);
+    }
+    nextest(root, &chosen)?;
+    if chosen.is_empty() {
+        cargo(root, &["test", "--workspace", "--doc", "--features", PLANTED], &[])?;
+    }
+    Ok(())
+}
+
+/// Builds the programs, and runs nextest with the arguments `chosen`.
+pub fn nextest(root: &Path, chosen: &[&str]) -> Result<()> {
+    // The programs get the same features as the tests, so that each crate is compiled once.
+    cargo(root, &["build", "--workspace", "--bins", "--tests", "--features", PLANTED], &[])?;
+    let own = env::current_exe()?;
+    let programs = own.parent().and_then(Path::to_str).context("no folder of the programs")?;
+    let cores = thread::available_parallelism().map_or(1, NonZero::get);
+    let threads = env::var("NEXTEST_TEST_THREADS");
+    let threads = threads.unwrap_or_else(|_| (cores * TESTS_PER_CORE).to_string());
+    // Unit tests that need root are marked as ignored, so that plain `cargo test` leaves them out.
+    let run = ["nextest", "run", "--workspace", "--features", PLANTED, "--run-ignored", "all"];
+    let variables = [("FLEET_BIN_DIR", programs), ("NEXTEST_TEST_THREADS", threads.as_str())];
+    cargo(root, &[&run, chosen].concat(), &variables)
+}
