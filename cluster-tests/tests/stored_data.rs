@@ -61,10 +61,9 @@ fn home(cluster: &Cluster, agent: &Value) -> PathBuf {
     cluster.folder(host_of(agent), "fleets").join(home)
 }
 
-#[test]
-fn data_of_the_first_version_is_opened_whole() {
-    let stored = unpacked("data-c8c66d2.tar.xz");
-    let mut cluster = Cluster::hosts(3);
+/// Returns three hosts that have the stored data on their disks, and have not started yet.
+fn hosts_with(stored: &TempDir) -> Cluster {
+    let cluster = Cluster::hosts(3);
     cluster.add_network("10.86.0");
     for number in 1..=3 {
         for folder in ["data", "fleets"] {
@@ -73,12 +72,36 @@ fn data_of_the_first_version_is_opened_whole() {
         }
     }
     fs::copy(stored.path().join("context.json"), cluster.context()).unwrap();
-    (1..=3).for_each(|number| cluster.start(number));
-    cluster.wait_active(3);
+    cluster
+}
 
+fn assert_same_export(cluster: &Cluster, stored: &TempDir) {
     let export = yaml(&fs::read_to_string(stored.path().join("export.yaml")).unwrap());
     let differs = differences("export", &export, &yaml(&cluster.ok(&["export"])));
     assert!(differs.is_empty(), "{differs:#?}");
+}
+
+/// Returns the note in an agent's HOME, as the agent reads the note.
+fn note(cluster: &Cluster, agent: &str) -> String {
+    cluster.wait_ready_anywhere(agent, 60);
+    cluster.ok(&["agent", "exec", agent, "--", "cat", "note"]).trim().to_owned()
+}
+
+/// Returns the value of the variable `KEY` in the process of an agent.
+fn key_of(cluster: &Cluster, agent: &str) -> String {
+    cluster.wait_ready_anywhere(agent, 60);
+    let variables = fs::read_to_string(format!("/proc/{}/environ", cluster.agent(agent)["pid"]));
+    let variables = variables.unwrap();
+    variables.split('\0').find_map(|it| it.strip_prefix("KEY=")).unwrap().to_owned()
+}
+
+#[test]
+fn data_of_the_first_version_is_opened_whole() {
+    let stored = unpacked("data-c8c66d2.tar.xz");
+    let mut cluster = hosts_with(&stored);
+    (1..=3).for_each(|number| cluster.start(number));
+    cluster.wait_active(3);
+    assert_same_export(&cluster, &stored);
 
     let agents = fs::read(stored.path().join("agents.json")).unwrap();
     let agents: Value = serde_json::from_slice(&agents).unwrap();
@@ -109,4 +132,63 @@ fn data_of_the_first_version_is_opened_whole() {
         agent["uid"] == new["uid"] || place(agent) == place(&new)
     };
     assert!(!agents["agents"].as_array().unwrap().iter().any(taken), "{new}");
+}
+
+/// Data of release 0.2.0, the first release with copies of HOMEs, secrets and backups.
+const SECOND_RELEASE: &str = "data-61913fe.tar.xz";
+
+#[test]
+fn data_of_the_second_version_is_opened_whole() {
+    let stored = unpacked(SECOND_RELEASE);
+    let mut cluster = hosts_with(&stored);
+    (1..=3).for_each(|number| cluster.start(number));
+    cluster.wait_active(3);
+    assert_same_export(&cluster, &stored);
+    assert_eq!(key_of(&cluster, "kept/follow"), "second");
+    assert_eq!(cluster.agent("kept/stopped")["state"], "STATE_STOPPED");
+    cluster.ok(&["agent", "start", "kept/stopped"]);
+    for (name, host) in [("follow", 1), ("local", 2), ("exact", 3), ("stopped", 3)] {
+        let agent = format!("kept/{name}");
+        assert_eq!(note(&cluster, &agent), format!("memory of {name}"));
+        assert_eq!(host_of(&cluster.agent(&agent)), host, "{agent}");
+    }
+
+    let archive = stored.path().join("follow.tar");
+    cluster.create_sleeper("kept/new");
+    cluster.ok(&["agent", "home", "import", "kept/new", archive.to_str().unwrap()]);
+    assert_eq!(note(&cluster, "kept/new"), "memory of follow");
+}
+
+#[test]
+fn an_agent_continues_from_a_copy_of_the_second_version() {
+    let stored = unpacked(SECOND_RELEASE);
+    let mut cluster = hosts_with(&stored);
+    // The first host has the HOME, and never starts.
+    (2..=3).for_each(|number| cluster.start(number));
+    cluster.point_at(&[2, 3]);
+    until(60, "the old copy accepted", || {
+        (cluster.cli(&["agent", "home", "accept", "kept/follow"]).code == 0).then_some(())
+    });
+    assert_eq!(note(&cluster, "kept/follow"), "memory of follow");
+}
+
+#[test]
+fn a_backup_of_the_second_version_is_restored() {
+    let stored = unpacked(SECOND_RELEASE);
+    let mut cluster = Cluster::hosts(1);
+    let code = fs::read_to_string(stored.path().join("recovery-code.txt")).unwrap();
+    let backup = stored.path().join("cluster.backup");
+    let context = cluster.context();
+    let restore = ["--context", context.to_str().unwrap(), "restore", backup.to_str().unwrap()];
+    let place = ["--advertise", "10.87.0.1", "--name", "n4", "--no-start"];
+    let typed = format!("{}\nn1\nn2\nn3\ndone\n", code.trim());
+    let said = cluster.on(1, &[&restore[..], &place].concat(), &typed);
+    assert_eq!(said.code, 0, "{said:?}");
+    cluster.start(1);
+    cluster.wait_active(1);
+    assert_same_export(&cluster, &stored);
+
+    let create = ["agent", "create", "kept/new", "--runtime", "exec", "--allow-overcommit"];
+    cluster.ok(&[&create[..], &["--secret-env", "KEY=key", "--", "sleep", "infinity"]].concat());
+    assert_eq!(key_of(&cluster, "kept/new"), "second");
 }
