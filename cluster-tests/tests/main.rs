@@ -24,6 +24,7 @@ mod isolation;
 mod joining;
 mod limits;
 mod live;
+mod long;
 mod manifests;
 mod mass_failure;
 mod placement;

@@ -1,0 +1,3 @@
+//! Tests that are too slow for every run. `scripts/test --long` runs them.
+
+mod upgrade;
