@@ -4,6 +4,8 @@ root=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
 # An older OpenClaw may need an older Node.js: NODE_VERSION=22.23.3 scripts/install --openclaw 2026.2.1
 node_version=${NODE_VERSION:-24.21.0}
 openclaw_version=2026.9.6
+# Tests keep OpenClaw in the build folder, so that a fresh clone does not install it again.
+openclaw_of_tests=${CARGO_TARGET_DIR:-$root/target}/openclaw-$openclaw_version
 
 say() { printf '\033[1m==>\033[0m %s\n' "$*" >&2; }
 die() { printf 'error: %s\n' "$*" >&2; exit 1; }

@@ -1,0 +1,8 @@
+// Rules for JavaScript. `scripts/lint` installs the two packages and names the files.
+const javascript = require("@eslint/js");
+const globals = require("globals");
+
+module.exports = [
+  javascript.configs.recommended,
+  { languageOptions: { globals: globals.node } },
+];
