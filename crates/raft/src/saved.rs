@@ -12,7 +12,7 @@ use std::{
 
 use fleet_core::{LEAP, State};
 use fleet_proto::{
-    convert::storage::{decode_batch, encode_record},
+    convert::storage::{decode_batch, encode_key, encode_record},
     storage as wire,
 };
 use fleet_types::{NodeId, Timestamp};
@@ -26,7 +26,7 @@ use crate::{
     error::OpenError,
     high_water::HighWater,
     integrity, snapshot,
-    state_machine::{StateMachine, stored_key},
+    state_machine::StateMachine,
     store::{Store, io_error, key},
     type_config::{Address, Entry, LeaderId, LogId, Membership, StoredMembership, Vote},
 };
@@ -158,7 +158,7 @@ impl Saved {
         let leader_id = *last.committed_leader_id();
         let mut batch = WriteBatch::default();
         for record in state.records() {
-            batch.put_cf(store.state(), stored_key(&record.key()), encode_record(&record));
+            batch.put_cf(store.state(), encode_key(&record.key()), encode_record(&record));
         }
         for (name, bytes) in [
             (key::APPLIED, put_log_id(&last).encode_to_vec()),

@@ -8,7 +8,7 @@ use std::{collections::BTreeSet, io, path::PathBuf, sync::Arc};
 
 use fleet_core::{Key, RULES, RULES_OF_FIRST_RELEASE, Record, State, apply_by};
 use fleet_proto::{
-    convert::storage::{decode_batch, decode_record, encode_record},
+    convert::storage::{decode_batch, decode_record, encode_key, encode_record},
     storage as wire,
 };
 use futures::{Stream, StreamExt};
@@ -50,23 +50,6 @@ pub(crate) struct StateMachine {
     applied: Arc<RwLock<Applied>>,
     changes: broadcast::Sender<Changes>,
     index: watch::Sender<u64>,
-}
-
-/// Returns the key of a record in the `state` column family: a letter for the kind, then the name.
-pub(crate) fn stored_key(key: &Key) -> Vec<u8> {
-    let (kind, name) = match key {
-        Key::Cluster => ('c', String::new()),
-        Key::Node(id) => ('n', format!("{:020}", id.0)),
-        Key::Fleet(name) => ('f', name.to_string()),
-        Key::Agent(id) => ('a', id.to_string()),
-        Key::Token(id) => ('t', id.to_string()),
-        Key::Request(id) => ('r', id.to_string()),
-        Key::Quarantine(node, base) => ('q', format!("{:020}/{base:05}", node.0)),
-        Key::Event(serial) => ('e', format!("{serial:020}")),
-        Key::Home(agent) => ('h', agent.to_string()),
-        Key::Secret(fleet, name) => ('s', format!("{fleet}/{name}")),
-    };
-    format!("{kind}{name}").into_bytes()
 }
 
 /// Decodes stored records on all processor cores, because a starting node waits for this.
@@ -178,9 +161,9 @@ impl StateMachine {
         for key in changed {
             match applied.state.record(key) {
                 Some(record) => {
-                    batch.put_cf(self.store.state(), stored_key(key), encode_record(&record));
+                    batch.put_cf(self.store.state(), encode_key(key), encode_record(&record));
                 }
-                None => batch.delete_cf(self.store.state(), stored_key(key)),
+                None => batch.delete_cf(self.store.state(), encode_key(key)),
             }
         }
         self.put_position(&mut batch, applied);
@@ -208,7 +191,7 @@ impl StateMachine {
         batch.delete_range_cf(self.store.state(), [0_u8].as_slice(), [0xff_u8].as_slice());
         let state = State::restore(records);
         for record in state.records() {
-            batch.put_cf(self.store.state(), stored_key(&record.key()), encode_record(&record));
+            batch.put_cf(self.store.state(), encode_key(&record.key()), encode_record(&record));
         }
         let applied =
             Applied { state, last: meta.last_log_id, membership: meta.last_membership.clone() };

@@ -5,7 +5,7 @@ use alloc::sync::Arc;
 use fleet_types::AgentId;
 
 use crate::{
-    model::{Agent, AgentSpec, Fleet, Key},
+    model::{Agent, AgentSpec, Fleet},
     state::{Moment, State},
 };
 
@@ -19,27 +19,25 @@ impl State {
 
     /// Replaces the specification of an agent, whose ports stay the same.
     pub(crate) fn respecify(&mut self, id: &AgentId, spec: Arc<AgentSpec>, now: Moment) {
-        let Some((id, mut agent)) = self.agents.remove_entry(id) else { return };
+        let Some(agent) = self.tables.agents.get_mut(id) else { return };
         let placement = agent.placement.clone();
-        let node = placement.as_ref().and_then(|placement| self.nodes.get(&placement.node));
+        let node = placement.as_ref().and_then(|placement| self.tables.nodes.get(&placement.node));
         if let Some((node, placement)) = node.zip(placement.as_ref()) {
-            self.index.unplace(&agent, node, placement.block);
+            self.index.unplace(agent, node, placement.block);
         }
         self.index.remove_agent(&id.fleet, &agent.spec);
         agent.spec = spec;
         agent.revision = now.revision;
-        self.index.add_agent(&id.fleet, &agent.spec, &self.nodes);
+        self.index.add_agent(&id.fleet, &agent.spec, &self.tables.nodes);
         if let Some((node, placement)) = node.zip(placement.as_ref()) {
             if let Some(room) = self.index.rooms.get_mut(&node.id) {
                 room.own(&agent.spec, placement.block);
             }
-            self.index.place(&id, &agent.spec, node);
-            self.index.unplaced.remove(&id);
+            self.index.place(id, &agent.spec, node);
+            self.index.unplaced.remove(id);
             if placement.evicting {
                 self.index.leaving.insert(id.clone());
             }
         }
-        self.changed.insert(Key::Agent(id.clone()));
-        self.agents.insert(id, agent);
     }
 }

@@ -37,7 +37,7 @@ impl State {
         // Do not hash every event. The newest event, plus the count and first serial of each group,
         // identifies the rest.
         let last = self.events().values().next_back().cloned().map(Record::Event);
-        for record in self.records_but_events().chain(last) {
+        for record in self.tables.records_but_events().chain(last) {
             write!(hash, "{record:?}").expect("hashing text cannot fail");
         }
         for kept in self.events_kept() {

@@ -8,19 +8,20 @@ use alloc::{
 use fleet_types::{AgentId, Generation, NodeId, limits::EVENTS_MAX};
 
 use crate::{
-    model::{Event, EventKind, Key},
+    model::{Event, EventKind},
     state::{Moment, State},
 };
 
 impl State {
     /// Returns the events by their serial number, the newest last.
     pub fn events(&self) -> &BTreeMap<u64, Box<Event>> {
-        &self.events
+        &self.tables.events
     }
 
     /// Returns the events of an agent, the newest first.
     fn events_of<'a>(&'a self, agent: &'a AgentId) -> impl Iterator<Item = &'a EventKind> {
-        let of_agent = self.events.values().rev().filter(|it| it.agent.as_ref() == Some(agent));
+        let of_agent =
+            self.tables.events.values().rev().filter(|it| it.agent.as_ref() == Some(agent));
         // Events before a deletion belong to a previous agent of the same name.
         of_agent.map(|event| &event.what).take_while(|it| **it != EventKind::AgentDeleted)
     }
@@ -56,22 +57,20 @@ impl State {
         agent: Option<AgentId>,
         what: EventKind,
     ) {
-        let serial = self.events.last_key_value().map_or(0, |(last, _)| last + 1);
+        let serial = self.tables.events.last_key_value().map_or(0, |(last, _)| last + 1);
         let Moment { at, revision } = now;
-        self.changed.insert(Key::Event(serial));
         self.events_by_kind.entry(what.group()).or_default().push_back(serial);
         let event = Event { serial, at, revision, node, agent, what };
-        self.events.insert(serial, Box::new(event));
+        self.tables.events.insert(serial, Box::new(event));
     }
 
     /// Forgets events beyond the limit: the oldest events of the largest group.
     pub(crate) fn forget_events(&mut self) {
-        while self.events.len() > EVENTS_MAX {
+        while self.tables.events.len() > EVENTS_MAX {
             let largest = self.events_by_kind.values_mut().max_by_key(|serials| serials.len());
             let Some(oldest) = largest.and_then(VecDeque::pop_front) else { break };
-            self.events.remove(&oldest);
+            self.tables.events.remove(&oldest);
             self.events_by_kind.retain(|_, serials| !serials.is_empty());
-            self.changed.insert(Key::Event(oldest));
         }
     }
 }

@@ -6,18 +6,20 @@
 use fleet_types::{AgentId, Timestamp};
 
 use crate::{
-    model::{EventKind, Evidence, HomeSource, Key, PendingReason},
+    model::{EventKind, Evidence, HomeSource, PendingReason},
     state::{Moment, State},
 };
 
 impl State {
     /// Records the node that has the HOME of a newly placed agent.
     pub(crate) fn note_home_source(&mut self, id: &AgentId, source: HomeSource, now: Moment) {
-        let Some(agent) = self.agents.get_mut(id) else { return };
+        if self.agent(id).is_none_or(|agent| agent.placement.is_none()) {
+            return;
+        }
+        let Some(agent) = self.tables.agents.get_mut(id) else { return };
         let Some(placement) = agent.placement.as_mut() else { return };
         let node = placement.node;
         placement.home = (source.node != node).then_some(source.node);
-        self.changed.insert(Key::Agent(id.clone()));
         let former = agent.former.map(|(former, _)| former);
         if let Some(former) = former.filter(|_| source.behind_ms > 0) {
             let (copy, behind_ms) = (source.node, source.behind_ms);
@@ -28,24 +30,22 @@ impl State {
 
     /// Lets an agent without a node wait for the given reason.
     pub(crate) fn wait(&mut self, id: &AgentId, reason: PendingReason, now: Moment) {
-        let Some(agent) = self.agents.get_mut(id) else { return };
-        if agent.placement.is_some() || agent.pending == Some(reason) {
+        if self.agent(id).is_none_or(|it| it.placement.is_some() || it.pending == Some(reason)) {
             return;
         }
+        let Some(agent) = self.tables.agents.get_mut(id) else { return };
         agent.pending = Some(reason);
         agent.revision = now.revision;
-        self.changed.insert(Key::Agent(id.clone()));
         self.record_event(now, None, Some(id.clone()), EventKind::AgentPending { reason });
     }
 
     /// Records until when an agent may have run on the node that it just lost.
     pub(crate) fn note_left(&mut self, id: &AgentId, evidence: &Evidence, now: Moment) {
-        let Some(agent) = self.agents.get_mut(id) else { return };
+        let Some(agent) = self.tables.agents.get_mut(id) else { return };
         let waited_ms = match evidence {
             Evidence::LeaseExpired { waited_ms } => *waited_ms,
             _ => 0,
         };
         agent.left = Timestamp(now.at.0.saturating_sub(waited_ms));
-        self.changed.insert(Key::Agent(id.clone()));
     }
 }

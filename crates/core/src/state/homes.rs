@@ -5,82 +5,67 @@
 //! fleet, by deleting and creating it again, so the locations must outlive both. Beyond a limit,
 //! the state forgets the location of the agent that was deleted first.
 
-use alloc::{
-    collections::{BTreeMap, BTreeSet},
-    vec::Vec,
-};
+use alloc::vec::Vec;
 
 use fleet_types::{AgentId, NodeId, Revision, limits::HOMES_REMEMBERED_MAX};
 
-use crate::model::Home;
+use crate::{model::Home, state::State};
 
-/// Locations of the HOMEs of deleted agents.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Homes {
-    by_agent: BTreeMap<AgentId, Home>,
-    /// Names by the time of deletion, the oldest first. Derived from the records.
-    by_age: BTreeSet<(Revision, AgentId)>,
-}
-
-impl Homes {
-    /// Returns all locations by the names of the agents.
-    pub(crate) fn iter(&self) -> impl ExactSizeIterator<Item = &Home> {
-        self.by_agent.values()
+impl State {
+    /// Stores the location of a HOME whose agent is being deleted, and replaces an older location
+    /// of the same name.
+    pub(super) fn keep_home(&mut self, agent: AgentId, node: NodeId, revision: Revision) {
+        self.take_home(&agent);
+        self.homes_by_age.insert((revision, agent.clone()));
+        self.tables.homes.insert(agent.clone(), Home { agent, node, revision });
+        self.forget_old_homes();
     }
 
-    /// Returns the location of the HOME that a deleted agent of this name left.
-    pub(crate) fn get(&self, agent: &AgentId) -> Option<&Home> {
-        self.by_agent.get(agent)
+    /// Forgets the location of a deleted agent's HOME, and returns the node.
+    pub(crate) fn take_home(&mut self, agent: &AgentId) -> Option<NodeId> {
+        let home = self.tables.homes.remove(agent)?;
+        self.homes_by_age.remove(&(home.revision, home.agent));
+        Some(home.node)
     }
 
-    /// Stores the location of a HOME, and replaces an older one of the same name.
-    ///
-    /// Returns the name of the agent whose HOME was forgotten because there were too many.
-    pub(crate) fn put(&mut self, home: Home) -> Option<AgentId> {
-        self.remove(&home.agent);
-        self.by_age.insert((home.revision, home.agent.clone()));
-        self.by_agent.insert(home.agent.clone(), home);
-        if self.by_agent.len() <= HOMES_REMEMBERED_MAX {
-            return None;
+    /// Forgets the oldest locations beyond the limit.
+    pub(super) fn forget_old_homes(&mut self) {
+        while self.tables.homes.len() > HOMES_REMEMBERED_MAX {
+            let Some((_, oldest)) = self.homes_by_age.pop_first() else { break };
+            self.tables.homes.remove(&oldest);
         }
-        let (_, oldest) = self.by_age.pop_first()?;
-        self.by_agent.remove(&oldest);
-        Some(oldest)
     }
 
-    /// Forgets the location of a HOME.
-    pub(crate) fn remove(&mut self, agent: &AgentId) -> Option<Home> {
-        let home = self.by_agent.remove(agent)?;
-        self.by_age.remove(&(home.revision, home.agent.clone()));
-        Some(home)
-    }
-
-    /// Returns the deleted agents whose HOMEs are on a node.
-    pub(crate) fn on(&self, node: NodeId) -> Vec<AgentId> {
-        let homes = self.iter().filter(|home| home.node == node);
-        homes.map(|home| home.agent.clone()).collect()
+    /// Forgets the locations of all HOMEs on a node.
+    pub(super) fn forget_homes_on(&mut self, node: NodeId) {
+        let on_node = self.homes().filter(|home| home.node == node);
+        let agents: Vec<AgentId> = on_node.map(|home| home.agent.clone()).collect();
+        for agent in agents {
+            self.take_home(&agent);
+        }
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::model::Key;
 
     #[test]
     fn beyond_the_limit_the_oldest_home_is_forgotten() {
-        let home = |n: usize, revision| Home {
-            agent: format!("f/a{n}").parse().unwrap(),
-            node: NodeId(1),
-            revision: Revision(revision),
-        };
-        let mut homes = Homes::default();
+        let agent = |n: usize| format!("f/a{n}").parse::<AgentId>().unwrap();
+        let mut state = State::default();
         for n in 0..HOMES_REMEMBERED_MAX {
-            assert_eq!(homes.put(home(n, 10 + n as u64 / 3)), None);
+            state.keep_home(agent(n), NodeId(1), Revision(10 + n as u64 / 3));
         }
-        assert_eq!(homes.put(home(0, 1 << 40)), None, "it takes the place of its older record");
-        let new = HOMES_REMEMBERED_MAX;
-        assert_eq!(homes.put(home(new, 1 << 40)), Some(home(1, 0).agent));
-        assert_eq!((homes.iter().len(), homes.by_age.len()), (new, new));
-        assert!(homes.get(&home(0, 0).agent).is_some());
+        state.keep_home(agent(0), NodeId(1), Revision(1 << 40));
+        let most = HOMES_REMEMBERED_MAX;
+        assert_eq!(state.homes().len(), most, "the location replaces its older record");
+        state.take_changed();
+        state.keep_home(agent(most), NodeId(1), Revision(1 << 40));
+        assert_eq!(state.take_changed(), [1, most].map(agent).map(Key::Home).into());
+        assert_eq!((state.homes().len(), state.homes_by_age.len()), (most, most));
+        assert_eq!(state.home_of(&agent(1)), None);
+        assert_eq!(state.home_of(&agent(0)), Some(NodeId(1)));
     }
 }

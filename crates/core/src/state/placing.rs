@@ -13,7 +13,7 @@ use crate::{
     constraints::{NodeConstraints, mismatches},
     index::EMPTY,
     model::{
-        Agent, AgentSpec, EventKind, Evidence, Key, MovePolicy, MoveRule, Node, PendingReason,
+        Agent, AgentSpec, EventKind, Evidence, MovePolicy, MoveRule, Node, PendingReason,
         Placement, QuarantineCause, accepts_agents,
     },
     state::{Moment, State},
@@ -106,7 +106,7 @@ impl State {
     /// Stores a new agent and places it on `node`. If the node cannot take it, the agent waits with
     /// the reason.
     pub(crate) fn add_agent(&mut self, mut agent: Agent, node: Option<NodeId>, now: Moment) {
-        self.index.add_agent(&agent.id.fleet, &agent.spec, &self.nodes);
+        self.index.add_agent(&agent.id.fleet, &agent.spec, &self.tables.nodes);
         match self.settle(&mut agent, node, now) {
             Ok((node, what)) => {
                 self.record_event(now, Some(node), Some(agent.id.clone()), what);
@@ -125,10 +125,10 @@ impl State {
     /// Places a waiting agent on `node`. If the node cannot take it, the agent goes on waiting with
     /// the reason.
     pub(crate) fn place(&mut self, id: &AgentId, node: Option<NodeId>, now: Moment) {
-        let Some((id, mut agent)) = self.agents.remove_entry(id) else { return };
+        let Some(mut agent) = self.tables.agents.get(id).cloned() else { return };
         let news = match self.settle(&mut agent, node, now) {
             Ok((node, what)) => {
-                self.index.unplaced.remove(&id);
+                self.index.unplaced.remove(id);
                 Some((Some(node), what))
             }
             Err(reason) if agent.pending == Some(reason) => None,
@@ -139,11 +139,10 @@ impl State {
         };
         if let Some((node, what)) = news {
             agent.revision = now.revision;
-            self.changed.insert(Key::Agent(id.clone()));
             self.record_event(now, node, Some(id.clone()), what);
             self.record_home_left_behind(&agent, now);
+            self.tables.agents.insert(id.clone(), agent);
         }
-        self.agents.insert(id, agent);
     }
 
     /// Records that a new agent was placed on another node than the one with its HOME.
@@ -156,7 +155,7 @@ impl State {
     /// Gives an agent its placement, and returns the node and the event. Otherwise returns the
     /// reason why not.
     ///
-    /// The agent must not be in `agents` meanwhile.
+    /// The caller stores the agent afterwards.
     fn settle(
         &mut self,
         agent: &mut Agent,
@@ -171,7 +170,7 @@ impl State {
         agent.placement = Some(Placement::new(node, block, evidence, now.at));
         agent.pending = None;
         agent.takes_any_home = false;
-        if let Some(node) = self.nodes.get(&node) {
+        if let Some(node) = self.tables.nodes.get(&node) {
             self.index.place(&agent.id, &agent.spec, node);
         }
         Ok((node, what))
@@ -179,7 +178,7 @@ impl State {
 
     /// Lets an agent that just lost its node wait, because failover is paused.
     pub(crate) fn hold(&mut self, id: &AgentId, now: Moment) {
-        let Some(agent) = self.agents.get_mut(id) else { return };
+        let Some(agent) = self.tables.agents.get_mut(id) else { return };
         let reason = PendingReason::MovesPaused;
         agent.pending = Some(reason);
         self.record_event(now, None, Some(id.clone()), EventKind::AgentPending { reason });
@@ -194,7 +193,7 @@ impl State {
         if self.awaits_nodes(agent.spec.class) {
             return Err(PendingReason::NodesAwaited);
         }
-        let chosen = node.and_then(|id| self.nodes.get(&id)).filter(|n| accepts_agents(n));
+        let chosen = node.and_then(|id| self.tables.nodes.get(&id)).filter(|n| accepts_agents(n));
         let Some(node) = chosen else {
             return Err(why_pending(self, &agent.id.fleet, &agent.spec));
         };
@@ -211,15 +210,14 @@ impl State {
     ///
     /// Nobody else gets its ports until the node reports them unused.
     pub(crate) fn unplace(&mut self, id: &AgentId, evidence: Evidence, now: Moment) {
-        let Some(agent) = self.agents.get_mut(id) else { return };
+        let Some(agent) = self.tables.agents.get_mut(id) else { return };
         let Some(placement) = agent.placement.take() else { return };
         agent.evidence = evidence;
         agent.former = Some((placement.node, agent.generation));
         agent.revision = now.revision;
-        if let Some(node) = self.nodes.get(&placement.node) {
+        if let Some(node) = self.tables.nodes.get(&placement.node) {
             self.index.unplace(agent, node, placement.block);
         }
-        self.changed.insert(Key::Agent(id.clone()));
         let cause = match placement.taken_by {
             None => QuarantineCause::Freed,
             Some(by) => {

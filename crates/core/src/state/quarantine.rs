@@ -8,14 +8,14 @@ use alloc::{boxed::Box, vec::Vec};
 use fleet_types::{NodeId, PortBlock, PortRange};
 
 use crate::{
-    model::{Agent, Key, Quarantine, QuarantineCause},
+    model::{Agent, Quarantine, QuarantineCause},
     state::{Moment, State},
 };
 
 impl State {
     /// Returns the quarantined ports of a node in ascending order.
     pub fn quarantined(&self, node: NodeId) -> impl Iterator<Item = &Quarantine> {
-        self.quarantine.range((node, 0)..=(node, u16::MAX)).map(|(_, kept)| kept)
+        self.tables.quarantine.range((node, 0)..=(node, u16::MAX)).map(|(_, kept)| kept)
     }
 
     /// Gives a node the port range that it reported. Returns false, and changes nothing, if a block
@@ -26,9 +26,10 @@ impl State {
         }
         let placed = self.index.placed.get(&node).into_iter().flatten();
         let owned: Vec<&Agent> =
-            placed.filter_map(|id| self.agents.get(id)).map(Box::as_ref).collect();
+            placed.filter_map(|id| self.tables.agents.get(id)).map(Box::as_ref).collect();
         let holds = |block: PortBlock| range.first() <= block.base && block.last() <= range.last();
-        let kept = self.quarantine.range((node, 0)..=(node, u16::MAX)).map(|(_, kept)| kept.block);
+        let kept =
+            self.tables.quarantine.range((node, 0)..=(node, u16::MAX)).map(|(_, kept)| kept.block);
         let (kept, outside): (Vec<_>, Vec<_>) = kept.partition(|block| holds(*block));
         if !self.index.set_port_range(node, range, owned.into_iter(), kept.into_iter()) {
             return false;
@@ -40,8 +41,7 @@ impl State {
     }
 
     pub(super) fn forget_quarantine(&mut self, node: NodeId, base: u16) {
-        self.changed.insert(Key::Quarantine(node, base));
-        self.quarantine.remove(&(node, base));
+        self.tables.quarantine.remove(&(node, base));
     }
 
     /// Quarantines a block that is taken but has no owner any more.
@@ -53,8 +53,8 @@ impl State {
         now: Moment,
     ) {
         let Moment { at: since, revision } = now;
-        self.changed.insert(Key::Quarantine(node, block.base));
-        self.quarantine
+        self.tables
+            .quarantine
             .insert((node, block.base), Quarantine { node, block, cause, since, revision });
     }
 
@@ -65,7 +65,8 @@ impl State {
         node: NodeId,
         block: PortBlock,
     ) -> Option<QuarantineCause> {
-        let kept = self.quarantine.get(&(node, block.base)).filter(|kept| kept.block == block)?;
+        let kept =
+            self.tables.quarantine.get(&(node, block.base)).filter(|kept| kept.block == block)?;
         let cause = kept.cause.clone();
         self.forget_quarantine(node, block.base);
         self.index.free_block(node, block);

@@ -165,7 +165,14 @@ pub fn recovered(before: &State, how: &Circumstances) -> State {
             }
             Record::Quarantine(kept) if is_lost(&kept.node) => {}
             Record::Home(home) if is_lost(&home.node) => {}
-            other => records.push(other),
+            // These records stay as they are. A new kind that names a node needs an arm above.
+            Record::Fleet(_)
+            | Record::Token(_)
+            | Record::Request(_)
+            | Record::Quarantine(_)
+            | Record::Event(_)
+            | Record::Home(_)
+            | Record::Secret(_) => records.push(record),
         }
     }
     let new = how.new_voter.iter().map(|new| joined(new, how));
@@ -177,6 +184,7 @@ pub fn recovered(before: &State, how: &Circumstances) -> State {
         state.record_event(now, Some(lost.id), None, EventKind::NodeRemoved { name });
     }
     state.forget_events();
+    state.forget_old_homes();
     state.take_changed();
     state
 }

@@ -7,27 +7,24 @@ use alloc::collections::BTreeMap;
 
 use fleet_types::{FleetName, Revision, SecretName};
 
-use crate::{
-    model::{Key, Secret},
-    state::State,
-};
+use crate::{model::Secret, state::State};
 
 impl State {
     /// Returns the secrets by fleet and name.
     pub fn secrets(&self) -> &BTreeMap<(FleetName, SecretName), Secret> {
-        &self.secrets
+        &self.tables.secrets
     }
 
     /// Returns one secret.
     pub fn secret(&self, fleet: &FleetName, name: &SecretName) -> Option<&Secret> {
-        self.secrets.get(&(fleet.clone(), name.clone()))
+        self.tables.secrets.get(&(fleet.clone(), name.clone()))
     }
 
     /// Returns all secrets of a fleet, also those that the fleet does not name.
     pub fn fleet_secrets(&self, fleet: &FleetName) -> impl Iterator<Item = &Secret> {
         let first = "0".parse().expect("the smallest text that is a name");
         let of_fleet = fleet.clone();
-        let all = self.secrets.range((fleet.clone(), first)..).map(|(_, secret)| secret);
+        let all = self.tables.secrets.range((fleet.clone(), first)..).map(|(_, secret)| secret);
         all.take_while(move |secret| secret.fleet == of_fleet)
     }
 
@@ -46,14 +43,10 @@ impl State {
     }
 
     pub(crate) fn put_secret(&mut self, secret: Secret) {
-        let (fleet, name) = (secret.fleet.clone(), secret.name.clone());
-        self.changed.insert(Key::Secret(fleet.clone(), name.clone()));
-        self.secrets.insert((fleet, name), secret);
+        self.tables.secrets.insert((secret.fleet.clone(), secret.name.clone()), secret);
     }
 
     pub(crate) fn remove_secret(&mut self, fleet: &FleetName, name: &SecretName) {
-        let key = (fleet.clone(), name.clone());
-        self.secrets.remove(&key);
-        self.changed.insert(Key::Secret(key.0, key.1));
+        self.tables.secrets.remove(&(fleet.clone(), name.clone()));
     }
 }

@@ -11,7 +11,7 @@ use fleet_core as core;
 use fleet_types::{AgentClass, Labels, NodeId, PortBlock, SecretName};
 
 pub use commands::{decode_batch, encode_batch};
-pub use records::{decode_record, encode_record};
+pub use records::{decode_record, encode_key, encode_record};
 
 /// Error for stored bytes that cannot be decoded.
 #[derive(Debug, thiserror::Error)]

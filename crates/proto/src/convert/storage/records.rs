@@ -505,6 +505,24 @@ fn get_secret(secret: wire::SecretRecord) -> Result<core::Secret> {
     })
 }
 
+/// Encodes the key of a stored record: a letter for the kind, then the name.
+pub fn encode_key(key: &core::Key) -> Vec<u8> {
+    use core::Key;
+    let (kind, name) = match key {
+        Key::Cluster => ('c', String::new()),
+        Key::Node(id) => ('n', format!("{:020}", id.0)),
+        Key::Fleet(name) => ('f', name.to_string()),
+        Key::Agent(id) => ('a', id.to_string()),
+        Key::Token(id) => ('t', id.to_string()),
+        Key::Request(id) => ('r', id.to_string()),
+        Key::Quarantine(node, base) => ('q', format!("{:020}/{base:05}", node.0)),
+        Key::Event(serial) => ('e', format!("{serial:020}")),
+        Key::Home(agent) => ('h', agent.to_string()),
+        Key::Secret(fleet, name) => ('s', format!("{fleet}/{name}")),
+    };
+    format!("{kind}{name}").into_bytes()
+}
+
 /// Encodes a record for storage.
 pub fn encode_record(record: &core::Record) -> Vec<u8> {
     use wire::record::Kind;

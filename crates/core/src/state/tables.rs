@@ -1,0 +1,148 @@
+//! Holds one table for each kind of record, and converts between tables and [`Record`]s.
+//!
+//! Every function here names every kind, without `..` and without a catch-all arm, so that the
+//! compiler shows each place that a new kind needs.
+
+use alloc::{boxed::Box, collections::BTreeSet, vec::Vec};
+
+use fleet_types::{AgentId, FleetName, NodeId, RequestId, SecretName, TokenId};
+
+use crate::{
+    model::{
+        Agent, Cluster, Event, Fleet, Home, JoinToken, Key, Node, Quarantine, Record,
+        RequestRecord, Secret,
+    },
+    state::table::Table,
+};
+
+/// Everything that a voter stores of the state.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Tables {
+    pub(super) cluster: Table<(), Cluster>,
+    pub(super) nodes: Table<NodeId, Node>,
+    pub(super) fleets: Table<FleetName, Fleet>,
+    // Boxed, because a map that only grows at its end leaves half of each leaf empty.
+    pub(super) agents: Table<AgentId, Box<Agent>>,
+    pub(super) tokens: Table<TokenId, JoinToken>,
+    pub(super) requests: Table<RequestId, RequestRecord>,
+    pub(super) quarantine: Table<(NodeId, u16), Quarantine>,
+    pub(super) events: Table<u64, Box<Event>>,
+    pub(super) homes: Table<AgentId, Home>,
+    pub(super) secrets: Table<(FleetName, SecretName), Secret>,
+}
+
+impl Tables {
+    /// Sorts stored records, which may come in any order, into their tables.
+    pub(super) fn restore(records: impl IntoIterator<Item = Record>) -> Self {
+        let mut cluster = Vec::new();
+        let mut nodes = Vec::new();
+        let mut fleets = Vec::new();
+        let mut agents = Vec::new();
+        let mut tokens = Vec::new();
+        let mut requests = Vec::new();
+        let mut quarantine = Vec::new();
+        let mut events = Vec::new();
+        let mut homes = Vec::new();
+        let mut secrets = Vec::new();
+        for record in records {
+            match record {
+                Record::Cluster(it) => cluster.push(((), it)),
+                Record::Node(it) => nodes.push((it.id, *it)),
+                Record::Fleet(it) => fleets.push((it.name.clone(), *it)),
+                Record::Agent(it) => agents.push((it.id.clone(), it)),
+                Record::Token(it) => tokens.push((it.id.clone(), it)),
+                Record::Request(it) => requests.push((it.id.clone(), it)),
+                Record::Quarantine(it) => quarantine.push(((it.node, it.block.base), it)),
+                Record::Event(it) => events.push((it.serial, it)),
+                Record::Home(it) => homes.push((it.agent.clone(), it)),
+                Record::Secret(it) => secrets.push(((it.fleet.clone(), it.name.clone()), it)),
+            }
+        }
+        Self {
+            cluster: Table::restore(cluster),
+            nodes: Table::restore(nodes),
+            fleets: Table::restore(fleets),
+            agents: Table::restore(agents),
+            tokens: Table::restore(tokens),
+            requests: Table::restore(requests),
+            quarantine: Table::restore(quarantine),
+            events: Table::restore(events),
+            homes: Table::restore(homes),
+            secrets: Table::restore(secrets),
+        }
+    }
+
+    /// Returns every record except for events, which the digest treats separately.
+    pub(super) fn records_but_events(&self) -> impl Iterator<Item = Record> {
+        let Self {
+            cluster,
+            nodes,
+            fleets,
+            agents,
+            tokens,
+            requests,
+            quarantine,
+            events: _,
+            homes,
+            secrets,
+        } = self;
+        core::iter::empty()
+            .chain(cluster.values().cloned().map(Record::Cluster))
+            .chain(nodes.values().cloned().map(Box::new).map(Record::Node))
+            .chain(fleets.values().cloned().map(Box::new).map(Record::Fleet))
+            .chain(agents.values().cloned().map(Record::Agent))
+            .chain(tokens.values().cloned().map(Record::Token))
+            .chain(requests.values().cloned().map(Record::Request))
+            .chain(quarantine.values().cloned().map(Record::Quarantine))
+            .chain(homes.values().cloned().map(Record::Home))
+            .chain(secrets.values().cloned().map(Record::Secret))
+    }
+
+    /// Returns the record with this key.
+    pub(super) fn record(&self, key: &Key) -> Option<Record> {
+        match key {
+            Key::Cluster => self.cluster.get(&()).cloned().map(Record::Cluster),
+            Key::Node(id) => self.nodes.get(id).cloned().map(Box::new).map(Record::Node),
+            Key::Fleet(name) => self.fleets.get(name).cloned().map(Box::new).map(Record::Fleet),
+            Key::Agent(id) => self.agents.get(id).cloned().map(Record::Agent),
+            Key::Token(id) => self.tokens.get(id).cloned().map(Record::Token),
+            Key::Request(id) => self.requests.get(id).cloned().map(Record::Request),
+            Key::Quarantine(node, base) => {
+                self.quarantine.get(&(*node, *base)).cloned().map(Record::Quarantine)
+            }
+            Key::Event(serial) => self.events.get(serial).cloned().map(Record::Event),
+            Key::Home(agent) => self.homes.get(agent).cloned().map(Record::Home),
+            Key::Secret(fleet, name) => {
+                self.secrets.get(&(fleet.clone(), name.clone())).cloned().map(Record::Secret)
+            }
+        }
+    }
+
+    /// Returns the keys of all records that changed since the last call.
+    pub(super) fn take_changed(&mut self) -> BTreeSet<Key> {
+        let Self {
+            cluster,
+            nodes,
+            fleets,
+            agents,
+            tokens,
+            requests,
+            quarantine,
+            events,
+            homes,
+            secrets,
+        } = self;
+        let mut keys = Vec::new();
+        keys.extend(cluster.take_changed().map(|()| Key::Cluster));
+        keys.extend(nodes.take_changed().map(Key::Node));
+        keys.extend(fleets.take_changed().map(Key::Fleet));
+        keys.extend(agents.take_changed().map(Key::Agent));
+        keys.extend(tokens.take_changed().map(Key::Token));
+        keys.extend(requests.take_changed().map(Key::Request));
+        keys.extend(quarantine.take_changed().map(|(node, base)| Key::Quarantine(node, base)));
+        keys.extend(events.take_changed().map(Key::Event));
+        keys.extend(homes.take_changed().map(Key::Home));
+        keys.extend(secrets.take_changed().map(|(fleet, name)| Key::Secret(fleet, name)));
+        keys.into_iter().collect()
+    }
+}
