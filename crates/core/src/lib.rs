@@ -36,17 +36,18 @@
 extern crate alloc;
 
 mod capacity;
-mod commands;
+pub mod commands;
 mod constraints;
 mod index;
-mod model;
+pub mod model;
 mod rejection;
-mod rules;
+pub mod rules;
 pub mod scheduler;
 mod state;
 #[cfg(test)]
 mod tests;
 
+// These lists need not grow, because other crates can name `commands`, `model` and `rules`.
 pub use capacity::{
     BuddyAllocator, Dimension, FULL, Load, NodeCapacity, Rank, Shortfall, is_small,
 };

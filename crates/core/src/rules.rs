@@ -20,7 +20,7 @@ pub(crate) const RULES_OF_REQUEST_TIMES: u32 = 6;
 /// [`Operation::DeleteAgents`](crate::Operation::DeleteAgents).
 pub const RULES_OF_TOGETHER: u32 = 6;
 /// First version in which the leader names the node that has an agent's HOME. It can also read
-/// [`Operation::AcceptHome`](crate::Operation::AcceptHome).
+/// [`Operation::AcceptHome`](crate::Operation::AcceptHome), and an owner's rule for the HOME.
 pub const RULES_OF_HOME_COPIES: u32 = 7;
 /// First version that can read [`Operation::ChangeFleet`](crate::Operation::ChangeFleet).
 pub const RULES_OF_CHANGES: u32 = 7;
@@ -48,3 +48,9 @@ pub const RULES_OF_BACKUPS: u32 = 8;
 /// First version that can read [`Operation::ReportVersions`](crate::Operation::ReportVersions),
 /// nodes with several versions of a runtime, and agents with a version.
 pub const RULES_OF_VERSIONS: u32 = 8;
+
+/// Returns the version that content needs: `rules` if the content `is_used`, and otherwise the
+/// version of the first release.
+pub(crate) fn needed_if(is_used: bool, rules: u32) -> u32 {
+    if is_used { rules } else { RULES_OF_FIRST_RELEASE }
+}

@@ -179,15 +179,18 @@ impl Node {
     /// since then, the commands are refused, because the caller may have decided with knowledge
     /// that only a current leader has, such as the time at which it last heard from a node.
     ///
+    /// `rules` is the result of [`Node::rules`] against which the caller checked the commands.
+    ///
     /// # Errors
     /// When this node does not lead in that term, or the outcome is not known.
     pub async fn propose(
         &self,
         term: u64,
+        rules: u32,
         commands: &[Command],
     ) -> Result<Vec<Result<Outcome, Rejection>>, ProposeError> {
         let leader = LeaderId { term, node_id: self.id().0 };
-        let batch = Batch(encode_batch(self.rules(), commands).into());
+        let batch = Batch(encode_batch(rules, commands).into());
         let end = Instant::now() + self.inner.patience;
         loop {
             let (responder, answer) = ProgressResponder::complete_only();

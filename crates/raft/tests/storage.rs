@@ -90,7 +90,7 @@ async fn first(dir: &Path) -> Node {
 
 async fn propose(node: &Node, operation: Operation) {
     let command = fleet_core::Command { at: Timestamp(1), request: None, operation };
-    let results = node.propose(node.status().term, &[command]).await.unwrap();
+    let results = node.propose(node.status().term, node.rules(), &[command]).await.unwrap();
     assert!(results.iter().all(Result::is_ok), "{results:?}");
 }
 
@@ -119,7 +119,7 @@ async fn a_proposal_from_another_term_is_refused() {
     let before = digest(&leader);
     let remove = Operation::RemoveNode(RemoveNode { node: NodeId(1) });
     let command = fleet_core::Command { at: Timestamp(1), request: None, operation: remove };
-    let refused = leader.propose(leader.status().term - 1, &[command]).await;
+    let refused = leader.propose(leader.status().term - 1, leader.rules(), &[command]).await;
     assert!(matches!(refused, Err(ProposeError::NotLeader { .. })), "{refused:?}");
     assert_eq!(digest(&leader), before);
     leader.shutdown().await;

@@ -3,20 +3,29 @@
 //!
 //! An entry costs one round to the disks of a quorum, however many commands it holds. So throughput
 //! grows with the number of callers, while a single caller waits for nobody.
+//!
+//! Every command passes through here, so the proposer is the place that refuses a command which a
+//! voter of an older release could not read.
 
-use std::time::{Duration, Instant};
+use std::{
+    collections::BTreeSet,
+    time::{Duration, Instant},
+};
 
 use fleet_core::{
-    Command, Operation, Outcome, Rejection, Request,
+    Command, Operation, Outcome, RULES_OF_TOGETHER, Rejection, Request, State,
     scheduler::{loss_check::LossCheck, planner::Planner},
 };
-use fleet_raft::{Node, ProposeError};
+use fleet_raft::{Node, ProposeError, RaftStatus};
 use fleet_runtime::clock;
 use fleet_types::{NodeId, limits};
 use tokio::sync::{mpsc, oneshot};
 use tonic::{Code, Status};
 
-use fleet_proto::error::{from_rejection, status};
+use fleet_proto::{
+    error::{from_rejection, status},
+    resource,
+};
 
 /// Most commands that may wait. Further callers are told to try again.
 const WAITING_MAX: usize = 8_192;
@@ -81,6 +90,28 @@ pub fn not_leader(leader: Option<NodeId>) -> Status {
     }
 }
 
+/// Returns the status for a call that a voter with an older build could not read.
+pub fn voter_too_old(metadata: &[(&str, &str)]) -> Status {
+    let message = "a voter runs an older version; upgrade all voters first";
+    status(Code::FailedPrecondition, "VOTER_TOO_OLD", message, metadata)
+}
+
+/// Returns the status for an operation that needs newer rules than the `voters` know.
+fn too_old(state: &State, voters: &BTreeSet<NodeId>, operation: &Operation) -> Status {
+    let lacks_batches = |id: &&NodeId| {
+        let report = state.nodes().get(id).and_then(|node| node.report.as_ref());
+        report.is_some_and(|report| report.rules < RULES_OF_TOGETHER)
+    };
+    // Released clients know another reason, or more details, for some calls.
+    match (operation, voters.iter().find(lacks_batches)) {
+        (Operation::CreateAll(_) | Operation::DeleteAgents(_), Some(voter)) => {
+            from_rejection(&Rejection::TooOld(*voter))
+        }
+        (Operation::AcceptHome(op), _) => voter_too_old(&[("agent", &resource::agent(&op.agent))]),
+        _ => voter_too_old(&[]),
+    }
+}
+
 impl Proposer {
     /// Starts the proposing task.
     pub fn start(raft: Node) -> Self {
@@ -95,12 +126,21 @@ impl Proposer {
         Self { term: Some(term), ..self.clone() }
     }
 
+    /// Returns whether all voters can read an operation.
+    ///
+    /// [`Proposer::commit`] checks this itself. Dry runs ask here, and so do tasks that wait
+    /// quietly until the last voter is upgraded.
+    pub fn allows(&self, operation: &Operation) -> bool {
+        operation.min_rules() <= self.raft.rules()
+    }
+
     /// Commits the operation that `build` makes, which takes about `bytes` bytes, and returns the
     /// outcome.
     ///
     /// # Errors
-    /// The refusal; or `UNAVAILABLE` when this node does not lead or is overloaded; or `UNKNOWN`
-    /// when the outcome is not known, and a retry with the same request id is safe.
+    /// The refusal; or `FAILED_PRECONDITION` when a voter is too old for the operation; or
+    /// `UNAVAILABLE` when this node does not lead or is overloaded; or `UNKNOWN` when the outcome
+    /// is not known, and a retry with the same request id is safe.
     pub async fn commit(
         &self,
         request: Option<Request>,
@@ -140,7 +180,8 @@ async fn run(raft: Node, mut queue: mpsc::Receiver<Job>) {
         });
         let count = fits.count().max(1);
         let (mut replies, mut commands) = (Vec::with_capacity(count), Vec::with_capacity(count));
-        let term = raft.status().term;
+        let RaftStatus { term, voters, .. } = raft.status();
+        let rules = raft.rules();
         raft.read(|state| {
             let (planner, loss_check) = (Planner::beside_moves(state), LossCheck::new(state));
             let mut draft = Draft { planner, loss_check };
@@ -154,14 +195,19 @@ async fn run(raft: Node, mut queue: mpsc::Receiver<Job>) {
                     let _ = job.reply.send(Err(not_leader(raft.leader())));
                     continue;
                 }
-                match (job.build)(&mut draft) {
+                let built = match (job.build)(&mut draft) {
+                    Ok(operation) if operation.min_rules() <= rules => Ok(operation),
+                    Ok(operation) => Err(too_old(state, &voters, &operation)),
+                    Err(rejection) => Err(from_rejection(&rejection)),
+                };
+                match built {
                     Ok(operation) => {
                         replies.push(job.reply);
                         commands.push(Command { at, request: job.request, operation });
                     }
-                    Err(rejection) => {
+                    Err(refusal) => {
                         // A caller that hung up does not want its answer.
-                        let _ = job.reply.send(Err(refused(&raft, &rejection)));
+                        let _ = job.reply.send(Err(refused(&raft, refusal)));
                         // End the entry here. The planner still counts the room that it gave to the
                         // refused command, so the other commands need a new plan.
                         break;
@@ -178,7 +224,7 @@ async fn run(raft: Node, mut queue: mpsc::Receiver<Job>) {
             tokio::task::yield_now().await;
             continue;
         }
-        match raft.propose(term, &commands).await {
+        match raft.propose(term, rules, &commands).await {
             Ok(results) => {
                 for (reply, result) in replies.into_iter().zip(results) {
                     // A caller that hung up does not want its answer.
@@ -197,9 +243,9 @@ async fn run(raft: Node, mut queue: mpsc::Receiver<Job>) {
 
 /// Returns the answer to a call that this node's view of the state refuses. If the node no longer
 /// leads, its view may be outdated, so the answer names the leader instead.
-fn refused(raft: &Node, rejection: &Rejection) -> Status {
+fn refused(raft: &Node, refusal: Status) -> Status {
     let leader = raft.leader();
-    if leader == Some(raft.id()) { from_rejection(rejection) } else { not_leader(leader) }
+    if leader == Some(raft.id()) { refusal } else { not_leader(leader) }
 }
 
 fn failed(error: &ProposeError) -> Status {
@@ -212,3 +258,6 @@ fn failed(error: &ProposeError) -> Status {
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

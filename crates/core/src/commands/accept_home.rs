@@ -3,13 +3,14 @@
 //! The permission ends with the next placement. An agent that has a node does not need it, so
 //! nothing changes then.
 
-use fleet_types::{AgentId, Revision, Timestamp};
+use fleet_types::AgentId;
 
 use crate::{
-    commands::Outcome,
+    commands::{Apply, Context, Outcome},
     model::EventKind,
     rejection::Rejection,
-    state::{Moment, State},
+    rules::RULES_OF_HOME_COPIES,
+    state::State,
 };
 
 /// Allows an agent to start with any copy of its HOME.
@@ -19,19 +20,21 @@ pub struct AcceptHome {
     pub agent: AgentId,
 }
 
-pub(crate) fn apply(
-    state: &mut State,
-    revision: Revision,
-    at: Timestamp,
-    op: &AcceptHome,
-) -> Result<Outcome, Rejection> {
-    let mut agent = state.require_agent(&op.agent)?.clone();
-    if agent.placement.is_none() && !agent.takes_any_home {
-        agent.takes_any_home = true;
-        agent.revision = revision;
-        state.put_agent(agent);
-        let now = Moment { at, revision };
-        state.record_event(now, None, Some(op.agent.clone()), EventKind::HomeAccepted);
+impl Apply for AcceptHome {
+    fn min_rules(&self) -> u32 {
+        RULES_OF_HOME_COPIES
     }
-    Ok(Outcome::Done(revision))
+
+    fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
+        let revision = context.revision;
+        let mut agent = state.require_agent(&self.agent)?.clone();
+        if agent.placement.is_none() && !agent.takes_any_home {
+            agent.takes_any_home = true;
+            agent.revision = revision;
+            state.put_agent(agent);
+            let now = context.now();
+            state.record_event(now, None, Some(self.agent.clone()), EventKind::HomeAccepted);
+        }
+        Ok(Outcome::Done(revision))
+    }
 }

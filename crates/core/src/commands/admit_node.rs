@@ -4,13 +4,14 @@
 
 use alloc::string::String;
 
-use fleet_types::{Epoch, NodeId, NodeName, Revision, Timestamp, TokenId, limits::NODES_MAX};
+use fleet_types::{Epoch, NodeId, NodeName, TokenId, limits::NODES_MAX};
 
 use crate::{
-    commands::Outcome,
+    commands::{Apply, Context, Outcome},
     model::{EventKind, Node, NodeAddress, NodeStatus, Role, Schedulable},
     rejection::Rejection,
-    state::{Moment, State},
+    rules::RULES_OF_FIRST_RELEASE,
+    state::State,
 };
 
 /// Admits a node that shows a join token.
@@ -28,69 +29,71 @@ pub struct AdmitNode {
     pub storage: String,
 }
 
-pub(crate) fn apply(
-    state: &mut State,
-    revision: Revision,
-    at: Timestamp,
-    op: &AdmitNode,
-) -> Result<Outcome, Rejection> {
-    let token = state.tokens().get(&op.token).ok_or(Rejection::TokenUnknown)?;
-    if token.secret_sha256 != op.secret_sha256 {
-        return Err(Rejection::TokenUnknown);
+impl Apply for AdmitNode {
+    fn min_rules(&self) -> u32 {
+        RULES_OF_FIRST_RELEASE
     }
-    if token.expires < at {
-        return Err(Rejection::TokenExpired);
+
+    fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
+        let Context { revision, at, .. } = context;
+        let token = state.tokens().get(&self.token).ok_or(Rejection::TokenUnknown)?;
+        if token.secret_sha256 != self.secret_sha256 {
+            return Err(Rejection::TokenUnknown);
+        }
+        if token.expires < at {
+            return Err(Rejection::TokenExpired);
+        }
+        // A node that did not receive the answer asks again with the same data directory. It is the
+        // same node.
+        if let Some(node) = state
+            .nodes()
+            .values()
+            .find(|n| n.storage == self.storage && n.token.as_ref() == Some(&self.token))
+        {
+            return Ok(Outcome::NodeAdmitted { node: node.id, role: node.role });
+        }
+        if token.uses_left == 0 {
+            return Err(Rejection::TokenUsedUp);
+        }
+        if state.nodes().values().any(|n| n.name == self.name) {
+            return Err(Rejection::NodeNameTaken(self.name.clone()));
+        }
+        if state.nodes().len() >= NODES_MAX {
+            return Err(Rejection::LimitReached { what: "nodes", limit: NODES_MAX });
+        }
+        let voters = state.nodes().values().filter(|n| n.role == Role::Voter).count();
+        let role = match token.role {
+            Role::Voter if voters < usize::from(state.placement_policy().voters) => Role::Voter,
+            Role::Voter | Role::Worker => Role::Worker,
+        };
+        // All commands of one log entry have the same index, so only one of them can admit a node.
+        let id = NodeId(revision.0);
+        if state.nodes().contains_key(&id) {
+            return Err(Rejection::NodeNumberTaken(id));
+        }
+        let may_vote = token.role == Role::Voter;
+        let mut token = token.clone();
+        token.uses_left -= 1;
+        token.revision = revision;
+        state.put_token(token);
+        state.put_node(Node {
+            id,
+            name: self.name.clone(),
+            address: self.address.clone(),
+            role,
+            may_vote,
+            storage: self.storage.clone(),
+            token: Some(self.token.clone()),
+            status: NodeStatus::Joining,
+            schedulable: Schedulable::Open,
+            epoch: Epoch(0),
+            hold: None,
+            drain: None,
+            report: None,
+            joined: at,
+            revision,
+        });
+        state.record_event(context.now(), Some(id), None, EventKind::NodeAdmitted { role });
+        Ok(Outcome::NodeAdmitted { node: id, role })
     }
-    // A node that did not receive the answer asks again with the same data directory. It is the
-    // same node.
-    if let Some(node) = state
-        .nodes()
-        .values()
-        .find(|n| n.storage == op.storage && n.token.as_ref() == Some(&op.token))
-    {
-        return Ok(Outcome::NodeAdmitted { node: node.id, role: node.role });
-    }
-    if token.uses_left == 0 {
-        return Err(Rejection::TokenUsedUp);
-    }
-    if state.nodes().values().any(|n| n.name == op.name) {
-        return Err(Rejection::NodeNameTaken(op.name.clone()));
-    }
-    if state.nodes().len() >= NODES_MAX {
-        return Err(Rejection::LimitReached { what: "nodes", limit: NODES_MAX });
-    }
-    let voters = state.nodes().values().filter(|n| n.role == Role::Voter).count();
-    let role = match token.role {
-        Role::Voter if voters < usize::from(state.placement_policy().voters) => Role::Voter,
-        Role::Voter | Role::Worker => Role::Worker,
-    };
-    // All commands of one log entry have the same index, so only one of them can admit a node.
-    let id = NodeId(revision.0);
-    if state.nodes().contains_key(&id) {
-        return Err(Rejection::NodeNumberTaken(id));
-    }
-    let may_vote = token.role == Role::Voter;
-    let mut token = token.clone();
-    token.uses_left -= 1;
-    token.revision = revision;
-    state.put_token(token);
-    state.put_node(Node {
-        id,
-        name: op.name.clone(),
-        address: op.address.clone(),
-        role,
-        may_vote,
-        storage: op.storage.clone(),
-        token: Some(op.token.clone()),
-        status: NodeStatus::Joining,
-        schedulable: Schedulable::Open,
-        epoch: Epoch(0),
-        hold: None,
-        drain: None,
-        report: None,
-        joined: at,
-        revision,
-    });
-    state.record_event(Moment { at, revision }, Some(id), None, EventKind::NodeAdmitted { role });
-    Ok(Outcome::NodeAdmitted { node: id, role })
 }

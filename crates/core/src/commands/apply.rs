@@ -8,8 +8,8 @@ use fleet_types::{Epoch, FleetName, NodeId, Revision, Timestamp};
 
 use crate::{
     commands::{
-        self, Admission, AgentDraft, ChangeFleet, Command, CreateAgents, CreateAll,
-        InstalledRuntimes, Operation, RegisterNode,
+        self, Admission, AgentDraft, ChangeFleet, Command, Context, CreateAgents, CreateAll,
+        InstalledRuntimes, RegisterNode,
     },
     model::{Agent, Node, Role, Wants},
     rejection::Rejection,
@@ -67,7 +67,8 @@ pub fn apply_by(
             Err(Rejection::RequestIdReused(request.id.clone()))
         };
     }
-    let outcome = dispatch(rules, state, revision, command)?;
+    let context = Context { rules, revision, at: command.at };
+    let outcome = command.operation.behaviour().apply(state, context)?;
     state.forget_events();
     if let Some(request) = &command.request {
         let keeps_times = rules >= RULES_OF_REQUEST_TIMES;
@@ -159,64 +160,4 @@ pub fn are_versions_new(node: &Node, installed: &InstalledRuntimes) -> bool {
 /// Returns whether an agent has no version of its runtime yet.
 pub fn is_without_version(agent: &Agent) -> bool {
     commands::report_versions::lacks_version(agent)
-}
-
-fn dispatch(
-    rules: u32,
-    state: &mut State,
-    revision: Revision,
-    command: &Command,
-) -> Result<Outcome, Rejection> {
-    let at = command.at;
-    match &command.operation {
-        Operation::InitCluster(op) => commands::init_cluster::apply(rules, state, revision, at, op),
-        Operation::CreateToken(op) => commands::create_token::apply(state, revision, at, op),
-        Operation::RevokeToken(op) => commands::revoke_token::apply(state, revision, op),
-        Operation::AdmitNode(op) => commands::admit_node::apply(state, revision, at, op),
-        Operation::RegisterNode(op) => commands::register_node::apply(state, revision, at, op),
-        Operation::FenceNode(op) => commands::fence_node::apply(rules, state, revision, at, op),
-        Operation::SetSchedulable(op) => commands::set_schedulable::apply(state, revision, at, op),
-        Operation::HoldNode(op) => commands::hold_node::apply(state, revision, at, op),
-        Operation::SetMovePolicy(op) => commands::set_move_policy::apply(state, revision, op),
-        Operation::RemoveNode(op) => commands::remove_node::apply(state, revision, at, op),
-        Operation::CreateFleet(op) => commands::create_fleet::apply(state, revision, at, op),
-        Operation::DeleteFleet(op) => commands::delete_fleet::apply(state, revision, op),
-        Operation::CreateAgents(op) => commands::create_agents::apply(state, revision, at, op),
-        Operation::SetAgentDesired(op) => commands::set_agent_desired::apply(state, revision, op),
-        Operation::RestartAgent(op) => commands::restart_agent::apply(state, revision, op),
-        Operation::DeleteAgent(op) => commands::delete_agent::apply(rules, state, revision, at, op),
-        Operation::PlaceAgents(op) => commands::place_agents::apply(state, revision, at, op),
-        Operation::ConfirmStopped(op) => {
-            commands::confirm_stopped::apply(rules, state, revision, at, op)
-        }
-        Operation::EvictAgents(op) => commands::evict_agents::apply(state, revision, at, op),
-        Operation::QuarantinePorts(op) => {
-            commands::quarantine_ports::apply(state, revision, at, op)
-        }
-        Operation::ReleasePorts(op) => commands::release_ports::apply(state, revision, at, op),
-        Operation::ReportDoubleRun(op) => {
-            commands::report_double_run::apply(state, revision, at, op)
-        }
-        Operation::ReportParked(op) => commands::report_parked::apply(state, revision, at, op),
-        Operation::ReportRestarted(op) => {
-            commands::report_restarted::apply(state, revision, at, op)
-        }
-        Operation::SetPlacementPolicy(op) => {
-            commands::set_placement_policy::apply(state, revision, op)
-        }
-        Operation::SetRole(op) => commands::set_role::apply(state, revision, at, op),
-        Operation::CreateAll(op) => commands::create_all::apply(state, revision, at, op),
-        Operation::DeleteAgents(op) => {
-            commands::delete_agents::apply(rules, state, revision, at, op)
-        }
-        Operation::AcceptHome(op) => commands::accept_home::apply(state, revision, at, op),
-        Operation::ChangeFleet(op) => commands::change_fleet::apply(rules, state, revision, at, op),
-        Operation::RollAgents(op) => commands::roll_agents::apply(rules, state, revision, at, op),
-        Operation::SteerChange(op) => commands::steer_change::apply(rules, state, revision, at, op),
-        Operation::SetSecret(op) => commands::set_secret::apply(rules, state, revision, at, op),
-        Operation::DeleteSecret(op) => commands::delete_secret::apply(state, revision, op),
-        Operation::NoteBackup(op) => commands::note_backup::apply(state, revision, at, op),
-        Operation::SetNodeAddress(op) => commands::set_node_address::apply(state, revision, op),
-        Operation::ReportVersions(op) => commands::report_versions::apply(state, revision, at, op),
-    }
 }

@@ -12,10 +12,10 @@ use fleet_types::{
 };
 
 use crate::{
-    commands::{Outcome, create_agents, create_fleet},
+    commands::{Apply, Context, Outcome, create_agents, create_fleet},
     model::{Agent, AgentSpec, Change, ChangeState, Fleet, FleetDefinition, Lifecycle, Wants},
     rejection::Rejection,
-    rules::{RULES_OF_JOINED_CHANGES, RULES_OF_SECRET_CHANGES},
+    rules::{RULES_OF_CHANGES, RULES_OF_JOINED_CHANGES, RULES_OF_SECRET_CHANGES, needed_if},
     state::State,
 };
 
@@ -181,41 +181,45 @@ pub(crate) fn begin(
     fleet.revision = revision;
 }
 
-pub(crate) fn apply(
-    rules: u32,
-    state: &mut State,
-    revision: Revision,
-    at: Timestamp,
-    op: &ChangeFleet,
-) -> Result<Outcome, Rejection> {
-    check(state, op)?;
-    let Some(mut fleet) = state.fleets().get(&op.fleet).cloned() else {
-        return Err(Rejection::FleetUnknown(op.fleet.clone()));
-    };
-    let before = definition(&fleet);
-    if !op.agents_only {
-        let has_new_secrets = rules >= RULES_OF_SECRET_CHANGES && fleet.secrets != op.secrets;
-        if fleet.config != op.config || has_new_secrets {
-            renew_settings(rules, &mut fleet, revision, &op.config);
-        }
-        fleet.labels = op.labels.clone();
-        fleet.wants = op.wants.clone();
-        (fleet.ports, fleet.priority) = (op.ports, op.priority);
-        fleet.secrets = op.secrets.clone();
+impl Apply for ChangeFleet {
+    fn min_rules(&self) -> u32 {
+        let is_joined = self.known.is_some() || self.agents_only;
+        let of_fleet = [needed_if(is_joined, RULES_OF_JOINED_CHANGES), self.wants.min_rules()];
+        let of_agents = self.agents.iter().map(|agent| agent.spec.min_rules());
+        of_agents.chain(of_fleet).fold(RULES_OF_CHANGES, u32::max)
     }
-    for ChangedAgent { name, spec, .. } in &op.agents {
-        let id = AgentId { fleet: op.fleet.clone(), agent: name.clone() };
-        let Some(mut agent) = state.agent(&id).cloned() else { continue };
-        let mut spec = spec.clone();
-        keep_version(state, &agent, &mut spec);
-        if **wanted(&agent) == spec {
-            continue;
+
+    fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
+        let Context { rules, revision, at } = context;
+        check(state, self)?;
+        let Some(mut fleet) = state.fleets().get(&self.fleet).cloned() else {
+            return Err(Rejection::FleetUnknown(self.fleet.clone()));
+        };
+        let before = definition(&fleet);
+        if !self.agents_only {
+            let has_new_secrets = rules >= RULES_OF_SECRET_CHANGES && fleet.secrets != self.secrets;
+            if fleet.config != self.config || has_new_secrets {
+                renew_settings(rules, &mut fleet, revision, &self.config);
+            }
+            fleet.labels = self.labels.clone();
+            fleet.wants = self.wants.clone();
+            (fleet.ports, fleet.priority) = (self.ports, self.priority);
+            fleet.secrets = self.secrets.clone();
         }
-        agent.asked = (*agent.spec != spec).then(|| Arc::new(spec));
-        agent.stated = revision;
-        state.put_agent(agent);
+        for ChangedAgent { name, spec, .. } in &self.agents {
+            let id = AgentId { fleet: self.fleet.clone(), agent: name.clone() };
+            let Some(mut agent) = state.agent(&id).cloned() else { continue };
+            let mut spec = spec.clone();
+            keep_version(state, &agent, &mut spec);
+            if **wanted(&agent) == spec {
+                continue;
+            }
+            agent.asked = (*agent.spec != spec).then(|| Arc::new(spec));
+            agent.stated = revision;
+            state.put_agent(agent);
+        }
+        begin(rules, state, &mut fleet, revision, at, self.at_once, before);
+        state.put_fleet(fleet);
+        Ok(Outcome::Done(revision))
     }
-    begin(rules, state, &mut fleet, revision, at, op.at_once, before);
-    state.put_fleet(fleet);
-    Ok(Outcome::Done(revision))
 }

@@ -2,14 +2,14 @@
 //!
 //! An agent that was being deleted is gone now. An agent that was moving gets its next placement.
 
-use fleet_types::{AgentId, Epoch, Generation, NodeId, Revision, Timestamp};
+use fleet_types::{AgentId, Epoch, Generation, NodeId};
 
 use crate::{
-    commands::Outcome,
+    commands::{Apply, Context, Outcome},
     model::{Evidence, HomeMode, HomeSource, Lifecycle},
     rejection::Rejection,
-    rules::RULES_OF_HOME_COPIES,
-    state::{Moment, State},
+    rules::{RULES_OF_FIRST_RELEASE, RULES_OF_HOME_COPIES},
+    state::State,
 };
 
 /// Confirms that an agent has stopped on its node.
@@ -27,38 +27,39 @@ pub struct ConfirmStopped {
     pub next: Option<NodeId>,
 }
 
-pub(crate) fn apply(
-    rules: u32,
-    state: &mut State,
-    revision: Revision,
-    at: Timestamp,
-    op: &ConfirmStopped,
-) -> Result<Outcome, Rejection> {
-    state.require_epoch(op.node, op.epoch)?;
-    let agent = state.require_agent(&op.agent)?;
-    let placement = agent.placement.as_ref().filter(|placement| placement.node == op.node);
-    let Some(placement) = placement.filter(|_| agent.generation == op.generation) else {
-        let current = agent.generation;
-        return Err(Rejection::StaleGeneration { agent: op.agent.clone(), current });
-    };
-    let deleting = agent.lifecycle == Lifecycle::Deleting;
-    let home_follows = agent.spec.wants.home.mode() != HomeMode::Local;
-    if !deleting && !placement.evicting {
-        return Err(Rejection::NotStopping(op.agent.clone()));
+impl Apply for ConfirmStopped {
+    fn min_rules(&self) -> u32 {
+        RULES_OF_FIRST_RELEASE
     }
-    let now = Moment { at, revision };
-    state.unplace(&op.agent, Evidence::ConfirmedEmpty, now);
-    if deleting {
-        state.remove_agent(rules, &op.agent, now);
-        return Ok(Outcome::Done(revision));
+
+    fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
+        let Context { rules, revision, .. } = context;
+        state.require_epoch(self.node, self.epoch)?;
+        let agent = state.require_agent(&self.agent)?;
+        let placement = agent.placement.as_ref().filter(|placement| placement.node == self.node);
+        let Some(placement) = placement.filter(|_| agent.generation == self.generation) else {
+            let current = agent.generation;
+            return Err(Rejection::StaleGeneration { agent: self.agent.clone(), current });
+        };
+        let deleting = agent.lifecycle == Lifecycle::Deleting;
+        let home_follows = agent.spec.wants.home.mode() != HomeMode::Local;
+        if !deleting && !placement.evicting {
+            return Err(Rejection::NotStopping(self.agent.clone()));
+        }
+        let now = context.now();
+        state.unplace(&self.agent, Evidence::ConfirmedEmpty, now);
+        if deleting {
+            state.remove_agent(rules, &self.agent, now);
+            return Ok(Outcome::Done(revision));
+        }
+        if rules >= RULES_OF_HOME_COPIES {
+            state.note_left(&self.agent, &Evidence::ConfirmedEmpty, now);
+        }
+        state.place(&self.agent, self.next, now);
+        if rules >= RULES_OF_HOME_COPIES && home_follows {
+            let source = HomeSource { node: self.node, behind_ms: 0 };
+            state.note_home_source(&self.agent, source, now);
+        }
+        Ok(Outcome::Done(revision))
     }
-    if rules >= RULES_OF_HOME_COPIES {
-        state.note_left(&op.agent, &Evidence::ConfirmedEmpty, now);
-    }
-    state.place(&op.agent, op.next, now);
-    if rules >= RULES_OF_HOME_COPIES && home_follows {
-        let source = HomeSource { node: op.node, behind_ms: 0 };
-        state.note_home_source(&op.agent, source, now);
-    }
-    Ok(Outcome::Done(revision))
 }

@@ -10,9 +10,10 @@ use fleet_types::{
 };
 
 use crate::{
-    commands::{Admission, Outcome, admission},
+    commands::{Admission, Apply, Context, Outcome, admission},
     model::{Agent, AgentSpec, Desired, Evidence, Lifecycle, Wants},
     rejection::Rejection,
+    rules::RULES_OF_FIRST_RELEASE,
     state::{Moment, State},
 };
 
@@ -40,15 +41,19 @@ pub struct CreateAgents {
     pub admission: Admission,
 }
 
-pub(crate) fn apply(
-    state: &mut State,
-    revision: Revision,
-    at: Timestamp,
-    op: &CreateAgents,
-) -> Result<Outcome, Rejection> {
-    check_all(state, op)?;
-    make(state, Moment { at, revision }, &op.fleet, &op.agents)?;
-    Ok(Outcome::Done(revision))
+impl Apply for CreateAgents {
+    fn min_rules(&self) -> u32 {
+        self.agents
+            .iter()
+            .map(|draft| draft.spec.min_rules())
+            .fold(RULES_OF_FIRST_RELEASE, u32::max)
+    }
+
+    fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
+        check_all(state, self)?;
+        make(state, context.now(), &self.fleet, &self.agents)?;
+        Ok(Outcome::Done(context.revision))
+    }
 }
 
 /// Creates checked agents of a fleet.

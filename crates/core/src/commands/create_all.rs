@@ -3,14 +3,17 @@
 use alloc::{collections::BTreeSet, vec::Vec};
 
 use fleet_types::{
-    FleetName, Revision, Timestamp,
+    FleetName,
     limits::{AGENTS_PER_PLAN_MAX, FLEETS_MAX},
 };
 
 use crate::{
-    commands::{Admission, AgentDraft, CreateFleet, Outcome, create_agents, create_fleet},
+    commands::{
+        Admission, AgentDraft, Apply, Context, CreateFleet, Outcome, create_agents, create_fleet,
+    },
     rejection::Rejection,
-    state::{Moment, State},
+    rules::RULES_OF_TOGETHER,
+    state::State,
 };
 
 /// Creates all these fleets and agents, or none.
@@ -24,23 +27,28 @@ pub struct CreateAll {
     pub admission: Admission,
 }
 
-pub(crate) fn apply(
-    state: &mut State,
-    revision: Revision,
-    at: Timestamp,
-    op: &CreateAll,
-) -> Result<Outcome, Rejection> {
-    check(state, op)?;
-    if state.cluster().is_none() {
-        return Err(Rejection::NoCluster);
+impl Apply for CreateAll {
+    fn min_rules(&self) -> u32 {
+        let of_fleets = self.fleets.iter().map(CreateFleet::min_rules);
+        let drafts = self.agents.iter().flat_map(|(_, drafts)| drafts);
+        let of_agents = drafts.map(|draft| draft.spec.min_rules());
+        of_fleets.chain(of_agents).fold(RULES_OF_TOGETHER, u32::max)
     }
-    for fleet in &op.fleets {
-        create_fleet::make(state, revision, at, fleet);
+
+    fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
+        let Context { revision, at, .. } = context;
+        check(state, self)?;
+        if state.cluster().is_none() {
+            return Err(Rejection::NoCluster);
+        }
+        for fleet in &self.fleets {
+            create_fleet::make(state, revision, at, fleet);
+        }
+        for (fleet, drafts) in &self.agents {
+            create_agents::make(state, context.now(), fleet, drafts)?;
+        }
+        Ok(Outcome::Done(revision))
     }
-    for (fleet, drafts) in &op.agents {
-        create_agents::make(state, Moment { at, revision }, fleet, drafts)?;
-    }
-    Ok(Outcome::Done(revision))
 }
 
 /// Returns the first reason why the fleets and agents cannot be made.

@@ -8,9 +8,10 @@ use fleet_types::{
 };
 
 use crate::{
-    commands::Outcome,
+    commands::{Apply, Context, Outcome},
     model::{Fleet, Wants},
     rejection::Rejection,
+    rules::{RULES_OF_SECRETS, needed_if},
     state::State,
 };
 
@@ -33,15 +34,18 @@ pub struct CreateFleet {
     pub secrets: Vec<SecretName>,
 }
 
-pub(crate) fn apply(
-    state: &mut State,
-    revision: Revision,
-    at: Timestamp,
-    op: &CreateFleet,
-) -> Result<Outcome, Rejection> {
-    check(state, op)?;
-    make(state, revision, at, op);
-    Ok(Outcome::Done(revision))
+impl Apply for CreateFleet {
+    fn min_rules(&self) -> u32 {
+        let of_secrets = needed_if(!self.secrets.is_empty(), RULES_OF_SECRETS);
+        of_secrets.max(self.wants.min_rules())
+    }
+
+    fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
+        let Context { revision, at, .. } = context;
+        check(state, self)?;
+        make(state, revision, at, self);
+        Ok(Outcome::Done(revision))
+    }
 }
 
 /// Returns the first reason why the fleet cannot be created.

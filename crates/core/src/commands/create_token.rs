@@ -1,14 +1,15 @@
 //! Creates a join token.
 
 use fleet_types::{
-    Revision, Timestamp, TokenId,
+    TokenId,
     limits::{TOKEN_TTL_MS_MAX, TOKEN_USES_MAX, TOKENS_MAX},
 };
 
 use crate::{
-    commands::Outcome,
+    commands::{Apply, Context, Outcome},
     model::{JoinToken, Role},
     rejection::Rejection,
+    rules::RULES_OF_FIRST_RELEASE,
     state::State,
 };
 
@@ -27,39 +28,41 @@ pub struct CreateToken {
     pub uses: u32,
 }
 
-pub(crate) fn apply(
-    state: &mut State,
-    revision: Revision,
-    at: Timestamp,
-    op: &CreateToken,
-) -> Result<Outcome, Rejection> {
-    let ttl_fits = (1_000..=TOKEN_TTL_MS_MAX).contains(&op.ttl_ms);
-    if !ttl_fits || !(1..=TOKEN_USES_MAX).contains(&op.uses) {
-        return Err(Rejection::TokenTerms);
+impl Apply for CreateToken {
+    fn min_rules(&self) -> u32 {
+        RULES_OF_FIRST_RELEASE
     }
-    if state.tokens().contains_key(&op.token) {
-        return Err(Rejection::TokenExists(op.token.clone()));
+
+    fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
+        let Context { revision, at, .. } = context;
+        let ttl_fits = (1_000..=TOKEN_TTL_MS_MAX).contains(&self.ttl_ms);
+        if !ttl_fits || !(1..=TOKEN_USES_MAX).contains(&self.uses) {
+            return Err(Rejection::TokenTerms);
+        }
+        if state.tokens().contains_key(&self.token) {
+            return Err(Rejection::TokenExists(self.token.clone()));
+        }
+        let spent: alloc::vec::Vec<_> = state
+            .tokens()
+            .values()
+            .filter(|token| token.expires < at)
+            .map(|token| token.id.clone())
+            .collect();
+        if state.tokens().len() - spent.len() >= TOKENS_MAX {
+            return Err(Rejection::LimitReached { what: "join tokens", limit: TOKENS_MAX });
+        }
+        for token in spent {
+            state.remove_token(&token);
+        }
+        state.put_token(JoinToken {
+            id: self.token.clone(),
+            secret_sha256: self.secret_sha256,
+            role: self.role,
+            expires: at.plus_ms(self.ttl_ms),
+            uses_left: self.uses,
+            created: at,
+            revision,
+        });
+        Ok(Outcome::Done(revision))
     }
-    let spent: alloc::vec::Vec<_> = state
-        .tokens()
-        .values()
-        .filter(|token| token.expires < at)
-        .map(|token| token.id.clone())
-        .collect();
-    if state.tokens().len() - spent.len() >= TOKENS_MAX {
-        return Err(Rejection::LimitReached { what: "join tokens", limit: TOKENS_MAX });
-    }
-    for token in spent {
-        state.remove_token(&token);
-    }
-    state.put_token(JoinToken {
-        id: op.token.clone(),
-        secret_sha256: op.secret_sha256,
-        role: op.role,
-        expires: at.plus_ms(op.ttl_ms),
-        uses_left: op.uses,
-        created: at,
-        revision,
-    });
-    Ok(Outcome::Done(revision))
 }

@@ -3,13 +3,14 @@
 //! A running agent must stop first, so its record stays until the host confirms that. A repeated
 //! deletion changes nothing.
 
-use fleet_types::{AgentId, Revision, Timestamp};
+use fleet_types::AgentId;
 
 use crate::{
-    commands::Outcome,
+    commands::{Apply, Context, Outcome},
     model::Lifecycle,
     rejection::Rejection,
-    state::{Moment, State},
+    rules::RULES_OF_FIRST_RELEASE,
+    state::State,
 };
 
 /// Deletes an agent.
@@ -19,20 +20,21 @@ pub struct DeleteAgent {
     pub agent: AgentId,
 }
 
-pub(crate) fn apply(
-    rules: u32,
-    state: &mut State,
-    revision: Revision,
-    at: Timestamp,
-    op: &DeleteAgent,
-) -> Result<Outcome, Rejection> {
-    let mut agent = state.require_agent(&op.agent)?.clone();
-    if agent.placement.is_none() {
-        state.remove_agent(rules, &op.agent, Moment { at, revision });
-    } else if agent.lifecycle == Lifecycle::Live {
-        agent.lifecycle = Lifecycle::Deleting;
-        agent.revision = revision;
-        state.put_agent(agent);
+impl Apply for DeleteAgent {
+    fn min_rules(&self) -> u32 {
+        RULES_OF_FIRST_RELEASE
     }
-    Ok(Outcome::Done(revision))
+
+    fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
+        let Context { rules, revision, .. } = context;
+        let mut agent = state.require_agent(&self.agent)?.clone();
+        if agent.placement.is_none() {
+            state.remove_agent(rules, &self.agent, context.now());
+        } else if agent.lifecycle == Lifecycle::Live {
+            agent.lifecycle = Lifecycle::Deleting;
+            agent.revision = revision;
+            state.put_agent(agent);
+        }
+        Ok(Outcome::Done(revision))
+    }
 }

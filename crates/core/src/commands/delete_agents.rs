@@ -3,11 +3,12 @@
 
 use alloc::vec::Vec;
 
-use fleet_types::{AgentId, Revision, Timestamp, limits::AGENTS_PER_CALL_MAX};
+use fleet_types::{AgentId, limits::AGENTS_PER_CALL_MAX};
 
 use crate::{
-    commands::{DeleteAgent, Outcome, delete_agent},
+    commands::{Apply, Context, DeleteAgent, Outcome},
     rejection::Rejection,
+    rules::RULES_OF_TOGETHER,
     state::State,
 };
 
@@ -18,20 +19,23 @@ pub struct DeleteAgents {
     pub agents: Vec<AgentId>,
 }
 
-pub(crate) fn apply(
-    rules: u32,
-    state: &mut State,
-    revision: Revision,
-    at: Timestamp,
-    op: &DeleteAgents,
-) -> Result<Outcome, Rejection> {
-    if op.agents.len() > AGENTS_PER_CALL_MAX {
-        return Err(Rejection::LimitReached { what: "agents a call", limit: AGENTS_PER_CALL_MAX });
+impl Apply for DeleteAgents {
+    fn min_rules(&self) -> u32 {
+        RULES_OF_TOGETHER
     }
-    for agent in &op.agents {
-        if state.agent(agent).is_some() {
-            delete_agent::apply(rules, state, revision, at, &DeleteAgent { agent: agent.clone() })?;
+
+    fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
+        if self.agents.len() > AGENTS_PER_CALL_MAX {
+            return Err(Rejection::LimitReached {
+                what: "agents a call",
+                limit: AGENTS_PER_CALL_MAX,
+            });
         }
+        for agent in &self.agents {
+            if state.agent(agent).is_some() {
+                DeleteAgent { agent: agent.clone() }.apply(state, context)?;
+            }
+        }
+        Ok(Outcome::Done(context.revision))
     }
-    Ok(Outcome::Done(revision))
 }

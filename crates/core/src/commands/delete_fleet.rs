@@ -1,8 +1,13 @@
 //! Deletes a fleet that has no agents.
 
-use fleet_types::{FleetName, Revision};
+use fleet_types::FleetName;
 
-use crate::{commands::Outcome, rejection::Rejection, state::State};
+use crate::{
+    commands::{Apply, Context, Outcome},
+    rejection::Rejection,
+    rules::RULES_OF_FIRST_RELEASE,
+    state::State,
+};
 
 /// Deletes a fleet without agents.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -11,17 +16,19 @@ pub struct DeleteFleet {
     pub fleet: FleetName,
 }
 
-pub(crate) fn apply(
-    state: &mut State,
-    revision: Revision,
-    op: &DeleteFleet,
-) -> Result<Outcome, Rejection> {
-    if !state.fleets().contains_key(&op.fleet) {
-        return Err(Rejection::FleetUnknown(op.fleet.clone()));
+impl Apply for DeleteFleet {
+    fn min_rules(&self) -> u32 {
+        RULES_OF_FIRST_RELEASE
     }
-    if state.fleet_agents(&op.fleet).next().is_some() {
-        return Err(Rejection::FleetNotEmpty(op.fleet.clone()));
+
+    fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
+        if !state.fleets().contains_key(&self.fleet) {
+            return Err(Rejection::FleetUnknown(self.fleet.clone()));
+        }
+        if state.fleet_agents(&self.fleet).next().is_some() {
+            return Err(Rejection::FleetNotEmpty(self.fleet.clone()));
+        }
+        state.remove_fleet(&self.fleet);
+        Ok(Outcome::Done(context.revision))
     }
-    state.remove_fleet(&op.fleet);
-    Ok(Outcome::Done(revision))
 }

@@ -1,8 +1,13 @@
 //! Deletes a secret that no fleet names.
 
-use fleet_types::{FleetName, Revision, SecretName};
+use fleet_types::{FleetName, SecretName};
 
-use crate::{commands::Outcome, rejection::Rejection, state::State};
+use crate::{
+    commands::{Apply, Context, Outcome},
+    rejection::Rejection,
+    rules::RULES_OF_SECRETS,
+    state::State,
+};
 
 /// Deletes a secret.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -13,18 +18,20 @@ pub struct DeleteSecret {
     pub name: SecretName,
 }
 
-pub(crate) fn apply(
-    state: &mut State,
-    revision: Revision,
-    op: &DeleteSecret,
-) -> Result<Outcome, Rejection> {
-    let (fleet, name) = (op.fleet.clone(), op.name.clone());
-    if state.secret(&fleet, &name).is_none() {
-        return Err(Rejection::SecretUnknown { fleet, name });
+impl Apply for DeleteSecret {
+    fn min_rules(&self) -> u32 {
+        RULES_OF_SECRETS
     }
-    if state.fleets().get(&fleet).is_some_and(|of| of.secrets.contains(&name)) {
-        return Err(Rejection::SecretInUse { fleet, name });
+
+    fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
+        let (fleet, name) = (self.fleet.clone(), self.name.clone());
+        if state.secret(&fleet, &name).is_none() {
+            return Err(Rejection::SecretUnknown { fleet, name });
+        }
+        if state.fleets().get(&fleet).is_some_and(|of| of.secrets.contains(&name)) {
+            return Err(Rejection::SecretInUse { fleet, name });
+        }
+        state.remove_secret(&fleet, &name);
+        Ok(Outcome::Done(context.revision))
     }
-    state.remove_secret(&fleet, &name);
-    Ok(Outcome::Done(revision))
 }

@@ -5,12 +5,13 @@
 
 use alloc::vec::Vec;
 
-use fleet_types::{AgentId, Generation, NodeId, Revision, Timestamp, limits::EVICTIONS_MAX};
+use fleet_types::{AgentId, Generation, NodeId, limits::EVICTIONS_MAX};
 
 use crate::{
-    commands::Outcome,
+    commands::{Apply, Context, Outcome},
     model::{Cause, EventKind, Lifecycle},
     rejection::Rejection,
+    rules::RULES_OF_FIRST_RELEASE,
     state::{Moment, State},
 };
 
@@ -34,23 +35,24 @@ pub struct EvictAgents {
     pub cause: Cause,
 }
 
-pub(crate) fn apply(
-    state: &mut State,
-    revision: Revision,
-    at: Timestamp,
-    op: &EvictAgents,
-) -> Result<Outcome, Rejection> {
-    if op.agents.len() > EVICTIONS_MAX {
-        return Err(Rejection::LimitReached { what: "evictions", limit: EVICTIONS_MAX });
+impl Apply for EvictAgents {
+    fn min_rules(&self) -> u32 {
+        RULES_OF_FIRST_RELEASE
     }
-    let now = Moment { at, revision };
-    for eviction in &op.agents {
-        let agent = state.agent(&eviction.agent);
-        if agent.is_some_and(|agent| agent.generation == eviction.generation) {
-            evict(state, &eviction.agent, eviction.to, op.cause, now);
+
+    fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
+        if self.agents.len() > EVICTIONS_MAX {
+            return Err(Rejection::LimitReached { what: "evictions", limit: EVICTIONS_MAX });
         }
+        let now = context.now();
+        for eviction in &self.agents {
+            let agent = state.agent(&eviction.agent);
+            if agent.is_some_and(|agent| agent.generation == eviction.generation) {
+                evict(state, &eviction.agent, eviction.to, self.cause, now);
+            }
+        }
+        Ok(Outcome::Done(context.revision))
     }
-    Ok(Outcome::Done(revision))
 }
 
 /// Asks an agent to leave its node, unless it is already leaving or being deleted.

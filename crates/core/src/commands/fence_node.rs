@@ -8,14 +8,14 @@
 
 use alloc::{collections::BTreeMap, vec::Vec};
 
-use fleet_types::{AgentClass, AgentId, Epoch, NodeId, Revision, Timestamp};
+use fleet_types::{AgentClass, AgentId, Epoch, NodeId};
 
 use crate::{
-    commands::Outcome,
+    commands::{Apply, Context, Outcome},
     model::{EventKind, Evidence, HomePlan, Lifecycle, NodeStatus},
     rejection::Rejection,
     rules::RULES_OF_HOME_COPIES,
-    state::{Moment, State, recovery::Certainty},
+    state::{State, recovery::Certainty},
 };
 
 /// Fences a node.
@@ -37,72 +37,74 @@ pub struct FenceNode {
     pub homes: HomePlan,
 }
 
-pub(crate) fn apply(
-    rules: u32,
-    state: &mut State,
-    revision: Revision,
-    at: Timestamp,
-    op: &FenceNode,
-) -> Result<Outcome, Rejection> {
-    let mut node = state.require_epoch(op.node, op.epoch)?.clone();
-    let again = node.status == NodeStatus::Fenced && op.reach > AgentClass::Strict;
-    if !(again || node.status == NodeStatus::Active) {
-        return Err(Rejection::StaleEpoch { node: op.node, current: node.epoch });
-    }
-    if node.status == NodeStatus::Active {
-        node.epoch = node.epoch.next();
-        node.status = NodeStatus::Fenced;
-        node.hold = None;
-        node.revision = revision;
-        state.put_node(node);
+impl Apply for FenceNode {
+    fn min_rules(&self) -> u32 {
+        self.homes.min_rules()
     }
 
-    match op.reach {
-        AgentClass::Strict => {}
-        AgentClass::Sticky => state.account_for(op.node, Certainty::Silent, revision),
-        AgentClass::Pinned => state.account_for(op.node, Certainty::Ended, revision),
-    }
+    fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
+        let Context { rules, revision, .. } = context;
+        let mut node = state.require_epoch(self.node, self.epoch)?.clone();
+        let again = node.status == NodeStatus::Fenced && self.reach > AgentClass::Strict;
+        if !(again || node.status == NodeStatus::Active) {
+            return Err(Rejection::StaleEpoch { node: self.node, current: node.epoch });
+        }
+        if node.status == NodeStatus::Active {
+            node.epoch = node.epoch.next();
+            node.status = NodeStatus::Fenced;
+            node.hold = None;
+            node.revision = revision;
+            state.put_node(node);
+        }
 
-    let moves: BTreeMap<&AgentId, NodeId> = op.moves.iter().map(|(a, n)| (a, *n)).collect();
-    let gone = |id: &&AgentId| state.agent(id).is_some_and(|a| a.spec.class <= op.reach);
-    let lost: Vec<AgentId> = state.placed_on(op.node).filter(gone).cloned().collect();
-    let now = Moment { at, revision };
-    let (evidence, agents) = (op.evidence.clone(), lost.len() as u64);
-    state.record_event(now, Some(op.node), None, EventKind::NodeFenced { evidence, agents });
-    let mut left_out = Vec::new();
-    for id in lost {
-        state.unplace(&id, op.evidence.clone(), now);
-        if rules >= RULES_OF_HOME_COPIES {
-            state.note_left(&id, &op.evidence, now);
+        match self.reach {
+            AgentClass::Strict => {}
+            AgentClass::Sticky => state.account_for(self.node, Certainty::Silent, revision),
+            AgentClass::Pinned => state.account_for(self.node, Certainty::Ended, revision),
         }
-        let deleting = state.agent(&id).is_some_and(|a| a.lifecycle == Lifecycle::Deleting);
-        match moves.get(&id) {
-            _ if deleting => state.remove_agent(rules, &id, now),
-            None => left_out.push(id),
-            node => state.place(&id, node.copied(), now),
-        }
-    }
-    // Look for the reason only after all other agents have their placements, because these use up
-    // room.
-    for id in left_out {
-        match (op.paused, op.homes.waiting.get(&id)) {
-            (true, _) => state.hold(&id, now),
-            (false, Some(reason)) => state.wait(&id, *reason, now),
-            (false, None) => state.place(&id, None, now),
-        }
-    }
-    if !op.paused {
-        // Agents that an earlier fence left waiting for this node may move now.
-        let held: Vec<AgentId> = state.held_for(op.node).map(|agent| agent.id.clone()).collect();
-        for id in held {
-            match op.homes.waiting.get(&id) {
-                Some(reason) => state.wait(&id, *reason, now),
-                None => state.place(&id, moves.get(&id).copied(), now),
+
+        let moves: BTreeMap<&AgentId, NodeId> = self.moves.iter().map(|(a, n)| (a, *n)).collect();
+        let gone = |id: &&AgentId| state.agent(id).is_some_and(|a| a.spec.class <= self.reach);
+        let lost: Vec<AgentId> = state.placed_on(self.node).filter(gone).cloned().collect();
+        let now = context.now();
+        let (evidence, agents) = (self.evidence.clone(), lost.len() as u64);
+        state.record_event(now, Some(self.node), None, EventKind::NodeFenced { evidence, agents });
+        let mut left_out = Vec::new();
+        for id in lost {
+            state.unplace(&id, self.evidence.clone(), now);
+            if rules >= RULES_OF_HOME_COPIES {
+                state.note_left(&id, &self.evidence, now);
+            }
+            let deleting = state.agent(&id).is_some_and(|a| a.lifecycle == Lifecycle::Deleting);
+            match moves.get(&id) {
+                _ if deleting => state.remove_agent(rules, &id, now),
+                None => left_out.push(id),
+                node => state.place(&id, node.copied(), now),
             }
         }
+        // Look for the reason only after all other agents have their placements, because these use
+        // up room.
+        for id in left_out {
+            match (self.paused, self.homes.waiting.get(&id)) {
+                (true, _) => state.hold(&id, now),
+                (false, Some(reason)) => state.wait(&id, *reason, now),
+                (false, None) => state.place(&id, None, now),
+            }
+        }
+        if !self.paused {
+            // Agents that an earlier fence left waiting for this node may move now.
+            let held: Vec<AgentId> =
+                state.held_for(self.node).map(|agent| agent.id.clone()).collect();
+            for id in held {
+                match self.homes.waiting.get(&id) {
+                    Some(reason) => state.wait(&id, *reason, now),
+                    None => state.place(&id, moves.get(&id).copied(), now),
+                }
+            }
+        }
+        for (id, source) in &self.homes.sources {
+            state.note_home_source(id, *source, now);
+        }
+        Ok(Outcome::Done(revision))
     }
-    for (id, source) in &op.homes.sources {
-        state.note_home_source(id, *source, now);
-    }
-    Ok(Outcome::Done(revision))
 }

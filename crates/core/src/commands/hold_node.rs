@@ -5,13 +5,14 @@
 //! therefore ends in two steps: first the node gets no more long leases, and later the leader sees
 //! that the last one is over.
 
-use fleet_types::{NodeId, Revision, Timestamp, limits};
+use fleet_types::{NodeId, Revision, limits};
 
 use crate::{
-    commands::Outcome,
+    commands::{Apply, Context, Outcome},
     model::{EventKind, Hold, NodeStatus},
     rejection::Rejection,
-    state::{Moment, State},
+    rules::RULES_OF_FIRST_RELEASE,
+    state::State,
 };
 
 /// Changes the hold of a node.
@@ -40,43 +41,45 @@ pub enum HoldChange {
     },
 }
 
-pub(crate) fn apply(
-    state: &mut State,
-    revision: Revision,
-    at: Timestamp,
-    op: &HoldNode,
-) -> Result<Outcome, Rejection> {
-    let mut node = state.require_node(op.node)?.clone();
-    node.hold = match (op.change, node.hold) {
-        (HoldChange::Set { lease_ms }, old) => {
-            if !limits::HOLD_MS.contains(&lease_ms) {
-                return Err(Rejection::HoldLength(lease_ms));
-            }
-            if node.status != NodeStatus::Active {
-                return Err(Rejection::NodeNotActive(op.node));
-            }
-            // The node may still have a longer lease from an earlier hold.
-            let lease_ms = old.map_or(lease_ms, |old| old.lease_ms.max(lease_ms));
-            Some(Hold { lease_ms, since: revision, ending: false })
-        }
-        (_, None) => return Err(Rejection::NotHeld(op.node)),
-        (HoldChange::Release, Some(hold)) => Some(Hold { ending: true, ..hold }),
-        (HoldChange::End { since }, Some(hold)) => {
-            if hold.since != since || !hold.ending {
-                return Err(Rejection::StaleHold(op.node));
-            }
-            None
-        }
-    };
-    node.revision = revision;
-    let what = match node.hold {
-        Some(Hold { ending: true, .. }) => None,
-        Some(Hold { lease_ms, .. }) => Some(EventKind::NodeHeld { lease_ms }),
-        None => Some(EventKind::HoldEnded),
-    };
-    state.put_node(node);
-    if let Some(what) = what {
-        state.record_event(Moment { at, revision }, Some(op.node), None, what);
+impl Apply for HoldNode {
+    fn min_rules(&self) -> u32 {
+        RULES_OF_FIRST_RELEASE
     }
-    Ok(Outcome::Done(revision))
+
+    fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
+        let revision = context.revision;
+        let mut node = state.require_node(self.node)?.clone();
+        node.hold = match (self.change, node.hold) {
+            (HoldChange::Set { lease_ms }, old) => {
+                if !limits::HOLD_MS.contains(&lease_ms) {
+                    return Err(Rejection::HoldLength(lease_ms));
+                }
+                if node.status != NodeStatus::Active {
+                    return Err(Rejection::NodeNotActive(self.node));
+                }
+                // The node may still have a longer lease from an earlier hold.
+                let lease_ms = old.map_or(lease_ms, |old| old.lease_ms.max(lease_ms));
+                Some(Hold { lease_ms, since: revision, ending: false })
+            }
+            (_, None) => return Err(Rejection::NotHeld(self.node)),
+            (HoldChange::Release, Some(hold)) => Some(Hold { ending: true, ..hold }),
+            (HoldChange::End { since }, Some(hold)) => {
+                if hold.since != since || !hold.ending {
+                    return Err(Rejection::StaleHold(self.node));
+                }
+                None
+            }
+        };
+        node.revision = revision;
+        let what = match node.hold {
+            Some(Hold { ending: true, .. }) => None,
+            Some(Hold { lease_ms, .. }) => Some(EventKind::NodeHeld { lease_ms }),
+            None => Some(EventKind::HoldEnded),
+        };
+        state.put_node(node);
+        if let Some(what) = what {
+            state.record_event(context.now(), Some(self.node), None, what);
+        }
+        Ok(Outcome::Done(revision))
+    }
 }

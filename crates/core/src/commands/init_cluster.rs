@@ -3,18 +3,18 @@
 use alloc::string::String;
 
 use fleet_types::{
-    ClusterId, Epoch, LeaseProfile, NodeId, NodeName, Revision, Timestamp,
+    ClusterId, Epoch, LeaseProfile, NodeId, NodeName, Timestamp,
     limits::{AGENT_UIDS, EARLIER_AGENT_UIDS},
 };
 
 use crate::{
-    commands::Outcome,
+    commands::{Apply, Context, Outcome},
     model::{
         Cluster, MovePolicy, Node, NodeAddress, NodeStatus, PlacementPolicy, Recovery, Role,
         Schedulable,
     },
     rejection::Rejection,
-    rules::RULES_OF_UIDS,
+    rules::{RULES_OF_FIRST_RELEASE, RULES_OF_UIDS},
     state::State,
 };
 
@@ -35,47 +35,48 @@ pub struct InitCluster {
     pub storage: String,
 }
 
-pub(crate) fn apply(
-    rules: u32,
-    state: &mut State,
-    revision: Revision,
-    at: Timestamp,
-    op: &InitCluster,
-) -> Result<Outcome, Rejection> {
-    if state.cluster().is_some() {
-        return Err(Rejection::ClusterExists);
+impl Apply for InitCluster {
+    fn min_rules(&self) -> u32 {
+        RULES_OF_FIRST_RELEASE
     }
-    // An older cluster keeps the range of uids that it began with.
-    let uids = if rules >= RULES_OF_UIDS { AGENT_UIDS } else { EARLIER_AGENT_UIDS };
-    state.put_cluster(Cluster {
-        id: op.cluster.clone(),
-        profile: op.profile,
-        next_uid: *uids.start(),
-        moves: MovePolicy::default(),
-        placement: PlacementPolicy::default(),
-        created: at,
-        backed_up: Timestamp(0),
-        recovery: Recovery::default(),
-        revision,
-    });
-    state.put_node(Node {
-        id: op.node,
-        name: op.name.clone(),
-        address: op.address.clone(),
-        role: Role::Voter,
-        may_vote: true,
-        storage: op.storage.clone(),
-        token: None,
-        status: NodeStatus::Joining,
-        schedulable: Schedulable::Open,
-        epoch: Epoch(0),
-        hold: None,
-        drain: None,
-        report: None,
-        joined: at,
-        revision,
-    });
-    Ok(Outcome::Done(revision))
+
+    fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
+        let Context { rules, revision, at } = context;
+        if state.cluster().is_some() {
+            return Err(Rejection::ClusterExists);
+        }
+        // An older cluster keeps the range of uids that it began with.
+        let uids = if rules >= RULES_OF_UIDS { AGENT_UIDS } else { EARLIER_AGENT_UIDS };
+        state.put_cluster(Cluster {
+            id: self.cluster.clone(),
+            profile: self.profile,
+            next_uid: *uids.start(),
+            moves: MovePolicy::default(),
+            placement: PlacementPolicy::default(),
+            created: at,
+            backed_up: Timestamp(0),
+            recovery: Recovery::default(),
+            revision,
+        });
+        state.put_node(Node {
+            id: self.node,
+            name: self.name.clone(),
+            address: self.address.clone(),
+            role: Role::Voter,
+            may_vote: true,
+            storage: self.storage.clone(),
+            token: None,
+            status: NodeStatus::Joining,
+            schedulable: Schedulable::Open,
+            epoch: Epoch(0),
+            hold: None,
+            drain: None,
+            report: None,
+            joined: at,
+            revision,
+        });
+        Ok(Outcome::Done(revision))
+    }
 }
 
 #[cfg(test)]

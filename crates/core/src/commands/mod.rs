@@ -1,9 +1,9 @@
 //! Decides how each command changes the state.
 //!
-//! Each command has a file with its struct and its `apply` function. `apply` first checks
-//! everything and only then changes the state, so that a refused command changes nothing.
+//! Each command has a file with its struct, which implements `Apply` (see `command.rs`). The trait
+//! gives the rules version that the command needs, and its effect on the state.
 //!
-//! Read `command.rs` for the list of commands, then a short one such as `delete_agent.rs`.
+//! [`Operation`] below lists the commands. Read a short one such as `delete_agent.rs` first.
 //! `apply.rs` calls them.
 //!
 //! May import: everything except `scheduler`.
@@ -58,7 +58,8 @@ pub use apply::{
     is_without_version,
 };
 pub use change_fleet::{ChangeFleet, ChangedAgent, keep_version, latest_change};
-pub use command::{Command, Operation, Request};
+pub(crate) use command::{Apply, Context};
+pub use command::{Command, Request};
 pub use confirm_stopped::ConfirmStopped;
 pub use create_agents::{AgentDraft, CreateAgents};
 pub use create_all::CreateAll;
@@ -93,3 +94,133 @@ pub use set_role::SetRole;
 pub use set_schedulable::SetSchedulable;
 pub use set_secret::SetSecret;
 pub use steer_change::{ChangeStep, SteerChange};
+
+/// The operations. Each has a file of its own in this folder.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[cfg_attr(test, derive(strum::IntoStaticStr, strum::VariantNames))]
+pub enum Operation {
+    /// Creates the cluster and its first node.
+    InitCluster(InitCluster),
+    /// Creates a join token.
+    CreateToken(CreateToken),
+    /// Revokes a join token.
+    RevokeToken(RevokeToken),
+    /// Admits a node that shows a join token.
+    AdmitNode(AdmitNode),
+    /// Gives a node a lease under a new epoch.
+    RegisterNode(RegisterNode),
+    /// Ends a node's epoch and places its agents elsewhere.
+    FenceNode(FenceNode),
+    /// Opens, cordons or drains a node.
+    SetSchedulable(SetSchedulable),
+    /// Sets the policy for the failover of agents.
+    SetMovePolicy(SetMovePolicy),
+    /// Sets the policy for the placement of agents and the number of voters.
+    SetPlacementPolicy(SetPlacementPolicy),
+    /// Gives a node a vote, or takes it.
+    SetRole(SetRole),
+    /// Gives a node long leases for a time, or ends them.
+    HoldNode(HoldNode),
+    /// Forgets a node for good.
+    RemoveNode(RemoveNode),
+    /// Creates a fleet.
+    CreateFleet(CreateFleet),
+    /// Deletes an empty fleet.
+    DeleteFleet(DeleteFleet),
+    /// Creates agents and places them.
+    CreateAgents(CreateAgents),
+    /// Starts or stops an agent.
+    SetAgentDesired(SetAgentDesired),
+    /// Restarts an agent on its node.
+    RestartAgent(RestartAgent),
+    /// Deletes an agent.
+    DeleteAgent(DeleteAgent),
+    /// Places agents that wait for a node.
+    PlaceAgents(PlaceAgents),
+    /// Confirms that an agent has stopped on its node.
+    ConfirmStopped(ConfirmStopped),
+    /// Asks agents to leave their nodes.
+    EvictAgents(EvictAgents),
+    /// Blocks ports that another program listens on, and gives their agent other ports.
+    QuarantinePorts(QuarantinePorts),
+    /// Releases blocked ports that nothing uses any more.
+    ReleasePorts(ReleasePorts),
+    /// Records that an agent logged another live copy of its session.
+    ReportDoubleRun(ReportDoubleRun),
+    /// Records that hosts have parked agents.
+    ReportParked(ReportParked),
+    /// Records that hosts restart agents after an exit.
+    ReportRestarted(ReportRestarted),
+    /// Creates fleets and agents together.
+    CreateAll(CreateAll),
+    /// Deletes several agents.
+    DeleteAgents(DeleteAgents),
+    /// Allows an agent to start with any copy of its HOME.
+    AcceptHome(AcceptHome),
+    /// Changes the definitions of a fleet and of its agents.
+    ChangeFleet(ChangeFleet),
+    /// Gives agents their new definitions.
+    RollAgents(RollAgents),
+    /// Stops, resumes, ends or undoes the change of a fleet.
+    SteerChange(SteerChange),
+    /// Stores a new value of a secret.
+    SetSecret(SetSecret),
+    /// Deletes a secret.
+    DeleteSecret(DeleteSecret),
+    /// Records that a backup was stored.
+    NoteBackup(NoteBackup),
+    /// Changes the address of a node.
+    SetNodeAddress(SetNodeAddress),
+    /// Records which versions of runtimes a node has, and which ones its agents run.
+    ReportVersions(ReportVersions),
+}
+
+impl Operation {
+    /// Returns the oldest rules version whose voters can read this operation with all its content.
+    /// The leader must not propose the operation under older rules.
+    pub fn min_rules(&self) -> u32 {
+        self.behaviour().min_rules()
+    }
+
+    fn behaviour(&self) -> &dyn Apply {
+        match self {
+            Self::InitCluster(op) => op,
+            Self::CreateToken(op) => op,
+            Self::RevokeToken(op) => op,
+            Self::AdmitNode(op) => op,
+            Self::RegisterNode(op) => op,
+            Self::FenceNode(op) => op,
+            Self::SetSchedulable(op) => op,
+            Self::SetMovePolicy(op) => op,
+            Self::SetPlacementPolicy(op) => op,
+            Self::SetRole(op) => op,
+            Self::HoldNode(op) => op,
+            Self::RemoveNode(op) => op,
+            Self::CreateFleet(op) => op,
+            Self::DeleteFleet(op) => op,
+            Self::CreateAgents(op) => op,
+            Self::SetAgentDesired(op) => op,
+            Self::RestartAgent(op) => op,
+            Self::DeleteAgent(op) => op,
+            Self::PlaceAgents(op) => op,
+            Self::ConfirmStopped(op) => op,
+            Self::EvictAgents(op) => op,
+            Self::QuarantinePorts(op) => op,
+            Self::ReleasePorts(op) => op,
+            Self::ReportDoubleRun(op) => op,
+            Self::ReportParked(op) => op,
+            Self::ReportRestarted(op) => op,
+            Self::CreateAll(op) => op,
+            Self::DeleteAgents(op) => op,
+            Self::AcceptHome(op) => op,
+            Self::ChangeFleet(op) => op,
+            Self::RollAgents(op) => op,
+            Self::SteerChange(op) => op,
+            Self::SetSecret(op) => op,
+            Self::DeleteSecret(op) => op,
+            Self::NoteBackup(op) => op,
+            Self::SetNodeAddress(op) => op,
+            Self::ReportVersions(op) => op,
+        }
+    }
+}

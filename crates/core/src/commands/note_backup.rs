@@ -1,8 +1,13 @@
 //! Records that somebody stored a backup, so that `status` can warn when the last one is old.
 
-use fleet_types::{Revision, Timestamp};
+use fleet_types::Timestamp;
 
-use crate::{commands::Outcome, rejection::Rejection, state::State};
+use crate::{
+    commands::{Apply, Context, Outcome},
+    rejection::Rejection,
+    rules::RULES_OF_BACKUPS,
+    state::State,
+};
 
 /// Records that a backup was stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -11,20 +16,22 @@ pub struct NoteBackup {
     pub taken: Timestamp,
 }
 
-pub(crate) fn apply(
-    state: &mut State,
-    revision: Revision,
-    at: Timestamp,
-    op: &NoteBackup,
-) -> Result<Outcome, Rejection> {
-    let mut cluster = state.cluster().ok_or(Rejection::NoCluster)?.clone();
-    // A time in the future would hide that later backups are missing.
-    let taken = op.taken.min(at);
-    if taken > cluster.backed_up {
-        (cluster.backed_up, cluster.revision) = (taken, revision);
-        state.put_cluster(cluster);
+impl Apply for NoteBackup {
+    fn min_rules(&self) -> u32 {
+        RULES_OF_BACKUPS
     }
-    Ok(Outcome::Done(revision))
+
+    fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
+        let Context { revision, at, .. } = context;
+        let mut cluster = state.cluster().ok_or(Rejection::NoCluster)?.clone();
+        // A time in the future would hide that later backups are missing.
+        let taken = self.taken.min(at);
+        if taken > cluster.backed_up {
+            (cluster.backed_up, cluster.revision) = (taken, revision);
+            state.put_cluster(cluster);
+        }
+        Ok(Outcome::Done(revision))
+    }
 }
 
 #[cfg(test)]

@@ -6,13 +6,13 @@
 
 use alloc::vec::Vec;
 
-use fleet_types::{AgentId, NodeId, Revision, Timestamp};
+use fleet_types::{AgentId, NodeId};
 
 use crate::{
-    commands::Outcome,
+    commands::{Apply, Context, Outcome},
     model::HomePlan,
     rejection::Rejection,
-    state::{Moment, State},
+    state::State,
 };
 
 /// Places waiting agents.
@@ -24,24 +24,25 @@ pub struct PlaceAgents {
     pub homes: HomePlan,
 }
 
-pub(crate) fn apply(
-    state: &mut State,
-    revision: Revision,
-    at: Timestamp,
-    op: &PlaceAgents,
-) -> Result<Outcome, Rejection> {
-    let now = Moment { at, revision };
-    for (id, node) in &op.moves {
-        if state.agent(id).is_none_or(|agent| agent.placement.is_some()) {
-            continue;
-        }
-        state.place(id, Some(*node), now);
-        if let Some(source) = op.homes.sources.get(id) {
-            state.note_home_source(id, *source, now);
-        }
+impl Apply for PlaceAgents {
+    fn min_rules(&self) -> u32 {
+        self.homes.min_rules()
     }
-    for (id, reason) in &op.homes.waiting {
-        state.wait(id, *reason, now);
+
+    fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
+        let now = context.now();
+        for (id, node) in &self.moves {
+            if state.agent(id).is_none_or(|agent| agent.placement.is_some()) {
+                continue;
+            }
+            state.place(id, Some(*node), now);
+            if let Some(source) = self.homes.sources.get(id) {
+                state.note_home_source(id, *source, now);
+            }
+        }
+        for (id, reason) in &self.homes.waiting {
+            state.wait(id, *reason, now);
+        }
+        Ok(Outcome::Done(context.revision))
     }
-    Ok(Outcome::Done(revision))
 }

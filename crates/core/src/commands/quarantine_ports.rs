@@ -6,15 +6,16 @@
 
 use alloc::string::String;
 
-use fleet_types::{AgentClass, AgentId, Epoch, Generation, NodeId, Revision, Timestamp};
+use fleet_types::{AgentClass, AgentId, Epoch, Generation, NodeId};
 
 use crate::{
     capacity::asked,
-    commands::{Outcome, evict_agents},
+    commands::{Apply, Context, Outcome, evict_agents},
     constraints::matches,
     model::{Agent, Cause, EventKind, Evidence, Lifecycle, accepts_agents},
     rejection::Rejection,
-    state::{Moment, State},
+    rules::RULES_OF_FIRST_RELEASE,
+    state::State,
 };
 
 /// Reports another program on an agent's ports.
@@ -32,37 +33,39 @@ pub struct QuarantinePorts {
     pub by: String,
 }
 
-pub(crate) fn apply(
-    state: &mut State,
-    revision: Revision,
-    at: Timestamp,
-    op: &QuarantinePorts,
-) -> Result<Outcome, Rejection> {
-    state.require_epoch(op.node, op.epoch)?;
-    let agent = state.require_agent(&op.agent)?;
-    let placement = agent.placement.as_ref().filter(|placement| placement.node == op.node);
-    let Some(placement) = placement.filter(|_| agent.generation == op.generation) else {
-        let current = agent.generation;
-        return Err(Rejection::StaleGeneration { agent: op.agent.clone(), current });
-    };
-    let now = Moment { at, revision };
-    match remedy(state, agent, &op.by) {
-        None => {}
-        Some(Remedy::Nothing) => {
-            let what = EventKind::PortsQuarantined { block: placement.block, by: op.by.clone() };
-            state.record_event(now, Some(op.node), Some(op.agent.clone()), what);
-        }
-        Some(Remedy::Others) => {
-            note(state, agent.clone(), &op.by);
-            state.unplace(&op.agent, Evidence::ConfirmedEmpty, now);
-            state.place(&op.agent, Some(op.node), now);
-        }
-        Some(Remedy::Leave) => {
-            note(state, agent.clone(), &op.by);
-            evict_agents::evict(state, &op.agent, None, Cause::PortsTaken, now);
-        }
+impl Apply for QuarantinePorts {
+    fn min_rules(&self) -> u32 {
+        RULES_OF_FIRST_RELEASE
     }
-    Ok(Outcome::Done(revision))
+
+    fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
+        state.require_epoch(self.node, self.epoch)?;
+        let agent = state.require_agent(&self.agent)?;
+        let placement = agent.placement.as_ref().filter(|placement| placement.node == self.node);
+        let Some(placement) = placement.filter(|_| agent.generation == self.generation) else {
+            let current = agent.generation;
+            return Err(Rejection::StaleGeneration { agent: self.agent.clone(), current });
+        };
+        let now = context.now();
+        match remedy(state, agent, &self.by) {
+            None => {}
+            Some(Remedy::Nothing) => {
+                let what =
+                    EventKind::PortsQuarantined { block: placement.block, by: self.by.clone() };
+                state.record_event(now, Some(self.node), Some(self.agent.clone()), what);
+            }
+            Some(Remedy::Others) => {
+                note(state, agent.clone(), &self.by);
+                state.unplace(&self.agent, Evidence::ConfirmedEmpty, now);
+                state.place(&self.agent, Some(self.node), now);
+            }
+            Some(Remedy::Leave) => {
+                note(state, agent.clone(), &self.by);
+                evict_agents::evict(state, &self.agent, None, Cause::PortsTaken, now);
+            }
+        }
+        Ok(Outcome::Done(context.revision))
+    }
 }
 
 /// Notes on the placement that `by` listens on the ports, so that they are quarantined for that

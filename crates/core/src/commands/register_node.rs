@@ -10,13 +10,14 @@
 
 use alloc::{string::String, vec::Vec};
 
-use fleet_types::{AgentClass, Epoch, NodeId, Revision, Timestamp};
+use fleet_types::{AgentClass, Epoch, NodeId};
 
 use crate::{
-    commands::{Outcome, evict_agents},
+    commands::{Apply, Context, Outcome, evict_agents},
     model::{Cause, EventKind, NodeReport, NodeStatus},
     rejection::Rejection,
-    state::{Moment, State, recovery::Certainty},
+    rules::{RULES_OF_VERSIONS, needed_if},
+    state::{State, recovery::Certainty},
 };
 
 /// Registers a node.
@@ -40,38 +41,40 @@ pub(crate) fn check(state: &State, op: &RegisterNode) -> Result<(), Rejection> {
     Ok(())
 }
 
-pub(crate) fn apply(
-    state: &mut State,
-    revision: Revision,
-    at: Timestamp,
-    op: &RegisterNode,
-) -> Result<Outcome, Rejection> {
-    check(state, op)?;
-    let mut node = state.require_node(op.node)?.clone();
-    let kept = match op.held {
-        Some(held) if held != node.epoch || node.status != NodeStatus::Active => {
-            return Err(Rejection::StaleEpoch { node: op.node, current: node.epoch });
-        }
-        held => held,
-    };
-    if !state.set_port_range(op.node, op.report.port_range) {
-        return Err(Rejection::PortsInUse(op.node));
+impl Apply for RegisterNode {
+    fn min_rules(&self) -> u32 {
+        needed_if(!self.report.older_versions.is_empty(), RULES_OF_VERSIONS)
     }
-    node.epoch = kept.unwrap_or(node.epoch.next());
-    node.status = NodeStatus::Active;
-    node.report = Some(op.report.clone());
-    node.revision = revision;
-    let epoch = node.epoch;
-    state.put_node(node);
-    state.account_for(op.node, Certainty::Ended, revision);
-    let now = Moment { at, revision };
-    state.record_event(now, Some(op.node), None, EventKind::NodeRegistered { epoch });
-    if !op.report.unfit.is_empty() {
-        let agents = state.placed_on(op.node).filter_map(|id| state.agent(id));
-        let strict = agents.filter(|agent| agent.spec.class == AgentClass::Strict);
-        for agent in strict.map(|agent| agent.id.clone()).collect::<Vec<_>>() {
-            evict_agents::evict(state, &agent, None, Cause::UnfitNode, now);
+
+    fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
+        let revision = context.revision;
+        check(state, self)?;
+        let mut node = state.require_node(self.node)?.clone();
+        let kept = match self.held {
+            Some(held) if held != node.epoch || node.status != NodeStatus::Active => {
+                return Err(Rejection::StaleEpoch { node: self.node, current: node.epoch });
+            }
+            held => held,
+        };
+        if !state.set_port_range(self.node, self.report.port_range) {
+            return Err(Rejection::PortsInUse(self.node));
         }
+        node.epoch = kept.unwrap_or(node.epoch.next());
+        node.status = NodeStatus::Active;
+        node.report = Some(self.report.clone());
+        node.revision = revision;
+        let epoch = node.epoch;
+        state.put_node(node);
+        state.account_for(self.node, Certainty::Ended, revision);
+        let now = context.now();
+        state.record_event(now, Some(self.node), None, EventKind::NodeRegistered { epoch });
+        if !self.report.unfit.is_empty() {
+            let agents = state.placed_on(self.node).filter_map(|id| state.agent(id));
+            let strict = agents.filter(|agent| agent.spec.class == AgentClass::Strict);
+            for agent in strict.map(|agent| agent.id.clone()).collect::<Vec<_>>() {
+                evict_agents::evict(state, &agent, None, Cause::UnfitNode, now);
+            }
+        }
+        Ok(Outcome::NodeRegistered { epoch })
     }
-    Ok(Outcome::NodeRegistered { epoch })
 }

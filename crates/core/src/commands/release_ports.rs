@@ -2,13 +2,14 @@
 
 use alloc::vec::Vec;
 
-use fleet_types::{Epoch, NodeId, PortBlock, Revision, Timestamp};
+use fleet_types::{Epoch, NodeId, PortBlock};
 
 use crate::{
-    commands::Outcome,
+    commands::{Apply, Context, Outcome},
     model::{EventKind, QuarantineCause},
     rejection::Rejection,
-    state::{Moment, State},
+    rules::RULES_OF_FIRST_RELEASE,
+    state::State,
 };
 
 /// Releases quarantined ports.
@@ -22,19 +23,20 @@ pub struct ReleasePorts {
     pub blocks: Vec<PortBlock>,
 }
 
-pub(crate) fn apply(
-    state: &mut State,
-    revision: Revision,
-    at: Timestamp,
-    op: &ReleasePorts,
-) -> Result<Outcome, Rejection> {
-    state.require_epoch(op.node, op.epoch)?;
-    for block in &op.blocks {
-        let cause = state.release_block(op.node, *block);
-        if matches!(cause, Some(QuarantineCause::Foreign(_))) {
-            let what = EventKind::PortsReleased { block: *block };
-            state.record_event(Moment { at, revision }, Some(op.node), None, what);
-        }
+impl Apply for ReleasePorts {
+    fn min_rules(&self) -> u32 {
+        RULES_OF_FIRST_RELEASE
     }
-    Ok(Outcome::Done(revision))
+
+    fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
+        state.require_epoch(self.node, self.epoch)?;
+        for block in &self.blocks {
+            let cause = state.release_block(self.node, *block);
+            if matches!(cause, Some(QuarantineCause::Foreign(_))) {
+                let what = EventKind::PortsReleased { block: *block };
+                state.record_event(context.now(), Some(self.node), None, what);
+            }
+        }
+        Ok(Outcome::Done(context.revision))
+    }
 }

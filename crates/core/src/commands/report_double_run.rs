@@ -5,13 +5,14 @@
 
 use alloc::string::String;
 
-use fleet_types::{AgentId, Epoch, Generation, NodeId, Revision, Timestamp};
+use fleet_types::{AgentId, Epoch, Generation, NodeId};
 
 use crate::{
-    commands::Outcome,
+    commands::{Apply, Context, Outcome},
     model::EventKind,
     rejection::Rejection,
-    state::{Moment, State},
+    rules::RULES_OF_FIRST_RELEASE,
+    state::State,
 };
 
 /// Reports a second live copy of an agent's session.
@@ -31,24 +32,26 @@ pub struct ReportDoubleRun {
     pub line: String,
 }
 
-pub(crate) fn apply(
-    state: &mut State,
-    revision: Revision,
-    at: Timestamp,
-    op: &ReportDoubleRun,
-) -> Result<Outcome, Rejection> {
-    state.require_epoch(op.node, op.epoch)?;
-    let agent = state.require_agent(&op.agent)?;
-    let here = agent.placement.as_ref().is_some_and(|placement| placement.node == op.node);
-    if !here || agent.generation != op.generation {
-        let current = agent.generation;
-        return Err(Rejection::StaleGeneration { agent: op.agent.clone(), current });
+impl Apply for ReportDoubleRun {
+    fn min_rules(&self) -> u32 {
+        RULES_OF_FIRST_RELEASE
     }
-    if !state.told_of_double_run(&op.agent, op.generation, op.start) {
-        let (generation, start, former) = (op.generation, op.start, agent.former);
-        let what = EventKind::AgentRunsTwice { generation, start, former, line: op.line.clone() };
-        let now = Moment { at, revision };
-        state.record_event(now, Some(op.node), Some(op.agent.clone()), what);
+
+    fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
+        state.require_epoch(self.node, self.epoch)?;
+        let agent = state.require_agent(&self.agent)?;
+        let here = agent.placement.as_ref().is_some_and(|placement| placement.node == self.node);
+        if !here || agent.generation != self.generation {
+            let current = agent.generation;
+            return Err(Rejection::StaleGeneration { agent: self.agent.clone(), current });
+        }
+        if !state.told_of_double_run(&self.agent, self.generation, self.start) {
+            let (generation, start, former) = (self.generation, self.start, agent.former);
+            let what =
+                EventKind::AgentRunsTwice { generation, start, former, line: self.line.clone() };
+            let now = context.now();
+            state.record_event(now, Some(self.node), Some(self.agent.clone()), what);
+        }
+        Ok(Outcome::Done(context.revision))
     }
-    Ok(Outcome::Done(revision))
 }

@@ -4,13 +4,14 @@
 
 use alloc::{boxed::Box, string::String, vec::Vec};
 
-use fleet_types::{AgentId, Epoch, NodeId, Revision, Timestamp, limits::ENDED_MAX};
+use fleet_types::{AgentId, Epoch, NodeId, Revision, limits::ENDED_MAX};
 
 use crate::{
-    commands::Outcome,
+    commands::{Apply, Context, Outcome},
     model::{Agent, EventKind},
     rejection::Rejection,
-    state::{Moment, State},
+    rules::RULES_OF_FIRST_RELEASE,
+    state::State,
 };
 
 /// Reports parked agents.
@@ -37,35 +38,32 @@ pub struct Parked {
     pub why: String,
 }
 
-pub(crate) fn apply(
-    state: &mut State,
-    revision: Revision,
-    at: Timestamp,
-    op: &ReportParked,
-) -> Result<Outcome, Rejection> {
-    state.require_epoch(op.node, op.epoch)?;
-    if op.agents.len() > ENDED_MAX {
-        return Err(Rejection::LimitReached { what: "parked agents", limit: ENDED_MAX });
+impl Apply for ReportParked {
+    fn min_rules(&self) -> u32 {
+        RULES_OF_FIRST_RELEASE
     }
-    for parked in &op.agents {
-        let agent = state.agent(&parked.agent);
-        let Some(agent) = agent.filter(|it| is_news(state, it, op.node, parked.revision)) else {
-            continue;
-        };
-        let mut agent = agent.clone();
-        if let Some(placement) = &mut agent.placement {
-            placement.parked = Some(Box::new((agent.revision, op.epoch)));
+
+    fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
+        state.require_epoch(self.node, self.epoch)?;
+        if self.agents.len() > ENDED_MAX {
+            return Err(Rejection::LimitReached { what: "parked agents", limit: ENDED_MAX });
         }
-        state.put_agent(agent);
-        let what = EventKind::AgentParked { start: parked.start, why: parked.why.clone() };
-        state.record_event(
-            Moment { at, revision },
-            Some(op.node),
-            Some(parked.agent.clone()),
-            what,
-        );
+        for parked in &self.agents {
+            let agent = state.agent(&parked.agent);
+            let Some(agent) = agent.filter(|it| is_news(state, it, self.node, parked.revision))
+            else {
+                continue;
+            };
+            let mut agent = agent.clone();
+            if let Some(placement) = &mut agent.placement {
+                placement.parked = Some(Box::new((agent.revision, self.epoch)));
+            }
+            state.put_agent(agent);
+            let what = EventKind::AgentParked { start: parked.start, why: parked.why.clone() };
+            state.record_event(context.now(), Some(self.node), Some(parked.agent.clone()), what);
+        }
+        Ok(Outcome::Done(context.revision))
     }
-    Ok(Outcome::Done(revision))
 }
 
 /// Returns whether it is news that a node has parked an agent at the revision `since`.

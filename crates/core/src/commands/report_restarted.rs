@@ -2,13 +2,14 @@
 
 use alloc::{string::String, vec::Vec};
 
-use fleet_types::{AgentId, Epoch, Generation, NodeId, Revision, Timestamp, limits::ENDED_MAX};
+use fleet_types::{AgentId, Epoch, Generation, NodeId, Timestamp, limits::ENDED_MAX};
 
 use crate::{
-    commands::Outcome,
+    commands::{Apply, Context, Outcome},
     model::{Agent, EventKind},
     rejection::Rejection,
-    state::{Moment, State},
+    rules::RULES_OF_FIRST_RELEASE,
+    state::State,
 };
 
 /// Reports restarted agents.
@@ -37,30 +38,32 @@ pub struct Restarted {
     pub why: String,
 }
 
-pub(crate) fn apply(
-    state: &mut State,
-    revision: Revision,
-    at: Timestamp,
-    op: &ReportRestarted,
-) -> Result<Outcome, Rejection> {
-    state.require_epoch(op.node, op.epoch)?;
-    if op.agents.len() > ENDED_MAX {
-        return Err(Rejection::LimitReached { what: "restarted agents", limit: ENDED_MAX });
+impl Apply for ReportRestarted {
+    fn min_rules(&self) -> u32 {
+        RULES_OF_FIRST_RELEASE
     }
-    for ended in &op.agents {
-        let agent = state.agent(&ended.agent).filter(|agent| agent.generation == ended.generation);
-        let Some(agent) = agent.filter(|it| is_news(it, op.node, ended.ended)) else {
-            continue;
-        };
-        let mut agent = agent.clone();
-        if let Some(placement) = &mut agent.placement {
-            placement.restarted = ended.ended;
+
+    fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
+        state.require_epoch(self.node, self.epoch)?;
+        if self.agents.len() > ENDED_MAX {
+            return Err(Rejection::LimitReached { what: "restarted agents", limit: ENDED_MAX });
         }
-        state.put_agent(agent);
-        let what = EventKind::AgentRestarted { start: ended.start, why: ended.why.clone() };
-        state.record_event(Moment { at, revision }, Some(op.node), Some(ended.agent.clone()), what);
+        for ended in &self.agents {
+            let agent =
+                state.agent(&ended.agent).filter(|agent| agent.generation == ended.generation);
+            let Some(agent) = agent.filter(|it| is_news(it, self.node, ended.ended)) else {
+                continue;
+            };
+            let mut agent = agent.clone();
+            if let Some(placement) = &mut agent.placement {
+                placement.restarted = ended.ended;
+            }
+            state.put_agent(agent);
+            let what = EventKind::AgentRestarted { start: ended.start, why: ended.why.clone() };
+            state.record_event(context.now(), Some(self.node), Some(ended.agent.clone()), what);
+        }
+        Ok(Outcome::Done(context.revision))
     }
-    Ok(Outcome::Done(revision))
 }
 
 /// Returns whether it is news that a node restarts an agent after an exit at the time `ended`.

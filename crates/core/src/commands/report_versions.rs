@@ -5,14 +5,15 @@
 use alloc::{collections::BTreeMap, string::String, sync::Arc, vec::Vec};
 
 use fleet_types::{
-    AgentId, Epoch, ExactVersion, Generation, NodeId, Revision, RuntimeName, limits::ENDED_MAX,
+    AgentId, Epoch, ExactVersion, Generation, NodeId, RuntimeName, limits::ENDED_MAX,
 };
 
 use crate::{
-    commands::Outcome,
+    commands::{Apply, Context, Outcome},
     model::{Agent, AgentSpec, Node},
     rejection::Rejection,
-    state::{Moment, State},
+    rules::RULES_OF_VERSIONS,
+    state::State,
 };
 
 /// Installed runtimes, each with its versions, the newest first.
@@ -73,39 +74,44 @@ pub fn older_versions(installed: &InstalledRuntimes) -> InstalledRuntimes {
     older.collect()
 }
 
-pub(crate) fn apply(
-    state: &mut State,
-    revision: Revision,
-    at: fleet_types::Timestamp,
-    op: &ReportVersions,
-) -> Result<Outcome, Rejection> {
-    state.require_epoch(op.node, op.epoch)?;
-    if op.running.len() > ENDED_MAX {
-        return Err(Rejection::LimitReached { what: "agents with versions", limit: ENDED_MAX });
+impl Apply for ReportVersions {
+    fn min_rules(&self) -> u32 {
+        RULES_OF_VERSIONS
     }
-    let mut node = state.require_node(op.node)?.clone();
-    if is_news(&node, &op.installed)
-        && let Some(report) = &mut node.report
-    {
-        let newest = |(runtime, versions): (&RuntimeName, &Vec<String>)| {
-            Some((runtime.clone(), versions.first()?.clone()))
-        };
-        report.runtimes = op.installed.iter().filter_map(newest).collect();
-        report.older_versions = older_versions(&op.installed);
-        node.revision = revision;
-        state.put_node(node);
+
+    fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
+        let revision = context.revision;
+        state.require_epoch(self.node, self.epoch)?;
+        if self.running.len() > ENDED_MAX {
+            return Err(Rejection::LimitReached { what: "agents with versions", limit: ENDED_MAX });
+        }
+        let mut node = state.require_node(self.node)?.clone();
+        if is_news(&node, &self.installed)
+            && let Some(report) = &mut node.report
+        {
+            let newest = |(runtime, versions): (&RuntimeName, &Vec<String>)| {
+                Some((runtime.clone(), versions.first()?.clone()))
+            };
+            report.runtimes = self.installed.iter().filter_map(newest).collect();
+            report.older_versions = older_versions(&self.installed);
+            node.revision = revision;
+            state.put_node(node);
+        }
+        for RunningVersion { agent: id, generation, version } in &self.running {
+            let agent = state.agent(id).filter(|agent| agent.generation == *generation);
+            let here =
+                |agent: &&Agent| agent.placement.as_ref().is_some_and(|it| it.node == self.node);
+            let Some(agent) = agent.filter(here).filter(|agent| lacks_version(agent)) else {
+                continue;
+            };
+            let mut agent = agent.clone();
+            let spec = pinned(&agent.spec, version);
+            // Definitions that wait or that an undo brings back must not take the version away.
+            agent.asked = agent.asked.map(|asked| pinned(&asked, version));
+            agent.before = agent.before.map(|before| pinned(&before, version));
+            state.put_agent(agent);
+            state.respecify(id, spec, context.now());
+        }
+        Ok(Outcome::Done(revision))
     }
-    for RunningVersion { agent: id, generation, version } in &op.running {
-        let agent = state.agent(id).filter(|agent| agent.generation == *generation);
-        let here = |agent: &&Agent| agent.placement.as_ref().is_some_and(|it| it.node == op.node);
-        let Some(agent) = agent.filter(here).filter(|agent| lacks_version(agent)) else { continue };
-        let mut agent = agent.clone();
-        let spec = pinned(&agent.spec, version);
-        // Definitions that wait or that an undo brings back must not take the version away.
-        agent.asked = agent.asked.map(|asked| pinned(&asked, version));
-        agent.before = agent.before.map(|before| pinned(&before, version));
-        state.put_agent(agent);
-        state.respecify(id, spec, Moment { at, revision });
-    }
-    Ok(Outcome::Done(revision))
 }

@@ -1,11 +1,12 @@
 //! Restarts an agent on its node. A stopped agent starts.
 
-use fleet_types::{AgentId, Revision};
+use fleet_types::AgentId;
 
 use crate::{
-    commands::Outcome,
+    commands::{Apply, Context, Outcome},
     model::{Desired, Lifecycle},
     rejection::Rejection,
+    rules::RULES_OF_FIRST_RELEASE,
     state::State,
 };
 
@@ -16,18 +17,21 @@ pub struct RestartAgent {
     pub agent: AgentId,
 }
 
-pub(crate) fn apply(
-    state: &mut State,
-    revision: Revision,
-    op: &RestartAgent,
-) -> Result<Outcome, Rejection> {
-    let mut agent = state.require_agent(&op.agent)?.clone();
-    if agent.lifecycle == Lifecycle::Deleting {
-        return Err(Rejection::AgentDeleting(op.agent.clone()));
+impl Apply for RestartAgent {
+    fn min_rules(&self) -> u32 {
+        RULES_OF_FIRST_RELEASE
     }
-    agent.desired = Desired::Running;
-    agent.restarts += 1;
-    agent.revision = revision;
-    state.put_agent(agent);
-    Ok(Outcome::Done(revision))
+
+    fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
+        let revision = context.revision;
+        let mut agent = state.require_agent(&self.agent)?.clone();
+        if agent.lifecycle == Lifecycle::Deleting {
+            return Err(Rejection::AgentDeleting(self.agent.clone()));
+        }
+        agent.desired = Desired::Running;
+        agent.restarts += 1;
+        agent.revision = revision;
+        state.put_agent(agent);
+        Ok(Outcome::Done(revision))
+    }
 }

@@ -1,8 +1,13 @@
 //! Revokes a join token.
 
-use fleet_types::{Revision, TokenId};
+use fleet_types::TokenId;
 
-use crate::{commands::Outcome, rejection::Rejection, state::State};
+use crate::{
+    commands::{Apply, Context, Outcome},
+    rejection::Rejection,
+    rules::RULES_OF_FIRST_RELEASE,
+    state::State,
+};
 
 /// Revokes a join token.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -11,14 +16,16 @@ pub struct RevokeToken {
     pub token: TokenId,
 }
 
-pub(crate) fn apply(
-    state: &mut State,
-    revision: Revision,
-    op: &RevokeToken,
-) -> Result<Outcome, Rejection> {
-    if !state.tokens().contains_key(&op.token) {
-        return Err(Rejection::TokenUnknown);
+impl Apply for RevokeToken {
+    fn min_rules(&self) -> u32 {
+        RULES_OF_FIRST_RELEASE
     }
-    state.remove_token(&op.token);
-    Ok(Outcome::Done(revision))
+
+    fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
+        if !state.tokens().contains_key(&self.token) {
+            return Err(Rejection::TokenUnknown);
+        }
+        state.remove_token(&self.token);
+        Ok(Outcome::Done(context.revision))
+    }
 }

@@ -5,14 +5,14 @@
 
 use alloc::vec::Vec;
 
-use fleet_types::{AgentId, NodeId, Revision, Timestamp};
+use fleet_types::{AgentId, NodeId, Revision};
 
 use crate::{
-    commands::{Outcome, change_fleet::latest_change, evict_agents},
+    commands::{Apply, Context, Outcome, change_fleet::latest_change, evict_agents},
     model::{Agent, Cause, Cost, EventKind, Fleet, Lifecycle},
     rejection::Rejection,
-    rules::RULES_OF_JOINED_CHANGES,
-    state::{Moment, State},
+    rules::{RULES_OF_CHANGES, RULES_OF_JOINED_CHANGES, RULES_OF_LIVE_CHANGES},
+    state::State,
 };
 
 /// An agent that gets its new definition.
@@ -41,41 +41,48 @@ pub fn waits_for_change(fleet: &Fleet, agent: &Agent) -> bool {
     is_old && agent.lifecycle == Lifecycle::Live
 }
 
-pub(crate) fn apply(
-    rules: u32,
-    state: &mut State,
-    revision: Revision,
-    at: Timestamp,
-    op: &RollAgents,
-) -> Result<Outcome, Rejection> {
-    let now = Moment { at, revision };
-    for RolledAgent { agent: id, stated, cost, to } in &op.agents {
-        let Some(fleet) = state.fleets().get(&id.fleet).cloned() else { continue };
-        let Some(mut agent) = state.agent(id).cloned() else { continue };
-        if agent.stated != *stated || !waits_for_change(&fleet, &agent) {
-            continue;
-        }
-        // An agent that got its present definition in the same change may have a bad one.
-        let is_again = agent.before.is_some() && agent.rolled >= latest_change(&fleet);
-        if !is_again || rules < RULES_OF_JOINED_CHANGES {
-            (agent.before, agent.base_before) = (Some(agent.spec.clone()), agent.base);
-        }
-        (agent.base, agent.rolled) = (fleet.config_revision, revision);
-        let spec = agent.asked.take();
-        if spec.as_ref().is_some_and(|new| new.wants.version > agent.spec.wants.version) {
-            agent.upgraded = at;
-        }
-        agent.restarts += u64::from(*cost == Cost::Restart);
-        agent.revision = revision;
-        let node = agent.placement.as_ref().map(|placement| placement.node);
-        state.put_agent(agent);
-        if let Some(spec) = spec {
-            state.respecify(id, spec, now);
-        }
-        state.record_event(now, node, Some(id.clone()), EventKind::AgentChanged { cost: *cost });
-        if *cost == Cost::Move {
-            evict_agents::evict(state, id, *to, Cause::Operator, now);
-        }
+impl Apply for RollAgents {
+    fn min_rules(&self) -> u32 {
+        let has_live = self.agents.iter().any(|agent| agent.cost == Cost::Live);
+        if has_live { RULES_OF_LIVE_CHANGES } else { RULES_OF_CHANGES }
     }
-    Ok(Outcome::Done(revision))
+
+    fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
+        let Context { rules, revision, at } = context;
+        let now = context.now();
+        for RolledAgent { agent: id, stated, cost, to } in &self.agents {
+            let Some(fleet) = state.fleets().get(&id.fleet).cloned() else { continue };
+            let Some(mut agent) = state.agent(id).cloned() else { continue };
+            if agent.stated != *stated || !waits_for_change(&fleet, &agent) {
+                continue;
+            }
+            // An agent that got its present definition in the same change may have a bad one.
+            let is_again = agent.before.is_some() && agent.rolled >= latest_change(&fleet);
+            if !is_again || rules < RULES_OF_JOINED_CHANGES {
+                (agent.before, agent.base_before) = (Some(agent.spec.clone()), agent.base);
+            }
+            (agent.base, agent.rolled) = (fleet.config_revision, revision);
+            let spec = agent.asked.take();
+            if spec.as_ref().is_some_and(|new| new.wants.version > agent.spec.wants.version) {
+                agent.upgraded = at;
+            }
+            agent.restarts += u64::from(*cost == Cost::Restart);
+            agent.revision = revision;
+            let node = agent.placement.as_ref().map(|placement| placement.node);
+            state.put_agent(agent);
+            if let Some(spec) = spec {
+                state.respecify(id, spec, now);
+            }
+            state.record_event(
+                now,
+                node,
+                Some(id.clone()),
+                EventKind::AgentChanged { cost: *cost },
+            );
+            if *cost == Cost::Move {
+                evict_agents::evict(state, id, *to, Cause::Operator, now);
+            }
+        }
+        Ok(Outcome::Done(revision))
+    }
 }

@@ -1,11 +1,12 @@
 //! Starts or stops an agent. A request for the present state changes nothing.
 
-use fleet_types::{AgentId, Revision};
+use fleet_types::AgentId;
 
 use crate::{
-    commands::Outcome,
+    commands::{Apply, Context, Outcome},
     model::{Desired, Lifecycle},
     rejection::Rejection,
+    rules::RULES_OF_FIRST_RELEASE,
     state::State,
 };
 
@@ -18,20 +19,23 @@ pub struct SetAgentDesired {
     pub desired: Desired,
 }
 
-pub(crate) fn apply(
-    state: &mut State,
-    revision: Revision,
-    op: &SetAgentDesired,
-) -> Result<Outcome, Rejection> {
-    let agent = state.require_agent(&op.agent)?;
-    if agent.lifecycle == Lifecycle::Deleting {
-        return Err(Rejection::AgentDeleting(op.agent.clone()));
+impl Apply for SetAgentDesired {
+    fn min_rules(&self) -> u32 {
+        RULES_OF_FIRST_RELEASE
     }
-    if agent.desired != op.desired {
-        let mut agent = agent.clone();
-        agent.desired = op.desired;
-        agent.revision = revision;
-        state.put_agent(agent);
+
+    fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
+        let revision = context.revision;
+        let agent = state.require_agent(&self.agent)?;
+        if agent.lifecycle == Lifecycle::Deleting {
+            return Err(Rejection::AgentDeleting(self.agent.clone()));
+        }
+        if agent.desired != self.desired {
+            let mut agent = agent.clone();
+            agent.desired = self.desired;
+            agent.revision = revision;
+            state.put_agent(agent);
+        }
+        Ok(Outcome::Done(revision))
     }
-    Ok(Outcome::Done(revision))
 }

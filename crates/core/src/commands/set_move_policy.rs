@@ -1,8 +1,12 @@
 //! Sets the policy for the failover of agents from lost nodes.
 
-use fleet_types::Revision;
-
-use crate::{commands::Outcome, model::MovePolicy, rejection::Rejection, state::State};
+use crate::{
+    commands::{Apply, Context, Outcome},
+    model::MovePolicy,
+    rejection::Rejection,
+    rules::RULES_OF_FIRST_RELEASE,
+    state::State,
+};
 
 /// Sets the failover policy.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -11,17 +15,20 @@ pub struct SetMovePolicy {
     pub policy: MovePolicy,
 }
 
-pub(crate) fn apply(
-    state: &mut State,
-    revision: Revision,
-    op: &SetMovePolicy,
-) -> Result<Outcome, Rejection> {
-    let mut cluster = state.cluster().ok_or(Rejection::NoCluster)?.clone();
-    if op.policy.lost_percent_max > 100 {
-        return Err(Rejection::LostPercent(op.policy.lost_percent_max));
+impl Apply for SetMovePolicy {
+    fn min_rules(&self) -> u32 {
+        RULES_OF_FIRST_RELEASE
     }
-    cluster.moves = op.policy;
-    cluster.revision = revision;
-    state.put_cluster(cluster);
-    Ok(Outcome::Done(revision))
+
+    fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
+        let revision = context.revision;
+        let mut cluster = state.cluster().ok_or(Rejection::NoCluster)?.clone();
+        if self.policy.lost_percent_max > 100 {
+            return Err(Rejection::LostPercent(self.policy.lost_percent_max));
+        }
+        cluster.moves = self.policy;
+        cluster.revision = revision;
+        state.put_cluster(cluster);
+        Ok(Outcome::Done(revision))
+    }
 }

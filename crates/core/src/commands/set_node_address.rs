@@ -1,8 +1,14 @@
 //! Records that a node is reached at another address.
 
-use fleet_types::{NodeId, Revision};
+use fleet_types::NodeId;
 
-use crate::{commands::Outcome, model::NodeAddress, rejection::Rejection, state::State};
+use crate::{
+    commands::{Apply, Context, Outcome},
+    model::NodeAddress,
+    rejection::Rejection,
+    rules::RULES_OF_ADDRESSES,
+    state::State,
+};
 
 /// Changes the address of a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -13,20 +19,23 @@ pub struct SetNodeAddress {
     pub address: NodeAddress,
 }
 
-pub(crate) fn apply(
-    state: &mut State,
-    revision: Revision,
-    op: &SetNodeAddress,
-) -> Result<Outcome, Rejection> {
-    let mut node = state.require_node(op.node)?.clone();
-    let mut others = state.nodes().values().filter(|other| other.id != op.node);
-    if let Some(holder) = others.find(|other| other.address.peer == op.address.peer) {
-        let (address, holder) = (op.address.api.clone(), holder.name.clone());
-        return Err(Rejection::NodeAddressTaken { address, holder });
+impl Apply for SetNodeAddress {
+    fn min_rules(&self) -> u32 {
+        RULES_OF_ADDRESSES
     }
-    (node.address, node.revision) = (op.address.clone(), revision);
-    state.put_node(node);
-    Ok(Outcome::Done(revision))
+
+    fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
+        let revision = context.revision;
+        let mut node = state.require_node(self.node)?.clone();
+        let mut others = state.nodes().values().filter(|other| other.id != self.node);
+        if let Some(holder) = others.find(|other| other.address.peer == self.address.peer) {
+            let (address, holder) = (self.address.api.clone(), holder.name.clone());
+            return Err(Rejection::NodeAddressTaken { address, holder });
+        }
+        (node.address, node.revision) = (self.address.clone(), revision);
+        state.put_node(node);
+        Ok(Outcome::Done(revision))
+    }
 }
 
 #[cfg(test)]

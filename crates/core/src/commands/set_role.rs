@@ -3,14 +3,15 @@
 //! If an operator took the vote, only an operator can give it back. If an operator gives a vote
 //! while enough nodes vote, the node becomes a candidate that may replace the next lost voter.
 
-use fleet_types::{NodeId, Revision, Timestamp};
+use fleet_types::NodeId;
 
 use crate::{
-    commands::Outcome,
+    commands::{Apply, Context, Outcome},
     model::{EventKind, NodeStatus, Role, RoleCause},
     rejection::Rejection,
+    rules::RULES_OF_FIRST_RELEASE,
     state::{
-        Moment, State,
+        State,
         quorum::{check_quorum, has_enough_voters},
     },
 };
@@ -26,35 +27,37 @@ pub struct SetRole {
     pub cause: RoleCause,
 }
 
-pub(crate) fn apply(
-    state: &mut State,
-    revision: Revision,
-    at: Timestamp,
-    op: &SetRole,
-) -> Result<Outcome, Rejection> {
-    let mut node = state.require_node(op.node)?.clone();
-    match op.role {
-        Role::Voter if node.status != NodeStatus::Active => {
-            return Err(Rejection::NodeNotActive(op.node));
+impl Apply for SetRole {
+    fn min_rules(&self) -> u32 {
+        RULES_OF_FIRST_RELEASE
+    }
+
+    fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
+        let revision = context.revision;
+        let mut node = state.require_node(self.node)?.clone();
+        match self.role {
+            Role::Voter if node.status != NodeStatus::Active => {
+                return Err(Rejection::NodeNotActive(self.node));
+            }
+            Role::Worker if node.role == Role::Voter => check_quorum(state, self.node, &[])?,
+            Role::Voter | Role::Worker => {}
         }
-        Role::Worker if node.role == Role::Voter => check_quorum(state, op.node, &[])?,
-        Role::Voter | Role::Worker => {}
+        // The decision of an operator also binds the leader later.
+        let by_operator = self.cause == RoleCause::Operator;
+        let may_vote = if by_operator { self.role == Role::Voter } else { node.may_vote };
+        // While enough nodes vote, the node only becomes a candidate.
+        let waits = by_operator && has_enough_voters(state);
+        let role = if waits && self.role == Role::Voter { node.role } else { self.role };
+        if (node.role, node.may_vote) == (role, may_vote) {
+            return Ok(Outcome::Done(revision));
+        }
+        let changes = node.role != role;
+        (node.role, node.may_vote, node.revision) = (role, may_vote, revision);
+        state.put_node(node);
+        if changes {
+            let what = EventKind::RoleChanged { role, cause: self.cause };
+            state.record_event(context.now(), Some(self.node), None, what);
+        }
+        Ok(Outcome::Done(revision))
     }
-    // The decision of an operator also binds the leader later.
-    let by_operator = op.cause == RoleCause::Operator;
-    let may_vote = if by_operator { op.role == Role::Voter } else { node.may_vote };
-    // While enough nodes vote, the node only becomes a candidate.
-    let waits = by_operator && has_enough_voters(state);
-    let role = if waits && op.role == Role::Voter { node.role } else { op.role };
-    if (node.role, node.may_vote) == (role, may_vote) {
-        return Ok(Outcome::Done(revision));
-    }
-    let changes = node.role != role;
-    (node.role, node.may_vote, node.revision) = (role, may_vote, revision);
-    state.put_node(node);
-    if changes {
-        let what = EventKind::RoleChanged { role, cause: op.cause };
-        state.record_event(Moment { at, revision }, Some(op.node), None, what);
-    }
-    Ok(Outcome::Done(revision))
 }

@@ -6,13 +6,14 @@
 
 use alloc::vec::Vec;
 
-use fleet_types::{AgentClass, AgentId, NodeId, Revision, Timestamp};
+use fleet_types::{AgentClass, AgentId, NodeId};
 
 use crate::{
-    commands::{Outcome, evict_agents},
+    commands::{Apply, Context, Outcome, evict_agents},
     model::{Agent, Cause, Drain, EventKind, NodeStatus, Schedulable, accepts_agents},
     rejection::Rejection,
-    state::{Moment, State},
+    rules::RULES_OF_FIRST_RELEASE,
+    state::State,
 };
 
 /// Opens, cordons or drains a node.
@@ -26,45 +27,48 @@ pub struct SetSchedulable {
     pub drain: Option<Drain>,
 }
 
-pub(crate) fn apply(
-    state: &mut State,
-    revision: Revision,
-    at: Timestamp,
-    op: &SetSchedulable,
-) -> Result<Outcome, Rejection> {
-    let now = Moment { at, revision };
-    let mut node = state.require_node(op.node)?.clone();
-    let draining = op.schedulable == Schedulable::Draining;
-    let others = state.nodes().values().any(|other| other.id != op.node && accepts_agents(other));
-    if draining && !others && state.placed_on(op.node).len() > 0 {
-        return Err(Rejection::NowhereToGo(op.node));
+impl Apply for SetSchedulable {
+    fn min_rules(&self) -> u32 {
+        RULES_OF_FIRST_RELEASE
     }
-    // A node that is down cannot confirm that its agents have stopped.
-    if draining && node.status != NodeStatus::Active && state.placed_on(op.node).len() > 0 {
-        return Err(Rejection::NodeNotActive(op.node));
-    }
-    let drained = node.schedulable == Schedulable::Draining;
-    let unfit = node.report.as_ref().is_some_and(|report| !report.unfit.is_empty());
-    node.schedulable = op.schedulable;
-    node.drain = op.drain.filter(|_| draining);
-    node.revision = revision;
-    state.put_node(node);
-    let schedulable = op.schedulable;
-    state.record_event(now, Some(op.node), None, EventKind::NodeScheduling { schedulable });
-    let agents: Vec<AgentId> = state.placed_on(op.node).cloned().collect();
-    for id in agents {
-        match op.schedulable {
-            Schedulable::Draining if op.drain.is_none() => {
-                evict_agents::evict(state, &id, None, Cause::Drain, now);
-            }
-            Schedulable::Open | Schedulable::Cordoned if drained => {
-                let strict = |agent: &Agent| agent.spec.class == AgentClass::Strict;
-                if !(unfit && state.agent(&id).is_some_and(strict)) {
-                    evict_agents::keep(state, &id, now);
-                }
-            }
-            _ => {}
+
+    fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
+        let revision = context.revision;
+        let now = context.now();
+        let mut node = state.require_node(self.node)?.clone();
+        let draining = self.schedulable == Schedulable::Draining;
+        let others =
+            state.nodes().values().any(|other| other.id != self.node && accepts_agents(other));
+        if draining && !others && state.placed_on(self.node).len() > 0 {
+            return Err(Rejection::NowhereToGo(self.node));
         }
+        // A node that is down cannot confirm that its agents have stopped.
+        if draining && node.status != NodeStatus::Active && state.placed_on(self.node).len() > 0 {
+            return Err(Rejection::NodeNotActive(self.node));
+        }
+        let drained = node.schedulable == Schedulable::Draining;
+        let unfit = node.report.as_ref().is_some_and(|report| !report.unfit.is_empty());
+        node.schedulable = self.schedulable;
+        node.drain = self.drain.filter(|_| draining);
+        node.revision = revision;
+        state.put_node(node);
+        let schedulable = self.schedulable;
+        state.record_event(now, Some(self.node), None, EventKind::NodeScheduling { schedulable });
+        let agents: Vec<AgentId> = state.placed_on(self.node).cloned().collect();
+        for id in agents {
+            match self.schedulable {
+                Schedulable::Draining if self.drain.is_none() => {
+                    evict_agents::evict(state, &id, None, Cause::Drain, now);
+                }
+                Schedulable::Open | Schedulable::Cordoned if drained => {
+                    let strict = |agent: &Agent| agent.spec.class == AgentClass::Strict;
+                    if !(unfit && state.agent(&id).is_some_and(strict)) {
+                        evict_agents::keep(state, &id, now);
+                    }
+                }
+                _ => {}
+            }
+        }
+        Ok(Outcome::Done(revision))
     }
-    Ok(Outcome::Done(revision))
 }

@@ -8,18 +8,18 @@
 use alloc::{collections::BTreeSet, vec::Vec};
 
 use fleet_types::{
-    FleetName, Revision, SecretName, Timestamp,
+    FleetName, Revision, SecretName,
     limits::{FLEET_SECRETS_BYTES_MAX, SECRETS_MAX},
 };
 
 use crate::{
     commands::{
-        Outcome,
+        Apply, Context, Outcome,
         change_fleet::{begin, definition, renew_settings},
     },
     model::{ChangeState, Fleet, Secret, SecretValue},
     rejection::Rejection,
-    rules::RULES_OF_SECRET_CHANGES,
+    rules::{RULES_OF_SECRET_CHANGES, RULES_OF_SECRETS},
     state::State,
 };
 
@@ -55,39 +55,40 @@ fn earlier(state: &State, fleet: &Fleet, known: Option<&Secret>) -> Vec<SecretVa
     values
 }
 
-pub(crate) fn apply(
-    rules: u32,
-    state: &mut State,
-    revision: Revision,
-    at: Timestamp,
-    op: &SetSecret,
-) -> Result<Outcome, Rejection> {
-    let (fleet, name) = (op.fleet.clone(), op.name.clone());
-    let version = state.secret(&fleet, &name).map_or(0, |secret| secret.version);
-    // The encryption covers the number, so the value was made for exactly this number.
-    if op.version != version + 1 {
-        return Err(Rejection::SecretChanged { fleet, name });
+impl Apply for SetSecret {
+    fn min_rules(&self) -> u32 {
+        RULES_OF_SECRETS
     }
-    if version == 0 && state.secrets().len() >= SECRETS_MAX {
-        return Err(Rejection::LimitReached { what: "secrets", limit: SECRETS_MAX });
+
+    fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
+        let Context { rules, revision, at } = context;
+        let (fleet, name) = (self.fleet.clone(), self.name.clone());
+        let version = state.secret(&fleet, &name).map_or(0, |secret| secret.version);
+        // The encryption covers the number, so the value was made for exactly this number.
+        if self.version != version + 1 {
+            return Err(Rejection::SecretChanged { fleet, name });
+        }
+        if version == 0 && state.secrets().len() >= SECRETS_MAX {
+            return Err(Rejection::LimitReached { what: "secrets", limit: SECRETS_MAX });
+        }
+        let others = state.fleet_secrets(&fleet).filter(|secret| secret.name != name);
+        let bytes: usize = others.map(|secret| secret.sealed.len()).sum();
+        if bytes + self.sealed.len() > FLEET_SECRETS_BYTES_MAX {
+            let (what, limit) = ("bytes of secrets in a fleet", FLEET_SECRETS_BYTES_MAX);
+            return Err(Rejection::LimitReached { what, limit });
+        }
+        let of = state.fleets().get(&fleet).filter(|of| of.secrets.contains(&name)).cloned();
+        let of = of.filter(|_| rules >= RULES_OF_SECRET_CHANGES);
+        let known = state.secret(&fleet, &name);
+        let earlier = of.as_ref().map_or_else(Vec::new, |of| self::earlier(state, of, known));
+        let (version, salt, sealed) = (self.version, self.salt.clone(), self.sealed.clone());
+        state.put_secret(Secret { fleet, name, version, salt, sealed, set: at, revision, earlier });
+        if let Some(mut of) = of {
+            let (before, config) = (definition(&of), of.config.clone());
+            renew_settings(rules, &mut of, revision, &config);
+            begin(rules, state, &mut of, revision, at, 0, before);
+            state.put_fleet(of);
+        }
+        Ok(Outcome::Done(revision))
     }
-    let others = state.fleet_secrets(&fleet).filter(|secret| secret.name != name);
-    let bytes: usize = others.map(|secret| secret.sealed.len()).sum();
-    if bytes + op.sealed.len() > FLEET_SECRETS_BYTES_MAX {
-        let (what, limit) = ("bytes of secrets in a fleet", FLEET_SECRETS_BYTES_MAX);
-        return Err(Rejection::LimitReached { what, limit });
-    }
-    let of = state.fleets().get(&fleet).filter(|of| of.secrets.contains(&name)).cloned();
-    let of = of.filter(|_| rules >= RULES_OF_SECRET_CHANGES);
-    let known = state.secret(&fleet, &name);
-    let earlier = of.as_ref().map_or_else(Vec::new, |of| self::earlier(state, of, known));
-    let (version, salt, sealed) = (op.version, op.salt.clone(), op.sealed.clone());
-    state.put_secret(Secret { fleet, name, version, salt, sealed, set: at, revision, earlier });
-    if let Some(mut of) = of {
-        let (before, config) = (definition(&of), of.config.clone());
-        renew_settings(rules, &mut of, revision, &config);
-        begin(rules, state, &mut of, revision, at, 0, before);
-        state.put_fleet(of);
-    }
-    Ok(Outcome::Done(revision))
 }

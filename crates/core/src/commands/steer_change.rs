@@ -2,13 +2,13 @@
 
 use alloc::{boxed::Box, collections::BTreeSet, string::String, vec::Vec};
 
-use fleet_types::{AgentId, FleetName, Revision, Timestamp};
+use fleet_types::{AgentId, FleetName, Revision};
 
 use crate::{
-    commands::{Outcome, change_fleet::definition, evict_agents},
+    commands::{Apply, Context, Outcome, change_fleet::definition, evict_agents},
     model::{Agent, Cause, Change, ChangeState, EventKind, Fleet, SecretValue},
     rejection::Rejection,
-    rules::{RULES_OF_LIVE_CHANGES, RULES_OF_SECRET_CHANGES},
+    rules::{RULES_OF_CHANGES, RULES_OF_LIVE_CHANGES, RULES_OF_SECRET_CHANGES},
     state::{Moment, State},
 };
 
@@ -43,48 +43,51 @@ pub struct SteerChange {
     pub step: ChangeStep,
 }
 
-pub(crate) fn apply(
-    rules: u32,
-    state: &mut State,
-    revision: Revision,
-    at: Timestamp,
-    op: &SteerChange,
-) -> Result<Outcome, Rejection> {
-    let fleet = state.fleets().get(&op.fleet).cloned();
-    let mut fleet = fleet.ok_or_else(|| Rejection::FleetUnknown(op.fleet.clone()))?;
-    let Some(mut change) = fleet.change.take().filter(|change| change.since == op.since) else {
-        return Err(Rejection::ChangeUnknown(op.fleet.clone()));
-    };
-    let now = Moment { at, revision };
-    if change.state == ChangeState::Done && op.step != ChangeStep::Undo {
-        // Only an undo concerns a change that every agent has.
-        return Ok(Outcome::Done(revision));
+impl Apply for SteerChange {
+    fn min_rules(&self) -> u32 {
+        // Older rules ignore `goes_on`, so their voters need not read that field.
+        RULES_OF_CHANGES
     }
-    change.why.clear();
-    match &op.step {
-        ChangeStep::Stop { why, put_back, goes_on } => {
-            (change.state, change.why) = (ChangeState::Stopped, why.clone());
-            if let Some(id) = put_back {
-                // An agent that never got the new definition keeps its present one.
-                let has_new = state.agent(id).is_some_and(|agent| agent.rolled >= change.since);
-                if has_new || rules < RULES_OF_LIVE_CHANGES {
-                    self::put_back(rules, state, id, *goes_on, now);
+
+    fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
+        let Context { rules, revision, .. } = context;
+        let fleet = state.fleets().get(&self.fleet).cloned();
+        let mut fleet = fleet.ok_or_else(|| Rejection::FleetUnknown(self.fleet.clone()))?;
+        let Some(mut change) = fleet.change.take().filter(|change| change.since == self.since)
+        else {
+            return Err(Rejection::ChangeUnknown(self.fleet.clone()));
+        };
+        let now = context.now();
+        if change.state == ChangeState::Done && self.step != ChangeStep::Undo {
+            // Only an undo concerns a change that every agent has.
+            return Ok(Outcome::Done(revision));
+        }
+        change.why.clear();
+        match &self.step {
+            ChangeStep::Stop { why, put_back, goes_on } => {
+                (change.state, change.why) = (ChangeState::Stopped, why.clone());
+                if let Some(id) = put_back {
+                    // An agent that never got the new definition keeps its present one.
+                    let has_new = state.agent(id).is_some_and(|agent| agent.rolled >= change.since);
+                    if has_new || rules < RULES_OF_LIVE_CHANGES {
+                        self::put_back(rules, state, id, *goes_on, now);
+                    }
+                    let what = EventKind::ChangeStopped { why: why.clone() };
+                    state.record_event(now, None, Some(id.clone()), what);
                 }
-                let what = EventKind::ChangeStopped { why: why.clone() };
-                state.record_event(now, None, Some(id.clone()), what);
             }
+            ChangeStep::Resume => change.state = ChangeState::Running,
+            ChangeStep::End => {
+                change.state = ChangeState::Done;
+                forget_configs(state, &mut fleet, &change);
+            }
+            ChangeStep::Undo => change = undo(rules, state, &mut fleet, &change, now),
         }
-        ChangeStep::Resume => change.state = ChangeState::Running,
-        ChangeStep::End => {
-            change.state = ChangeState::Done;
-            forget_configs(state, &mut fleet, &change);
-        }
-        ChangeStep::Undo => change = undo(rules, state, &mut fleet, &change, now),
+        fleet.change = Some(change);
+        fleet.revision = revision;
+        state.put_fleet(fleet);
+        Ok(Outcome::Done(revision))
     }
-    fleet.change = Some(change);
-    fleet.revision = revision;
-    state.put_fleet(fleet);
-    Ok(Outcome::Done(revision))
 }
 
 /// Gives an agent its previous definition back, and restarts it unless it `goes_on`. The new

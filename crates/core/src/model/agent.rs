@@ -7,7 +7,10 @@ use fleet_types::{
     RuntimeName, SecretName, Timestamp,
 };
 
-use crate::model::Wants;
+use crate::{
+    model::Wants,
+    rules::{RULES_OF_PUBLIC_PATHS, RULES_OF_SECRET_ENVIRONMENT, needed_if},
+};
 
 /// Specification of an agent, as its owner stated it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -39,6 +42,31 @@ pub struct AgentSpec {
     pub priority: i32,
     /// Constraints on its node, and requested resources.
     pub wants: Wants,
+}
+
+impl AgentSpec {
+    /// Returns the oldest rules version whose voters can read all of this specification.
+    pub fn min_rules(&self) -> u32 {
+        // Name every field, because an old voter would silently drop a new one.
+        let Self {
+            runtime: _,
+            config: _,
+            command: _,
+            environment: _,
+            secret_environment,
+            public_paths,
+            ports: _,
+            labels: _,
+            limits: _,
+            class: _,
+            priority: _,
+            wants,
+        } = self;
+        wants
+            .min_rules()
+            .max(needed_if(!secret_environment.is_empty(), RULES_OF_SECRET_ENVIRONMENT))
+            .max(needed_if(!public_paths.is_empty(), RULES_OF_PUBLIC_PATHS))
+    }
 }
 
 /// State that the owner wants for an agent.

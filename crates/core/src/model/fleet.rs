@@ -6,7 +6,10 @@ use fleet_types::{
     ExactVersion, FleetName, Labels, Resources, Revision, SecretName, Timestamp, Version,
 };
 
-use crate::model::{Change, HomePolicy};
+use crate::{
+    model::{Change, HomePolicy},
+    rules::{RULES_OF_HOME_COPIES, RULES_OF_VERSIONS, needed_if},
+};
 
 /// A named set of agents.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -70,6 +73,22 @@ pub struct Wants {
 }
 
 impl Wants {
+    /// Returns the oldest rules version whose voters can read all of these wishes.
+    pub fn min_rules(&self) -> u32 {
+        // Name every field, because an old voter would silently drop a new one.
+        let Self {
+            requests: _,
+            node_labels: _,
+            runtime_version: _,
+            version,
+            distinct_nodes: _,
+            spread_by: _,
+            home,
+        } = self;
+        let of_home = needed_if(*home != HomePolicy::default(), RULES_OF_HOME_COPIES);
+        of_home.max(needed_if(version.is_some(), RULES_OF_VERSIONS))
+    }
+
     /// Fills the wishes that are not stated from `others`.
     ///
     /// An agent that requires one value of a label is not spread by that label, even if its fleet

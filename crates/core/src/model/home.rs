@@ -4,7 +4,10 @@ use alloc::collections::BTreeMap;
 
 use fleet_types::{AgentId, NodeId, limits::HOME_AGE_MAX_S};
 
-use crate::model::PendingReason;
+use crate::{
+    model::PendingReason,
+    rules::{RULES_OF_HOME_COPIES, needed_if},
+};
 
 /// Decides with which HOME an agent starts on another node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -63,4 +66,11 @@ pub struct HomePlan {
     pub sources: BTreeMap<AgentId, HomeSource>,
     /// Agents that stay without a node, with the reason.
     pub waiting: BTreeMap<AgentId, PendingReason>,
+}
+
+impl HomePlan {
+    /// Returns the oldest rules version whose voters can read this plan.
+    pub(crate) fn min_rules(&self) -> u32 {
+        needed_if(*self != Self::default(), RULES_OF_HOME_COPIES)
+    }
 }

@@ -2,7 +2,7 @@
 //!
 //! Each record carries the revision of its last change. Read `node.rs` and `agent.rs` first.
 //!
-//! May import: nothing else of this crate.
+//! May import: `rules`.
 
 mod agent;
 mod change;
@@ -62,6 +62,7 @@ pub enum Key {
 ///
 /// A starting node moves hundreds of thousands of records, so the large ones are boxed.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[cfg_attr(test, derive(strum::IntoStaticStr, strum::VariantNames))]
 pub enum Record {
     /// The cluster.
     Cluster(Cluster),

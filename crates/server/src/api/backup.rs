@@ -5,7 +5,7 @@ use std::{
     io::{Cursor, Read},
 };
 
-use fleet_core::{NoteBackup, Operation, RULES_OF_BACKUPS};
+use fleet_core::{NoteBackup, Operation};
 use fleet_proto::{
     error::{invalid_field, status},
     v1::{
@@ -19,7 +19,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Request, Response, Status};
 
-use super::{Api, change::voter_too_old};
+use super::Api;
 use crate::backup::{Subject, head};
 
 /// Size of a piece of a backup, in bytes.
@@ -87,9 +87,6 @@ impl BackupService for Api {
             let value = request.create_time.map_or_else(String::new, |at| at.to_string());
             invalid_field("BACKUP_TIME_INVALID", "create_time", &value, "is no time after 1970")
         })?;
-        if self.raft.rules() < RULES_OF_BACKUPS {
-            return Err(voter_too_old());
-        }
         let taken = Timestamp(taken.saturating_mul(1_000));
         let operation = Operation::NoteBackup(NoteBackup { taken });
         self.change(&request.request_id, &request, operation).await?;

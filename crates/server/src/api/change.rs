@@ -11,7 +11,7 @@ use fleet_core::{
 use fleet_host::config_merge;
 use fleet_proto::{
     convert::api as convert,
-    error::{from_rejection, invalid_field, status},
+    error::{from_rejection, invalid_field},
     mask, resource,
     v1::{
         self, Agent, ChangeEffect, CreateAgentRequest, GetChangeRequest, GetChangeResponse,
@@ -23,10 +23,13 @@ use fleet_proto::{
 };
 use fleet_types::{AgentId, FleetName, Revision, RuntimeName};
 use prost::Name;
-use tonic::{Code, Request, Response, Status};
+use tonic::{Request, Response, Status};
 
 use super::{Api, agent::check_version, fleet::FleetDefaults};
-use crate::leader::{FleetSettings, LiveSettings};
+use crate::{
+    leader::{FleetSettings, LiveSettings},
+    proposer::voter_too_old,
+};
 
 /// Options of a call that changes a fleet.
 struct Options<'a> {
@@ -202,8 +205,9 @@ impl Api {
         content: &impl Name,
         options: Options<'_>,
     ) -> Result<Effects, Status> {
+        // Refuse before the request is read, so that this reason comes before all others.
         if self.raft.rules() < RULES_OF_CHANGES {
-            return Err(voter_too_old());
+            return Err(voter_too_old(&[]));
         }
         let name = resource::parse_fleet("fleet.name", &fleet.name)?;
         if !options.validate_only && self.is_done(options.request_id, content).await? {
@@ -236,14 +240,16 @@ impl Api {
             effects(state, &op, live)
         });
         let effects = effects.await??;
-        if !self.knows_versions() && op.agents.iter().any(|it| it.spec.wants.version.is_some()) {
-            return Err(voter_too_old());
-        }
         self.check_config(&op)?;
         self.check_secrets(&op)?;
+        let operation = Operation::ChangeFleet(op);
+        // A dry run never reaches the proposer.
+        if !self.proposer.allows(&operation) {
+            return Err(voter_too_old(&[]));
+        }
         let is_empty = effects.agents.is_empty() && effects.fleet_fields.is_empty();
         if !options.validate_only && !is_empty {
-            self.change(options.request_id, content, Operation::ChangeFleet(op)).await?;
+            self.change(options.request_id, content, operation).await?;
         }
         Ok(effects)
     }
@@ -271,12 +277,6 @@ impl Api {
         }
         self.find_change(&name)
     }
-}
-
-/// Returns the refusal of a call that a voter with an older build could not apply.
-pub(super) fn voter_too_old() -> Status {
-    let message = "a voter runs an older version; upgrade all voters first".to_owned();
-    status(Code::FailedPrecondition, "VOTER_TOO_OLD", message, &[])
 }
 
 /// Returns whether an agent gets an earlier HOME with a new specification, and the time of that

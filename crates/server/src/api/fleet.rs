@@ -20,6 +20,7 @@ use fleet_types::{FleetName, Labels, SecretName};
 use tonic::{Request, Response, Status};
 
 use super::{Api, page, secret::parse_names};
+use crate::proposer::voter_too_old;
 
 /// The defaults that a fleet gives its agents.
 #[derive(Clone, Default)]
@@ -66,7 +67,8 @@ fn parse(name: FleetName, fleet: Fleet) -> Result<(CreateFleet, FleetDefaults), 
 }
 
 impl Api {
-    /// Reads a fleet that is to be created, and refuses secrets while a node is too old for them.
+    /// Reads a fleet that is to be created, and refuses settings that a node is too old for. Dry
+    /// runs depend on this check, because they never reach the proposer.
     pub(super) fn creation(
         &self,
         name: FleetName,
@@ -75,6 +77,9 @@ impl Api {
         let (create, defaults) = parse(name, fleet)?;
         if !create.secrets.is_empty() {
             self.check_secret_rules()?;
+        }
+        if create.wants.min_rules() > self.raft.rules() {
+            return Err(voter_too_old(&[]));
         }
         Ok((create, defaults))
     }

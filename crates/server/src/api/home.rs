@@ -226,10 +226,6 @@ impl HomeService for Api {
     ) -> Result<Response<AcceptHomeResponse>, Status> {
         let request = request.into_inner();
         let agent = resource::parse_agent("name", &request.name)?;
-        if self.raft.rules() < RULES_OF_HOME_COPIES {
-            let message = "a voter runs an older version; upgrade all voters first".into();
-            return Err(refused("VOTER_TOO_OLD", message, &agent));
-        }
         let operation = Operation::AcceptHome(AcceptHome { agent });
         self.change(&request.request_id, &request, operation).await?;
         Ok(Response::new(AcceptHomeResponse {}))

@@ -9,8 +9,8 @@ use std::{
 };
 
 use fleet_core::{
-    Agent, AgentSpec, ChangeState, ChangeStep, Desired, Operation, RULES_OF_CHANGES, RollAgents,
-    RolledAgent, State, SteerChange,
+    Agent, AgentSpec, ChangeState, ChangeStep, Desired, Operation, RollAgents, RolledAgent, State,
+    SteerChange,
     scheduler::change::{Health, NextStep, is_test, next},
 };
 use fleet_proto::{host::observation::Update, v1::agent::State as Seen};
@@ -127,7 +127,7 @@ pub(super) async fn run(leader: Leader) {
                     steer(ChangeStep::Stop { why, put_back: Some(agent), goes_on })
                 }
             };
-            if leader.raft.rules() < RULES_OF_CHANGES {
+            if !leader.proposer.allows(&operation) {
                 continue;
             }
             if let Err(status) = pulse.wait(leader.proposer.submit(operation)).await {

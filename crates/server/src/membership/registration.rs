@@ -4,8 +4,8 @@ use std::{cmp::Ordering, sync::Arc};
 
 use fleet_client::Identity;
 use fleet_core::{
-    NodeAddress, NodeReport, NodeStatus, Operation, Outcome, RULES_OF_ADDRESSES, RULES_OF_VERSIONS,
-    RegisterNode, Role, SetNodeAddress, check_register, older_versions,
+    NodeAddress, NodeReport, NodeStatus, Operation, Outcome, RULES_OF_VERSIONS, RegisterNode, Role,
+    SetNodeAddress, check_register, older_versions,
 };
 use fleet_host::Host;
 use fleet_proto::{
@@ -167,7 +167,8 @@ impl Service {
             let known = state.nodes().get(&node);
             known.is_some_and(|it| it.storage == request.storage_id && it.address != address)
         });
-        if !has_moved || raft.rules() < RULES_OF_ADDRESSES {
+        let set = Operation::SetNodeAddress(SetNodeAddress { node, address: address.clone() });
+        if !has_moved || !proposer.allows(&set) {
             return Ok(());
         }
         for address in [&address.api, &address.peer, &address.lease] {
@@ -175,7 +176,6 @@ impl Service {
                 .map_err(|e| invalid_field("ADDRESS_INVALID", "addresses", address, e))?;
         }
         tracing::info!(node.id = node.0, address = address.peer, "the node has moved");
-        let set = Operation::SetNodeAddress(SetNodeAddress { node, address });
         proposer.submit(set).await.map(drop)
     }
 

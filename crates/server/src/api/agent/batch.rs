@@ -1,14 +1,12 @@
 //! Calls that change several fleets and agents in one entry of the log.
 
-use std::collections::BTreeSet;
-
-use fleet_core::{DeleteAgents, Operation, RULES_OF_TOGETHER, Rejection, State, check_create_all};
+use fleet_core::{DeleteAgents, Operation, check_create_all};
 use fleet_proto::{
-    error::{from_rejection, invalid_field},
+    error::invalid_field,
     resource,
     v1::{Agent, BatchDeleteAgentsRequest, CreateFleetsAndAgentsRequest},
 };
-use fleet_types::{NodeId, limits};
+use fleet_types::limits;
 use prost::Message;
 use tonic::Status;
 
@@ -24,21 +22,6 @@ use crate::{
 };
 
 impl Api {
-    /// Refuses a call whose entry a voter could not read yet, while the cluster is being upgraded.
-    fn check_rules(&self) -> Result<(), Status> {
-        if self.raft.rules() >= RULES_OF_TOGETHER {
-            return Ok(());
-        }
-        let voters: BTreeSet<NodeId> = self.raft.status().voters.into_iter().collect();
-        let is_old = |state: &State, id: &NodeId| {
-            let report = state.nodes().get(id).and_then(|node| node.report.as_ref());
-            report.is_some_and(|report| report.rules < RULES_OF_TOGETHER)
-        };
-        let old = self.raft.read(|state| voters.into_iter().find(|id| is_old(state, id)));
-        // A voter upgraded just now needs no mention: the next call goes through.
-        Err(from_rejection(&Rejection::TooOld(old.unwrap_or(self.raft.id()))))
-    }
-
     /// Makes fleets and agents, all or none, and answers the agents in the order of the requests.
     pub(super) async fn create_together(
         &self,
@@ -55,7 +38,6 @@ impl Api {
         let key = idempotency(&request.request_id, &request)?;
         // Agents take defaults from the fleets that exist, so the state must be current.
         self.read_to_commit(|_| ()).await?;
-        self.check_rules()?;
         let (parsed, refused) =
             self.read_fleets(request.fleets, |_, planned| planned.fleet.is_none());
         if !refused.is_empty() {
@@ -87,7 +69,6 @@ impl Api {
             let why = format!("at most {most} agents a call");
             return Err(invalid_field("LIMIT_REACHED", "names", &count.to_string(), why));
         }
-        self.check_rules()?;
         let agents = request.names.iter().map(|name| resource::parse_agent("names", name));
         let agents = agents.collect::<Result<Vec<_>, _>>()?;
         let operation = Operation::DeleteAgents(DeleteAgents { agents });

@@ -8,7 +8,7 @@ use fleet_types::{FleetName, NodeId};
 use tonic::Status;
 
 use super::parse::ParsedAgent;
-use crate::api::{Api, change::voter_too_old};
+use crate::{api::Api, proposer::voter_too_old};
 
 /// Most names of nodes in a message.
 const NODES_SHOWN_MAX: usize = 5;
@@ -61,24 +61,26 @@ pub(super) fn choose_versions(state: &State, fleet: &FleetName, agents: &mut [Pa
 
 impl Api {
     /// Returns whether all voters can read agents with a version.
-    pub(in crate::api) fn knows_versions(&self) -> bool {
+    pub(super) fn knows_versions(&self) -> bool {
         self.raft.rules() >= RULES_OF_VERSIONS
     }
 
-    /// Refuses agents with versions that no node has, or that a voter could not read yet.
+    /// Refuses agents with versions that no node has, and agents that a voter could not read yet.
+    /// Dry runs depend on the second check, because they never reach the proposer.
     pub(in crate::api) fn check_versions<'a>(
         &self,
         specs: impl Iterator<Item = &'a AgentSpec>,
     ) -> Result<(), Status> {
         // Agents that are alike need one check.
         let mut checked = BTreeSet::new();
+        let rules = self.raft.rules();
         for spec in specs {
+            if spec.min_rules() > rules {
+                return Err(voter_too_old(&[]));
+            }
             let Some(version) = &spec.wants.version else { continue };
             if !checked.insert((&spec.runtime, version)) {
                 continue;
-            }
-            if !self.knows_versions() {
-                return Err(voter_too_old());
             }
             self.raft.read(|state| check_version(state, spec))?;
         }

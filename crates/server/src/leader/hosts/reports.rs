@@ -8,9 +8,9 @@ use std::collections::BTreeSet;
 
 use fleet_core::{
     Agent, ConfirmStopped, InstalledRuntimes, Lifecycle, Operation, Parked, QuarantinePorts,
-    RULES_OF_VERSIONS, Rejection, ReleasePorts, ReportDoubleRun, ReportParked, ReportRestarted,
-    ReportVersions, Restarted, RunningVersion, State, are_ports_taken_anew, are_versions_new,
-    is_parked_anew, is_restarted_anew, is_without_version,
+    Rejection, ReleasePorts, ReportDoubleRun, ReportParked, ReportRestarted, ReportVersions,
+    Restarted, RunningVersion, State, are_ports_taken_anew, are_versions_new, is_parked_anew,
+    is_restarted_anew, is_without_version,
 };
 use fleet_proto::{
     convert::{api::port_block, host::parse_agent},
@@ -115,8 +115,11 @@ impl Session {
     }
 
     /// Commits a report of the host, which takes `bytes` bytes in the log. Returns whether the
-    /// report is recorded.
+    /// report is recorded. A report that a voter could not read waits without a warning.
     async fn record(&self, report: Operation, bytes: usize, what: &str) -> bool {
+        if !self.leader.proposer.allows(&report) {
+            return false;
+        }
         let done = self.leader.proposer.commit(None, bytes, Box::new(|_| Ok(report))).await;
         done.inspect_err(|status| tracing::warn!(%status, "could not record {what}; trying again"))
             .is_ok()
@@ -187,9 +190,6 @@ impl Session {
 
     /// Records the versions of agents that have none yet, once every voter can read such entries.
     async fn report_running(&self, observations: &[Observation]) {
-        if self.leader.raft.rules() < RULES_OF_VERSIONS {
-            return;
-        }
         let news: Vec<RunningVersion> = self.leader.raft.read(|state| {
             let news = observations.iter().filter_map(|o| {
                 let agent = state.agent(&parse_agent(&o.fleet, &o.agent).ok()?)?;
@@ -216,7 +216,7 @@ impl Session {
             let node = state.nodes().get(&self.node);
             node.is_some_and(|node| are_versions_new(node, installed))
         };
-        if self.leader.raft.rules() < RULES_OF_VERSIONS || !self.leader.raft.read(is_new) {
+        if !self.leader.raft.read(is_new) {
             return;
         }
         let (node, epoch, installed) = (self.node, self.epoch, installed.clone());
