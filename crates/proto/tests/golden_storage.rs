@@ -5,19 +5,31 @@
 
 #![allow(clippy::unwrap_used, clippy::too_many_lines, reason = "a test may")]
 
-use std::{collections::BTreeMap, fmt::Write, fs, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt::Write,
+    fs,
+    sync::Arc,
+};
 
 use fleet_core as core;
 use fleet_core::Operation as Op;
 use fleet_proto::convert::storage::{
-    Malformed, decode_batch, decode_record, encode_batch, encode_record,
+    Malformed, decode_batch, decode_record, encode_batch, encode_key, encode_record,
 };
 use fleet_types::{
     AgentClass, AgentId, Epoch, Generation, Labels, LeaseProfile, NodeId, PortBlock, PortRange,
     ResourceLimits, Resources, Revision, SecretName, Timestamp,
 };
+use prost_reflect::{DescriptorPool, DynamicMessage, ReflectMessage, Value};
 
 const FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden_storage.txt");
+
+/// The rules version of each release, with the descriptors of the messages that its voters know.
+const RELEASES: &[(u32, &[u8])] = &[
+    (5, include_bytes!("../../../cluster-tests/fixtures/api-c8c66d2.bin")),
+    (8, include_bytes!("../../../cluster-tests/fixtures/api-61913fe.bin")),
+];
 
 fn address() -> core::NodeAddress {
     let at = |port| format!("192.0.2.1:{port}");
@@ -612,4 +624,144 @@ fn foreign_bytes_are_refused() {
     assert!(decoded(&[0x0a, 0x02, 0x08, 0x01]).is_err(), "a command without operation");
     assert!(decoded(&[0x0a, 0x7f]).is_err(), "a command cut short");
     assert!(decoded(&[0x12, 0x00]).is_err(), "another field");
+}
+
+/// Decodes stored bytes as a build with these descriptors does.
+fn dynamic(pool: &DescriptorPool, message: &str, bytes: &[u8]) -> DynamicMessage {
+    let name = format!("fleet.internal.storage.v1.{message}");
+    DynamicMessage::decode(pool.get_message_by_name(&name).unwrap(), bytes).unwrap()
+}
+
+/// Returns the stored message of a command, as a build with these descriptors reads it.
+fn stored_command(pool: &DescriptorPool, operation: Op) -> DynamicMessage {
+    let command = core::Command { at: Timestamp(7), request: None, operation };
+    let batch = dynamic(pool, "Batch", &encode_batch(core::RULES, &[command]));
+    let commands = batch.get_field_by_name("commands").unwrap();
+    commands.as_list().unwrap()[0].as_message().unwrap().clone()
+}
+
+/// Asserts that each choice of the `oneof` in these messages is used by one of the messages.
+fn assert_every_choice(messages: &[DynamicMessage]) {
+    let oneof = messages[0].descriptor().oneofs().next().unwrap();
+    for field in oneof.fields() {
+        let is_used = messages.iter().any(|message| message.has_field(&field));
+        assert!(is_used, "{} has no example in this file", field.full_name());
+    }
+}
+
+#[test]
+fn every_kind_and_every_command_has_golden_bytes() {
+    let pool = DescriptorPool::decode(fleet_proto::DESCRIPTORS).unwrap();
+    let record = |record| dynamic(&pool, "Record", &encode_record(&record));
+    assert_every_choice(&records().into_iter().map(record).collect::<Vec<_>>());
+    let command = |operation| stored_command(&pool, operation);
+    assert_every_choice(&operations().into_iter().map(command).collect::<Vec<_>>());
+}
+
+#[test]
+fn every_kind_survives_a_restart_a_snapshot_and_a_recovery() {
+    let how = core::Circumstances {
+        lost: BTreeMap::new(),
+        at: Timestamp(100),
+        revision: Revision(100),
+        new_voter: None,
+    };
+    for record in records() {
+        let key = record.key();
+        let state = core::State::restore([record.clone()]);
+        assert_eq!(state.record(&key).as_ref(), Some(&record));
+        assert!(state.records().eq([record.clone()]), "a snapshot lacks {key:?}");
+        assert_ne!(state.digest(), core::State::default().digest(), "the digest ignores {key:?}");
+        let is_deleted =
+            matches!(&record, core::Record::Agent(it) if it.lifecycle == core::Lifecycle::Deleting);
+        let is_kept = core::recovered(&state, &how).record(&key).is_some();
+        assert_eq!(is_kept, !is_deleted, "{key:?} after a recovery");
+    }
+}
+
+/// With another key, a later change would leave the record of an earlier release on the disk.
+#[test]
+fn stored_keys_stay_what_they_are_and_each_kind_has_its_own_letter() {
+    let keys: BTreeSet<core::Key> = records().iter().map(core::Record::key).collect();
+    let stored: Vec<String> =
+        keys.iter().map(|key| String::from_utf8(encode_key(key)).unwrap()).collect();
+    let expected = [
+        "c",
+        "n00000000000000000005",
+        "fshop",
+        "ashop/support",
+        "t0123456789ab",
+        "rkey",
+        "q00000000000000000005/10240",
+        "e00000000000000000003",
+        "hshop/support",
+        "sshop/openai",
+    ];
+    assert_eq!(stored, expected);
+    let letters: BTreeSet<&str> = stored.iter().map(|key| &key[..1]).collect();
+    assert_eq!(letters.len(), stored.len());
+}
+
+fn has_unknown_fields(value: &Value) -> bool {
+    match value {
+        Value::Message(message) => {
+            message.unknown_fields().next().is_some()
+                || message.fields().any(|(_, value)| has_unknown_fields(value))
+        }
+        Value::List(values) => values.iter().any(has_unknown_fields),
+        _ => false,
+    }
+}
+
+/// Returns commands that differ from a command of the first release in at most one field.
+fn operations_with_one_new_field() -> Vec<Op> {
+    let old_wants = core::Wants { home: core::HomePolicy::default(), ..wants() };
+    let old = core::AgentSpec { wants: old_wants.clone(), ..spec() };
+    let version = Some("2026.9.6".parse().unwrap());
+    let specs = [
+        core::AgentSpec { wants: core::Wants { version, ..old_wants.clone() }, ..old.clone() },
+        core::AgentSpec { public_paths: Box::new([("/hook".into(), 1)]), ..old.clone() },
+        core::AgentSpec {
+            secret_environment: Box::new([("S".into(), "openai".parse().unwrap())]),
+            ..old.clone()
+        },
+        old,
+    ];
+    let create_agent = |spec| {
+        let name = "support".parse().unwrap();
+        let draft = core::AgentDraft { name, spec, desired: core::Desired::Running, node: None };
+        let admission = core::Admission::SurviveLoss;
+        Op::CreateAgents(core::CreateAgents {
+            fleet: agent().fleet,
+            agents: vec![draft],
+            admission,
+        })
+    };
+    let create_fleet = |(wants, secrets)| {
+        Op::CreateFleet(core::CreateFleet {
+            fleet: agent().fleet,
+            config: String::new(),
+            labels: labels(),
+            wants,
+            ports: 0,
+            priority: 0,
+            secrets,
+        })
+    };
+    let fleets = [(wants(), Vec::new()), (old_wants.clone(), secrets()), (old_wants, Vec::new())];
+    let moves = vec![(agent(), NodeId(1))];
+    let place = Op::PlaceAgents(core::PlaceAgents { moves, homes: core::HomePlan::default() });
+    specs.map(create_agent).into_iter().chain(fleets.map(create_fleet)).chain([place]).collect()
+}
+
+#[test]
+fn a_command_needs_newer_rules_exactly_if_a_release_cannot_read_it() {
+    for (rules, descriptors) in RELEASES {
+        let pool = DescriptorPool::decode(*descriptors).unwrap();
+        for operation in operations().into_iter().chain(operations_with_one_new_field()) {
+            let read = Value::Message(stored_command(&pool, operation.clone()));
+            let is_refused = operation.min_rules() > *rules;
+            assert_eq!(is_refused, has_unknown_fields(&read), "rules {rules}: {operation:?}");
+        }
+    }
 }

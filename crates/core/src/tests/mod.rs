@@ -1,7 +1,7 @@
 //! Tests that need more than one folder.
 //!
 //! `fixtures.rs` builds clusters, agents and commands. `naive_planner.rs` is the reference for the
-//! planner. `properties.rs` runs random histories.
+//! planner. `properties.rs` runs random histories, which consist of the steps in `steps.rs`.
 
 mod change;
 pub(crate) mod drain;
@@ -20,4 +20,5 @@ pub(crate) mod refusals;
 pub(crate) mod requests;
 mod secrets;
 pub(crate) mod small_agents;
+mod steps;
 mod versions;

@@ -1,419 +1,214 @@
-//! Random histories: after any commands in any order, the state is sound, replicas agree, and a
-//! snapshot loses nothing.
+//! Random histories: after any commands in any order, the state is sound, replicas agree, and
+//! neither the store nor a snapshot loses anything.
+//!
+//! The histories are the same in every run. Set `PROPTEST_RNG_SEED` to a number to try others.
 
-use std::collections::{BTreeMap, BTreeSet};
-
-use fleet_types::{
-    AgentClass, AgentId, AgentName, Epoch, FleetName, Generation, Labels, NodeId, RequestId,
-    Revision, Timestamp, TokenId,
+use std::{
+    cell::RefCell,
+    collections::{BTreeMap, BTreeSet},
 };
-use proptest::prelude::*;
+
+use fleet_types::{AgentClass, AgentId, Epoch, FleetName, Generation, Labels, NodeId, Revision};
+use proptest::{
+    prelude::*,
+    test_runner::{RngSeed, TestCaseResult, TestRunner},
+};
+use strum::VariantNames;
 
 use crate::{
     constraints::{self, NodeConstraints},
-    model::EventKind,
     scheduler::{
-        drain, eligible,
+        eligible,
         explain::{Loss, Verdict, explain, loss},
         failover, pending,
         planner::Planner,
-        rebalance,
     },
     state::placing,
     tests::{
         fixtures::{NOW, address, command, fleet, init, report, spec, with_nodes},
         naive_planner::naive,
+        steps::{Step, pick, propose, step},
     },
     *,
 };
-
-/// Step of a random history. Numbers are taken modulo the number of existing things.
-#[derive(Clone, Debug)]
-enum Step {
-    Token { uses: u32 },
-    Admit { token: usize, name: u8 },
-    Register { node: usize, ports: u16 },
-    Fence { node: usize, stale: bool },
-    Schedule { node: usize, schedulable: u8 },
-    Moves { rule: u8, percent: u8 },
-    Hold { node: usize, change: u8 },
-    RemoveNode { node: usize },
-    Fleet { name: u8 },
-    DeleteFleet { name: u8 },
-    Agents { fleet: u8, first: u8, count: u8, order: u32, key: Option<u8> },
-    Desired { agent: usize, run: bool },
-    Restart { agent: usize },
-    Delete { agent: usize },
-    DeleteSome { first: usize, count: usize },
-    All { new: u8, old: u8, count: u8, order: u32 },
-    Place,
-    Confirm { agent: usize, stale: bool },
-    Leave { agent: usize, to: usize },
-    Drains,
-    Rebalance,
-    Quarantine { agent: usize },
-    Release { node: usize },
-    Park { agent: usize },
-    ComeAgain { agent: usize, ended: u64 },
-    Policy { memory: u16, voters: u8 },
-    SetRole { node: usize, voter: bool },
-    Versions { agent: usize, newest: u8 },
-}
-
-fn step() -> impl Strategy<Value = Step> {
-    prop_oneof![
-        1 => (1_u32..4).prop_map(|uses| Step::Token { uses }),
-        2 => (any::<usize>(), 0_u8..8).prop_map(|(token, name)| Step::Admit { token, name }),
-        4 => (any::<usize>(), prop_oneof![Just(63_u16), Just(255), 0_u16..300])
-            .prop_map(|(node, ports)| Step::Register { node, ports }),
-        2 => (any::<usize>(), any::<bool>()).prop_map(|(node, stale)| Step::Fence { node, stale }),
-        2 => (any::<usize>(), 0_u8..3)
-            .prop_map(|(node, schedulable)| Step::Schedule { node, schedulable }),
-        1 => (0_u8..3, 0_u8..=101).prop_map(|(rule, percent)| Step::Moves { rule, percent }),
-        1 => (any::<usize>(), 0_u8..3).prop_map(|(node, change)| Step::Hold { node, change }),
-        1 => any::<usize>().prop_map(|node| Step::RemoveNode { node }),
-        1 => (0_u8..3).prop_map(|name| Step::Fleet { name }),
-        1 => (0_u8..3).prop_map(|name| Step::DeleteFleet { name }),
-        6 => (0_u8..3, 0_u8..30, 0_u8..6, 0_u32..8, proptest::option::of(0_u8..4)).prop_map(
-            |(fleet, first, count, order, key)| Step::Agents { fleet, first, count, order, key }),
-        2 => (any::<usize>(), any::<bool>()).prop_map(|(agent, run)| Step::Desired { agent, run }),
-        1 => any::<usize>().prop_map(|agent| Step::Restart { agent }),
-        3 => any::<usize>().prop_map(|agent| Step::Delete { agent }),
-        1 => (any::<usize>(), 0_usize..5)
-            .prop_map(|(first, count)| Step::DeleteSome { first, count }),
-        2 => (0_u8..4, 0_u8..4, 0_u8..4, 0_u32..8)
-            .prop_map(|(new, old, count, order)| Step::All { new, old, count, order }),
-        2 => Just(Step::Place),
-        4 => (any::<usize>(), any::<bool>())
-            .prop_map(|(agent, stale)| Step::Confirm { agent, stale }),
-        1 => (any::<usize>(), any::<usize>()).prop_map(|(agent, to)| Step::Leave { agent, to }),
-        2 => Just(Step::Drains),
-        2 => Just(Step::Rebalance),
-        2 => any::<usize>().prop_map(|agent| Step::Quarantine { agent }),
-        4 => any::<usize>().prop_map(|node| Step::Release { node }),
-        2 => any::<usize>().prop_map(|agent| Step::Park { agent }),
-        2 => (any::<usize>(), 1_u64..4).prop_map(|(agent, ended)| Step::ComeAgain { agent, ended }),
-        1 => (0_u16..300, 2_u8..5).prop_map(|(memory, voters)| Step::Policy { memory, voters }),
-        1 => (any::<usize>(), any::<bool>())
-            .prop_map(|(node, voter)| Step::SetRole { node, voter }),
-        2 => (any::<usize>(), 0_u8..4)
-            .prop_map(|(agent, newest)| Step::Versions { agent, newest }),
-    ]
-}
-
-fn pick<T: Clone>(items: impl Iterator<Item = T>, number: usize) -> Option<T> {
-    let items: Vec<T> = items.collect();
-    items.get(number.checked_rem(items.len())?).cloned()
-}
-
-fn plain_fleet(name: u8) -> CreateFleet {
-    CreateFleet {
-        fleet: fleet(name),
-        config: String::new(),
-        labels: Labels::default(),
-        wants: Wants::default(),
-        ports: 0,
-        priority: 0,
-        secrets: Vec::new(),
-    }
-}
-
-/// Returns the command for a step, as a leader with this state would propose it.
-#[expect(clippy::too_many_lines, reason = "one arm a kind of step")]
-fn propose(state: &State, number: usize, step: &Step) -> Option<Command> {
-    let node = |n: usize| pick(state.nodes().values().cloned(), n);
-    let agent = |n: usize| pick(state.agents().keys().cloned(), n);
-    let operation = match *step {
-        Step::Token { uses } => Operation::CreateToken(CreateToken {
-            token: format!("{number:012x}").parse().unwrap(),
-            secret_sha256: [7; 32],
-            role: if uses == 1 { Role::Worker } else { Role::Voter },
-            ttl_ms: 10_000,
-            uses,
-        }),
-        Step::Admit { token, name } => Operation::AdmitNode(AdmitNode {
-            token: pick(state.tokens().keys().cloned(), token)
-                .unwrap_or_else(|| "ffffffffffff".parse::<TokenId>().unwrap()),
-            secret_sha256: [7; 32],
-            name: format!("node-{name}").parse().unwrap(),
-            address: address(u64::from(name)),
-            storage: format!("storage-{name}"),
-        }),
-        Step::Register { node: n, ports } => {
-            let node = node(n)?;
-            // One registration in three says that agents still run under the present epoch.
-            let held = (ports % 3 == 0).then_some(node.epoch);
-            let (report, storage) = (report(ports), node.storage);
-            Operation::RegisterNode(RegisterNode { node: node.id, storage, held, report })
-        }
-        Step::Fence { node: n, stale } => {
-            let node = node(n)?;
-            let epoch = if stale { Epoch(0) } else { node.epoch };
-            let evidence = Evidence::LeaseExpired { waited_ms: 6_700 };
-            let reach = AgentClass::ALL[number % 3];
-            Operation::FenceNode(failover::fence(
-                state,
-                node.id,
-                epoch,
-                evidence,
-                reach,
-                number % 3,
-                None,
-            ))
-        }
-        Step::Schedule { node: n, schedulable } => Operation::SetSchedulable(SetSchedulable {
-            node: node(n)?.id,
-            schedulable: match schedulable {
-                0 => Schedulable::Open,
-                1 => Schedulable::Cordoned,
-                _ => Schedulable::Draining,
-            },
-            drain: number.is_multiple_of(2).then_some(Drain { moves_max: 1, deadline: None }),
-        }),
-        Step::Moves { rule, percent } => Operation::SetMovePolicy(SetMovePolicy {
-            policy: MovePolicy {
-                rule: match rule {
-                    0 => MoveRule::Automatic,
-                    1 => MoveRule::Always,
-                    _ => MoveRule::Never,
-                },
-                lost_percent_max: percent,
-            },
-        }),
-        Step::Hold { node: n, change } => {
-            let node = node(n)?;
-            let change = match change {
-                0 => HoldChange::Set { lease_ms: 60_000 },
-                1 => HoldChange::Release,
-                _ => HoldChange::End { since: node.hold.map_or(Revision(1), |hold| hold.since) },
-            };
-            Operation::HoldNode(HoldNode { node: node.id, change })
-        }
-        Step::RemoveNode { node: n } => Operation::RemoveNode(RemoveNode { node: node(n)?.id }),
-        Step::Fleet { name } => Operation::CreateFleet(plain_fleet(name)),
-        Step::DeleteFleet { name } => Operation::DeleteFleet(DeleteFleet { fleet: fleet(name) }),
-        Step::Agents { fleet: name, first, count, order, .. } => {
-            let mut planner = Planner::beside_moves(state);
-            let draft = |n: u8| AgentDraft {
-                name: format!("a{n}").parse::<AgentName>().unwrap(),
-                spec: spec(order, n),
-                desired: Desired::Running,
-                node: planner.choose(&fleet(name), &spec(order, n)),
-            };
-            let agents = (first..first + count).map(draft).collect();
-            let admission =
-                if count % 2 == 0 { Admission::Overcommit } else { Admission::SurviveLoss };
-            Operation::CreateAgents(CreateAgents { fleet: fleet(name), agents, admission })
-        }
-        Step::Desired { agent: n, run } => Operation::SetAgentDesired(SetAgentDesired {
-            agent: agent(n)?,
-            desired: if run { Desired::Running } else { Desired::Stopped },
-        }),
-        Step::Restart { agent: n } => Operation::RestartAgent(RestartAgent { agent: agent(n)? }),
-        Step::Delete { agent: n } => Operation::DeleteAgent(DeleteAgent { agent: agent(n)? }),
-        Step::DeleteSome { first, count } => {
-            let mut agents: Vec<AgentId> = (0..count).filter_map(|n| agent(first ^ n)).collect();
-            agents.push("f9/gone".parse().unwrap());
-            Operation::DeleteAgents(DeleteAgents { agents })
-        }
-        Step::All { new, old, count, order } => {
-            let mut planner = Planner::beside_moves(state);
-            let mut drafts = |name: u8| {
-                let draft = |n: u8| AgentDraft {
-                    name: format!("b{n}").parse().unwrap(),
-                    spec: spec(order, n),
-                    desired: Desired::Running,
-                    node: planner.choose(&fleet(name), &spec(order, n)),
-                };
-                (fleet(name), (0..count).map(draft).collect())
-            };
-            let agents = vec![drafts(new), drafts(old)];
-            let admission = Admission::Overcommit;
-            Operation::CreateAll(CreateAll { fleets: vec![plain_fleet(new)], agents, admission })
-        }
-        Step::Place => {
-            Operation::PlaceAgents(pending::place(state, None, 1_000, !number.is_multiple_of(3)))
-        }
-        Step::Confirm { agent: n, stale } => {
-            let id = agent(n)?;
-            let agent = &state.agents()[&id];
-            let node = agent.placement.as_ref()?.node;
-            let generation = if stale { Generation(0) } else { agent.generation };
-            let next = Planner::beside_moves(state).arrive(agent);
-            let epoch = state.nodes()[&node].epoch;
-            Operation::ConfirmStopped(ConfirmStopped { agent: id, generation, node, epoch, next })
-        }
-        Step::Leave { agent: n, to } => {
-            let agent = agent(n)?;
-            let generation = state.agents()[&agent].generation;
-            let to = node(to).map(|node| node.id);
-            let agents = vec![Eviction { agent, generation, to }];
-            Operation::EvictAgents(EvictAgents { agents, cause: Cause::Operator })
-        }
-        Step::Drains => {
-            Operation::EvictAgents(drain::drains(state, NOW, &rebalance::Arriving::new()).pop()?)
-        }
-        Step::Rebalance => {
-            Operation::EvictAgents(rebalance::automatic(state, &rebalance::Arriving::new())?)
-        }
-        Step::Quarantine { agent: n } => {
-            let agent = agent(n)?;
-            let (generation, placement) =
-                (state.agents()[&agent].generation, state.agents()[&agent].placement.clone()?);
-            let (node, by) = (placement.node, "pid 7 (nginx) on port 10240".into());
-            let epoch = state.nodes()[&node].epoch;
-            Operation::QuarantinePorts(QuarantinePorts { agent, generation, node, epoch, by })
-        }
-        Step::Release { node: n } => {
-            let Node { id: node, epoch, .. } = node(n)?;
-            let blocks = state.quarantined(node).map(|kept| kept.block).collect();
-            Operation::ReleasePorts(ReleasePorts { node, epoch, blocks })
-        }
-        Step::ComeAgain { agent: n, ended } => {
-            let agent = &state.agents()[&agent(n)?];
-            let (node, generation) = (agent.placement.as_ref()?.node, agent.generation);
-            let epoch = state.nodes()[&node].epoch;
-            let (agent, ended, why) = (agent.id.clone(), Timestamp(ended), "it ends".into());
-            let agents = vec![Restarted { agent, generation, start: 1, ended, why }];
-            Operation::ReportRestarted(ReportRestarted { node, epoch, agents })
-        }
-        Step::Park { agent: n } => {
-            let id = agent(n)?;
-            let agent = &state.agents()[&id];
-            let (node, revision) = (agent.placement.as_ref()?.node, agent.revision);
-            let epoch = state.nodes()[&node].epoch;
-            let agents = vec![Parked { agent: id, revision, start: 1, why: "it ends".into() }];
-            Operation::ReportParked(ReportParked { node, epoch, agents })
-        }
-        Step::Policy { memory: memory_percent, voters } => {
-            let policy = PlacementPolicy { memory_percent, voters, ..PlacementPolicy::default() };
-            Operation::SetPlacementPolicy(SetPlacementPolicy { policy })
-        }
-        Step::SetRole { node: n, voter } => {
-            let (node, cause) = (node(n)?.id, RoleCause::Operator);
-            let role = if voter { Role::Voter } else { Role::Worker };
-            Operation::SetRole(SetRole { node, role, cause })
-        }
-        Step::Versions { agent: n, newest } => {
-            let agent = &state.agents()[&agent(n)?];
-            let (node, generation) = (agent.placement.as_ref()?.node, agent.generation);
-            let (epoch, agent) = (state.nodes()[&node].epoch, agent.id.clone());
-            let versions: Vec<String> = (0..=newest).rev().map(|it| format!("{it}.0")).collect();
-            let version = versions[0].parse().unwrap();
-            let installed = [("exec".parse().unwrap(), versions)].into();
-            let running = vec![RunningVersion { agent, generation, version }];
-            Operation::ReportVersions(ReportVersions { node, epoch, installed, running })
-        }
-    };
-    let mut command = command(operation);
-    if let Step::Agents { key: Some(key), .. } = step {
-        let id: RequestId = format!("key-{key}").parse().unwrap();
-        command.request = Some(Request { id, fingerprint: u64::from(*key) });
-    }
-    Some(command)
-}
 
 fn proposed(state: &mut State, index: u64, step: &Step) {
     let command = propose(state, 0, step).unwrap();
     apply(state, index, &command).unwrap();
 }
 
-fn fencing_tokens(
-    state: &State,
-) -> (BTreeMap<NodeId, Epoch>, BTreeMap<AgentId, (u32, Generation)>) {
+/// Names of the commands that changed a record, and of the kinds of records that were stored.
+#[derive(Default)]
+struct Seen {
+    commands: BTreeSet<&'static str>,
+    kinds: BTreeSet<&'static str>,
+}
+
+/// A state, with the two copies that must keep up with the state.
+#[derive(Default)]
+struct History {
+    state: State,
+    /// A replica that starts from a snapshot before each command.
+    replica: State,
+    /// A store that receives only the records which the state names as changed.
+    store: BTreeMap<Key, Record>,
+}
+
+impl History {
+    /// Applies a command to the state and its copies, and compares them.
+    fn apply(
+        &mut self,
+        rules: u32,
+        index: u64,
+        command: &Command,
+        seen: &mut Seen,
+    ) -> TestCaseResult {
+        let Self { state, replica, store } = self;
+        let outcome = apply_by(rules, state, index, command);
+        prop_assert_eq!(&outcome, &apply_by(rules, replica, index, command));
+        prop_assert_eq!(state.digest(), replica.digest(), "replicas differ");
+        let changed = state.take_changed();
+        if !changed.is_empty() {
+            prop_assert!(outcome.is_ok(), "a refused command changed {changed:?}");
+            seen.commands.insert((&command.operation).into());
+        }
+        for key in changed {
+            match state.record(&key) {
+                Some(record) => {
+                    seen.kinds.insert((&record).into());
+                    store.insert(key, record)
+                }
+                None => store.remove(&key),
+            };
+        }
+        let whole: BTreeMap<Key, Record> = state.records().map(|it| (it.key(), it)).collect();
+        prop_assert_eq!(&*store, &whole, "the store lacks a change");
+        *replica = State::restore(replica.records());
+        prop_assert_eq!(&*replica, &*state, "a snapshot differs from the state");
+        Ok(())
+    }
+}
+
+/// Runs a history under a version of the rules, and checks the state after each command.
+fn run_history(rules: u32, steps: &[Step], seen: &mut Seen) -> TestCaseResult {
+    let mut history = History::default();
+    history.apply(rules, 1, &command(init()), seen)?;
+    for (number, step) in steps.iter().enumerate() {
+        let index = 2 + number as u64;
+        let Some(command) = propose(&history.state, number, step) else { continue };
+        let needed = command.operation.min_rules();
+        prop_assert!((RULES_OF_FIRST_RELEASE..=RULES).contains(&needed), "no cluster has {needed}");
+        if needed > rules {
+            // The proposer refuses such a command.
+            continue;
+        }
+        let before = fencing_tokens(&history.state);
+        history.apply(rules, index, &command, seen)?;
+        let state = &history.state;
+        prop_assert_eq!(audit(state), vec![]);
+        check_fencing_tokens(state, &before)?;
+        check_settings(state)?;
+        check_planner(state, number)?;
+        let lost = state.nodes().keys().skip(number % 3).map(|node| (*node, NOW)).collect();
+        let revision = Revision(index + LEAP);
+        let how = Circumstances { lost, at: NOW, revision, new_voter: None };
+        prop_assert_eq!(audit(&recovered(state, &how)), vec![], "after a recovery");
+    }
+    Ok(())
+}
+
+/// The epochs of all nodes, and the uids and generations of all agents.
+type FencingTokens = (BTreeMap<NodeId, Epoch>, BTreeMap<AgentId, (u32, Generation)>);
+
+fn fencing_tokens(state: &State) -> FencingTokens {
     let epochs = state.nodes().values().map(|node| (node.id, node.epoch)).collect();
     let agents = state.agents().values();
     (epochs, agents.map(|a| (a.id.clone(), (a.uid, a.generation))).collect())
 }
 
-proptest! {
-    #![proptest_config(ProptestConfig::with_cases(300))]
+/// Checks that epochs and generations never go back, and that each placement has an event.
+fn check_fencing_tokens(state: &State, before: &FencingTokens) -> TestCaseResult {
+    let after = fencing_tokens(state);
+    for (node, epoch) in &before.0 {
+        prop_assert!(after.0.get(node).is_none_or(|e| e >= epoch), "an epoch went back");
+    }
+    for (agent, (uid, generation)) in &before.1 {
+        let kept = after.1.get(agent).filter(|(now, _)| now == uid);
+        prop_assert!(kept.is_none_or(|(_, g)| g >= generation), "a generation went back");
+    }
+    for (agent, (_, generation)) in &after.1 {
+        let before = before.1.get(agent).map_or(Generation(0), |(_, before)| *before);
+        let placed = |event: &Event| {
+            let to = match &event.what {
+                EventKind::AgentPlaced { generation, .. } => Some(generation),
+                _ => None,
+            };
+            to == Some(generation) && event.agent.as_ref() == Some(agent)
+        };
+        let mut told = state.events().values().rev().map(Box::as_ref);
+        prop_assert!(before >= *generation || told.any(placed), "a placement is not told");
+    }
+    Ok(())
+}
 
-    #[test]
-    fn any_history_leaves_a_sound_state(steps in proptest::collection::vec(step(), 1..120)) {
-        let (mut state, mut replica) = (State::default(), State::default());
-        let first = command(init());
-        apply(&mut state, 1, &first).unwrap();
-        apply(&mut replica, 1, &first).unwrap();
-        for (number, step) in steps.iter().enumerate() {
-            let index = 2 + number as u64;
-            let Some(command) = propose(&state, number, step) else { continue };
-            let (digest, before) = (state.digest(), fencing_tokens(&state));
-            let outcome = apply(&mut state, index, &command);
-            prop_assert_eq!(&outcome, &apply(&mut replica, index, &command));
-            if outcome.is_err() {
-                prop_assert_eq!(state.digest(), digest, "a refused command changed something");
-            }
-            prop_assert_eq!(audit(&state), vec![]);
-            prop_assert_eq!(state.digest(), replica.digest(), "replicas differ");
-            let after = fencing_tokens(&state);
-            for (node, epoch) in &before.0 {
-                prop_assert!(after.0.get(node).is_none_or(|e| e >= epoch), "an epoch went back");
-            }
-            for (agent, (uid, generation)) in &before.1 {
-                let kept = after.1.get(agent).filter(|(now, _)| now == uid);
-                prop_assert!(kept.is_none_or(|(_, g)| g >= generation), "a generation went back");
-            }
-            for (agent, (_, generation)) in &after.1 {
-                let before = before.1.get(agent).map_or(Generation(0), |(_, before)| *before);
-                let placed = |event: &Event| {
-                    let to = match &event.what {
-                        EventKind::AgentPlaced { generation, .. } => Some(generation),
-                        _ => None,
-                    };
-                    to == Some(generation) && event.agent.as_ref() == Some(agent)
-                };
-                let mut told = state.events().values().rev().map(Box::as_ref);
-                prop_assert!(before >= *generation || told.any(placed), "a placement is not told");
-            }
-            for agent in state.agents().values().filter(|agent| agent.placement.is_none()) {
-                let suits = |(_, verdict)| matches!(verdict, Verdict::Suits { .. });
-                let explained = explain(&state, agent).into_iter().any(suits);
-                let chosen = Planner::new(&state).choose(&agent.id.fleet, &agent.spec).is_some();
-                prop_assert_eq!(chosen, explained, "what is said is not what is done");
-            }
-            // Add one more agent of an existing kind.
-            if let Some(agent) = pick(state.agents().values(), number) {
-                let (fleet, spec) = (&agent.id.fleet, &agent.spec);
-                let needs = NodeConstraints { strict: false, ..(&**spec).into() };
-                let suiting = eligible::eligible_nodes(&state, spec).map(|node| node.id);
-                let suiting: BTreeSet<_> = suiting.collect();
-                let all = state.nodes().values().filter(|node| constraints::matches(node, needs));
-                prop_assert_eq!(suiting, all.map(|node| node.id).collect());
-                let chosen = Planner::new(&state).choose(fleet, spec);
-                prop_assert_eq!(chosen, naive(&state, fleet, spec));
-            }
-            let lost = state.nodes().keys().skip(number % 3).map(|node| (*node, NOW)).collect();
-            let revision = Revision(index + LEAP);
-            let how = Circumstances { lost, at: NOW, revision, new_voter: None };
-            prop_assert_eq!(audit(&recovered(&state, &how)), vec![], "after a recovery");
-            // A state from a snapshot must continue exactly like the original.
-            replica = State::restore(replica.records());
-            state.take_changed();
-            prop_assert_eq!(&replica, &state);
+/// Checks that the state still has the configuration and the secrets with which each agent runs.
+fn check_settings(state: &State) -> TestCaseResult {
+    for agent in state.agents().values() {
+        let fleet = &state.fleets()[&agent.id.fleet];
+        let is_current = agent.base == fleet.config_revision;
+        let is_known = is_current || fleet.old_configs.contains_key(&agent.base);
+        prop_assert!(is_known, "the configuration of {} is forgotten", agent.id);
+        let names = fleet.secrets_at(agent.base).iter();
+        for secret in names.filter_map(|name| state.secret(&fleet.name, name)) {
+            let has_value = secret.version_at(agent.base) > 0;
+            prop_assert_eq!(secret.at(agent.base).is_some(), has_value, "{}", agent.id);
         }
     }
+    Ok(())
+}
 
-    #[test]
-    fn take_changed_names_every_changed_record(
-        steps in proptest::collection::vec(step(), 1..60),
-    ) {
-        let mut state = State::default();
-        let mut mirror: BTreeMap<Key, Record> = BTreeMap::new();
-        apply(&mut state, 1, &command(init())).unwrap();
-        for (number, step) in steps.iter().enumerate() {
-            if let Some(command) = propose(&state, number, step) {
-                let _ = apply(&mut state, 2 + number as u64, &command);
-            }
-            for key in state.take_changed() {
-                match state.record(&key) {
-                    Some(record) => mirror.insert(key, record),
-                    None => mirror.remove(&key),
-                };
-            }
-            let whole: BTreeMap<Key, Record> = state.records().map(|r| (r.key(), r)).collect();
-            prop_assert_eq!(&mirror, &whole);
-        }
+/// Checks the planner against its explanations and against the naive planner.
+fn check_planner(state: &State, number: usize) -> TestCaseResult {
+    for agent in state.agents().values().filter(|agent| agent.placement.is_none()) {
+        let suits = |(_, verdict)| matches!(verdict, Verdict::Suits { .. });
+        let explained = explain(state, agent).into_iter().any(suits);
+        let chosen = Planner::new(state).choose(&agent.id.fleet, &agent.spec).is_some();
+        prop_assert_eq!(chosen, explained, "what is said is not what is done");
+    }
+    // Add one more agent of an existing kind.
+    if let Some(agent) = pick(state.agents().values(), number) {
+        let (fleet, spec) = (&agent.id.fleet, &agent.spec);
+        let needs = NodeConstraints { strict: false, ..(&**spec).into() };
+        let suiting = eligible::eligible_nodes(state, spec).map(|node| node.id);
+        let suiting: BTreeSet<_> = suiting.collect();
+        let all = state.nodes().values().filter(|node| constraints::matches(node, needs));
+        prop_assert_eq!(suiting, all.map(|node| node.id).collect());
+        let chosen = Planner::new(state).choose(fleet, spec);
+        prop_assert_eq!(chosen, naive(state, fleet, spec));
+    }
+    Ok(())
+}
+
+#[test]
+fn any_history_leaves_a_sound_state() {
+    let mut config =
+        ProptestConfig { failure_persistence: None, ..ProptestConfig::with_cases(300) };
+    if config.rng_seed == RngSeed::Random {
+        config.rng_seed = RngSeed::Fixed(1);
+    }
+    let rules = prop_oneof![3 => Just(RULES), 1 => RULES_OF_FIRST_RELEASE..RULES];
+    let histories = (rules, proptest::collection::vec(step(), 1..160));
+    let seen = RefCell::new(Seen::default());
+    let run = |(rules, steps): (u32, Vec<Step>)| run_history(rules, &steps, &mut seen.borrow_mut());
+    if let Err(failure) = TestRunner::new(config).run(&histories, run) {
+        panic!("{failure}");
+    }
+    let Seen { commands, kinds } = seen.into_inner();
+    for name in Operation::VARIANTS {
+        assert!(commands.contains(name), "{name} never took effect; add a step to steps.rs");
+    }
+    for name in Record::VARIANTS {
+        assert!(kinds.contains(name), "no {name} record was stored; add a step to steps.rs");
     }
 }
 

@@ -1,0 +1,443 @@
+//! The steps of random histories, and the commands that a leader would propose for them.
+//!
+//! Every command needs a step. `properties.rs` fails if a command never takes effect.
+
+use fleet_types::{
+    AgentClass, AgentId, AgentName, Epoch, Generation, Labels, RequestId, Revision, SecretName,
+    Timestamp, TokenId,
+};
+use proptest::prelude::*;
+
+use crate::{
+    scheduler::{
+        change::{self, Health, NextStep},
+        drain, failover, pending,
+        planner::Planner,
+        rebalance,
+    },
+    tests::fixtures::{NOW, address, command, fleet, report, spec},
+    *,
+};
+
+/// Step of a random history. Numbers are taken modulo the number of existing things.
+#[derive(Clone, Debug)]
+pub(super) enum Step {
+    Token { uses: u32 },
+    Admit { token: usize, name: u8 },
+    Register { node: usize, ports: u16 },
+    Fence { node: usize, stale: bool },
+    Schedule { node: usize, schedulable: u8 },
+    Moves { rule: u8, percent: u8 },
+    Hold { node: usize, change: u8 },
+    RemoveNode { node: usize },
+    Fleet { name: u8 },
+    DeleteFleet { name: u8 },
+    Agents { fleet: u8, first: u8, count: u8, order: u32, key: Option<u8> },
+    Desired { agent: usize, run: bool },
+    Restart { agent: usize },
+    Delete { agent: usize },
+    DeleteSome { first: usize, count: usize },
+    All { new: u8, old: u8, count: u8, order: u32 },
+    Place,
+    Confirm { agent: usize, stale: bool },
+    Leave { agent: usize, to: usize },
+    Drains,
+    Rebalance,
+    Quarantine { agent: usize },
+    Release { node: usize },
+    Park { agent: usize },
+    ComeAgain { agent: usize, ended: u64 },
+    Policy { memory: u16, voters: u8 },
+    SetRole { node: usize, voter: bool },
+    Versions { agent: usize, newest: u8 },
+    Revoke { token: usize },
+    Address { node: usize, to: u64 },
+    Backup { taken: u64 },
+    RunsTwice { agent: usize, start: u32 },
+    AcceptHome { agent: usize },
+    AwaitHome { agent: usize },
+    PlaceWithHome { agent: usize, source: usize },
+    Secret { fleet: usize, name: u8, stale: bool },
+    DeleteSecret { secret: usize },
+    Change { fleet: usize, config: u8, secrets: u8, agents: usize },
+    Roll { fleet: usize, fails: bool },
+    Steer { fleet: usize, step: u8 },
+}
+
+pub(super) fn step() -> impl Strategy<Value = Step> {
+    prop_oneof![
+        1 => (1_u32..4).prop_map(|uses| Step::Token { uses }),
+        2 => (any::<usize>(), 0_u8..8).prop_map(|(token, name)| Step::Admit { token, name }),
+        4 => (any::<usize>(), prop_oneof![Just(63_u16), Just(255), 0_u16..300])
+            .prop_map(|(node, ports)| Step::Register { node, ports }),
+        2 => (any::<usize>(), any::<bool>()).prop_map(|(node, stale)| Step::Fence { node, stale }),
+        2 => (any::<usize>(), 0_u8..3)
+            .prop_map(|(node, schedulable)| Step::Schedule { node, schedulable }),
+        1 => (0_u8..3, 0_u8..=101).prop_map(|(rule, percent)| Step::Moves { rule, percent }),
+        1 => (any::<usize>(), 0_u8..3).prop_map(|(node, change)| Step::Hold { node, change }),
+        1 => any::<usize>().prop_map(|node| Step::RemoveNode { node }),
+        1 => (0_u8..3).prop_map(|name| Step::Fleet { name }),
+        1 => (0_u8..3).prop_map(|name| Step::DeleteFleet { name }),
+        6 => (0_u8..3, 0_u8..30, 0_u8..6, 0_u32..8, proptest::option::of(0_u8..4)).prop_map(
+            |(fleet, first, count, order, key)| Step::Agents { fleet, first, count, order, key }),
+        2 => (any::<usize>(), any::<bool>()).prop_map(|(agent, run)| Step::Desired { agent, run }),
+        1 => any::<usize>().prop_map(|agent| Step::Restart { agent }),
+        3 => any::<usize>().prop_map(|agent| Step::Delete { agent }),
+        1 => (any::<usize>(), 0_usize..5)
+            .prop_map(|(first, count)| Step::DeleteSome { first, count }),
+        2 => (0_u8..4, 0_u8..4, 0_u8..4, 0_u32..8)
+            .prop_map(|(new, old, count, order)| Step::All { new, old, count, order }),
+        2 => Just(Step::Place),
+        4 => (any::<usize>(), any::<bool>())
+            .prop_map(|(agent, stale)| Step::Confirm { agent, stale }),
+        1 => (any::<usize>(), any::<usize>()).prop_map(|(agent, to)| Step::Leave { agent, to }),
+        2 => Just(Step::Drains),
+        2 => Just(Step::Rebalance),
+        2 => any::<usize>().prop_map(|agent| Step::Quarantine { agent }),
+        4 => any::<usize>().prop_map(|node| Step::Release { node }),
+        2 => any::<usize>().prop_map(|agent| Step::Park { agent }),
+        2 => (any::<usize>(), 1_u64..4).prop_map(|(agent, ended)| Step::ComeAgain { agent, ended }),
+        1 => (0_u16..300, 2_u8..5).prop_map(|(memory, voters)| Step::Policy { memory, voters }),
+        1 => (any::<usize>(), any::<bool>())
+            .prop_map(|(node, voter)| Step::SetRole { node, voter }),
+        2 => (any::<usize>(), 0_u8..4)
+            .prop_map(|(agent, newest)| Step::Versions { agent, newest }),
+        1 => any::<usize>().prop_map(|token| Step::Revoke { token }),
+        1 => (any::<usize>(), 0_u64..12).prop_map(|(node, to)| Step::Address { node, to }),
+        1 => (0..2 * NOW.0).prop_map(|taken| Step::Backup { taken }),
+        1 => (any::<usize>(), 1_u32..3).prop_map(|(agent, start)| Step::RunsTwice { agent, start }),
+        1 => any::<usize>().prop_map(|agent| Step::AcceptHome { agent }),
+        1 => any::<usize>().prop_map(|agent| Step::AwaitHome { agent }),
+        1 => (any::<usize>(), any::<usize>())
+            .prop_map(|(agent, source)| Step::PlaceWithHome { agent, source }),
+        3 => (any::<usize>(), 0_u8..2, prop::bool::weighted(0.2))
+            .prop_map(|(fleet, name, stale)| Step::Secret { fleet, name, stale }),
+        1 => any::<usize>().prop_map(|secret| Step::DeleteSecret { secret }),
+        4 => (any::<usize>(), 0_u8..3, 0_u8..3, 0_usize..4)
+            .prop_map(|(fleet, config, secrets, agents)| {
+                Step::Change { fleet, config, secrets, agents }
+            }),
+        8 => (any::<usize>(), prop::bool::weighted(0.2))
+            .prop_map(|(fleet, fails)| Step::Roll { fleet, fails }),
+        3 => (any::<usize>(), 0_u8..3).prop_map(|(fleet, step)| Step::Steer { fleet, step }),
+    ]
+}
+
+pub(super) fn pick<T: Clone>(items: impl Iterator<Item = T>, number: usize) -> Option<T> {
+    let items: Vec<T> = items.collect();
+    items.get(number.checked_rem(items.len())?).cloned()
+}
+
+fn plain_fleet(name: u8) -> CreateFleet {
+    CreateFleet {
+        fleet: fleet(name),
+        config: String::new(),
+        labels: Labels::default(),
+        wants: Wants::default(),
+        ports: 0,
+        priority: 0,
+        secrets: Vec::new(),
+    }
+}
+
+fn secret_name(name: u8) -> SecretName {
+    format!("s{name}").parse().unwrap()
+}
+
+/// Returns a change that gives the first `count` agents of a fleet other needs. `number` selects
+/// the needs, so that the change costs nothing, a restart or a move.
+fn change_of_agents(state: &State, fleet: &Fleet, count: usize, number: usize) -> ChangeFleet {
+    let changed = |agent: &Agent| {
+        let mut changed = (*agent.spec).clone();
+        changed.wants = spec(0, u8::try_from(number % 30).unwrap()).wants;
+        changed.command = vec![format!("program-{}", number % 2)];
+        ChangedAgent { name: agent.id.agent.clone(), stated: Some(agent.stated), spec: changed }
+    };
+    ChangeFleet {
+        fleet: fleet.name.clone(),
+        config: fleet.config.clone(),
+        labels: fleet.labels.clone(),
+        wants: fleet.wants.clone(),
+        ports: fleet.ports,
+        priority: fleet.priority,
+        secrets: fleet.secrets.clone(),
+        agents: state.fleet_agents(&fleet.name).take(count).map(changed).collect(),
+        at_once: 5,
+        known: number.is_multiple_of(3).then(|| latest_change(fleet)),
+        agents_only: number.is_multiple_of(5),
+    }
+}
+
+fn steer(fleet: &Fleet, step: ChangeStep) -> Operation {
+    let since = latest_change(fleet);
+    Operation::SteerChange(SteerChange { fleet: fleet.name.clone(), since, step })
+}
+
+/// Returns the leader's next command for a change, if all agents are well or every agent `fails`.
+fn next_of_change(state: &State, fleet: &Fleet, fails: bool, number: usize) -> Option<Operation> {
+    let health = |_: &Agent| if fails { Health::Failed("it ends".into()) } else { Health::Well };
+    let takes_live = |_: &Agent, _: &AgentSpec| number.is_multiple_of(2);
+    match change::next(state, fleet, health, takes_live)? {
+        NextStep::Roll(agents) => Some(Operation::RollAgents(RollAgents { agents })),
+        NextStep::PutBack { agent, why, goes_on } => {
+            Some(steer(fleet, ChangeStep::Stop { why, put_back: Some(agent), goes_on }))
+        }
+        NextStep::End => Some(steer(fleet, ChangeStep::End)),
+        NextStep::Wait => None,
+    }
+}
+
+/// Returns the command for a step, as a leader with this state would propose it.
+#[expect(clippy::too_many_lines, reason = "one arm a kind of step")]
+pub(super) fn propose(state: &State, number: usize, step: &Step) -> Option<Command> {
+    let node = |n: usize| pick(state.nodes().values().cloned(), n);
+    let agent = |n: usize| pick(state.agents().keys().cloned(), n);
+    let known_fleet = |n: usize| pick(state.fleets().values(), n);
+    let operation = match *step {
+        Step::Token { uses } => Operation::CreateToken(CreateToken {
+            token: format!("{number:012x}").parse().unwrap(),
+            secret_sha256: [7; 32],
+            role: if uses == 1 { Role::Worker } else { Role::Voter },
+            ttl_ms: 10_000,
+            uses,
+        }),
+        Step::Admit { token, name } => Operation::AdmitNode(AdmitNode {
+            token: pick(state.tokens().keys().cloned(), token)
+                .unwrap_or_else(|| "ffffffffffff".parse::<TokenId>().unwrap()),
+            secret_sha256: [7; 32],
+            name: format!("node-{name}").parse().unwrap(),
+            address: address(u64::from(name)),
+            storage: format!("storage-{name}"),
+        }),
+        Step::Register { node: n, ports } => {
+            let node = node(n)?;
+            // One registration in three says that agents still run under the present epoch.
+            let held = (ports % 3 == 0).then_some(node.epoch);
+            let (report, storage) = (report(ports), node.storage);
+            Operation::RegisterNode(RegisterNode { node: node.id, storage, held, report })
+        }
+        Step::Fence { node: n, stale } => {
+            let node = node(n)?;
+            let epoch = if stale { Epoch(0) } else { node.epoch };
+            let evidence = Evidence::LeaseExpired { waited_ms: 6_700 };
+            let reach = AgentClass::ALL[number % 3];
+            Operation::FenceNode(failover::fence(
+                state,
+                node.id,
+                epoch,
+                evidence,
+                reach,
+                number % 3,
+                None,
+            ))
+        }
+        Step::Schedule { node: n, schedulable } => Operation::SetSchedulable(SetSchedulable {
+            node: node(n)?.id,
+            schedulable: match schedulable {
+                0 => Schedulable::Open,
+                1 => Schedulable::Cordoned,
+                _ => Schedulable::Draining,
+            },
+            drain: number.is_multiple_of(2).then_some(Drain { moves_max: 1, deadline: None }),
+        }),
+        Step::Moves { rule, percent } => Operation::SetMovePolicy(SetMovePolicy {
+            policy: MovePolicy {
+                rule: match rule {
+                    0 => MoveRule::Automatic,
+                    1 => MoveRule::Always,
+                    _ => MoveRule::Never,
+                },
+                lost_percent_max: percent,
+            },
+        }),
+        Step::Hold { node: n, change } => {
+            let node = node(n)?;
+            let change = match change {
+                0 => HoldChange::Set { lease_ms: 60_000 },
+                1 => HoldChange::Release,
+                _ => HoldChange::End { since: node.hold.map_or(Revision(1), |hold| hold.since) },
+            };
+            Operation::HoldNode(HoldNode { node: node.id, change })
+        }
+        Step::RemoveNode { node: n } => Operation::RemoveNode(RemoveNode { node: node(n)?.id }),
+        Step::Fleet { name } => Operation::CreateFleet(plain_fleet(name)),
+        Step::DeleteFleet { name } => Operation::DeleteFleet(DeleteFleet { fleet: fleet(name) }),
+        Step::Agents { fleet: name, first, count, order, .. } => {
+            let mut planner = Planner::beside_moves(state);
+            let draft = |n: u8| AgentDraft {
+                name: format!("a{n}").parse::<AgentName>().unwrap(),
+                spec: spec(order, n),
+                desired: Desired::Running,
+                node: planner.choose(&fleet(name), &spec(order, n)),
+            };
+            let agents = (first..first + count).map(draft).collect();
+            let admission =
+                if count % 2 == 0 { Admission::Overcommit } else { Admission::SurviveLoss };
+            Operation::CreateAgents(CreateAgents { fleet: fleet(name), agents, admission })
+        }
+        Step::Desired { agent: n, run } => Operation::SetAgentDesired(SetAgentDesired {
+            agent: agent(n)?,
+            desired: if run { Desired::Running } else { Desired::Stopped },
+        }),
+        Step::Restart { agent: n } => Operation::RestartAgent(RestartAgent { agent: agent(n)? }),
+        Step::Delete { agent: n } => Operation::DeleteAgent(DeleteAgent { agent: agent(n)? }),
+        Step::DeleteSome { first, count } => {
+            let mut agents: Vec<AgentId> = (0..count).filter_map(|n| agent(first ^ n)).collect();
+            agents.push("f9/gone".parse().unwrap());
+            Operation::DeleteAgents(DeleteAgents { agents })
+        }
+        Step::All { new, old, count, order } => {
+            let mut planner = Planner::beside_moves(state);
+            let mut drafts = |name: u8| {
+                let draft = |n: u8| AgentDraft {
+                    name: format!("b{n}").parse().unwrap(),
+                    spec: spec(order, n),
+                    desired: Desired::Running,
+                    node: planner.choose(&fleet(name), &spec(order, n)),
+                };
+                (fleet(name), (0..count).map(draft).collect())
+            };
+            let agents = vec![drafts(new), drafts(old)];
+            let admission = Admission::Overcommit;
+            Operation::CreateAll(CreateAll { fleets: vec![plain_fleet(new)], agents, admission })
+        }
+        Step::Place => {
+            Operation::PlaceAgents(pending::place(state, None, 1_000, !number.is_multiple_of(3)))
+        }
+        Step::Confirm { agent: n, stale } => {
+            let id = agent(n)?;
+            let agent = &state.agents()[&id];
+            let node = agent.placement.as_ref()?.node;
+            let generation = if stale { Generation(0) } else { agent.generation };
+            let next = Planner::beside_moves(state).arrive(agent);
+            let epoch = state.nodes()[&node].epoch;
+            Operation::ConfirmStopped(ConfirmStopped { agent: id, generation, node, epoch, next })
+        }
+        Step::Leave { agent: n, to } => {
+            let agent = agent(n)?;
+            let generation = state.agents()[&agent].generation;
+            let to = node(to).map(|node| node.id);
+            let agents = vec![Eviction { agent, generation, to }];
+            Operation::EvictAgents(EvictAgents { agents, cause: Cause::Operator })
+        }
+        Step::Drains => {
+            Operation::EvictAgents(drain::drains(state, NOW, &rebalance::Arriving::new()).pop()?)
+        }
+        Step::Rebalance => {
+            Operation::EvictAgents(rebalance::automatic(state, &rebalance::Arriving::new())?)
+        }
+        Step::Quarantine { agent: n } => {
+            let agent = agent(n)?;
+            let (generation, placement) =
+                (state.agents()[&agent].generation, state.agents()[&agent].placement.clone()?);
+            let (node, by) = (placement.node, "pid 7 (nginx) on port 10240".into());
+            let epoch = state.nodes()[&node].epoch;
+            Operation::QuarantinePorts(QuarantinePorts { agent, generation, node, epoch, by })
+        }
+        Step::Release { node: n } => {
+            let Node { id: node, epoch, .. } = node(n)?;
+            let blocks = state.quarantined(node).map(|kept| kept.block).collect();
+            Operation::ReleasePorts(ReleasePorts { node, epoch, blocks })
+        }
+        Step::ComeAgain { agent: n, ended } => {
+            let agent = &state.agents()[&agent(n)?];
+            let (node, generation) = (agent.placement.as_ref()?.node, agent.generation);
+            let epoch = state.nodes()[&node].epoch;
+            let (agent, ended, why) = (agent.id.clone(), Timestamp(ended), "it ends".into());
+            let agents = vec![Restarted { agent, generation, start: 1, ended, why }];
+            Operation::ReportRestarted(ReportRestarted { node, epoch, agents })
+        }
+        Step::Park { agent: n } => {
+            let id = agent(n)?;
+            let agent = &state.agents()[&id];
+            let (node, revision) = (agent.placement.as_ref()?.node, agent.revision);
+            let epoch = state.nodes()[&node].epoch;
+            let agents = vec![Parked { agent: id, revision, start: 1, why: "it ends".into() }];
+            Operation::ReportParked(ReportParked { node, epoch, agents })
+        }
+        Step::Policy { memory: memory_percent, voters } => {
+            let policy = PlacementPolicy { memory_percent, voters, ..PlacementPolicy::default() };
+            Operation::SetPlacementPolicy(SetPlacementPolicy { policy })
+        }
+        Step::SetRole { node: n, voter } => {
+            let (node, cause) = (node(n)?.id, RoleCause::Operator);
+            let role = if voter { Role::Voter } else { Role::Worker };
+            Operation::SetRole(SetRole { node, role, cause })
+        }
+        Step::Versions { agent: n, newest } => {
+            let agent = &state.agents()[&agent(n)?];
+            let (node, generation) = (agent.placement.as_ref()?.node, agent.generation);
+            let (epoch, agent) = (state.nodes()[&node].epoch, agent.id.clone());
+            let versions: Vec<String> = (0..=newest).rev().map(|it| format!("{it}.0")).collect();
+            let version = versions[0].parse().unwrap();
+            let installed = [("exec".parse().unwrap(), versions)].into();
+            let running = vec![RunningVersion { agent, generation, version }];
+            Operation::ReportVersions(ReportVersions { node, epoch, installed, running })
+        }
+        Step::Revoke { token } => Operation::RevokeToken(RevokeToken {
+            token: pick(state.tokens().keys(), token)?.clone(),
+        }),
+        Step::Address { node: n, to } => {
+            Operation::SetNodeAddress(SetNodeAddress { node: node(n)?.id, address: address(to) })
+        }
+        Step::Backup { taken } => Operation::NoteBackup(NoteBackup { taken: Timestamp(taken) }),
+        Step::RunsTwice { agent: n, start } => {
+            let agent = &state.agents()[&agent(n)?];
+            let node = agent.placement.as_ref()?.node;
+            Operation::ReportDoubleRun(ReportDoubleRun {
+                agent: agent.id.clone(),
+                generation: agent.generation,
+                start,
+                node,
+                epoch: state.nodes()[&node].epoch,
+                line: "conflict".into(),
+            })
+        }
+        Step::AcceptHome { agent: n } => Operation::AcceptHome(AcceptHome { agent: agent(n)? }),
+        Step::AwaitHome { agent: n } => {
+            let waiting = [(agent(n)?, PendingReason::HomeAway)].into();
+            let homes = HomePlan { waiting, ..HomePlan::default() };
+            Operation::PlaceAgents(PlaceAgents { moves: Vec::new(), homes })
+        }
+        Step::PlaceWithHome { agent: n, source } => {
+            let agent = state.agent(pick(state.unplaced(), n)?)?;
+            let to = Planner::beside_moves(state).choose(&agent.id.fleet, &agent.spec)?;
+            let source = HomeSource { node: node(source)?.id, behind_ms: number as u64 % 2 };
+            let sources = [(agent.id.clone(), source)].into();
+            let homes = HomePlan { sources, ..HomePlan::default() };
+            Operation::PlaceAgents(PlaceAgents { moves: vec![(agent.id.clone(), to)], homes })
+        }
+        Step::Secret { fleet: n, name, stale } => {
+            let fleet = known_fleet(n).map_or_else(|| fleet(0), |known| known.name.clone());
+            let name = secret_name(name);
+            let present = state.secret(&fleet, &name).map_or(0, |secret| secret.version);
+            let version = if stale { present } else { present + 1 };
+            let sealed = number.to_le_bytes().to_vec();
+            Operation::SetSecret(SetSecret { fleet, name, version, salt: vec![5], sealed })
+        }
+        Step::DeleteSecret { secret } => {
+            let (fleet, name) = pick(state.secrets().keys(), secret)?.clone();
+            Operation::DeleteSecret(DeleteSecret { fleet, name })
+        }
+        Step::Change { fleet: n, config, secrets, agents } => Operation::ChangeFleet(ChangeFleet {
+            config: format!(r#"{{"model":{config}}}"#),
+            secrets: (0..secrets).map(secret_name).collect(),
+            ..change_of_agents(state, known_fleet(n)?, agents, number)
+        }),
+        Step::Roll { fleet: n, fails } => next_of_change(state, known_fleet(n)?, fails, number)?,
+        Step::Steer { fleet: n, step } => {
+            let step = match step {
+                0 => ChangeStep::Stop { why: "an operator".into(), put_back: None, goes_on: true },
+                1 => ChangeStep::Resume,
+                _ => ChangeStep::Undo,
+            };
+            steer(known_fleet(n)?, step)
+        }
+    };
+    let mut command = command(operation);
+    if let Step::Agents { key: Some(key), .. } = step {
+        let id: RequestId = format!("key-{key}").parse().unwrap();
+        command.request = Some(Request { id, fingerprint: u64::from(*key) });
+    }
+    Some(command)
+}
