@@ -42,8 +42,8 @@ impl Apply for RemoveNode {
         {
             return Err(Rejection::NodeMayRun(self.node));
         }
-        // While failover is paused, agents wait for exactly this node. Otherwise any node will do for
-        // them.
+        // While failover is paused, agents wait for exactly this node. Otherwise any node will do
+        // for them.
         let holds = !placing::is_failover_allowed(state, 0);
         let agents = if holds { state.held_for(self.node).count() } else { 0 };
         if agents > 0 {
