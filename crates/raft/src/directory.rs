@@ -7,9 +7,9 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use fleet_types::NodeId;
-use parking_lot::{Mutex, RwLock};
+use parking_lot::Mutex;
 
-use crate::state_machine::Applied;
+use crate::applied::SharedState;
 
 /// An address that a node has said itself.
 struct Said {
@@ -20,17 +20,17 @@ struct Said {
 
 /// The addresses of all nodes.
 pub(crate) struct Directory {
-    applied: Arc<RwLock<Applied>>,
+    applied: Arc<SharedState>,
     said: Mutex<BTreeMap<NodeId, Said>>,
 }
 
 impl Directory {
-    pub(crate) fn new(applied: Arc<RwLock<Applied>>) -> Self {
+    pub(crate) fn new(applied: Arc<SharedState>) -> Self {
         Self { applied, said: Mutex::default() }
     }
 
     fn recorded(&self, node: NodeId) -> Option<String> {
-        Some(self.applied.read().state.nodes().get(&node)?.address.peer.clone())
+        self.applied.read(|applied| Some(applied.state.nodes().get(&node)?.address.peer.clone()))
     }
 
     /// Returns the address of a node's peer listener; none if the state does not know the node.

@@ -12,9 +12,9 @@
 //! 2. `type_config` names the types that openraft works with, and `codec` converts them to
 //!    messages.
 //! 3. `tail`, `store`, `integrity` and `log_store` keep votes and log entries in RocksDB.
-//! 4. `snapshot` writes and reads snapshot files. `state_machine` applies committed entries to the
-//!    state in memory and copies changed records to RocksDB. `saved` reads and writes the storage
-//!    of a voter that does not run.
+//! 4. `snapshot` writes and reads snapshot files. `applied` holds the state in memory behind a
+//!    lock. `state_machine` applies committed entries to that state and copies changed records to
+//!    RocksDB. `saved` reads and writes the storage of a voter that does not run.
 //! 5. `network` calls other nodes over gRPC. `directory` knows their addresses.
 //! 6. `config`, `purge`, `removal`, `shared` and `service` are the parts of a running node.
 //!    [`Service`] answers the calls of other nodes.
@@ -33,6 +33,7 @@
 #![forbid(unsafe_code)]
 
 mod acknowledged;
+mod applied;
 mod changes;
 mod codec;
 mod config;

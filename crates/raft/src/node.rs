@@ -22,7 +22,6 @@ use openraft::{
     impls::ProgressResponder,
     storage::RaftSnapshotBuilder,
 };
-use parking_lot::RwLockReadGuard;
 use tokio::{
     runtime::Handle,
     sync::{broadcast, watch},
@@ -166,11 +165,10 @@ impl Node {
 
     /// Returns the version of the apply rules for the next entry: the newest one that all voters
     /// know.
+    ///
+    /// Takes no lock, so it may be called inside [`Node::read`].
     pub fn rules(&self) -> u32 {
-        // The state no longer counts a demoted node as a voter, but Raft does until it has removed
-        // the node.
-        let voters = self.status().voters;
-        self.read(|state| state.rules_with(voters.into_iter()))
+        self.inner.applied.rules()
     }
 
     /// Commits commands as one log entry and returns the result of each.
@@ -243,13 +241,12 @@ impl Node {
     }
 
     /// Reads the applied state. Keep `read` short, because no entry is applied meanwhile.
+    ///
+    /// # Panics
+    /// In debug builds, when called inside another read. Such a call can block the node forever.
+    #[track_caller]
     pub fn read<T>(&self, read: impl FnOnce(&State) -> T) -> T {
-        let applied = self.inner.applied.read();
-        let found = read(&applied.state);
-        // A fair unlock lets a waiting apply go next. Otherwise continuous reads could block it
-        // forever.
-        RwLockReadGuard::unlock_fair(applied);
-        found
+        self.inner.applied.read(|applied| read(&applied.state))
     }
 
     /// Writes the applied state to a file and returns it. The file has no name and disappears when

@@ -22,6 +22,7 @@ use rocksdb::{IteratorMode, WriteBatch};
 use tokio::sync::broadcast;
 
 use crate::{
+    applied::Applied,
     codec::{get_entry, get_vote, put_log_id, put_stored_membership, put_vote},
     error::OpenError,
     high_water::HighWater,
@@ -108,18 +109,18 @@ impl Saved {
             let bytes = item.map_err(io_error)?.1;
             let entry = get_entry(wire::LogEntry::decode(&*bytes).map_err(io::Error::other)?)?;
             changed = changed.max(time_of(&entry)?);
-            if applied.read().last.is_none_or(|last| last < entry.log_id) {
+            if applied.read(|applied| applied.last).is_none_or(|last| last < entry.log_id) {
                 // The stored records stay as they are. Only the state in memory changes.
                 machine.apply_entry(entry)?;
             }
         }
-        let applied = applied.read();
-        let last = applied.last.unwrap_or_else(first);
+        let Applied { state, last, membership } = applied.write(std::mem::take);
+        let last = last.unwrap_or_else(first);
         let term = voted.map_or(0, |vote| vote.leader_id.term);
         Ok(Self {
-            state: applied.state.clone(),
+            state,
             changed,
-            voters: voters(&applied.membership),
+            voters: voters(&membership),
             last,
             term: term.max(last.committed_leader_id().term),
         })

@@ -4,16 +4,11 @@ use std::{path::PathBuf, sync::Arc, time::Duration};
 
 use fleet_types::NodeId;
 use openraft::Raft;
-use parking_lot::RwLock;
 use tokio::sync::{broadcast, watch};
 
 use crate::{
-    acknowledged::Acknowledged,
-    changes::Changes,
-    directory::Directory,
-    state_machine::{Applied, StateMachine},
-    thread::Thread,
-    type_config::TypeConfig,
+    acknowledged::Acknowledged, applied::SharedState, changes::Changes, directory::Directory,
+    state_machine::StateMachine, thread::Thread, type_config::TypeConfig,
 };
 
 /// The shared parts. They live as long as any handle or service of the node.
@@ -24,7 +19,7 @@ pub(crate) struct Inner {
     pub(crate) snapshots: PathBuf,
     pub(crate) acknowledged: Arc<Acknowledged>,
     pub(crate) directory: Arc<Directory>,
-    pub(crate) applied: Arc<RwLock<Applied>>,
+    pub(crate) applied: Arc<SharedState>,
     /// Index of the last applied entry.
     pub(crate) index: watch::Receiver<u64>,
     pub(crate) changes: broadcast::Sender<Changes>,

@@ -16,12 +16,12 @@ use openraft::{
     EntryPayload, OptionalSend,
     storage::{EntryResponder, RaftStateMachine},
 };
-use parking_lot::RwLock;
 use prost::Message;
 use rocksdb::{IteratorMode, WriteBatch};
 use tokio::sync::{broadcast, watch};
 
 use crate::{
+    applied::{Applied, SharedState},
     changes::Changes,
     codec::{get_log_id, get_stored_membership, put_log_id, put_stored_membership},
     snapshot::{self, Builder},
@@ -35,19 +35,11 @@ use crate::{
 #[cfg(debug_assertions)]
 const AUDITED_AGENTS_MAX: usize = 500;
 
-/// The applied state and its position in the log. Readers share it.
-#[derive(Default)]
-pub(crate) struct Applied {
-    pub(crate) state: State,
-    pub(crate) last: Option<LogId>,
-    pub(crate) membership: StoredMembership,
-}
-
 /// The state machine that openraft calls.
 pub(crate) struct StateMachine {
     store: Store,
     snapshots: PathBuf,
-    applied: Arc<RwLock<Applied>>,
+    applied: Arc<SharedState>,
     changes: broadcast::Sender<Changes>,
     index: watch::Sender<u64>,
 }
@@ -86,10 +78,10 @@ impl StateMachine {
         let membership = get_stored_membership(store.get_meta(key::MEMBERSHIP)?)?;
         let (index, _) = watch::channel(last.map_or(0, |id| id.index()));
         let applied = Applied { state: State::restore(records), last, membership };
-        Ok(Self { store, snapshots, applied: Arc::new(RwLock::new(applied)), changes, index })
+        Ok(Self { store, snapshots, applied: Arc::new(SharedState::new(applied)), changes, index })
     }
 
-    pub(crate) fn shared(&self) -> Arc<RwLock<Applied>> {
+    pub(crate) fn shared(&self) -> Arc<SharedState> {
         self.applied.clone()
     }
 
@@ -104,7 +96,21 @@ impl StateMachine {
 
     /// Applies an entry to the state in memory. Returns the write for the disk, and the results.
     pub(crate) fn apply_entry(&self, entry: Entry) -> io::Result<(WriteBatch, Results)> {
-        let mut applied = self.applied.write();
+        let (batch, results, changed) =
+            self.applied.write(|applied| self.apply_to(applied, entry))?;
+        if !changed.is_empty() {
+            // This fails only when nobody listens.
+            let _ = self.changes.send(Arc::new(changed));
+        }
+        Ok((batch, results))
+    }
+
+    /// Does the part of [`Self::apply_entry`] that needs the lock. Also returns the changed keys.
+    fn apply_to(
+        &self,
+        applied: &mut Applied,
+        entry: Entry,
+    ) -> io::Result<(WriteBatch, Results, BTreeSet<Key>)> {
         let (mut results, mut members_changed) = (Vec::new(), false);
         let index = entry.log_id.index();
         match entry.payload {
@@ -141,13 +147,8 @@ impl StateMachine {
             assert!(violations.is_empty(), "entry {index} broke the state: {violations:?}");
         }
         let changed = applied.state.take_changed();
-        let batch = self.mirror(&applied, &changed, members_changed);
-        drop(applied);
-        if !changed.is_empty() {
-            // This fails only when nobody listens.
-            let _ = self.changes.send(Arc::new(changed));
-        }
-        Ok((batch, results))
+        let batch = self.mirror(applied, &changed, members_changed);
+        Ok((batch, results, changed))
     }
 
     /// Returns the write that brings the records on disk up to date.
@@ -199,7 +200,7 @@ impl StateMachine {
         self.put_members(&mut batch, &applied);
         self.store.write(batch, true)?;
         snapshot::publish(&self.snapshots, &file.path, meta)?;
-        *self.applied.write() = applied;
+        self.applied.write(|current| *current = applied);
         self.index.send_replace(meta.last_log_id.map_or(0, |id| id.index()));
         Ok(())
     }
@@ -210,8 +211,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     type SnapshotBuilder = Builder;
 
     async fn applied_state(&mut self) -> Result<(Option<LogId>, StoredMembership), io::Error> {
-        let applied = self.applied.read();
-        Ok((applied.last, applied.membership.clone()))
+        Ok(self.applied.read(|applied| (applied.last, applied.membership.clone())))
     }
 
     async fn apply<Strm>(&mut self, mut entries: Strm) -> Result<(), io::Error>
@@ -280,6 +280,6 @@ mod tests {
         let refused = machine.apply_entry(entry(2, RULES + 1)).err().unwrap();
         assert!(refused.to_string().contains("install a newer build"), "{refused}");
         assert!(machine.apply_entry(entry(2, RULES_OF_FIRST_RELEASE - 1)).is_err());
-        assert_eq!(machine.shared().read().last.unwrap().index(), 1);
+        assert_eq!(machine.shared().read(|applied| applied.last).unwrap().index(), 1);
     }
 }

@@ -86,6 +86,7 @@ const ORDER: &[(&str, &[&str])] = &[
             "integrity",
             "log_store",
             "snapshot",
+            "applied",
             "state_machine",
             "saved",
             "directory",
