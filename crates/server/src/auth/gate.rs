@@ -2,8 +2,9 @@
 //! caller may make the call, and which node answers.
 //!
 //! TLS has checked the certificate already. The gate turns it into a [`Principal`] for the
-//! services. A call to the public API that reaches another node than the leader is forwarded to the
-//! leader unchanged, streams included, so callers need not know the leader.
+//! services, and looks the call up in the table of methods (`network/methods.rs`). A call for the
+//! leader that reaches another node is forwarded unchanged, streams included, so callers need not
+//! know the leader.
 
 use std::{
     collections::HashMap,
@@ -33,6 +34,7 @@ use crate::network::{
     connection_limits::{Slot, SlotLimits, Slots},
     deadline,
     forwarding::{Destination, ForwardedCall, Forwarder},
+    methods::{Answerer, Callers, Method},
 };
 
 /// Header of calls that one node forwards for another. The value counts how often the call was
@@ -41,20 +43,9 @@ pub(crate) const HOPS_HEADER: &str = "fleet-passed-on";
 /// A call is forwarded at most this often, from a worker to a voter and from the voter to the
 /// leader.
 const HOPS_MAX: u32 = 2;
-/// The call with which a load balancer, which has no certificate, asks whether a node serves.
-const HEALTH_CHECK: &str = "/grpc.health.v1.Health/Check";
-/// Calls that only nodes may make, and that the called node answers itself. They carry much data,
-/// which would delay consensus on the listener for nodes.
-const BETWEEN_NODES: &str = "/fleet.internal.";
-/// Calls that the called node answers itself, whether it leads or not.
-const ANSWERED_BY_ALL: &str = "/fleet.v1.AccessService/";
 /// Most simultaneous calls of callers without a certificate, who can ask to join and for a node's
 /// health. The number is limited because each call takes memory until it is answered.
 const ANONYMOUS_MAX: SlotLimits = SlotLimits { total: 64, per_machine: 8 };
-/// The call from which a worker learns where the voters are after a recovery. A worker answers this
-/// call to every node, because its own list of nodes may be older than the recovery and lack the
-/// new leader.
-const MEETING: &str = "/fleet.internal.host.v1.RegistrationService/Meet";
 /// Longest time for a call without a certificate, including its arrival.
 const ANONYMOUS_TIMEOUT: Duration = Duration::from_secs(10);
 /// Most certificates whose holders are remembered.
@@ -154,23 +145,18 @@ impl Gate {
     /// Returns the caller of an admitted call; none for a caller without a certificate.
     fn admit(&self, request: &Request<Body>) -> Result<Option<Principal>, Status> {
         let principal = self.principal(request);
-        let path = request.uri().path();
-        let is_meeting = path == MEETING && self.raft.is_none();
+        let callers = Method::of(request.uri().path()).callers;
+        let admits_removed = callers == Callers::NodesEvenIfRemoved && self.raft.is_none();
         if let Some(Principal::Node(node)) = principal
-            && !is_meeting
+            && !admits_removed
             && self.is_removed(node)
         {
             return Err(from_rejection(&Rejection::NodeUnknown(node)));
         }
         let is_forwarded = hops(request.headers()) > 0;
-        let is_between_nodes = path.starts_with(BETWEEN_NODES);
-        let is_for_anonymous = path.starts_with("/fleet.v1.JoinService/") || path == HEALTH_CHECK;
-        let allowed = match (self.admits, principal) {
-            (Admits::Nodes, Some(Principal::Node(_))) => true,
-            (Admits::Nodes, _) => false,
-            (Admits::Operators, Some(Principal::Admin)) => !is_forwarded && !is_between_nodes,
-            (Admits::Operators, Some(Principal::Node(_))) => is_forwarded || is_between_nodes,
-            (Admits::Operators, None) => is_for_anonymous && !is_forwarded,
+        let allowed = match self.admits {
+            Admits::Nodes => matches!(principal, Some(Principal::Node(_))),
+            Admits::Operators => may_call(callers, principal, is_forwarded),
         };
         if allowed {
             return Ok(principal);
@@ -185,6 +171,17 @@ impl Gate {
         let message = format!("{message}; {way_out}");
         let code = if principal.is_none() { Code::Unauthenticated } else { Code::PermissionDenied };
         Err(fleet_proto::error::status(code, "NOT_ALLOWED", message, &[]))
+    }
+}
+
+/// Returns whether the API listener admits `principal` to a method that is meant for `callers`.
+fn may_call(callers: Callers, principal: Option<Principal>, is_forwarded: bool) -> bool {
+    let is_for_nodes = matches!(callers, Callers::Nodes | Callers::NodesEvenIfRemoved);
+    match principal {
+        // The node that received the call first has checked the rights of its caller.
+        Some(Principal::Node(_)) => is_for_nodes || is_forwarded,
+        Some(Principal::Admin) => !is_for_nodes && !is_forwarded,
+        None => callers == Callers::Anyone && !is_forwarded,
     }
 }
 
@@ -277,15 +274,15 @@ where
         mut request: Request<Body>,
         principal: Option<Principal>,
     ) -> Answer<S::Error> {
-        let path = request.uri().path();
-        let is_for_leader = path.starts_with("/fleet.v1.") && !path.starts_with(ANSWERED_BY_ALL);
+        let answerer = Method::of(request.uri().path()).answerer;
+        let is_for_leader = answerer != Answerer::CalledNode;
         let forwarder = self.gate.forwarder.clone().filter(|_| is_for_leader);
         let is_from_node = matches!(principal, Some(Principal::Node(_)));
         if forwarder.is_some() && is_from_node && self.gate.raft.is_none() {
             // Nodes forward these calls to voters only.
             return refuse(crate::proposer::not_leader(None));
         }
-        let next = match forwarder.as_ref().map(|forwarder| forwarder.next(path)).transpose() {
+        let next = match forwarder.as_ref().map(|forwarder| forwarder.next(answerer)).transpose() {
             Ok(next) => next.flatten(),
             Err(status) => return refuse(status),
         };
@@ -339,6 +336,7 @@ mod tests {
     use crate::auth::pki::Authority;
 
     const LIST: &str = "/fleet.v1.NodeService/ListNodes";
+    const HEALTH_CHECK: &str = "/grpc.health.v1.Health/Check";
 
     #[tokio::test]
     async fn a_member_that_does_not_answer_is_not_called_next() {
@@ -351,7 +349,8 @@ mod tests {
         let identity = Authority::create(&cluster).unwrap().issue_admin().unwrap();
         let forwarder = Forwarder::new(NodeId(9), None, known, identity);
         let gate = Gate::new(cluster, Admits::Operators, Some(forwarder));
-        let turn = || gate.forwarder.as_ref().unwrap().next(LIST).unwrap().unwrap().turn;
+        let turn =
+            || gate.forwarder.as_ref().unwrap().next(Answerer::Leader).unwrap().unwrap().turn;
         let before = turn();
         let own = |_| std::future::ready(Ok::<_, Infallible>(Response::new(Body::empty())));
         let request = Request::builder().uri(LIST).body(Body::empty()).unwrap();
@@ -360,6 +359,24 @@ mod tests {
         assert_eq!(turn(), before);
         drop(call);
         assert_eq!(turn(), before + 1);
+    }
+
+    #[test]
+    fn each_caller_reaches_only_its_own_methods() {
+        let node = Some(Principal::Node(NodeId(1)));
+        let admin = Some(Principal::Admin);
+        // The columns say who is admitted: no certificate, an operator, a node.
+        for (callers, direct) in [
+            (Callers::Anyone, [true, true, false]),
+            (Callers::Operators, [false, true, false]),
+            (Callers::Nodes, [false, false, true]),
+            (Callers::NodesEvenIfRemoved, [false, false, true]),
+        ] {
+            let admitted =
+                |is_forwarded| [None, admin, node].map(|it| may_call(callers, it, is_forwarded));
+            assert_eq!(admitted(false), direct, "{callers:?}");
+            assert_eq!(admitted(true), [false, false, true], "only nodes forward: {callers:?}");
+        }
     }
 
     #[test]

@@ -16,14 +16,8 @@ use fleet_types::NodeId;
 use tokio::sync::watch;
 use tonic::{Code, Status, transport::Channel};
 
+use super::methods::Answerer;
 use crate::proposer::not_leader;
-
-/// The call whose answer lasts for as long as the caller listens. Such calls have connections of
-/// their own, because each of them occupies one of the limited number of streams of a connection.
-const TAIL_LOGS: &str = "/fleet.v1.AgentService/TailAgentLogs";
-
-/// The call that a worker must not forward, because the worker would see the value of a secret.
-const SET_SECRET: &str = "/fleet.v1.SecretService/SetSecret";
 
 /// Returns the refusal of a call that only voters may see.
 fn needs_voter(members: &[Member]) -> Status {
@@ -81,7 +75,7 @@ pub(crate) struct Forwarder {
     raft: Option<Node>,
     members: watch::Receiver<Vec<Member>>,
     identity: Identity,
-    /// Connections by node. The flag marks the connections for [`TAIL_LOGS`] calls.
+    /// Connections by node. The flag marks those for [`Answerer::LeaderOnOwnConnection`].
     links: Mutex<BTreeMap<(NodeId, bool), Link>>,
     /// Counter that selects the member to which a worker forwards its calls.
     turn: AtomicUsize,
@@ -101,8 +95,8 @@ impl Forwarder {
         Self { raft, members, identity, links: Mutex::default(), turn }
     }
 
-    /// Returns the destination of a call to `path`; none when this node answers the call itself.
-    pub(crate) fn next(&self, path: &str) -> Result<Option<Destination>, Status> {
+    /// Returns the destination of a call for the leader; none when this node leads.
+    pub(crate) fn next(&self, answerer: Answerer) -> Result<Option<Destination>, Status> {
         let turn = self.turn.load(Ordering::Relaxed);
         let (node, address) = match &self.raft {
             Some(raft) => {
@@ -116,7 +110,7 @@ impl Forwarder {
             }
             None => {
                 let members = self.members.borrow();
-                if path == SET_SECRET {
+                if answerer == Answerer::LeaderNotViaWorker {
                     return Err(needs_voter(&members));
                 }
                 let member = members.get(turn % members.len().max(1));
@@ -124,7 +118,8 @@ impl Forwarder {
                 (NodeId(member.node_id), member.api_address.clone())
             }
         };
-        let channel = self.link((node, path == TAIL_LOGS), address)?;
+        let is_separate = answerer == Answerer::LeaderOnOwnConnection;
+        let channel = self.link((node, is_separate), address)?;
         Ok(Some(Destination { channel, turn }))
     }
 
@@ -151,7 +146,7 @@ impl Forwarder {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::auth::pki::Authority;
+    use crate::{auth::pki::Authority, network::methods::Method};
 
     #[tokio::test]
     async fn a_worker_stays_with_the_voter_that_answers() {
@@ -164,12 +159,14 @@ mod tests {
         };
         let (_members, known) = watch::channel((1..=3).map(member).collect());
         let forwarder = Forwarder::new(NodeId(9), None, known, identity);
-        let turn = || forwarder.next("/fleet.v1.NodeService/ListNodes").unwrap().unwrap().turn % 3;
+        let set_secret = Method::of("/fleet.v1.SecretService/SetSecret").answerer;
+        let tail_logs = Method::of("/fleet.v1.AgentService/TailAgentLogs").answerer;
+        let turn = || forwarder.next(Answerer::Leader).unwrap().unwrap().turn % 3;
         assert_eq!([turn(), turn()], [0, 0]);
-        let refused = forwarder.next(SET_SECRET).err().expect("a worker does not forward it");
+        let refused = forwarder.next(set_secret).err().expect("a worker does not forward it");
         assert!(refused.message().contains("192.0.2.1:7400, 192.0.2.2:7400"), "{refused}");
         // Both calls went to the same member.
-        let first = forwarder.next(TAIL_LOGS).unwrap().unwrap().turn;
+        let first = forwarder.next(tail_logs).unwrap().unwrap().turn;
         forwarder.skip(first);
         forwarder.skip(first);
         assert_eq!([turn(), turn()], [1, 1]);
