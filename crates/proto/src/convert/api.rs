@@ -9,8 +9,7 @@ use fleet_types::{
     AgentClass, ExactVersion, Labels, NodeId, PortBlock, PortRange, ResourceLimits, RuntimeName,
     SecretName, Timestamp,
     limits::{
-        COMMAND_WORD_BYTES_MAX, COMMAND_WORDS_MAX, CONFIG_BYTES_MAX, PAGE_SIZE_DEFAULT,
-        PAGE_SIZE_MAX, PORT_BLOCK_MAX, PRIORITIES,
+        COMMAND_WORD_BYTES_MAX, COMMAND_WORDS_MAX, CONFIG_BYTES_MAX, PORT_BLOCK_MAX, PRIORITIES,
     },
 };
 use tonic::Status;
@@ -660,18 +659,4 @@ pub fn parse_config(field: &str, text: String) -> Result<String, Status> {
         Ok(()) => Ok(text),
         Err(why) => Err(invalid_field("CONFIG_INVALID", field, &text, why)),
     }
-}
-
-/// Parses the paging fields of a list request.
-///
-/// Returns the page size and the page token, or `None` for the first page.
-///
-/// # Errors
-/// Returns `INVALID_ARGUMENT` for a negative size.
-pub fn parse_page(page_size: i32, page_token: &str) -> Result<(usize, Option<&str>), Status> {
-    let size = usize::try_from(page_size).map_err(|_| {
-        invalid_field("PAGE_SIZE_INVALID", "page_size", &page_size.to_string(), "is negative")
-    })?;
-    let size = if size == 0 { PAGE_SIZE_DEFAULT } else { size.min(PAGE_SIZE_MAX) };
-    Ok((size, Some(page_token).filter(|token| !token.is_empty())))
 }

@@ -1,8 +1,10 @@
 //! `fleet.v1.EventService`.
 
+use std::ops::Bound;
+
 use fleet_core::{Event, Rejection, State};
 use fleet_proto::{
-    convert::{api as convert, placement},
+    convert::placement,
     error::{from_rejection, invalid_field, status},
     resource,
     v1::{self, ListEventsRequest, ListEventsResponse, event_service_server::EventService},
@@ -10,7 +12,7 @@ use fleet_proto::{
 use fleet_types::{AgentId, FleetName, NodeId};
 use tonic::{Code, Request, Response, Status};
 
-use super::{Api, node::find, page_token};
+use super::{Api, node::find, paging::Page};
 
 /// The events that a caller asks for. A field that is none matches all events.
 struct Filter {
@@ -28,11 +30,11 @@ impl Filter {
             && self.fleet.as_ref().is_none_or(fleet)
     }
 
-    /// Returns up to `size` of the matching events before `before`, the latest first.
-    fn page(&self, state: &State, before: u64, size: usize) -> Vec<v1::Event> {
-        let events = state.events().range(..before).rev().map(|(_, event)| event);
+    /// Returns the matching events before `end`, the latest first.
+    fn events(&self, state: &State, end: Bound<u64>) -> impl Iterator<Item = v1::Event> {
+        let events = state.events().range((Bound::Unbounded, end)).rev().map(|(_, event)| event);
         let matching = events.filter(|event| self.matches(event));
-        matching.take(size).map(|event| placement::event(state, event)).collect()
+        matching.map(|event| placement::event(state, event))
     }
 
     /// Returns why no event is found, if the call names an agent or a fleet that does not exist.
@@ -71,10 +73,9 @@ impl EventService for Api {
         request: Request<ListEventsRequest>,
     ) -> Result<Response<ListEventsResponse>, Status> {
         let request = request.into_inner();
-        let (size, token) = convert::parse_page(request.page_size, &request.page_token)?;
         let list = ListEventsRequest { page_size: 0, page_token: String::new(), ..request.clone() };
-        let after = token.map(|token| page_token::read(&list, token)).transpose()?;
-        let before = after.map(serial).transpose()?.unwrap_or(u64::MAX);
+        let mut page = Page::new(request.page_size, &request.page_token)?.tied_to(&list)?;
+        let end = page.start(serial)?;
         let agent = given(&request.agent, |text| resource::parse_agent("agent", text))?;
         let fleet = given(&request.fleet, |text| resource::parse_fleet("fleet", text))?;
         let node = given(&request.node, |text| resource::parse_simple("node", "nodes", text))?;
@@ -83,23 +84,22 @@ impl EventService for Api {
             let field = [("field", "node"), ("value", text)];
             status(Code::NotFound, "NODE_NOT_FOUND", message, &field)
         };
-        let is_first_page = token.is_none();
+        let is_first_page = request.page_token.is_empty();
         let found = self.read(|state| {
             let node = node.map(|text| known(state, text).ok_or_else(|| no_node(text)));
             let filter = Filter { agent, node: node.transpose()?, fleet };
-            let events = filter.page(state, before, size);
+            let mut events = filter.events(state, end).peekable();
             // With a filter by node, an empty list does not show that the agent is unknown, because
             // its events may concern other nodes.
-            let may_be_unknown = events.is_empty() && is_first_page && filter.node.is_none();
+            let may_be_unknown = events.peek().is_none() && is_first_page && filter.node.is_none();
+            page.fill(events);
             match filter.unknown(state).filter(|_| may_be_unknown) {
                 Some(unknown) => Err(from_rejection(&unknown)),
-                None => Ok(events),
+                None => Ok(()),
             }
         });
-        let events: Vec<v1::Event> = found.await??;
-        let last = events.last().filter(|_| events.len() == size);
-        let next_page_token = last.map(|event| page_token::make(&list, &event.name));
-        let next_page_token = next_page_token.unwrap_or_default();
+        found.await??;
+        let (events, next_page_token) = page.finish(|event| &event.name);
         Ok(Response::new(ListEventsResponse { events, next_page_token }))
     }
 }

@@ -19,8 +19,8 @@ use fleet_proto::{
 use fleet_types::{FleetName, Labels, SecretName};
 use tonic::{Request, Response, Status};
 
-use super::{Api, page, secret::parse_names};
 use crate::proposer::voter_too_old;
+use super::{Api, paging::Page, secret::parse_names};
 
 /// The defaults that a fleet gives its agents.
 #[derive(Clone, Default)]
@@ -122,17 +122,14 @@ impl FleetService for Api {
         request: Request<ListFleetsRequest>,
     ) -> Result<Response<ListFleetsResponse>, Status> {
         let request = request.into_inner();
-        let (size, after) = convert::parse_page(request.page_size, &request.page_token)?;
-        let after = after.map(|token| resource::parse_fleet("page_token", token)).transpose()?;
-        let start = after.map_or(Bound::Unbounded, Bound::Excluded);
-        let (fleets, more) = self
-            .read(|state| {
-                let all = state.fleets().range((start, Bound::Unbounded));
-                page(all.map(|(_, fleet)| convert::fleet(state, fleet)), size)
-            })
-            .await?;
-        let next_page_token =
-            fleets.last().filter(|_| more).map(|f| f.name.clone()).unwrap_or_default();
+        let mut page = Page::new(request.page_size, &request.page_token)?;
+        let start = page.start(|name| resource::parse_fleet("page_token", name))?;
+        self.read(|state| {
+            let fleets = state.fleets().range((start, Bound::Unbounded));
+            page.fill(fleets.map(|(_, fleet)| convert::fleet(state, fleet)));
+        })
+        .await?;
+        let (fleets, next_page_token) = page.finish(|fleet| &fleet.name);
         Ok(Response::new(ListFleetsResponse { fleets, next_page_token }))
     }
 

@@ -7,7 +7,7 @@
 //! - `backup.rs`, `cluster.rs`, `node/`, `fleet.rs`, `agent/`, `home.rs`, `event.rs`, `token.rs`
 //!   and `join.rs` are the services.
 //! - `problems.rs`, `remedies.rs` and `agent_counts.rs` make up the status of the cluster.
-//! - `page_token.rs` continues lists.
+//! - `paging.rs` splits lists into pages.
 //!
 //! This folder may import `leader` and the folders before it.
 
@@ -21,7 +21,7 @@ mod fleet;
 mod home;
 mod join;
 mod node;
-mod page_token;
+mod paging;
 mod problems;
 mod remedies;
 mod secret;
@@ -38,7 +38,7 @@ use fleet_host::runtimes::Runtimes;
 use fleet_proto::{resource, v1};
 use fleet_raft::{Node, ReadError};
 use fleet_types::limits;
-use prost::{Message, Name};
+use prost::Name;
 use sha2::{Digest, Sha256};
 use tokio::sync::watch;
 use tonic::{Status, codec::CompressionEncoding, service::RoutesBuilder};
@@ -77,23 +77,6 @@ pub struct Api {
     /// The last term in which this node led and had applied all entries of earlier leaders; 0
     /// before the first.
     pub settled: AtomicU64,
-}
-
-/// Size in bytes from which on a page takes no further record, however many the caller asks for.
-/// Clients accept 4 MiB by default, and every record is smaller than the remaining 1 MiB.
-const PAGE_BYTES: usize = 3 << 20;
-
-/// Returns the first `size` records, or fewer if they are large, and whether more records follow.
-fn page<T: Message>(all: impl Iterator<Item = T>, size: usize) -> (Vec<T>, bool) {
-    let (mut page, mut bytes) = (Vec::new(), 0);
-    for record in all {
-        if page.len() == size || bytes >= PAGE_BYTES {
-            return (page, true);
-        }
-        bytes += record.encoded_len();
-        page.push(record);
-    }
-    (page, false)
 }
 
 /// Returns a call's idempotency key with the fingerprint of its content. The fingerprint covers the
@@ -193,24 +176,4 @@ pub fn add_services(routes: &mut RoutesBuilder, api: &Arc<Api>) {
         backup_service_server::BackupServiceServer,
         token_service_server::TokenServiceServer
     );
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_page_ends_with_its_size_or_its_bytes() {
-        let texts = |count: usize, bytes: usize| (0..count).map(move |_| "x".repeat(bytes));
-        for (all, size, expected) in [
-            (texts(5, 1), 5, (5, false)),
-            (texts(5, 1), 3, (3, true)),
-            (texts(0, 1), 3, (0, false)),
-            (texts(9, 1 << 20), 9, (3, true)),
-            (texts(3, 1 << 20), 9, (3, false)),
-        ] {
-            let (found, more) = page(all, size);
-            assert_eq!((found.len(), more), expected);
-        }
-    }
 }

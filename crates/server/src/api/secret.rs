@@ -20,7 +20,7 @@ use fleet_proto::{
 use fleet_types::{SecretName, limits::SECRET_BYTES_MAX};
 use tonic::{Request, Response, Status};
 
-use super::{Api, page};
+use super::{Api, paging::Page};
 use crate::{
     auth::sealing::{Sealed, fingerprint, seal},
     proposer::{Build, SMALL},
@@ -121,19 +121,16 @@ impl SecretService for Api {
             "fleets/-" => None,
             parent => Some(resource::parse_fleet("parent", parent)?),
         };
-        let (size, after) = convert::parse_page(request.page_size, &request.page_token)?;
-        let after = after.map(|token| resource::parse_secret("page_token", token)).transpose()?;
-        let start = after.map_or(Bound::Unbounded, Bound::Excluded);
-        let (secrets, more) = self
-            .read(|state| {
-                let all = state.secrets().range((start, Bound::Unbounded));
-                let all = all.map(|(_, secret)| secret);
-                let of_fleet = all.filter(|it| fleet.as_ref().is_none_or(|of| it.fleet == *of));
-                page(of_fleet.map(|secret| show(state, secret)), size)
-            })
-            .await?;
-        let next_page_token =
-            secrets.last().filter(|_| more).map(|it| it.name.clone()).unwrap_or_default();
+        let mut page = Page::new(request.page_size, &request.page_token)?;
+        let start = page.start(|name| resource::parse_secret("page_token", name))?;
+        self.read(|state| {
+            let all = state.secrets().range((start, Bound::Unbounded));
+            let all = all.map(|(_, secret)| secret);
+            let of_fleet = all.filter(|it| fleet.as_ref().is_none_or(|of| it.fleet == *of));
+            page.fill(of_fleet.map(|secret| show(state, secret)));
+        })
+        .await?;
+        let (secrets, next_page_token) = page.finish(|secret| &secret.name);
         Ok(Response::new(ListSecretsResponse { secrets, next_page_token }))
     }
 

@@ -1,5 +1,7 @@
 //! `fleet.v1.TokenService`.
 
+use std::ops::{Bound, RangeBounds};
+
 use fleet_client::Token as Secret;
 use fleet_core::{CreateToken, JoinToken, Operation, Outcome, RevokeToken};
 use fleet_proto::{
@@ -15,7 +17,7 @@ use fleet_types::TokenId;
 use sha2::{Digest, Sha256};
 use tonic::{Code, Request, Response, Status};
 
-use super::Api;
+use super::{Api, paging::Page};
 use crate::auth::secrets::join_secret;
 
 /// Lifetime of a token whose request names none, in milliseconds. It is one hour.
@@ -87,18 +89,14 @@ impl TokenService for Api {
         request: Request<ListTokensRequest>,
     ) -> Result<Response<ListTokensResponse>, Status> {
         let request = request.into_inner();
-        let (size, after) = convert::parse_page(request.page_size, &request.page_token)?;
-        let tokens: Vec<Token> = self
-            .read(|state| {
-                let tokens = state.tokens().values().map(show);
-                let rest =
-                    tokens.filter(|token| after.is_none_or(|after| token.name.as_str() > after));
-                rest.take(size).collect()
-            })
-            .await?;
-        let full = tokens.len() == size;
-        let next_page_token =
-            tokens.last().filter(|_| full).map(|t| t.name.clone()).unwrap_or_default();
+        let mut page = Page::new(request.page_size, &request.page_token)?;
+        let names = (page.start(|name| Ok(name.to_owned()))?, Bound::Unbounded);
+        self.read(|state| {
+            let tokens = state.tokens().values().map(show);
+            page.fill(tokens.filter(|token| names.contains(&token.name)));
+        })
+        .await?;
+        let (tokens, next_page_token) = page.finish(|token| &token.name);
         Ok(Response::new(ListTokensResponse { tokens, next_page_token }))
     }
 

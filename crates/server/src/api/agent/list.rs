@@ -10,10 +10,9 @@ use fleet_proto::{
     v1::{self, ListAgentsRequest, ListAgentsResponse, agent},
 };
 use fleet_types::{AgentId, FleetName, Labels};
-use prost::Message;
 use tonic::Status;
 
-use crate::api::{Api, PAGE_BYTES, page_token};
+use crate::api::{Api, paging::Page};
 
 /// Most agents that are read at once, because commands wait while the state is read.
 const READ_MAX: usize = 1_000;
@@ -53,29 +52,6 @@ impl Filter {
     }
 }
 
-/// The page that is being filled.
-struct Page {
-    agents: Vec<v1::Agent>,
-    bytes: usize,
-    size: usize,
-}
-
-impl Page {
-    fn is_full(&self) -> bool {
-        self.agents.len() == self.size || self.bytes >= PAGE_BYTES
-    }
-}
-
-/// The result of reading some agents.
-enum Left {
-    /// No agents are left.
-    Nothing,
-    /// More agents match, so there is a next page.
-    NextPage,
-    /// The agents after this one have not been read yet.
-    Unseen(AgentId),
-}
-
 impl Api {
     /// Returns an agent as the API shows it, with the observations of its host.
     pub(super) fn show_agent(&self, state: &State, agent: &Agent) -> v1::Agent {
@@ -91,41 +67,40 @@ impl Api {
         &self,
         request: ListAgentsRequest,
     ) -> Result<ListAgentsResponse, Status> {
-        let (size, token) = convert::parse_page(request.page_size, &request.page_token)?;
-        let filter = Filter::parse(&request)?;
         let list = ListAgentsRequest { page_size: 0, page_token: String::new(), ..request.clone() };
-        let after = token.map(|token| page_token::read(&list, token)).transpose()?;
-        let after = after.map(|name| resource::parse_agent("page_token", name)).transpose()?;
-        let mut start = after.map_or_else(|| filter.start(), Bound::Excluded);
+        let page = Page::new(request.page_size, &request.page_token)?;
+        let filter = Filter::parse(&request)?;
+        let mut page = page.tied_to(&list)?;
+        let mut start = match page.start(|name| resource::parse_agent("page_token", name))? {
+            Bound::Unbounded => filter.start(),
+            after => after,
+        };
         self.linearize().await?;
         if let Some(fleet) = &filter.fleet
             && !self.raft.read(|state| state.fleets().contains_key(fleet))
         {
             return Err(from_rejection(&Rejection::FleetUnknown(fleet.clone())));
         }
-        let mut page = Page { agents: Vec::new(), bytes: 0, size };
-        let more = loop {
-            match self.raft.read(|state| self.read_some(state, &filter, start, &mut page)) {
-                Left::Nothing => break false,
-                Left::NextPage => break true,
-                Left::Unseen(last) => start = Bound::Excluded(last),
-            }
+        while let Some(last) =
+            self.raft.read(|state| self.read_some(state, &filter, start, &mut page))
+        {
+            start = Bound::Excluded(last);
             tokio::task::yield_now().await;
-        };
-        let last = page.agents.last().filter(|_| more);
-        let next_page_token = last.map(|last| page_token::make(&list, &last.name));
-        let next_page_token = next_page_token.unwrap_or_default();
-        Ok(ListAgentsResponse { agents: page.agents, next_page_token })
+        }
+        let (agents, next_page_token) = page.finish(|agent| &agent.name);
+        Ok(ListAgentsResponse { agents, next_page_token })
     }
 
     /// Reads up to [`READ_MAX`] agents, and adds the matching ones to the page.
+    ///
+    /// Returns the agent after which to go on; none if the page is complete.
     fn read_some(
         &self,
         state: &State,
         filter: &Filter,
         start: Bound<AgentId>,
-        page: &mut Page,
-    ) -> Left {
+        page: &mut Page<v1::Agent>,
+    ) -> Option<AgentId> {
         let agents = state.agents().range((start, Bound::Unbounded)).map(|(_, agent)| agent);
         let is_of_fleet =
             |agent: &Agent| filter.fleet.as_ref().is_none_or(|fleet| agent.id.fleet == *fleet);
@@ -135,18 +110,16 @@ impl Api {
                 && (filter.states.is_empty()
                     || filter.states.contains(&self.observed.state(state, agent)));
             if is_asked_for {
-                if page.is_full() {
-                    return Left::NextPage;
+                page.fill([self.show_agent(state, agent)]);
+                if page.has_more() {
+                    return None;
                 }
-                let shown = self.show_agent(state, agent);
-                page.bytes += shown.encoded_len();
-                page.agents.push(shown);
             }
             read += 1;
             if read == READ_MAX {
-                return Left::Unseen(agent.id.clone());
+                return Some(agent.id.clone());
             }
         }
-        Left::Nothing
+        None
     }
 }

@@ -37,7 +37,7 @@ use fleet_types::{LeaseTiming, NodeId, Timestamp};
 use prost::Name;
 use tonic::{Code, Request, Response, Status};
 
-use super::Api;
+use super::{Api, paging::Page};
 
 /// Longest time until the deadline of a drain.
 const DRAIN_MAX: Duration = Duration::from_secs(30 * 24 * 3_600);
@@ -148,24 +148,18 @@ impl NodeService for Api {
         request: Request<ListNodesRequest>,
     ) -> Result<Response<ListNodesResponse>, Status> {
         let request = request.into_inner();
-        let (size, after) = convert::parse_page(request.page_size, &request.page_token)?;
-        let after = match after.map(|token| resource::parse_simple("page_token", "nodes", token)) {
-            None => Bound::Unbounded,
-            Some(token) => {
-                let token = token?;
-                let invalid = |e| invalid_field("INVALID_RESOURCE_NAME", "page_token", token, e);
-                Bound::Excluded(NodeId(token.parse().map_err(invalid)?))
-            }
-        };
-        let nodes: Vec<Node> = self
-            .read(|state| {
-                let page = state.nodes().range((after, Bound::Unbounded)).take(size);
-                page.filter_map(|(id, _)| self.show(state, *id)).collect()
-            })
-            .await?;
-        let full = nodes.len() == size;
-        let next_page_token =
-            nodes.last().filter(|_| full).map(|n| n.name.clone()).unwrap_or_default();
+        let mut page = Page::new(request.page_size, &request.page_token)?;
+        let start = page.start(|name| {
+            let number = resource::parse_simple("page_token", "nodes", name)?;
+            let invalid = |e| invalid_field("INVALID_RESOURCE_NAME", "page_token", number, e);
+            number.parse().map(NodeId).map_err(invalid)
+        })?;
+        self.read(|state| {
+            let nodes = state.nodes().range((start, Bound::Unbounded));
+            page.fill(nodes.filter_map(|(id, _)| self.show(state, *id)));
+        })
+        .await?;
+        let (nodes, next_page_token) = page.finish(|node| &node.name);
         Ok(Response::new(ListNodesResponse { nodes, next_page_token }))
     }
 
