@@ -12,8 +12,7 @@ use fleet_core::{
     why_pending,
 };
 use fleet_types::{
-    AgentClass, FleetName, Labels, LeaseProfile, NodeId, PortRange, ResourceLimits, Resources,
-    Timestamp, TokenId,
+    AgentClass, FleetName, Labels, LeaseProfile, NodeId, PortRange, Resources, Timestamp, TokenId,
     limits::{AGENTS_PER_CALL_MAX, PORT_BLOCK_MAX},
 };
 
@@ -152,22 +151,11 @@ pub(crate) fn report(n: usize) -> Result<NodeReport> {
 }
 
 pub(crate) fn spec() -> AgentSpec {
+    let requests = Resources { memory_bytes: 1 << 29, cpu_millis: 100 };
     AgentSpec {
-        runtime: "exec".parse().expect("a runtime name"),
-        config: String::new(),
         command: vec!["/bin/sleep".into(), "infinity".into()],
-        environment: Box::default(),
-        secret_environment: Box::default(),
-        public_paths: Box::default(),
-        ports: 16,
-        labels: Labels::default(),
-        limits: ResourceLimits::default(),
-        class: AgentClass::Strict,
-        priority: 0,
-        wants: Wants {
-            requests: Resources { memory_bytes: 1 << 29, cpu_millis: 100 },
-            ..Wants::default()
-        },
+        wants: Wants { requests, ..Wants::default() },
+        ..AgentSpec::new("exec".parse().expect("a runtime name"), 16)
     }
 }
 

@@ -4,11 +4,10 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use fleet_core::{
     Agent, AgentSpec, Command, Desired, Evidence, InitCluster, Lifecycle, Node, NodeAddress,
-    NodeReport, Operation, PendingReason, RegisterNode, State, Wants, apply,
+    NodeReport, Operation, PendingReason, RegisterNode, State, apply,
 };
 use fleet_types::{
-    AgentClass, Generation, Labels, LeaseProfile, NodeId, PortRange, ResourceLimits, Resources,
-    Revision, Timestamp,
+    Generation, Labels, LeaseProfile, NodeId, PortRange, Resources, Revision, Timestamp,
 };
 
 /// The only node of [`state`].
@@ -55,20 +54,7 @@ pub(crate) fn registered_node() -> Node {
 
 /// Returns an agent that waits for a node.
 pub(crate) fn agent(number: usize) -> Agent {
-    let spec = AgentSpec {
-        runtime: "exec".parse().expect("a name"),
-        config: String::new(),
-        command: Vec::new(),
-        environment: Box::default(),
-        secret_environment: Box::default(),
-        public_paths: Box::default(),
-        ports: 1,
-        labels: Labels::default(),
-        limits: ResourceLimits::default(),
-        class: AgentClass::Strict,
-        priority: 0,
-        wants: Wants { requests: Resources::default(), ..Wants::default() },
-    };
+    let spec = AgentSpec::new("exec".parse().expect("a name"), 1);
     Agent {
         id: format!("f/a{number}").parse().expect("a name"),
         spec: Arc::new(spec),

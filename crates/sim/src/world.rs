@@ -10,8 +10,8 @@ use fleet_core::{
     scheduler::{drain::drains, planner::Planner, rebalance},
 };
 use fleet_types::{
-    AgentClass, AgentId, AgentName, Epoch, FleetName, Labels, LeaseProfile, LeaseTiming, NodeId,
-    PortRange, ResourceLimits, Resources, RuntimeName, Timestamp,
+    AgentId, AgentName, Epoch, FleetName, Labels, LeaseProfile, LeaseTiming, NodeId, PortRange,
+    Resources, RuntimeName, Timestamp,
 };
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
@@ -306,20 +306,7 @@ impl World {
         if self.chance(60) {
             let name = self.rng.random_range(0..20);
             let mut planner = Planner::beside_moves(&self.state);
-            let spec = AgentSpec {
-                runtime: exec(),
-                config: String::new(),
-                command: Vec::new(),
-                environment: Box::default(),
-                secret_environment: Box::default(),
-                public_paths: Box::default(),
-                ports: 16,
-                labels: Labels::default(),
-                limits: ResourceLimits::default(),
-                class: AgentClass::Strict,
-                priority: 0,
-                wants: Wants::default(),
-            };
+            let spec = AgentSpec::new(exec(), 16);
             let fleet: FleetName = "f".parse().expect("a fleet name");
             let name: AgentName = format!("a{name}").parse().expect("an agent name");
             let node = planner.choose_new(&fleet, &[(&name, &spec)]).remove(0);

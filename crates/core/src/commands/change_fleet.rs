@@ -13,7 +13,9 @@ use fleet_types::{
 
 use crate::{
     commands::{Apply, Context, Outcome, create_agents, create_fleet},
-    model::{Agent, AgentSpec, Change, ChangeState, Fleet, FleetDefinition, Lifecycle, Wants},
+    model::{
+        Agent, AgentSpec, Change, ChangeState, FieldCost, Fleet, FleetDefinition, Lifecycle, Wants,
+    },
     rejection::Rejection,
     rules::{RULES_OF_CHANGES, RULES_OF_JOINED_CHANGES, RULES_OF_SECRET_CHANGES, needed_if},
     state::State,
@@ -118,12 +120,8 @@ pub(crate) fn check(state: &State, op: &ChangeFleet) -> Result<(), Rejection> {
         if stated.is_some_and(|stated| stated != agent.stated) {
             return Err(Rejection::DefinitionChanged(id));
         }
-        let fixed = [
-            ("runtime", spec.runtime != agent.spec.runtime),
-            ("class", spec.class != agent.spec.class),
-            ("ports", spec.ports != agent.spec.ports),
-        ];
-        if let Some((field, _)) = fixed.into_iter().find(|(_, differs)| *differs) {
+        let fixed = agent.spec.differences(spec).find(|(_, cost)| *cost == FieldCost::Fixed);
+        if let Some((field, _)) = fixed {
             return Err(Rejection::FieldFixed { agent: id, field });
         }
         let mut spec = spec.clone();

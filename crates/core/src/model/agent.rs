@@ -45,6 +45,27 @@ pub struct AgentSpec {
 }
 
 impl AgentSpec {
+    /// Returns the specification of a strict agent that states only its runtime and its ports.
+    ///
+    /// Tests and benchmarks start from this value. Conversions name every field instead, so that
+    /// the compiler finds a forgotten one.
+    pub fn new(runtime: RuntimeName, ports: u16) -> Self {
+        Self {
+            runtime,
+            config: String::new(),
+            command: Vec::new(),
+            environment: Box::default(),
+            secret_environment: Box::default(),
+            public_paths: Box::default(),
+            ports,
+            labels: Labels::default(),
+            limits: ResourceLimits::default(),
+            class: AgentClass::Strict,
+            priority: 0,
+            wants: Wants::default(),
+        }
+    }
+
     /// Returns the oldest rules version whose voters can read all of this specification.
     pub fn min_rules(&self) -> u32 {
         // Name every field, because an old voter would silently drop a new one.

@@ -13,6 +13,7 @@ mod home;
 mod node;
 mod request;
 mod secret;
+mod spec_fields;
 mod token;
 
 pub use agent::{Agent, AgentSpec, Desired, Evidence, Home, Lifecycle, PendingReason, Placement};
@@ -28,6 +29,7 @@ pub use node::{
 };
 pub use request::RequestRecord;
 pub use secret::{Secret, SecretValue};
+pub(crate) use spec_fields::FieldCost;
 pub use token::JoinToken;
 
 use alloc::boxed::Box;

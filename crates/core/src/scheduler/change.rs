@@ -20,7 +20,7 @@ use crate::{
     capacity::asked,
     commands::{RolledAgent, change_fleet::wanted, roll_agents::waits_for_change},
     constraints::matches,
-    model::{Agent, AgentSpec, Change, ChangeState, Cost, Desired, Fleet, NodeStatus},
+    model::{Agent, AgentSpec, Change, ChangeState, Cost, Desired, FieldCost, Fleet, NodeStatus},
     scheduler::planner::Planner,
     state::State,
 };
@@ -85,21 +85,22 @@ pub fn cost(
             return Cost::Move;
         }
     }
-    let must_read = has_new_config || old.config != new.config;
-    match (must_start(old, new), must_read) {
+    let must_read = has_new_config || has_difference(old, new, FieldCost::Reload);
+    match (has_difference(old, new, FieldCost::Restart), must_read) {
         (false, false) => Cost::None,
         (false, true) if takes_live() => Cost::Live,
         _ => Cost::Restart,
     }
 }
 
-/// Returns whether an agent needs a new process for a new specification.
-fn must_start(old: &AgentSpec, new: &AgentSpec) -> bool {
-    old.command != new.command
-        || old.environment != new.environment
-        || old.secret_environment != new.secret_environment
-        || old.limits != new.limits
-        || old.wants.version != new.wants.version
+/// Returns whether a field with this cost differs between two specifications.
+fn has_difference(old: &AgentSpec, new: &AgentSpec, cost: FieldCost) -> bool {
+    old.differences(new).any(|(_, of_field)| of_field == cost)
+}
+
+/// Returns the fields that differ between two specifications, as paths of an update mask.
+pub fn changed_fields(old: &AgentSpec, new: &AgentSpec) -> Vec<String> {
+    old.differences(new).map(|(name, _)| format!("spec.{name}")).collect()
 }
 
 /// Returns whether an agent shows if its new definition is good. Other definitions, such as new
@@ -107,8 +108,8 @@ fn must_start(old: &AgentSpec, new: &AgentSpec) -> bool {
 pub fn is_test(agent: &Agent) -> bool {
     agent.before.as_ref().is_some_and(|before| {
         agent.base != agent.base_before
-            || before.config != agent.spec.config
-            || must_start(before, &agent.spec)
+            || has_difference(before, &agent.spec, FieldCost::Reload)
+            || has_difference(before, &agent.spec, FieldCost::Restart)
     })
 }
 
@@ -168,7 +169,10 @@ pub fn next(
         let has_new_config = agent.base != fleet.config_revision;
         let runs = agent.desired == Desired::Running;
         // Comparing configurations takes time, so do it only for agents that may follow now.
-        if runs && down >= most && (has_new_config || agent.spec.config != new.config) {
+        if runs
+            && down >= most
+            && (has_new_config || has_difference(&agent.spec, new, FieldCost::Reload))
+        {
             continue;
         }
         // A failed agent does not run, so it cannot take a new configuration without a restart.

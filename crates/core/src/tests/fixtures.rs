@@ -3,8 +3,8 @@
 use std::{collections::BTreeMap, slice};
 
 use fleet_types::{
-    AgentClass, AgentId, FleetName, Labels, LeaseProfile, NodeId, PortRange, ResourceLimits,
-    Resources, RuntimeName, Timestamp, TokenId, Version,
+    AgentClass, AgentId, FleetName, Labels, LeaseProfile, NodeId, PortRange, Resources,
+    RuntimeName, Timestamp, TokenId, Version,
 };
 
 use crate::{
@@ -230,15 +230,6 @@ pub(crate) fn fleet(name: u8) -> FleetName {
 /// Returns an agent with 2 to the power of `order` ports.
 pub(crate) fn spec(order: u32, number: u8) -> AgentSpec {
     AgentSpec {
-        runtime: exec(),
-        config: String::new(),
-        command: Vec::new(),
-        environment: Box::default(),
-        secret_environment: Box::default(),
-        public_paths: Box::default(),
-        ports: 1 << order,
-        labels: Labels::default(),
-        limits: ResourceLimits::default(),
         class: AgentClass::ALL[usize::from(number) % 3],
         priority: i32::from(number) % 5,
         wants: Wants {
@@ -253,6 +244,7 @@ pub(crate) fn spec(order: u32, number: u8) -> AgentSpec {
             },
             ..Wants::default()
         },
+        ..AgentSpec::new(exec(), 1 << order)
     }
 }
 

@@ -47,28 +47,6 @@ struct Effects {
     fleet_fields: Vec<String>,
 }
 
-/// Returns the names of the fields that differ between two specifications.
-fn differing(old: &AgentSpec, new: &AgentSpec) -> Vec<&'static str> {
-    let table = [
-        ("spec.config_json", old.config != new.config),
-        ("spec.command", old.command != new.command),
-        ("spec.environment", old.environment != new.environment),
-        ("spec.secret_environment", old.secret_environment != new.secret_environment),
-        ("spec.public_paths", old.public_paths != new.public_paths),
-        ("spec.limits", old.limits != new.limits),
-        ("spec.labels", old.labels != new.labels),
-        ("spec.priority", old.priority != new.priority),
-        ("spec.requests", old.wants.requests != new.wants.requests),
-        ("spec.node_labels", old.wants.node_labels != new.wants.node_labels),
-        ("spec.runtime_version", old.wants.runtime_version != new.wants.runtime_version),
-        ("spec.apart", old.wants.distinct_nodes != new.wants.distinct_nodes),
-        ("spec.spread_by", old.wants.spread_by != new.wants.spread_by),
-        ("spec.home", old.wants.home != new.wants.home),
-        ("spec.version", old.wants.version != new.wants.version),
-    ];
-    table.into_iter().filter(|(_, differs)| *differs).map(|(name, _)| name).collect()
-}
-
 fn parse_mask(mask: Option<prost_types::FieldMask>) -> Vec<String> {
     mask.map(|mask| mask.paths).unwrap_or_default()
 }
@@ -304,8 +282,7 @@ fn repeated(state: &fleet_core::State, name: &FleetName) -> Effects {
         };
         let has_new_config = record.base != fleet.config_revision
             || before.is_some() && record.base != record.base_before;
-        let mut fields: Vec<String> =
-            differing(old, new).into_iter().map(ToOwned::to_owned).collect();
+        let mut fields = scheduler::changed_fields(old, new);
         fields.extend(has_new_config.then(|| "fleet.config_json".to_owned()));
         let cost = scheduler::cost(state, record, new, has_new_config, || false);
         let (agent, cost) = (resource::agent(&record.id), self::cost(cost).into());
@@ -330,8 +307,7 @@ fn undone(
     let changed = state.fleet_agents(name).filter(|agent| agent.rolled >= change.since);
     let effect = |agent: &Record| {
         let before = agent.before.as_ref()?;
-        let mut fields: Vec<String> =
-            differing(&agent.spec, before).into_iter().map(ToOwned::to_owned).collect();
+        let mut fields = scheduler::changed_fields(&agent.spec, before);
         fields.extend(has_new_config.then(|| "fleet.config_json".to_owned()));
         let takes_live = || live.takes(state, agent, before, settings);
         let cost = scheduler::cost(state, agent, before, has_new_config, takes_live);
@@ -403,8 +379,7 @@ fn effects(
         let changed = op.agents.iter().find(|changed| changed.name == agent.id.agent);
         let wanted = agent.asked.as_ref().unwrap_or(&agent.spec);
         let new = changed.map_or(wanted.as_ref(), |changed| &changed.spec);
-        let mut fields: Vec<String> =
-            differing(wanted, new).into_iter().map(ToOwned::to_owned).collect();
+        let mut fields = scheduler::changed_fields(wanted, new);
         if fleet.config != op.config {
             fields.push("fleet.config_json".into());
         }

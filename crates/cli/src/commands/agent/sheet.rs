@@ -44,26 +44,47 @@ fn rule(policy: Option<HomePolicy>) -> String {
 
 /// Returns the facts that the agent's owner stated.
 fn stated(spec: &AgentSpec) -> Vec<(&'static str, String)> {
-    let public = spec.public_paths.iter().map(|(path, port)| match port {
+    // The pattern has no `..`, so that the author of a new field decides whether to show it.
+    let AgentSpec {
+        runtime,
+        version,
+        command,
+        environment,
+        secret_environment,
+        public_paths,
+        labels: own_labels,
+        node_labels,
+        requests: requested,
+        limits: own_limits,
+        priority,
+        config_json,
+        class: _,
+        ports: _,
+        home: _,
+        runtime_version: _,
+        apart: _,
+        spread_by: _,
+    } = spec;
+    let public = public_paths.iter().map(|(path, port)| match port {
         0 => path.clone(),
         port => format!("{path}={port}"),
     });
     let public: Vec<String> = public.collect();
-    let variables: Vec<&str> = spec.environment.keys().map(String::as_str).collect();
+    let variables: Vec<&str> = environment.keys().map(String::as_str).collect();
     vec![
-        ("runtime", format!("{} {}", spec.runtime, spec.version).trim_end().to_owned()),
-        ("command", command_line(&spec.command)),
+        ("runtime", format!("{runtime} {version}").trim_end().to_owned()),
+        ("command", command_line(command)),
         // Only the names, because the values may be secrets.
         ("environment", variables.join(" ")),
-        ("secrets", labels(&spec.secret_environment)),
+        ("secrets", labels(secret_environment)),
         ("public paths", public.join(" ")),
-        ("labels", labels(&spec.labels)),
-        ("only on", labels(&spec.node_labels)),
-        ("requests", requests(spec.requests)),
-        ("limits", limits(&spec.limits.unwrap_or_default())),
+        ("labels", labels(own_labels)),
+        ("only on", labels(node_labels)),
+        ("requests", requests(*requested)),
+        ("limits", limits(&own_limits.unwrap_or_default())),
         ("class", short(spec.class().as_str_name())),
-        ("priority", if spec.priority == 0 { String::new() } else { spec.priority.to_string() }),
-        ("config", masked::yaml(&spec.config_json)),
+        ("priority", if *priority == 0 { String::new() } else { priority.to_string() }),
+        ("config", masked::yaml(config_json)),
     ]
 }
 

@@ -243,7 +243,12 @@ impl AgentEntry {
             class: class.into(),
             priority: self.priority,
             home: self.home,
-            ..AgentSpec::default()
+            // `write_agent` sets the rest. Naming each field makes a new field a compile error.
+            requests: None,
+            node_labels: BTreeMap::new(),
+            runtime_version: String::new(),
+            apart: false,
+            spread_by: String::new(),
         };
         self.wants.write_agent(&mut spec);
         let desired = match self.stopped {

@@ -1,0 +1,122 @@
+//! The fields of an agent's specification, each with the cost of changing it.
+
+use crate::model::{AgentSpec, Wants};
+
+/// Cost of a new value of one field, if the agent can stay on its node.
+///
+/// The scheduler decides separately whether the node still suits the agent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum FieldCost {
+    /// The agent's process does not notice the change.
+    Free,
+    /// The agent must read its configuration again. That takes a restart, unless the runtime can
+    /// apply the difference to a running agent.
+    Reload,
+    /// The agent needs a new process.
+    Restart,
+    /// The field cannot change. `apply` refuses a new value, so making an existing field fixed or
+    /// changeable needs a new version of the apply rules.
+    Fixed,
+}
+
+impl AgentSpec {
+    /// Returns the API name and the cost of each field that has another value in `new`.
+    #[deny(unused_variables, reason = "each field needs a row")]
+    pub(crate) fn differences(
+        &self,
+        new: &Self,
+    ) -> impl Iterator<Item = (&'static str, FieldCost)> {
+        use FieldCost::{Fixed, Free, Reload, Restart};
+        // These patterns have no `..`, so that a new field does not compile until it has a row.
+        let Self {
+            runtime,
+            config,
+            command,
+            environment,
+            secret_environment,
+            public_paths,
+            ports,
+            labels,
+            limits,
+            class,
+            priority,
+            wants,
+        } = self;
+        let Wants {
+            requests,
+            node_labels,
+            runtime_version,
+            version,
+            distinct_nodes,
+            spread_by,
+            home,
+        } = wants;
+        let fields = [
+            ("runtime", Fixed, *runtime != new.runtime),
+            ("class", Fixed, *class != new.class),
+            ("ports", Fixed, *ports != new.ports),
+            ("config_json", Reload, *config != new.config),
+            ("command", Restart, *command != new.command),
+            ("environment", Restart, *environment != new.environment),
+            ("secret_environment", Restart, *secret_environment != new.secret_environment),
+            ("public_paths", Free, *public_paths != new.public_paths),
+            ("limits", Restart, *limits != new.limits),
+            ("labels", Free, *labels != new.labels),
+            ("priority", Free, *priority != new.priority),
+            ("requests", Free, *requests != new.wants.requests),
+            ("node_labels", Free, *node_labels != new.wants.node_labels),
+            ("runtime_version", Free, *runtime_version != new.wants.runtime_version),
+            ("apart", Free, *distinct_nodes != new.wants.distinct_nodes),
+            ("spread_by", Free, *spread_by != new.wants.spread_by),
+            ("home", Free, *home != new.wants.home),
+            ("version", Restart, *version != new.wants.version),
+        ];
+        fields.into_iter().filter_map(|(name, cost, differs)| differs.then_some((name, cost)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use fleet_types::{AgentClass, Labels};
+
+    use super::{FieldCost::*, *};
+    use crate::model::HomeMode;
+
+    type Edit = fn(&mut AgentSpec);
+
+    fn labels() -> Labels {
+        Labels::new([("a".to_owned(), "b".to_owned())]).unwrap()
+    }
+
+    #[test]
+    fn each_field_differs_alone_and_has_its_cost() {
+        let edits: [(&str, FieldCost, Edit); 18] = [
+            ("runtime", Fixed, |it| it.runtime = "other".parse().unwrap()),
+            ("class", Fixed, |it| it.class = AgentClass::Pinned),
+            ("ports", Fixed, |it| it.ports = 2),
+            ("config_json", Reload, |it| it.config = "{}".into()),
+            ("command", Restart, |it| it.command.push("true".into())),
+            ("environment", Restart, |it| it.environment = [("A".into(), "b".into())].into()),
+            ("secret_environment", Restart, |it| {
+                it.secret_environment = [("A".into(), "b".parse().unwrap())].into();
+            }),
+            ("public_paths", Free, |it| it.public_paths = [("/in".into(), 0)].into()),
+            ("limits", Restart, |it| it.limits.processes = 9),
+            ("labels", Free, |it| it.labels = labels()),
+            ("priority", Free, |it| it.priority = 1),
+            ("requests", Free, |it| it.wants.requests.cpu_millis = 1),
+            ("node_labels", Free, |it| it.wants.node_labels = labels()),
+            ("runtime_version", Free, |it| it.wants.runtime_version = "1".parse().ok()),
+            ("apart", Free, |it| it.wants.distinct_nodes = true),
+            ("spread_by", Free, |it| it.wants.spread_by = Some("rack".into())),
+            ("home", Free, |it| it.wants.home.mode = Some(HomeMode::Exact)),
+            ("version", Restart, |it| it.wants.version = "1.2.3".parse().ok()),
+        ];
+        let old = AgentSpec::new("exec".parse().unwrap(), 1);
+        for (name, cost, edit) in edits {
+            let mut new = old.clone();
+            edit(&mut new);
+            assert_eq!(old.differences(&new).collect::<Vec<_>>(), [(name, cost)]);
+        }
+    }
+}
