@@ -9,6 +9,7 @@ use std::{
 };
 
 use fleet_proto::home::{Change, change};
+use fleet_types::limits::HOME_ENTRIES_MAX;
 use rustix::{
     fs::{OFlags, fstat},
     time::{ClockId, clock_gettime},
@@ -70,7 +71,7 @@ impl Limits {
 
 impl Default for Limits {
     fn default() -> Self {
-        Self { entries: 500_000, frozen: Duration::from_millis(250) }
+        Self { entries: HOME_ENTRIES_MAX, frozen: Duration::from_millis(250) }
     }
 }
 

@@ -16,9 +16,9 @@ pub const REQUESTS_REMEMBERED_MIN: usize = 10_000;
 pub const REQUESTS_REMEMBERED_MS: u64 = 10 * 60 * 1_000;
 /// Maximum number of requests whose outcome is remembered. The oldest is forgotten first.
 pub const REQUESTS_REMEMBERED_MAX: usize = 100_000;
-/// Maximum number of agents that one call may create.
+/// Maximum number of agents that one call may create in a single fleet, or delete.
 pub const AGENTS_PER_CALL_MAX: usize = 1_000;
-/// Maximum number of agents that one call may plan.
+/// Maximum number of agents that one call may plan, change, or create across several fleets.
 pub const AGENTS_PER_PLAN_MAX: usize = 10_000;
 /// Maximum size of the configuration of one agent or fleet, in bytes.
 pub const CONFIG_BYTES_MAX: usize = 64 * 1024;
@@ -89,6 +89,10 @@ pub const HOMES_REMEMBERED_MAX: usize = 100_000;
 pub const HOME_AGE_MAX_S: u32 = 60;
 /// Longest such age that an owner can state, in seconds. This is a year.
 pub const HOME_AGE_S_LONGEST: u32 = 365 * 24 * 3_600;
+/// Maximum number of files, directories and links in a HOME that is copied or imported.
+pub const HOME_ENTRIES_MAX: u64 = 500_000;
+/// Maximum size of an imported HOME, in bytes.
+pub const HOME_IMPORT_BYTES_MAX: u64 = 256 << 30;
 /// Maximum number of stored events. When there are more, the oldest event of the most frequent kind
 /// is removed.
 pub const EVENTS_MAX: usize = 100_000;

@@ -14,7 +14,7 @@ use fleet_proto::{
         ListPointsResponse, RestorePointRequest, RestorePointResponse,
     },
 };
-use fleet_types::AgentId;
+use fleet_types::{AgentId, limits::HOME_IMPORT_BYTES_MAX};
 use tokio::{runtime::Handle, sync::mpsc};
 use tokio_util::sync::CancellationToken;
 use tonic::{Code, Status, Streaming};
@@ -24,8 +24,6 @@ use crate::{
     host::Host,
 };
 
-/// Largest size of an imported HOME, in bytes.
-const IMPORT_BYTES_MAX: u64 = 256 << 30;
 /// Size of the parts in which an archive travels, in bytes.
 const PART_BYTES: usize = 256 << 10;
 /// Parts of an archive that wait for the disk or the network.
@@ -190,7 +188,7 @@ impl Host {
         let runtime = Handle::current();
         blocking(move || {
             let mut archive = Archive { data: first.data, read: 0, requests, runtime };
-            let imported = homes.of(&agent).import(&mut archive, IMPORT_BYTES_MAX, label);
+            let imported = homes.of(&agent).import(&mut archive, HOME_IMPORT_BYTES_MAX, label);
             homes.reread(&agent);
             let imported = imported.map_err(|error| refused(&error))?;
             let (entries, replaced) = (imported.entries, imported.replaced.unwrap_or_default());

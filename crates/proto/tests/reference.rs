@@ -1,0 +1,226 @@
+//! Compares the reference pages of reasons, problems, events and limits with the code.
+//!
+//! Reasons are string literals at the places that raise them, so these tests read the source files.
+#![allow(clippy::unwrap_used, reason = "a test may")]
+
+use std::{
+    collections::BTreeSet,
+    fs,
+    path::{Path, PathBuf},
+};
+
+use fleet_types::limits::*;
+
+/// Files and folders whose errors can reach a caller of the public API.
+const PUBLIC_ERRORS: &[&str] = &[
+    "crates/core/src",
+    "crates/proto/src",
+    "crates/host/src/access",
+    "crates/host/src/host/points.rs",
+    "crates/server/src/access",
+    "crates/server/src/api",
+    "crates/server/src/auth",
+    "crates/server/src/network",
+    "crates/server/src/proposer.rs",
+];
+/// Reasons in [`PUBLIC_ERRORS`] that only commands of the cluster itself can get.
+const INTERNAL_REASONS: &[&str] = &["CLUSTER_EXISTS", "NOT_STOPPING", "STALE_GENERATION"];
+/// Files in [`PUBLIC_ERRORS`] whose upper-case texts are no reasons of errors.
+const OTHER_CODES: &[&str] =
+    &[PROBLEMS, "crates/server/src/api/remedies.rs", "crates/server/src/api/agent/explain.rs"];
+/// The file that finds the problems of a cluster.
+const PROBLEMS: &str = "crates/server/src/api/problems.rs";
+/// The file that names the events. Its other codes are reasons of errors.
+const EVENTS: &str = "crates/proto/src/convert/placement.rs";
+/// The part of [`EVENTS`] about events begins with this text.
+const EVENTS_START: &str = "fn about_home(";
+
+fn in_repository(path: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(path)
+}
+
+fn read(path: &str) -> String {
+    fs::read_to_string(in_repository(path)).unwrap()
+}
+
+/// Returns a source file without its tests.
+fn without_tests(source: &str) -> &str {
+    source.split("#[cfg(test)]\nmod tests {").next().unwrap()
+}
+
+/// Returns the code of [`PUBLIC_ERRORS`], without tests, generated code, problems and events.
+fn code_with_errors() -> String {
+    let mut code = String::new();
+    let mut paths: Vec<String> = PUBLIC_ERRORS.iter().map(ToString::to_string).collect();
+    while let Some(path) = paths.pop() {
+        if path.contains("tests") || path.ends_with("/gen") || OTHER_CODES.contains(&&*path) {
+            continue;
+        }
+        if in_repository(&path).is_dir() {
+            let entries = fs::read_dir(in_repository(&path)).unwrap();
+            paths.extend(entries.map(|it| format!("{path}/{}", it.unwrap().file_name().display())));
+        } else if path == EVENTS {
+            code += read(&path).split_once(EVENTS_START).unwrap().0;
+        } else if path.ends_with(".rs") {
+            code += without_tests(&read(&path));
+        }
+    }
+    code
+}
+
+/// Returns whether a word looks like `NO_LEADER`.
+fn is_code(word: &str) -> bool {
+    word.len() > 1
+        && word.starts_with(|c: char| c.is_ascii_uppercase())
+        && word.chars().all(|c| c.is_ascii_uppercase() || c == '_')
+}
+
+/// Returns the codes that stand between two `quote` characters.
+fn codes(text: &str, quote: char) -> BTreeSet<&str> {
+    text.split(quote).filter(|word| is_code(word)).collect()
+}
+
+/// Returns the cells of each row in the tables of a page, without the heads of the tables.
+fn rows(page: &str) -> impl Iterator<Item = Vec<&str>> {
+    let tables = page.split("---|\n").skip(1);
+    let lines = tables.flat_map(|table| table.lines().take_while(|line| line.starts_with('|')));
+    lines.map(|line| line.trim_matches('|').split('|').map(str::trim).collect())
+}
+
+/// Returns the codes in the first column of a page's tables.
+fn first_column(page: &str) -> BTreeSet<&str> {
+    rows(page).flat_map(|row| codes(row[0], '`')).collect()
+}
+
+#[track_caller]
+fn assert_same(page: &str, in_page: &BTreeSet<&str>, in_code: &BTreeSet<&str>) {
+    assert!(!in_code.is_empty(), "the test finds no codes in the source files");
+    let missing: Vec<_> = in_code.difference(in_page).collect();
+    let stale: Vec<_> = in_page.difference(in_code).collect();
+    assert!(
+        missing.is_empty() && stale.is_empty(),
+        "docs/reference/{page} lacks {missing:?}, and lists {stale:?} that the code lacks"
+    );
+}
+
+/// Returns the two parts of the section "Reasons": the table, and the list of invalid requests.
+fn reason_sections(page: &str) -> (&str, &str) {
+    let (_, reasons) = page.split_once("\n## Reasons\n").unwrap();
+    reasons.split_once("\n### Invalid requests\n").unwrap()
+}
+
+#[test]
+fn the_page_of_the_api_lists_every_reason() {
+    let page = read("docs/reference/api.md");
+    let (table, invalid) = reason_sections(&page);
+    let in_page = &first_column(table) | &codes(invalid, '`');
+    let code = code_with_errors();
+    let mut in_code = codes(&code, '"');
+    for internal in INTERNAL_REASONS {
+        assert!(in_code.remove(internal), "remove {internal} from INTERNAL_REASONS");
+    }
+    assert_same("api.md", &in_page, &in_code);
+}
+
+/// Checks the errors whose status code stands right before their reason in the source.
+#[test]
+fn the_page_of_the_api_names_the_status_codes() {
+    let page = read("docs/reference/api.md");
+    let (table, invalid) = reason_sections(&page);
+    let code: String = code_with_errors().split_whitespace().collect();
+    let code = code.replace("invalid_field(\"", "Code::InvalidArgument,\"");
+    let raised = code.split("Code::").filter_map(|rest| {
+        let (status, rest) = rest.split_once(",\"")?;
+        let (reason, _) = rest.split_once('"')?;
+        (status.chars().all(char::is_alphabetic) && is_code(reason)).then_some((reason, status))
+    });
+    let raised: BTreeSet<(&str, &str)> = raised.collect();
+    assert!(raised.contains(&("VOTER_NEEDED", "FailedPrecondition")), "{raised:?}");
+    let is_documented = |(reason, status): &&(&str, &str)| {
+        let names_status = |cell: &str| cell.replace('_', "").contains(&status.to_uppercase());
+        rows(table).any(|row| codes(row[0], '`').contains(reason) && names_status(row[1]))
+            || *status == "InvalidArgument" && codes(invalid, '`').contains(reason)
+    };
+    let wrong: Vec<_> = raised.iter().filter(|it| !is_documented(it)).collect();
+    assert!(wrong.is_empty(), "docs/reference/api.md lacks these status codes: {wrong:?}");
+}
+
+#[test]
+fn the_page_of_problems_lists_every_problem() {
+    let page = read("docs/reference/problems.md");
+    let source = read(PROBLEMS);
+    assert_same("problems.md", &first_column(&page), &codes(without_tests(&source), '"'));
+}
+
+#[test]
+fn the_page_of_events_lists_every_event() {
+    let page = read("docs/reference/events.md");
+    let source = read(EVENTS);
+    let (_, events) = without_tests(&source).split_once(EVENTS_START).unwrap();
+    assert_same("events.md", &first_column(&page), &codes(events, '"'));
+}
+
+/// Returns the numbers in a text. Sizes become bytes, and durations become seconds.
+fn numbers(text: &str) -> Vec<i64> {
+    let text = text.replace(',', "");
+    let words: Vec<&str> = text.split_whitespace().collect();
+    let number = |(index, word): (usize, &&str)| {
+        let unit = match words.get(index + 1).copied() {
+            Some("KiB") => 1 << 10,
+            Some("MiB") => 1 << 20,
+            Some("GiB") => 1 << 30,
+            Some("minutes") => 60,
+            Some("hour") => 3_600,
+            Some("days") => 24 * 3_600,
+            _ => 1,
+        };
+        Some(word.parse::<i64>().ok()? * unit)
+    };
+    words.iter().enumerate().filter_map(number).collect()
+}
+
+fn row<T: TryInto<i64> + Copy>(subject: &str, limits: &[T]) -> (String, Vec<i64>) {
+    (subject.to_owned(), limits.iter().map(|it| (*it).try_into().ok().unwrap()).collect())
+}
+
+#[test]
+fn the_page_of_limits_has_the_numbers_of_the_code() {
+    let tokens = [TOKENS_MAX as u64, TOKEN_USES_MAX.into(), TOKEN_TTL_MS_MAX / 1_000];
+    let in_code = [
+        row("nodes, fleets and agents of a cluster", &[NODES_MAX, FLEETS_MAX, AGENTS_MAX]),
+        row("name of a fleet, agent, node or runtime", &[NAME_BYTES_MAX]),
+        row("labels of a node, fleet or agent", &[LABELS_MAX, LABEL_BYTES_MAX]),
+        row("configuration of a fleet or an agent", &[CONFIG_BYTES_MAX]),
+        row("command of an agent", &[COMMAND_WORDS_MAX, COMMAND_WORD_BYTES_MAX]),
+        row("environment of an agent", &[COMMAND_WORDS_MAX, COMMAND_WORD_BYTES_MAX]),
+        row("ports of an agent", &[PORT_BLOCK_MAX]),
+        row("priority of an agent", &[*PRIORITIES.start(), *PRIORITIES.end()]),
+        row("agents that one call creates, plans or changes", &[AGENTS_PER_PLAN_MAX]),
+        row("agents in `BatchCreateAgents` or `BatchDeleteAgents`", &[AGENTS_PER_CALL_MAX]),
+        row("fleets that one call creates or plans", &[AGENTS_PER_CALL_MAX]),
+        row("size of a call", &[MESSAGE_BYTES_MAX]),
+        row("length of a request id", &[REQUEST_ID_BYTES_MAX]),
+        row(
+            "value of a secret, all values of a fleet",
+            &[SECRET_BYTES_MAX, FLEET_SECRETS_BYTES_MAX],
+        ),
+        row("secrets that a fleet names, secrets of a cluster", &[FLEET_SECRETS_MAX, SECRETS_MAX]),
+        row("join tokens at once, joins with one token, life of a token", &tokens),
+        row("age of a copy that an agent may start with", &[HOME_AGE_S_LONGEST]),
+        row("imported HOME", &[HOME_IMPORT_BYTES_MAX, HOME_ENTRIES_MAX]),
+        row("length of a hold", &[HOLD_MS.start() / 1_000, HOLD_MS.end() / 1_000]),
+        row("records in a page of a list", &[PAGE_SIZE_MAX, PAGE_SIZE_DEFAULT]),
+        row("request ids that the cluster remembers", &[REQUESTS_REMEMBERED_MAX]),
+        row(
+            "old request ids that the cluster remembers",
+            &[REQUESTS_REMEMBERED_MIN as u64, REQUESTS_REMEMBERED_MS / 1_000],
+        ),
+        row("events that the cluster keeps", &[EVENTS_MAX]),
+    ];
+    let page = read("docs/reference/limits.md");
+    let in_page: Vec<_> = rows(&page).map(|cells| row(cells[0], &numbers(cells[1]))).collect();
+    for (in_page, in_code) in in_page.iter().zip(&in_code) {
+        assert_eq!(in_page, in_code, "docs/reference/limits.md differs from the code");
+    }
+    assert_eq!(in_page.len(), in_code.len(), "the page and this test have different rows");
+}
