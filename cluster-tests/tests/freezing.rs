@@ -23,7 +23,7 @@ use nix::{
 };
 use tempfile::TempDir;
 
-/// Environment variable with the control group that [`stands_in_for_a_daemon`] freezes.
+/// Environment variable with the control group that [`stand_in_for_a_daemon`] freezes.
 const FREEZES: &str = "FLEET_TEST_FREEZES";
 
 /// A process in a control group of its own. The process sends back every line.
@@ -167,7 +167,7 @@ impl StandIn {
         fs::copy(env::current_exe().unwrap(), &program).unwrap();
         place(&directory.path().join("fleet-launch"));
         let mut process = Command::new(program)
-            .args(["--exact", "freezing::stands_in_for_a_daemon", "--nocapture"])
+            .args(["--exact", "freezing::a_group_thaws_when_the_daemon_is_killed", "--nocapture"])
             .env(FREEZES, group.path())
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())
@@ -195,19 +195,17 @@ impl Drop for StandIn {
     }
 }
 
-/// Plays the daemon that dies while an agent is frozen. Does nothing in an ordinary test run.
-#[test]
-fn stands_in_for_a_daemon() {
-    let Some(group) = env::var_os(FREEZES) else { return };
+/// Plays the daemon that dies while an agent is frozen.
+fn stand_in_for_a_daemon(group: &str) -> ! {
     let _inheritable = dup(std::io::stdin()).unwrap();
     tracing_subscriber::fmt().with_writer(std::io::stderr).init();
-    let group = Group::root().unwrap().at(group.to_str().unwrap());
+    let group = Group::root().unwrap().at(group);
     let freezer = Freezer::new(group, Thawer::start());
     // The process that outlives this one has to know that only the last freeze matters.
     freezer.freeze().unwrap();
     freezer.thaw();
     freezer.freeze().unwrap();
-    println!("frozen");
+    writeln!(std::io::stdout(), "frozen").unwrap();
     loop {
         std::thread::park();
     }
@@ -225,6 +223,10 @@ fn thawer(directory: &Path) -> Option<i32> {
 
 #[test]
 fn a_group_thaws_when_the_daemon_is_killed() {
+    // `StandIn` runs this test in a copy of the test program, and kills the copy.
+    if let Ok(group) = env::var(FREEZES) {
+        stand_in_for_a_daemon(&group);
+    }
     let (mut frozen, mut other) = (Echo::start("orphan"), Echo::start("free-orphan"));
     let launch = binary().with_file_name("fleet-launch");
     let mut daemon = StandIn::start(&frozen.group, |path| symlink(&launch, path).unwrap());

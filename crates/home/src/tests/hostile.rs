@@ -62,11 +62,10 @@ fn files_outside_home_do_not_leak() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn files_of_others_are_left_out() {
     let mut fixture = Fixture::new();
-    if fixture.uid != 0 {
-        return; // Only root can make files of others.
-    }
+    assert_eq!(fixture.uid, 0, "only root can make files of others");
     for name in ["own", "root", "root-linked", "other"] {
         fixture.write(name, name);
     }
