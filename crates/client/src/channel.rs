@@ -5,6 +5,8 @@
 use std::{error::Error, iter::successors, time::Duration};
 
 use fleet_types::{HostPort, NodeId};
+use hyper::rt::Executor;
+use tokio_util::sync::{CancellationToken, DropGuard};
 use tonic::{
     Status,
     transport::{Channel, Endpoint},
@@ -24,20 +26,19 @@ fn parse(address: &str) -> Result<HostPort, Status> {
     HostPort::parse_stored(address).map_err(malformed)
 }
 
+/// Most streams that a node lets one connection have open.
+pub const STREAMS_MAX: u32 = 1_024;
 /// Most bytes of one stream that may wait for their reader.
 const STREAM_BYTES: u32 = 1024 * 1024;
-/// The same for connections that carry bytes of agents. A reader may stand still there, and must
-/// not block the other streams of its connection.
+/// The same for connections that carry bytes of agents, whose readers may stand still for long.
 const STREAM_OF_AGENTS_BYTES: u32 = 128 * 1024;
-/// Most bytes of all streams of a connection that may wait for their readers.
-const CONNECTION_BYTES: u32 = 4 * 1024 * 1024;
 
-fn open(
+fn endpoint(
     identity: &Identity,
     address: &HostPort,
     name: String,
     stream_bytes: u32,
-) -> Result<Channel, Status> {
+) -> Result<Endpoint, Status> {
     let endpoint = Endpoint::from_shared(format!("https://{address}"))
         .map_err(|e| Status::invalid_argument(format!("{address} cannot be called: {e}")))?;
     let endpoint = endpoint
@@ -55,8 +56,28 @@ fn open(
         .keep_alive_timeout(KEEPALIVE_TIMEOUT)
         .keep_alive_while_idle(true)
         .initial_stream_window_size(stream_bytes)
-        .initial_connection_window_size(CONNECTION_BYTES);
-    Ok(endpoint.connect_lazy())
+        // The window of the connection holds the windows of all streams. Otherwise a few readers
+        // that stand still would block the other streams.
+        .initial_connection_window_size(stream_bytes * STREAMS_MAX);
+    Ok(endpoint)
+}
+
+fn open(
+    identity: &Identity,
+    address: &HostPort,
+    name: String,
+    stream_bytes: u32,
+) -> Result<Channel, Status> {
+    Ok(endpoint(identity, address, name, stream_bytes)?.connect_lazy())
+}
+
+/// Runs the tasks of a connection until the token is cancelled.
+struct UntilCancelled(CancellationToken);
+
+impl<F: Future<Output = ()> + Send + 'static> Executor<F> for UntilCancelled {
+    fn execute(&self, task: F) {
+        tokio::spawn(self.0.clone().run_until_cancelled_owned(task));
+    }
 }
 
 /// Returns a connection to `node` at `address`. Calls fail if another node answers there.
@@ -79,6 +100,26 @@ pub fn connect_to_agents(
 ) -> Result<Channel, Status> {
     let address = identity.route(node, parse(address)?);
     open(identity, &address, node_name(&identity.cluster, node), STREAM_OF_AGENTS_BYTES)
+}
+
+/// Returns a connection as [`connect_to_agents`] does, and a guard whose drop closes the connection.
+///
+/// Use this connection if the node must learn that the caller has gone. Dropping the answers of a
+/// call does not cancel the call while a request waits for a node that does not read.
+///
+/// # Errors
+/// When the address is malformed.
+pub fn connect_for_one_call(
+    identity: &Identity,
+    node: NodeId,
+    address: &str,
+) -> Result<(Channel, DropGuard), Status> {
+    let address = identity.route(node, parse(address)?);
+    let name = node_name(&identity.cluster, node);
+    let endpoint = endpoint(identity, &address, name, STREAM_OF_AGENTS_BYTES)?;
+    let closed = CancellationToken::new();
+    let channel = endpoint.executor(UntilCancelled(closed.clone())).connect_lazy();
+    Ok((channel, closed.drop_guard()))
 }
 
 /// Returns a connection to any node of the cluster at `address`.

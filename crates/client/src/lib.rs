@@ -15,7 +15,9 @@ pub mod private_file;
 mod token;
 
 pub use api::Client;
-pub use channel::{cause, connect_any_member, connect_node, connect_to_agents};
+pub use channel::{
+    STREAMS_MAX, cause, connect_any_member, connect_for_one_call, connect_node, connect_to_agents,
+};
 pub use context::{Context, ContextError};
 pub use identity::{Identity, OwnNode};
 pub use join::{JoinError, join};

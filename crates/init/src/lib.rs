@@ -40,7 +40,8 @@ pub enum Request {
     ///
     /// 1. the program file of the launcher,
     /// 2. the standard input of the new process,
-    /// 3. its standard output and standard error,
+    /// 3. its standard output and standard error, or a socket to the daemon for a command beside an
+    ///    agent,
     /// 4. the directory of its control group.
     ///
     /// `fleet-init` starts the launcher for the first request and keeps it running. The launcher's

@@ -1,69 +1,51 @@
-//! Runs a command beside an agent: in the agent's namespaces and control group, as its user.
+//! The daemon's side of a command beside an agent: the streams, the launch and the exit code.
 //!
-//! The daemon starts `fleet-launch` twice, because entering a process id namespace takes a new
-//! process:
+//! The daemon does not create the command's process, because a child of the daemon would inherit
+//! the daemon's descriptors, priority and control groups. Init and the launcher create the process
+//! as they create an agent, and [`crate::reaper`] watches the process.
 //!
-//! 1. With the argument [`BESIDE`], `fleet-launch` enters the control group of the agent. The
-//!    command therefore ends together with the agent. Otherwise it could keep the agent's session
-//!    open while the agent already runs on another node.
-//! 2. `nsenter` enters the namespaces, and calls `fleet-launch` with the argument [`INSIDE`]. This
-//!    process confines itself as an agent does, and becomes the command. The agent can have written
-//!    the programs and settings that the command uses, so the command must not be able to do more.
+//! Init passes only one descriptor for output on to the launcher. For a command, this descriptor is
+//! a socket, on which the daemon sends the agent's pidfd and the command's three streams. The
+//! reaper kills the command when the daemon's end of the socket closes.
 
 use std::{
-    ffi::{OsStr, OsString},
-    fs,
-    io::{self, ErrorKind, Write},
+    collections::BTreeMap,
+    fs::{self, File},
+    io,
     os::{
         fd::{AsFd, OwnedFd},
         unix::{
-            ffi::OsStrExt,
-            process::{CommandExt, ExitStatusExt},
+            fs::{OpenOptionsExt, fchown},
+            process::ExitStatusExt,
         },
     },
-    path::PathBuf,
-    process::{Command, ExitCode, ExitStatus, Stdio},
+    process::ExitStatus,
     time::Duration,
 };
 
+use fleet_init::send;
 use nix::{
-    pty::openpty,
-    sys::{
-        resource::{Resource, setrlimit},
-        signal::{SigHandler, Signal, killpg, signal},
-        stat::{Mode, umask},
-    },
-    unistd::Pid,
+    fcntl::OFlag,
+    pty::{posix_openpt, ptsname_r, unlockpt},
 };
-use rustix::{io::ioctl_fionbio, termios::tcsetwinsize};
-use serde::{Deserialize, Serialize};
+use procfs::process::{Process, StatFlags};
+use rustix::{
+    net::{AddressFamily, SocketFlags, SocketType, socketpair},
+    process::{Pid, PidfdFlags, pidfd_open},
+    termios::tcsetwinsize,
+};
 use tokio::{
-    io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
+    io::{AsyncReadExt, AsyncWriteExt},
     net::unix::pipe::{Receiver, Sender},
-    process::Child,
+    sync::oneshot,
 };
 
-use crate::{
-    Group, launch,
-    sandbox::{self, Confinement, Readable},
-    seccomp,
-};
+use crate::{Group, LaunchSpec, Launcher, cgroup::has_process};
 
-/// Argument that makes `fleet-launch` call [`become_beside`].
-pub const BESIDE: &str = "beside";
-/// Argument that makes `fleet-launch` call [`become_inside`].
-pub const INSIDE: &str = "inside";
-/// Exit code of a shell for a program that does not exist.
-const NO_PROGRAM: u8 = 127;
-/// Exit code of a shell for a program that cannot be executed.
-const NOT_EXECUTED: u8 = 126;
-
-/// `PATH` for the programs that start the command.
-const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 /// Most bytes of one part of the output.
 const PART_BYTES: usize = 32 * 1024;
-/// Time for which output is still read after the command has ended. Programs that the command left
-/// in the background may keep its output open for ever.
+/// Time for which output is still read after the command has ended. A process of the agent may have
+/// received the command's output, and may keep the output open for ever.
 const LAST_OUTPUT: Duration = Duration::from_millis(300);
 
 /// Size of a terminal, in characters.
@@ -83,23 +65,50 @@ impl TerminalSize {
     }
 }
 
-/// The agent beside which a command runs.
-#[derive(Clone, Serialize, Deserialize)]
-pub struct Neighbour {
-    /// Process id of the agent's main process.
-    pub pid: u32,
-    /// Uid of the agent, which is also its gid.
-    pub uid: u32,
-    /// HOME of the agent.
-    pub home: PathBuf,
-    /// Files and ports that the agent may use beside its HOME.
-    pub confinement: Confinement,
-    /// Maximum number of processes and threads of the agent's uid; 0 for the system's limit.
-    pub processes: u32,
-    /// Maximum number of open files of each process; 0 for the system's limit.
-    pub open_files: u32,
-    /// Maximum size of a file that the command writes, in bytes; 0 means no limit.
-    pub file_bytes: u64,
+/// The main process of a running agent.
+pub struct AgentProcess {
+    pidfd: OwnedFd,
+    group: Group,
+    /// Environment variables of the process.
+    pub environment: BTreeMap<String, String>,
+}
+
+impl AgentProcess {
+    /// Finds the process `pid` in the agent's control `group`. Blocks while the process changes its
+    /// memory map.
+    ///
+    /// # Errors
+    /// If the process has ended, or has not executed the agent's program yet.
+    pub fn find(pid: u32, group: Group) -> io::Result<Self> {
+        let ended = || io::Error::other("it has just ended");
+        let number = i32::try_from(pid).ok().and_then(Pid::from_raw).ok_or_else(ended)?;
+        let pidfd = pidfd_open(number, PidfdFlags::empty()).map_err(|error| match error {
+            rustix::io::Errno::SRCH => ended(),
+            other => other.into(),
+        })?;
+        // The kernel may have given the number to another process. If that happens after this
+        // check, the launcher notices that the process of the pidfd has ended.
+        if !has_process(group.path(), pid) {
+            return Err(ended());
+        }
+        let stat = Process::new(number.as_raw_pid()).and_then(|process| process.stat());
+        let stat = stat.map_err(io::Error::other)?;
+        // A copy of the launcher may still have the node's namespaces, and a process in the middle
+        // of `execve` has no environment.
+        if stat.flags & StatFlags::PF_FORKNOEXEC.bits() != 0 || stat.env_end == Some(0) {
+            return Err(io::Error::other("it is starting"));
+        }
+        let environment = variables(&fs::read(format!("/proc/{pid}/environ"))?);
+        Ok(Self { pidfd, group, environment })
+    }
+}
+
+/// Parses the content of `/proc/PID/environ`. Leaves out entries that are no variables, because a
+/// program may overwrite this memory with its title.
+fn variables(environ: &[u8]) -> BTreeMap<String, String> {
+    let entries = environ.split(|byte| *byte == 0).filter_map(|entry| str::from_utf8(entry).ok());
+    let pairs = entries.filter_map(|entry| entry.split_once('='));
+    pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
 }
 
 /// A part of a command's output.
@@ -113,7 +122,7 @@ pub enum Output {
 
 /// The input of a command. Dropping it closes the command's standard input.
 pub struct Input {
-    writer: Box<dyn AsyncWrite + Send + Unpin>,
+    writer: Sender,
     terminal: Option<OwnedFd>,
 }
 
@@ -135,18 +144,61 @@ impl Input {
     }
 }
 
-type Reader = Box<dyn AsyncRead + Send + Unpin>;
+/// Both ends of a command's streams. All descriptors are closed on `execve` from their creation on,
+/// so that no program that the daemon starts inherits them.
+struct Streams {
+    /// Standard input, output and error of the command.
+    of_command: [OwnedFd; 3],
+    input: Input,
+    output: Receiver,
+    error: Option<Receiver>,
+}
 
-/// A command that runs beside an agent. Dropping this value kills the command.
+impl Streams {
+    fn pipes() -> io::Result<Self> {
+        let (stdin, input) = io::pipe()?;
+        let (output, stdout) = io::pipe()?;
+        let (error, stderr) = io::pipe()?;
+        Ok(Self {
+            of_command: [stdin.into(), stdout.into(), stderr.into()],
+            input: Input { writer: Sender::from_owned_fd(input.into())?, terminal: None },
+            output: Receiver::from_owned_fd(output.into())?,
+            error: Some(Receiver::from_owned_fd(error.into())?),
+        })
+    }
+
+    fn terminal(size: TerminalSize) -> io::Result<Self> {
+        let flags = OFlag::O_RDWR | OFlag::O_NOCTTY | OFlag::O_CLOEXEC | OFlag::O_NONBLOCK;
+        let master = posix_openpt(flags)?;
+        unlockpt(&master)?;
+        let path = ptsname_r(&master)?;
+        let slave = File::options().read(true).write(true).custom_flags(libc::O_NOCTTY).open(path);
+        let slave = OwnedFd::from(slave?);
+        let master = OwnedFd::from(master);
+        size.apply(&slave)?;
+        let writer = Sender::from_owned_fd_unchecked(master.try_clone()?)?;
+        Ok(Self {
+            of_command: [slave.try_clone()?, slave.try_clone()?, slave],
+            output: Receiver::from_owned_fd_unchecked(master.try_clone()?)?,
+            input: Input { writer, terminal: Some(master) },
+            error: None,
+        })
+    }
+}
+
+/// A command that runs beside an agent. Dropping this value kills the command and its descendants.
 pub struct BesideAgent {
-    child: Child,
-    output: Option<Reader>,
-    error: Option<Reader>,
-    ended: Option<ExitStatus>,
+    /// The daemon's end of the socket to the reaper.
+    _reaper: OwnedFd,
+    exit: oneshot::Receiver<ExitStatus>,
+    output: Option<Receiver>,
+    error: Option<Receiver>,
+    /// Result of `exit`, once the result has arrived.
+    ended: Option<Result<ExitStatus, oneshot::error::RecvError>>,
 }
 
 /// Reads the next part; none at the end of the stream.
-async fn read(reader: &mut Option<Reader>) -> Option<Vec<u8>> {
+async fn read(reader: &mut Option<Receiver>) -> Option<Vec<u8>> {
     let mut part = Vec::with_capacity(PART_BYTES);
     // A terminal fails instead of ending when its last program has ended.
     let length = match reader {
@@ -157,44 +209,46 @@ async fn read(reader: &mut Option<Reader>) -> Option<Vec<u8>> {
 }
 
 impl BesideAgent {
-    /// Starts a command beside an agent.
+    /// Starts the command in `spec` beside `agent`, with a `terminal` of this size or with pipes.
     ///
-    /// A command with a `terminal` gets a terminal of this size and type.
+    /// `key` identifies the process at init, as for [`Launcher::launch`].
     ///
     /// # Errors
-    /// If the programs that start the command cannot run. Any later failure is in the output.
-    pub fn start(
-        agent: &Neighbour,
-        command: &[String],
-        terminal: Option<(TerminalSize, &str)>,
+    /// If the process cannot be created. Any later failure is in the output.
+    pub async fn start(
+        launcher: Launcher,
+        key: String,
+        spec: LaunchSpec,
+        agent: AgentProcess,
+        terminal: Option<TerminalSize>,
     ) -> io::Result<(Self, Input)> {
-        let program = std::env::current_exe()?.with_file_name("fleet-launch");
-        // With a session of its own, the command and all its children can be killed together.
-        let mut starter = tokio::process::Command::new("setsid");
-        starter.args(terminal.map(|_| "--ctty")).arg(program).arg(BESIDE);
-        starter.arg(serde_json::to_string(agent)?).args(command);
-        starter.env_clear().env("PATH", PATH);
-        let Some((size, kind)) = terminal else {
-            starter.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-            let mut child = starter.spawn()?;
-            let missing = || io::Error::other("the command has no streams");
-            let writer = Box::new(child.stdin.take().ok_or_else(missing)?);
-            let output = Some(Box::new(child.stdout.take().ok_or_else(missing)?) as Reader);
-            let error = Some(Box::new(child.stderr.take().ok_or_else(missing)?) as Reader);
-            let input = Input { writer, terminal: None };
-            return Ok((Self { child, output, error, ended: None }, input));
-        };
-        let pty = openpty(None, None)?;
-        size.apply(&pty.slave)?;
-        ioctl_fionbio(&pty.master, true)?;
-        starter.env("TERM", kind);
-        starter.stdin(pty.slave.try_clone()?).stdout(pty.slave.try_clone()?).stderr(pty.slave);
-        let child = starter.spawn()?;
-        let writer = Box::new(Sender::from_owned_fd_unchecked(pty.master.try_clone()?)?);
-        let output = Receiver::from_owned_fd_unchecked(pty.master.try_clone()?)?;
-        let input = Input { writer, terminal: Some(pty.master) };
-        let output = Some(Box::new(output) as Reader);
-        Ok((Self { child, output, error: None, ended: None }, input))
+        let streams = terminal.map_or_else(Streams::pipes, Streams::terminal)?;
+        let Streams { of_command, input, output, error } = streams;
+        // Opening `/dev/stdin` or `/dev/stderr` checks the owner of the pipe or terminal.
+        for stream in &of_command {
+            fchown(stream, Some(spec.uid), Some(spec.uid))?;
+        }
+        let (reaper, far_end) =
+            socketpair(AddressFamily::UNIX, SocketType::SEQPACKET, SocketFlags::CLOEXEC, None)?;
+        let [stdin, stdout, stderr] = &of_command;
+        send(&reaper, &"streams", &[&agent.pidfd, stdin, stdout, stderr].map(AsFd::as_fd))?;
+        let spec = LaunchSpec { is_beside: true, ..spec };
+        let (report_launch, launched) = oneshot::channel();
+        let (report_exit, exit) = oneshot::channel();
+        // The task outlives a caller that leaves, because init retains the exit status until the
+        // daemon asks init to forget the process. Reports to such a caller fail without harm.
+        tokio::spawn(async move {
+            match launcher.launch_with(&key, &spec, far_end, &agent.group).await {
+                Ok(mut child) => {
+                    let _ = report_launch.send(Ok(()));
+                    let _ = report_exit.send(child.wait().await);
+                    launcher.forget(&child);
+                }
+                Err(error) => drop(report_launch.send(Err(error))),
+            }
+        });
+        launched.await.map_err(io::Error::other)??;
+        Ok((Self { _reaper: reaper, exit, output: Some(output), error, ended: None }, input))
     }
 
     /// Returns the next part of the output; none once the command has ended.
@@ -211,160 +265,52 @@ impl BesideAgent {
                     Some(part) => return Some(Output::Error(part)),
                     None => self.error = None,
                 },
-                ended = self.child.wait(), if !has_ended => self.ended = ended.ok(),
+                ended = &mut self.exit, if !has_ended => self.ended = Some(ended),
                 () = tokio::time::sleep(LAST_OUTPUT), if has_ended => return None,
             }
         }
         None
     }
 
-    /// Waits for the end of the command, and returns its exit code. This is 128 plus the number of
-    /// the signal if a signal ended the command.
+    /// Waits until the command and its descendants have ended, and returns the command's exit code.
+    /// This is 128 plus the number of the signal if a signal ended the command.
     ///
     /// # Errors
-    /// If the kernel does not report the end.
+    /// If the daemon stops before the command has ended.
     pub async fn wait(&mut self) -> io::Result<i32> {
-        let status = match self.ended {
-            Some(status) => status,
-            None => self.child.wait().await?,
+        let ended = match self.ended.take() {
+            Some(ended) => ended,
+            None => (&mut self.exit).await,
         };
-        self.ended = Some(status);
+        let status = self.ended.insert(ended).clone().map_err(io::Error::other)?;
         Ok(status.code().unwrap_or_else(|| 128 + status.signal().unwrap_or(0)))
     }
 }
 
-impl Drop for BesideAgent {
-    fn drop(&mut self) {
-        let group = self.child.id().filter(|_| self.ended.is_none());
-        if let Some(group) = group.and_then(|group| i32::try_from(group).ok()) {
-            // This fails if the command has just ended.
-            let _ = killpg(Pid::from_raw(group), Signal::SIGKILL);
-        }
-    }
-}
-
-/// Returns the value behind `key` in the text of a file below `/proc`.
-fn field<'a>(text: &'a str, key: &str) -> Option<&'a str> {
-    text.lines().find_map(|line| line.strip_prefix(key)).map(str::trim)
-}
-
-/// Sets the action of this process, and of the programs that it becomes, for Ctrl-C and Ctrl-\\.
-#[allow(unsafe_code, reason = "setting a handler is; these run no code")]
-fn on_interrupt(action: SigHandler) -> nix::Result<()> {
-    for interrupt in [Signal::SIGINT, Signal::SIGQUIT] {
-        // SAFETY: neither the default action nor ignoring a signal runs code of this process.
-        unsafe { signal(interrupt, action) }?;
-    }
-    Ok(())
-}
-
-/// Replaces this process by `nsenter`, which runs a command beside an agent. Returns only if that
-/// fails.
-///
-/// The arguments are the [`Neighbour`] as JSON, and the command.
-pub fn become_beside(arguments: impl IntoIterator<Item = OsString>) -> io::Error {
-    let mut arguments = arguments.into_iter();
-    let (Some(agent), Ok(program)) = (arguments.next(), std::env::current_exe()) else {
-        return ErrorKind::InvalidInput.into();
-    };
-    let about = agent.to_str().and_then(|json| serde_json::from_str(json).ok());
-    let Some(Neighbour { pid, uid, .. }) = about else { return ErrorKind::InvalidInput.into() };
-    let (pid, uid) = (pid.to_string(), uid.to_string());
-    let read = |file| fs::read_to_string(format!("/proc/{pid}/{file}")).unwrap_or_default();
-    let (status, groups) = (read("status"), read("cgroup"));
-    // The kernel may have given the number to another process.
-    let its_uid = field(&status, "Uid:").and_then(|uids| uids.split('\t').next());
-    let its_pid = field(&status, "NSpid:").and_then(|pids| pids.rsplit('\t').next());
-    let its_pid = its_pid.filter(|_| its_uid == Some(&*uid));
-    let Some((its_pid, group)) = its_pid.zip(field(&groups, "0::/")) else {
-        return io::Error::other("the agent has just ended");
-    };
-    let entered = Group::root()
-        .map_err(io::Error::other)
-        .and_then(|root| fs::write(root.at(group).path().join("cgroup.procs"), "0"));
-    if let Err(error) = entered {
-        return io::Error::other(format!("entering the agent's control group: {error}"));
-    }
-    // `nsenter` waits for the command, and must outlive a Ctrl-C that is meant for the command.
-    if let Err(error) = on_interrupt(SigHandler::SigIgn) {
-        return error.into();
-    }
-    let place = ["--target", &pid, "--all", "--wd", "--"];
-    let mut nsenter = Command::new("nsenter");
-    nsenter.args(place).arg(program).args([INSIDE, its_pid]).arg(&agent).args(arguments);
-    nsenter.exec()
-}
-
-/// Replaces this process, which is root in the namespaces of an agent, by a command with the rights
-/// of that agent. Returns the exit code if that fails.
-///
-/// The arguments are the process id of the agent's main process in its namespace, the [`Neighbour`]
-/// as JSON, and the command.
-pub fn become_inside(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
-    let mut arguments = arguments.into_iter();
-    let (its_pid, agent) = (arguments.next(), arguments.next());
-    let Some(program) = arguments.next() else { return NOT_EXECUTED.into() };
-    let read = |text: Option<OsString>| text.and_then(|text| text.into_string().ok());
-    let confined = read(its_pid).zip(read(agent)).ok_or_else(|| ErrorKind::InvalidInput.into());
-    let confined = confined.and_then(|(its_pid, agent)| {
-        // Read the variables before the process gives up its rights.
-        let variables = fs::read(format!("/proc/{its_pid}/environ"))?;
-        confine(&serde_json::from_str(&agent)?)?;
-        Ok(variables)
-    });
-    let error = match confined {
-        Ok(variables) => {
-            let mut command = Command::new(&program);
-            command.args(arguments).env_clear();
-            command.envs(std::env::var_os("TERM").map(|kind| ("TERM", kind)));
-            for variable in variables.split(|byte| *byte == 0) {
-                if let Some(end) = variable.iter().position(|byte| *byte == b'=') {
-                    let (name, value) = (&variable[..end], &variable[end + 1..]);
-                    command.env(OsStr::from_bytes(name), OsStr::from_bytes(value));
-                }
-            }
-            command.exec()
-        }
-        Err(error) => error,
-    };
-    // Ignore a failed write, because a panic would hide the exit code.
-    let _ = writeln!(io::stderr(), "{}: {error}", program.display());
-    let code = if error.kind() == ErrorKind::NotFound { NO_PROGRAM } else { NOT_EXECUTED };
-    code.into()
-}
-
-/// Restricts this process as its agent is restricted.
-fn confine(agent: &Neighbour) -> io::Result<()> {
-    launch::ordinary()?;
-    sandbox::drop_capabilities()?;
-    let mut readable = Readable::new()?;
-    readable.look(&agent.confinement.hidden)?;
-    let rules = sandbox::rules(&readable)?;
-    let denied = seccomp::denied()?;
-    umask(Mode::from_bits_truncate(0o077));
-    setrlimit(Resource::RLIMIT_CORE, 0, 0)?;
-    if agent.file_bytes > 0 {
-        setrlimit(Resource::RLIMIT_FSIZE, agent.file_bytes, agent.file_bytes)?;
-    }
-    launch::drop_root(agent.uid)?;
-    // The node reports itself if its kernel lacks a part of the protection.
-    sandbox::confine(&agent.home, &agent.confinement, rules)?;
-    drop(readable);
-    launch::bound(Resource::RLIMIT_NOFILE, agent.open_files)?;
-    launch::bound(Resource::RLIMIT_NPROC, agent.processes)?;
-    seccomp::deny(&denied)?;
-    on_interrupt(SigHandler::SigDfl)?;
-    Ok(())
-}
-
 #[cfg(test)]
 mod tests {
+    use rustix::io::{FdFlags, fcntl_getfd};
+
     use super::*;
 
     #[test]
-    fn a_field_is_the_rest_of_its_line() {
-        let status = "Name:\tsleep\nUid:\t7\t7\t7\t7\nNSpid:\t4711\t1\n";
-        assert_eq!(field(status, "Uid:"), Some("7\t7\t7\t7"));
-        assert_eq!(field(status, "Gid:"), None);
+    fn entries_that_are_no_variables_are_left_out() {
+        let found = variables(b"server: worker\0A=b=c\0\0\xff=1\0EMPTY=\0");
+        let expected = [("A", "b=c"), ("EMPTY", "")];
+        assert_eq!(found, expected.map(|(name, value)| (name.into(), value.into())).into());
+    }
+
+    #[tokio::test]
+    async fn no_program_of_the_daemon_inherits_the_streams_of_a_command() {
+        let terminal = Streams::terminal(TerminalSize { rows: 24, columns: 80 });
+        for streams in [terminal.unwrap(), Streams::pipes().unwrap()] {
+            let Streams { of_command, input, output, error } = &streams;
+            let mut descriptors = vec![input.writer.as_fd(), output.as_fd()];
+            descriptors.extend(of_command.iter().chain(&input.terminal).map(AsFd::as_fd));
+            descriptors.extend(error.iter().map(AsFd::as_fd));
+            for descriptor in descriptors {
+                assert_eq!(fcntl_getfd(descriptor), Ok(FdFlags::CLOEXEC));
+            }
+        }
     }
 }

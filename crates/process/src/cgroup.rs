@@ -64,6 +64,12 @@ pub(crate) fn make_unlisted(path: &Path) -> io::Result<()> {
     fs::set_permissions(path, fs::Permissions::from_mode(0o711))
 }
 
+/// Returns whether the process `pid` is in the group at `directory`, of version 1 or 2.
+pub(crate) fn has_process(directory: &Path, pid: u32) -> bool {
+    let members = fs::read_to_string(directory.join("cgroup.procs")).unwrap_or_default();
+    members.lines().any(|member| member.parse() == Ok(pid))
+}
+
 /// Turns the errors of a missing group into success.
 pub(crate) fn unless_missing(done: io::Result<()>) -> io::Result<()> {
     match done {

@@ -226,8 +226,20 @@ impl Launcher {
         log: &LogFile,
         group: &Group,
     ) -> io::Result<Child> {
+        self.launch_with(key, spec, log.open()?.into(), group).await
+    }
+
+    /// Starts `spec` in `group`. `output` is the log of an agent, or the socket of a command's
+    /// reaper.
+    pub(crate) async fn launch_with(
+        &self,
+        key: &str,
+        spec: &LaunchSpec,
+        output: OwnedFd,
+        group: &Group,
+    ) -> io::Result<Child> {
         let socket = self.connected()?;
-        let (input, output, group) = (specification(spec)?, log.open()?, File::open(group.path())?);
+        let (input, group) = (specification(spec)?, File::open(group.path())?);
         let (reply, answer) = oneshot::channel();
         self.link().launches.insert(key.to_owned(), reply);
         let given = [self.program.as_fd(), input.as_fd(), output.as_fd(), group.as_fd()];

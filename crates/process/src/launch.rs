@@ -1,15 +1,18 @@
-//! Turns a process into an agent.
+//! Turns a process into an agent, or into a command with the rights of an agent.
 //!
 //! `fleet-launch` waits for launch requests from init. Each request carries a [`LaunchSpec`]. For
-//! each request, `fleet-launch` forks itself directly into the agent's control group. The new
-//! process then takes these steps:
+//! each request, `fleet-launch` forks itself directly into the agent's control group. Before a new
+//! process executes a program, the process takes the steps of [`confine`]:
 //!
 //! 1. It checks the lease.
-//! 2. It enters namespaces of its own, and sets its host name.
+//! 2. It enters new namespaces and sets its host name. A command enters the agent's namespaces.
 //! 3. It gives up root for the agent's uid.
 //! 4. It writes the agent's files *as that uid*, so that nothing in the agent's HOME, such as a
 //!    symbolic link, can make root write elsewhere.
-//! 5. It confines itself and executes the agent's program.
+//! 5. It gives up the launcher's session, signal settings and descriptors, and restricts itself.
+//!
+//! Agents and commands inherit everything else from the same launcher, so both have the same
+//! priority, resource limits and further control groups.
 //!
 //! The lease comes first because a guard that holds the lease ends this process together with
 //! itself. A guard without a lease must have nothing to end.
@@ -18,9 +21,9 @@ use std::{
     collections::BTreeMap,
     ffi::CString,
     fs,
-    io::{self, ErrorKind, Read, Write},
+    io::{self, ErrorKind, IsTerminal, Read, Write},
     os::{
-        fd::{AsFd, OwnedFd},
+        fd::{AsFd, BorrowedFd, OwnedFd},
         unix::fs::{OpenOptionsExt, PermissionsExt},
     },
     path::{Path, PathBuf},
@@ -33,21 +36,23 @@ use nix::{
     sys::{
         prctl,
         resource::{Resource, getrlimit, setrlimit},
-        signal::{SigHandler, SigSet, SigmaskHow, Signal, signal, sigprocmask},
+        signal::SigSet,
         stat::{Mode, umask},
         time::TimeValLike,
     },
     time::{ClockId, clock_gettime},
     unistd::{
         Gid, Uid, dup2_stderr, dup2_stdin, dup2_stdout, execve, setgroups, sethostname, setresgid,
-        setresuid,
+        setresuid, setsid,
     },
 };
+use rustix::process::ioctl_tiocsctty;
 use seccompiler::BpfProgram;
 use serde::{Deserialize, Serialize};
 
 use crate::{
     clone_into_cgroup::{Cloned, clone_into_cgroup},
+    reaper,
     sandbox::{self, Confinement, Readable},
     seccomp,
 };
@@ -79,7 +84,7 @@ impl LeaseCheck {
     }
 }
 
-/// Everything that `fleet-launch` needs to start an agent.
+/// Everything that `fleet-launch` needs to start an agent, or a command beside an agent.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct LaunchSpec {
     /// The agent's version 1 control groups. The agent is created directly in its version 2 group.
@@ -102,17 +107,29 @@ pub struct LaunchSpec {
     pub directories: Vec<PathBuf>,
     /// Files to write to HOME, where they replace older ones.
     pub files: Vec<LaunchFile>,
-    /// Program and arguments. The program is an absolute path.
+    /// Program and arguments. The program of an agent is an absolute path.
     pub command: Vec<String>,
     /// The complete environment; nothing is inherited.
     pub environment: BTreeMap<String, String>,
     /// Files and ports that the agent may use beside its HOME.
     pub confinement: Confinement,
+    /// True for a command beside the running agent; see [`crate::BesideAgent`].
+    #[serde(default)]
+    pub is_beside: bool,
+}
+
+/// The mount, IPC and host name namespaces that a process enters.
+#[derive(Clone, Copy)]
+pub(crate) enum Namespaces<'a> {
+    /// New namespaces, for an agent.
+    New,
+    /// The namespaces of the running agent with this pidfd, for a command.
+    OfAgent(BorrowedFd<'a>),
 }
 
 /// Reason why a process did not become the agent.
-struct Failure {
-    error: io::Error,
+pub(crate) struct Failure {
+    pub(crate) error: io::Error,
     /// Exit code of the process.
     code: u8,
 }
@@ -173,13 +190,13 @@ fn prepare_home(spec: &LaunchSpec) -> io::Result<()> {
 /// children.
 ///
 /// The scheduling priority is that of an ordinary process already.
-pub(crate) fn ordinary() -> io::Result<()> {
+fn ordinary() -> io::Result<()> {
     let spared = "/proc/self/oom_score_adj";
     if fs::read_to_string(spared)?.starts_with('-') { fs::write(spared, "0") } else { Ok(()) }
 }
 
 /// Gives up root for good, also for the programs that this process executes.
-pub(crate) fn drop_root(uid: u32) -> nix::Result<()> {
+fn drop_root(uid: u32) -> nix::Result<()> {
     let (uid, gid) = (Uid::from_raw(uid), Gid::from_raw(uid));
     setgroups(&[])?;
     setresgid(gid, gid, gid)?;
@@ -187,12 +204,28 @@ pub(crate) fn drop_root(uid: u32) -> nix::Result<()> {
     prctl::set_no_new_privs()
 }
 
-/// Restores the default action of `SIGPIPE`, which the Rust runtime ignores. An agent that ignored
-/// the signal would keep running when the reader of its output has gone.
-#[allow(unsafe_code, reason = "setting a handler is; this one runs no code")]
-fn heed_sigpipe() -> nix::Result<()> {
-    // SAFETY: the default action runs no code of this process.
-    unsafe { signal(Signal::SIGPIPE, SigHandler::SigDfl) }.map(drop)
+/// Gives up the session, the signal settings and the descriptors that this process inherited.
+///
+/// The Rust runtime ignores `SIGPIPE`, and a shell that starts the guard in the background ignores
+/// `SIGINT`. A program would otherwise ignore these signals, too.
+#[allow(unsafe_code, reason = "no library offers close_range or names real-time signals")]
+fn detach() -> io::Result<()> {
+    setsid()?;
+    if io::stdin().is_terminal() {
+        ioctl_tiocsctty(io::stdin())?;
+    }
+    for signal in 1..=libc::SIGRTMAX() {
+        // SAFETY: the default action runs no code of this process. The call fails only for signals
+        // whose action no program may change.
+        unsafe { libc::signal(signal, libc::SIG_DFL) };
+    }
+    SigSet::empty().thread_set_mask()?;
+    let on_exec = libc::CLOSE_RANGE_CLOEXEC.cast_signed();
+    // SAFETY: with this flag, all descriptors stay open until the process executes a program.
+    match unsafe { libc::close_range(3, libc::c_uint::MAX, on_exec) } {
+        0 => Ok(()),
+        _ => Err(io::Error::last_os_error()),
+    }
 }
 
 fn strings(texts: impl IntoIterator<Item = String>) -> io::Result<Vec<CString>> {
@@ -208,7 +241,7 @@ fn said(why: &io::Error, code: u8) -> ExitCode {
 
 /// Limits a resource to `most`, or to the system's limit if that is lower. 0 means no limit of
 /// ours.
-pub(crate) fn bound(resource: Resource, most: u32) -> nix::Result<()> {
+fn bound(resource: Resource, most: u32) -> nix::Result<()> {
     if most == 0 {
         return Ok(());
     }
@@ -229,10 +262,10 @@ fn prepare(mut input: impl Read, readable: &mut Readable) -> io::Result<LaunchSp
     Ok(spec)
 }
 
-/// Starts the agents that init requests on standard input, until init closes the connection.
+/// Starts the processes that init requests on standard input, until init closes the connection.
 ///
-/// This function also returns in a new process that failed to become an agent. The result is the
-/// exit code of the current process.
+/// This function also returns in a new process that failed to execute its program, and in the
+/// reaper of a command. The result is the exit code of the current process.
 ///
 /// # Errors
 /// When this kernel cannot deny system calls, or when init sends something other than a launch
@@ -255,6 +288,9 @@ pub fn serve() -> io::Result<ExitCode> {
         // directories is built once for all agents.
         let spec = prepare(fs::File::from(input), &mut readable);
         match spec.and_then(|spec| Ok((clone_into_cgroup(group.as_fd())?, spec))) {
+            Ok((Cloned::Child, spec)) if spec.is_beside => {
+                return reaper::run(&spec, &denied, readable, output, group);
+            }
             Ok((Cloned::Child, spec)) => {
                 let streams = dup2_stdout(&output).and(dup2_stderr(&output));
                 let became = streams.map_err(Failure::from);
@@ -277,6 +313,28 @@ fn become_agent(
     denied: &[BpfProgram],
     readable: &Readable,
 ) -> Result<std::convert::Infallible, Failure> {
+    dup2_stdin(fs::File::open("/dev/null")?)?;
+    if let Some(lacking) = confine(spec, denied, readable, Namespaces::New)? {
+        // This write fails on a full disk, which is not the agent's fault.
+        let _ = writeln!(io::stderr(), "degraded: {lacking}");
+    }
+    let environment = spec.environment.iter().map(|(key, value)| format!("{key}={value}"));
+    let (command, environment) = (strings(spec.command.clone())?, strings(environment)?);
+    let program = command.first().ok_or_else(|| io::Error::other("no program to run"))?;
+    execve(program.as_c_str(), &command, &environment)
+        .map_err(|e| context(&format!("running {}", spec.command[0]))(e.into()).into())
+}
+
+/// Leaves this process with the rights of the agent in `spec`, and with no others. Returns the
+/// protection that this kernel lacks, if any.
+///
+/// Every agent and every command passes through this function, so a new restriction belongs here.
+pub(crate) fn confine(
+    spec: &LaunchSpec,
+    denied: &[BpfProgram],
+    readable: &Readable,
+    namespaces: Namespaces<'_>,
+) -> Result<Option<String>, Failure> {
     let now = clock_gettime(ClockId::CLOCK_BOOTTIME)?;
     let now_ms = u64::try_from(now.num_milliseconds()).unwrap_or(u64::MAX);
     let held = fs::read_to_string(&spec.lease.status).map_err(context("asking for the lease"));
@@ -290,9 +348,15 @@ fn become_agent(
         let entered = fs::write(group.join("tasks"), "0");
         entered.map_err(context("entering a control group")).map_err(Failure::of_node)?;
     }
-    let separated = sandbox::separate().and_then(|()| sandbox::rules(readable));
-    let rules = separated.map_err(context("making namespaces")).map_err(Failure::of_node)?;
-    sethostname(&spec.hostname)?;
+    // Look these paths up in the node's mounts, because a running agent can put symbolic links into
+    // its own `/tmp`. Root looks up no path after entering the mounts of a running agent.
+    let rules = sandbox::rules(readable, &spec.home, &spec.confinement);
+    let rules = rules.map_err(context("listing the agent's files")).map_err(Failure::of_node)?;
+    let entered = match namespaces {
+        Namespaces::New => sandbox::separate().and_then(|()| Ok(sethostname(&spec.hostname)?)),
+        Namespaces::OfAgent(agent) => sandbox::join(agent),
+    };
+    entered.map_err(context("entering the agent's namespaces")).map_err(Failure::of_node)?;
     umask(Mode::from_bits_truncate(0o077));
     setrlimit(Resource::RLIMIT_CORE, 0, 0)?;
     if spec.file_bytes > 0 {
@@ -301,24 +365,13 @@ fn become_agent(
     drop_root(spec.uid).map_err(|e| context("giving up root")(e.into()))?;
     prepare_home(spec)?;
     std::env::set_current_dir(&spec.home).map_err(context("entering HOME"))?;
-    let null = fs::File::open("/dev/null")?;
-    dup2_stdin(&null)?;
-    heed_sigpipe()?;
-    sigprocmask(SigmaskHow::SIG_SETMASK, Some(&SigSet::empty()), None)?;
-    let lacking = sandbox::confine(&spec.home, &spec.confinement, rules);
-    if let Some(lacking) = lacking.map_err(context("confining the agent"))? {
-        // This write fails on a full disk, which is not the agent's fault.
-        let _ = writeln!(io::stderr(), "degraded: {lacking}");
-    }
+    detach().map_err(context("leaving the launcher's session"))?;
+    let lacking = sandbox::restrict(rules).map_err(context("confining the agent"))?;
     // Set these limits last, because this process holds many directories open to confine the agent.
     bound(Resource::RLIMIT_NOFILE, spec.open_files)?;
     bound(Resource::RLIMIT_NPROC, spec.processes)?;
     seccomp::deny(denied).map_err(context("filtering system calls"))?;
-    let environment = spec.environment.iter().map(|(key, value)| format!("{key}={value}"));
-    let (command, environment) = (strings(spec.command.clone())?, strings(environment)?);
-    let program = command.first().ok_or_else(|| io::Error::other("no program to run"))?;
-    execve(program.as_c_str(), &command, &environment)
-        .map_err(|e| context(&format!("running {}", spec.command[0]))(e.into()).into())
+    Ok(lacking)
 }
 
 #[cfg(test)]

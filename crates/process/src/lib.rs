@@ -15,16 +15,14 @@ mod launch;
 mod limits;
 mod logs;
 mod ports;
+mod reaper;
 mod sandbox;
 mod seccomp;
 mod thawer;
 mod uids;
 mod usage;
 
-pub use beside::{
-    BESIDE, BesideAgent, INSIDE, Input, Neighbour, Output, TerminalSize, become_beside,
-    become_inside,
-};
+pub use beside::{AgentProcess, BesideAgent, Input, Output, TerminalSize};
 pub use capacity::{DiskUse, capacity, disk_bytes, disk_room, disk_use, is_in_memory};
 pub use cgroup::{Group, GroupError};
 pub use child::{Child, Launcher, signal_or_code};

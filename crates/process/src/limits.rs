@@ -10,7 +10,7 @@ use std::{
 
 use fleet_types::ResourceLimits;
 
-use crate::cgroup::{make_unlisted, remove_empty};
+use crate::cgroup::{has_process, make_unlisted, remove_empty};
 
 /// Period of processor quotas, in microseconds. This is the kernel's default.
 const PERIOD_US: u64 = 100_000;
@@ -165,6 +165,14 @@ impl Limiter {
             }
         }
         Ok(further)
+    }
+
+    /// Returns the directories of the version 1 groups named `group` that contain the process
+    /// `pid`.
+    pub fn groups_of(&self, group: &str, pid: u32) -> Vec<PathBuf> {
+        let in_one = (0..CONTROLLERS.len()).filter(|at| matches!(self.places[*at], Place::One(_)));
+        let directories = in_one.filter_map(|controller| self.directory(controller, group));
+        directories.filter(|directory| has_process(directory, pid)).collect()
     }
 
     /// Gives the parent of all agent groups a share of the processor in proportion to the number of

@@ -7,7 +7,7 @@
 use std::{
     fs::{self, File},
     io,
-    os::fd::AsFd,
+    os::fd::{AsFd, BorrowedFd},
     path::{Path, PathBuf},
     time::{Duration, SystemTime},
 };
@@ -19,7 +19,7 @@ use landlock::{
 use nix::{
     mount::{MsFlags, mount},
     poll::{PollFd, PollFlags, PollTimeout, poll},
-    sched::{CloneFlags, unshare},
+    sched::{CloneFlags, setns, unshare},
 };
 use rustix::fs::{AtFlags, CWD, FileType, StatxAttributes, StatxFlags, fstat, statx};
 use serde::{Deserialize, Serialize};
@@ -30,6 +30,9 @@ const LANDLOCK: ABI = ABI::V6;
 /// Mount options that limit the size and number of files of an agent's `/tmp` and `/dev/shm`. Both
 /// count as the agent's memory.
 const SCRATCH: &str = "mode=1777,size=64m,nr_inodes=16384";
+/// Namespaces that each agent has for itself. The agents of a class share a PID namespace.
+const OWN_NAMESPACES: CloneFlags =
+    CloneFlags::CLONE_NEWUTS.union(CloneFlags::CLONE_NEWNS).union(CloneFlags::CLONE_NEWIPC);
 
 /// Two changes of a directory within this time may get the same timestamp.
 const TICK: Duration = Duration::from_secs(1);
@@ -56,7 +59,7 @@ pub struct Confinement {
 /// File systems that the node mounts later appear there too, but running agents cannot write to
 /// them. File systems that the node unmounts disappear there as well.
 pub(crate) fn separate() -> io::Result<()> {
-    unshare(CloneFlags::CLONE_NEWUTS | CloneFlags::CLONE_NEWNS | CloneFlags::CLONE_NEWIPC)?;
+    unshare(OWN_NAMESPACES)?;
     let none: Option<&str> = None;
     mount(none, "/", none, MsFlags::MS_REC | MsFlags::MS_SLAVE, none)?;
     let proc = MsFlags::MS_NOSUID | MsFlags::MS_NODEV | MsFlags::MS_NOEXEC;
@@ -68,6 +71,12 @@ pub(crate) fn separate() -> io::Result<()> {
         }
     }
     Ok(())
+}
+
+/// Moves this process into the namespaces that [`separate`] made for the process with the pidfd
+/// `agent`. Fails if the agent has ended.
+pub(crate) fn join(agent: BorrowedFd<'_>) -> io::Result<()> {
+    Ok(setns(agent, OWN_NAMESPACES)?)
 }
 
 /// Removes all capabilities from the programs that this process executes later. The process itself
@@ -183,9 +192,15 @@ fn allow(
     Ok(ruleset)
 }
 
-/// Creates Landlock rules that allow reading the `readable` files and using the private directories
-/// of the current namespaces, and deny everything else.
-pub(crate) fn rules(readable: &Readable) -> io::Result<RulesetCreated> {
+/// Creates Landlock rules that allow reading the `readable` files and using `home` and
+/// `confinement`, and deny everything else.
+///
+/// A rule belongs to a file and not to a path, so the rules also hold in other mount namespaces.
+pub(crate) fn rules(
+    readable: &Readable,
+    home: &Path,
+    confinement: &Confinement,
+) -> io::Result<RulesetCreated> {
     let mut ruleset = Ruleset::default()
         .set_compatibility(CompatLevel::BestEffort)
         .handle_access(AccessFs::from_all(LANDLOCK))
@@ -198,33 +213,29 @@ pub(crate) fn rules(readable: &Readable) -> io::Result<RulesetCreated> {
         ruleset = ruleset.add_rule(rule).map_err(io::Error::other)?;
     }
     let (read, all) = (AccessFs::from_read(LANDLOCK), AccessFs::from_all(LANDLOCK));
-    let device = AccessFs::ReadFile | AccessFs::WriteFile | AccessFs::IoctlDev | AccessFs::ReadDir;
-    let proc = read | AccessFs::WriteFile;
-    let mounted = readable.mounted.iter().map(|path| (path.as_path(), read));
-    let own = [("/dev", device), ("/proc", proc), ("/tmp", all), ("/dev/shm", all)];
-    let own = own.map(|(path, access)| (Path::new(path), access));
-    allow(ruleset, mounted.chain(own))
-}
-
-/// Restricts this process, and the program it becomes, to `home`, `confinement` and the files that
-/// `ruleset` allows. Returns the protection that this kernel lacks, if any.
-pub(crate) fn confine(
-    home: &Path,
-    confinement: &Confinement,
-    ruleset: RulesetCreated,
-) -> io::Result<Option<String>> {
+    let read_only = readable.mounted.iter().chain(&confinement.readable);
+    let read_only = read_only.map(|path| (path.as_path(), read));
     let writable = confinement.writable.iter().map(PathBuf::as_path);
-    let writable = writable.chain([home]).map(|path| (path, AccessFs::from_all(LANDLOCK)));
-    let readable = confinement.readable.iter().map(PathBuf::as_path);
-    let readable = readable.map(|path| (path, AccessFs::from_read(LANDLOCK)));
-    let mut ruleset = allow(ruleset, writable.chain(readable))?;
+    let writable = writable.chain([home]).map(|path| (path, all));
+    let mut ruleset = allow(ruleset, read_only.chain(writable))?;
     let (first, last) = confinement.ports;
     // Port 0 lets the kernel choose a port, which is never a port of another agent.
     for port in [0].into_iter().chain(first..=last) {
         let rule = NetPort::new(port, AccessNet::BindTcp);
         ruleset = ruleset.add_rule(rule).map_err(io::Error::other)?;
     }
-    let status = ruleset.restrict_self().map_err(io::Error::other)?;
+    Ok(ruleset)
+}
+
+/// Restricts this process, and the program it becomes, to `ruleset` and to the private directories
+/// of the current namespaces. Returns the protection that this kernel lacks, if any.
+pub(crate) fn restrict(ruleset: RulesetCreated) -> io::Result<Option<String>> {
+    let all = AccessFs::from_all(LANDLOCK);
+    let device = AccessFs::ReadFile | AccessFs::WriteFile | AccessFs::IoctlDev | AccessFs::ReadDir;
+    let proc = AccessFs::from_read(LANDLOCK) | AccessFs::WriteFile;
+    // An agent cannot replace these directories, because their parents belong to root.
+    let own = [("/dev", device), ("/proc", proc), ("/tmp", all), ("/dev/shm", all)];
+    let status = allow(ruleset, own.into_iter())?.restrict_self().map_err(io::Error::other)?;
     Ok(match status.ruleset {
         RulesetStatus::FullyEnforced => None,
         RulesetStatus::PartiallyEnforced => Some("Landlock is older than version 6".into()),

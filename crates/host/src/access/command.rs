@@ -1,6 +1,10 @@
 //! Runs a command beside an agent, for a person or program elsewhere.
 
-use fleet_process::{BesideAgent, Input, Output, TerminalSize};
+use std::io;
+
+use fleet_process::{
+    AgentProcess, BesideAgent, Input, LaunchSpec, LeaseCheck, Output, TerminalSize,
+};
 use fleet_proto::{
     error::invalid_field,
     v1::{self, ExecRequest, ExecResponse, ExecStart, exec_request, exec_response::Part},
@@ -13,8 +17,11 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 
-use super::Answers;
-use crate::host::Host;
+use super::{Answers, Target};
+use crate::{
+    agent::start_key::StartKey,
+    host::{Host, class_of},
+};
 
 /// Parts of the output that wait for the network.
 const PARTS_WAITING: usize = 16;
@@ -29,6 +36,9 @@ fn check(start: &ExecStart) -> Result<(), Status> {
         }
         _ if words.iter().any(|word| word.len() > COMMAND_WORD_BYTES_MAX) => {
             format!("a word has more than {COMMAND_WORD_BYTES_MAX} bytes")
+        }
+        _ if words.iter().chain([&start.terminal_type]).any(|text| text.contains('\0')) => {
+            "a word or the type of the terminal contains a zero byte".into()
         }
         _ if start.terminal_type.len() > LABEL_BYTES_MAX => {
             format!("the type of the terminal has more than {LABEL_BYTES_MAX} bytes")
@@ -106,14 +116,36 @@ impl Host {
     ///
     /// # Errors
     /// If the agent does not run here, or the command is not valid.
-    pub fn exec(&self, id: &AgentId, start: &ExecStart) -> Result<Running, Status> {
+    pub async fn exec(&self, id: &AgentId, start: &ExecStart) -> Result<Running, Status> {
         check(start)?;
         let target = self.reach(id)?;
-        let terminal = start.terminal.map(|terminal| (size(terminal), &*start.terminal_type));
-        let agent = self.node().neighbour(id, &target.assignment, target.pid);
-        let agent = agent.map_err(|refusal| self.away(id, &refusal.why))?;
-        let started = BesideAgent::start(&agent, &start.command, terminal);
-        let (command, input) = started.map_err(|error| self.away(id, &error.to_string()))?;
+        self.start_beside(target, start).await.map_err(|error| self.away(id, &error.to_string()))
+    }
+
+    async fn start_beside(&self, target: Target, start: &ExecStart) -> io::Result<Running> {
+        let Target { id, assignment, pid } = target;
+        let class = self.class_context(class_of(&assignment));
+        let group = self.agent_group(class_of(&assignment), &id);
+        let agent = tokio::task::spawn_blocking(move || AgentProcess::find(pid, group)).await??;
+        let plan = self.node().plan(&id, &assignment).map_err(|it| io::Error::other(it.why))?;
+        let lease = class.guard.current();
+        let lease =
+            lease.ok_or_else(|| io::Error::other("there is no lease for its class here"))?;
+        let terminal = start.terminal.map(size);
+        let mut environment = agent.environment.clone();
+        if terminal.is_some() {
+            environment.entry("TERM".into()).or_insert_with(|| start.terminal_type.clone());
+        }
+        let spec = LaunchSpec {
+            groups: class.limiter.groups_of(&class.group_name(&id), pid),
+            lease: LeaseCheck { status: class.guard.status_file(), epoch: lease.epoch.0 },
+            command: start.command.clone(),
+            environment,
+            ..self.node().rights(&id, &assignment, &plan.limits)
+        };
+        let key = StartKey::of_helper(&id, &assignment).to_string();
+        let started = BesideAgent::start(class.launcher.clone(), key, spec, agent, terminal);
+        let (command, input) = started.await?;
         Ok(Running { command, input })
     }
 }

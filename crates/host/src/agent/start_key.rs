@@ -16,7 +16,7 @@ pub(crate) struct StartKey {
     /// Number of restarts that users had requested.
     pub(crate) restarts: u64,
     /// Number of this start within the generation, from 1; 0 for a process that only helps the
-    /// running agent for a moment.
+    /// running agent for a moment, or that runs a command beside the agent.
     pub(crate) start: u32,
     /// Random number, so that a daemon that lost count of the starts does not reuse a key.
     pub(crate) salt: u32,

@@ -161,7 +161,7 @@ pub struct Host {
 }
 
 /// Returns the class of an agent. An unknown class counts as strict, which is the safest one.
-fn class_of(assignment: &Assignment) -> AgentClass {
+pub(crate) fn class_of(assignment: &Assignment) -> AgentClass {
     let class = assignment.spec.as_ref().and_then(|spec| parse_class(spec.class));
     class.unwrap_or_default()
 }
@@ -298,7 +298,7 @@ impl Host {
     }
 
     /// Returns the control group of an agent.
-    fn agent_group(&self, class: AgentClass, id: &AgentId) -> Group {
+    pub(crate) fn agent_group(&self, class: AgentClass, id: &AgentId) -> Group {
         let kept = self.class_context(class);
         kept.group.at(&kept.group_name(id))
     }

@@ -12,7 +12,7 @@ use std::{
     time::Duration,
 };
 
-use fleet_process::{Confinement, LaunchFile, LaunchSpec, LeaseCheck, Neighbour, walk};
+use fleet_process::{Confinement, LaunchFile, LaunchSpec, LeaseCheck, walk};
 use fleet_proto::{
     convert::{
         api::{home, limits},
@@ -270,23 +270,31 @@ impl NodeContext {
         }
     }
 
-    /// Returns what a command beside a running agent needs to know of the agent.
-    pub(crate) fn neighbour(
+    /// Returns a launch with the agent's user, limits and confinement. The caller adds the program,
+    /// the control groups and the lease.
+    pub(crate) fn rights(
         &self,
         id: &AgentId,
         assignment: &Assignment,
-        pid: u32,
-    ) -> Result<Neighbour, Refusal> {
-        let limits = self.plan(id, assignment)?.limits;
-        Ok(Neighbour {
-            pid,
-            uid: assignment.uid,
-            home: home(id).into(),
-            confinement: self.confinement(assignment),
+        limits: &ResourceLimits,
+    ) -> LaunchSpec {
+        LaunchSpec {
+            groups: Vec::new(),
             processes: limits.processes,
             open_files: limits.open_files,
-            file_bytes: self.file_bytes(&limits),
-        })
+            file_bytes: self.file_bytes(limits),
+            lease: LeaseCheck::default(),
+            uid: assignment.uid,
+            // The name must be the same on every node, because OpenClaw's owner lease contains it.
+            hostname: format!("agent-{}", assignment.uid),
+            home: home(id).into(),
+            directories: Vec::new(),
+            files: Vec::new(),
+            command: Vec::new(),
+            environment: BTreeMap::new(),
+            confinement: self.confinement(assignment),
+            is_beside: false,
+        }
     }
 
     /// Prepares the launch of an agent and creates its HOME.
@@ -332,20 +340,11 @@ impl NodeContext {
             Refusal::new(fault, why)
         })?;
         let launch = LaunchSpec {
-            groups: Vec::new(),
-            processes: limits.processes,
-            open_files: limits.open_files,
-            file_bytes: self.file_bytes(limits),
-            lease: LeaseCheck::default(),
-            uid: assignment.uid,
-            // The name must be the same on every node, because OpenClaw's owner lease contains it.
-            hostname: format!("agent-{}", assignment.uid),
-            home: home.clone(),
             directories: definition.directories.clone(),
             files,
             command,
             environment,
-            confinement: self.confinement(assignment),
+            ..self.rights(id, assignment, limits)
         };
         let repair = definition.repair.as_ref();
         let repair = repair.map(|repair| repair.command.iter().map(fill).collect()).transpose()?;

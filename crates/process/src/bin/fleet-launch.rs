@@ -1,25 +1,24 @@
-//! `fleet-launch`: forks itself for each agent and turns the copy into the agent. `fleet-init`
-//! starts this program, never a person.
+//! `fleet-launch`: forks itself for each agent and for each command beside an agent, and confines
+//! the copy. `fleet-init` starts this program, never a person.
 //!
-//! The daemon starts the program as well, with an argument, to thaw agents after the daemon's death
-//! and to run commands beside agents.
+//! The daemon starts the program as well, with an argument, to thaw agents after the daemon's death.
 #![forbid(unsafe_code)]
 
 use std::{
     env,
-    io::{Write, stderr},
+    io::{Error, Write, stderr},
     process::ExitCode,
 };
 
-use fleet_process::{BESIDE, INSIDE, THAW, become_beside, become_inside, serve, thaw_at_the_end};
+use fleet_process::{THAW, serve, thaw_at_the_end};
 
 fn main() -> ExitCode {
-    let mut arguments = env::args_os().skip(1);
-    let ended = match arguments.next() {
+    let ended = match env::args_os().nth(1) {
+        None => serve(),
         Some(argument) if argument == THAW => thaw_at_the_end(),
-        Some(argument) if argument == BESIDE => Err(become_beside(arguments)),
-        Some(argument) if argument == INSIDE => Ok(become_inside(arguments)),
-        _ => serve(),
+        Some(argument) => Err(Error::other(format!(
+            "the argument {argument:?} is for another version of this program: restart the daemon"
+        ))),
     };
     ended.unwrap_or_else(|error| {
         // Ignore a failed write, because a panic would hide the exit code.

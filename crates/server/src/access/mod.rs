@@ -198,7 +198,7 @@ enum Begun<H, Q, A> {
     /// This node answers.
     Here(H),
     /// Another node answers, and waits for the other requests.
-    There(Box<Streaming<A>>, oneshot::Sender<Streaming<Q>>),
+    There(Answers<A>, oneshot::Sender<Streaming<Q>>),
 }
 
 impl<H, Q, A: Send + 'static> Begun<H, Q, A> {
@@ -213,7 +213,7 @@ impl<H, Q, A: Send + 'static> Begun<H, Q, A> {
             Self::There(answers, accepted) => {
                 // This fails if the other node has ended the call already, which its answer says.
                 let _ = accepted.send(rest);
-                answers.boxed()
+                answers
             }
         })
     }
@@ -241,7 +241,7 @@ impl AccessService for Agents {
                 let part = Some(open_connection_request::Part::Start(start.clone()));
                 let (requests, accepted) = requests(OpenConnectionRequest { part });
                 let answers = client.open_connection(forwarded(requests)).await?;
-                Ok(Begun::There(Box::new(answers.into_inner()), accepted))
+                Ok(Begun::There(answers.into_inner().boxed(), accepted))
             };
             begun.boxed()
         };
@@ -261,13 +261,18 @@ impl AccessService for Agents {
         let start = &start;
         let begin = |id: AgentId, answering| {
             let begun = async move {
-                let Answering::There(mut client, _) = answering else {
-                    return Ok(Begun::Here(self.host.exec(&id, start)?));
+                let Answering::There(_, place) = answering else {
+                    return Ok(Begun::Here(self.host.exec(&id, start).await?));
                 };
+                // The command must end with its caller, even if the command reads no input.
+                let (link, closes) = self.routes.own_link(&place)?;
                 let part = Some(exec_request::Part::Start(start.clone()));
                 let (requests, accepted) = requests(ExecRequest { part });
-                let answers = client.exec(forwarded(requests)).await?;
-                Ok(Begun::There(Box::new(answers.into_inner()), accepted))
+                let answers = AccessServiceClient::new(link).exec(forwarded(requests)).await?;
+                let answers = answers.into_inner().inspect(move |_| {
+                    let _held_by_the_stream = &closes;
+                });
+                Ok(Begun::There(answers.boxed(), accepted))
             };
             begun.boxed()
         };

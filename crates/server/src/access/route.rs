@@ -13,7 +13,7 @@ use std::{
     },
 };
 
-use fleet_client::{Identity, connect_to_agents};
+use fleet_client::{Identity, connect_for_one_call, connect_to_agents};
 use fleet_core::{Desired, Rejection, State};
 use fleet_proto::{
     convert::host::{agent_key, parse_agent},
@@ -27,6 +27,7 @@ use fleet_proto::{
 use fleet_raft::Node;
 use fleet_types::{AgentId, NodeId};
 use tokio::sync::watch;
+use tokio_util::sync::DropGuard;
 use tonic::{Code, Request, Response, Status, transport::Channel};
 
 use crate::proposer::not_leader;
@@ -99,6 +100,11 @@ impl Routes {
         let channel = connect_to_agents(&self.identity, node, address)?;
         links.insert((node, turn), (address.to_owned(), channel.clone()));
         Ok(channel)
+    }
+
+    /// Returns a new connection to the node at `place`, which closes when the guard is dropped.
+    pub(super) fn own_link(&self, place: &Place) -> Result<(Channel, DropGuard), Status> {
+        connect_for_one_call(&self.identity, NodeId(place.node_id), &place.api_address)
     }
 
     async fn ask(&self, node: NodeId, address: &str, id: &AgentId) -> Result<Place, Status> {

@@ -8,7 +8,7 @@ use std::{
 };
 
 use anyhow::{Context, Result};
-use fleet_client::Identity;
+use fleet_client::{Identity, STREAMS_MAX};
 use fleet_host::{Host, home_service::HomeService, service::Service as HostService};
 use fleet_proto::{
     home::home_copy_service_server::HomeCopyServiceServer,
@@ -42,8 +42,6 @@ use crate::{
     webhooks,
 };
 
-/// Most streams that a connection may have open.
-const STREAMS_MAX: u32 = 1_024;
 /// Most connections of clients that need no certificate, agents among them. Each connection takes
 /// about 50 KB.
 const CLIENTS_MAX: SlotLimits = SlotLimits { total: 4_096, per_machine: 1_024 };
@@ -56,11 +54,13 @@ const CLIENT_RESETS_MAX: usize = 20;
 /// follower that stood still for a minute finds a thousand cancelled streams.
 const NODE_RESETS_MAX: usize = 4_096;
 /// Most bytes of one client's stream that may wait for their reader. An agent may read nothing for
-/// a while, and must not block the other streams of the connection, which has 4 MiB for all of
-/// them.
+/// a while, so many streams can hold this amount at once.
 const STREAM_OF_CLIENTS_BYTES: u32 = 128 * 1024;
 /// The same for the cluster's own nodes.
 const STREAM_OF_NODES_BYTES: u32 = 1024 * 1024;
+/// Most bytes of all streams of a connection that may wait for their readers. This is room for all
+/// streams of a client, so that agents that read nothing block no other stream.
+const CONNECTION_BYTES: u32 = STREAMS_MAX * STREAM_OF_CLIENTS_BYTES;
 /// Shortest pause between two log lines about too many connections.
 const LOG_PAUSE: Duration = Duration::from_secs(60);
 
@@ -118,7 +118,7 @@ async fn serve(
         .http2_max_local_error_reset_streams(Some(256))
         .http2_max_header_list_size(16 * 1024)
         .initial_stream_window_size(stream_bytes)
-        .initial_connection_window_size(4 * 1024 * 1024)
+        .initial_connection_window_size(CONNECTION_BYTES)
         .http2_keepalive_interval(Some(Duration::from_secs(10)))
         .http2_keepalive_timeout(Some(Duration::from_secs(5)))
         .layer(gate)
