@@ -6,6 +6,7 @@ use std::{
 };
 
 use anyhow::Result;
+use clap::Args;
 use fleet_client::Client;
 use fleet_proto::v1::{
     ExecRequest, ExecStart, TerminalSize, access_service_client::AccessServiceClient,
@@ -24,6 +25,30 @@ use crate::lookup::parse_agent;
 const PART_BYTES: usize = 16 * 1024;
 /// Parts of the input that wait for the network.
 const PARTS_WAITING: usize = 16;
+/// Size of the command's terminal if the user has no terminal.
+const USUAL_SIZE: TerminalSize = TerminalSize { rows: 24, columns: 80 };
+/// Ctrl-D, which ends the input of a terminal at the start of a line.
+const END_OF_INPUT: u8 = 4;
+
+/// Arguments of `agent exec`.
+#[derive(Args)]
+pub struct Exec {
+    /// Name of the agent, like demo/a1
+    #[arg(value_name = "FLEET/AGENT")]
+    agent: String,
+    /// Pass standard input to the command, which is the default
+    #[arg(short, long, alias = "stdin")]
+    interactive: bool,
+    /// Do not read standard input, for example inside a `while read` loop
+    #[arg(short, long, conflicts_with = "interactive")]
+    no_stdin: bool,
+    /// Give the command a terminal, even if standard input or output is no terminal
+    #[arg(short, long)]
+    tty: bool,
+    /// The command and its arguments
+    #[arg(last = true, required = true)]
+    command: Vec<String>,
+}
 
 /// The user's terminal, which passes every key to the command. Dropping this value restores the
 /// terminal.
@@ -49,23 +74,36 @@ impl Drop for Terminal {
 }
 
 fn size() -> Option<TerminalSize> {
-    let size = tcgetwinsize(io::stdout()).ok()?;
+    let size = tcgetwinsize(io::stdout()).or_else(|_| tcgetwinsize(io::stdin())).ok()?;
     Some(TerminalSize { rows: size.ws_row.into(), columns: size.ws_col.into() })
 }
 
 type Requests = mpsc::Sender<ExecRequest>;
 
-/// Sends standard input to the command.
+/// Sends `input` to the command, and then Ctrl-D if the command `has_terminal`.
 ///
 /// The thread may wait for input when the program ends, which a task of the runtime must not do.
-fn send_input(requests: Requests) -> io::Result<()> {
+fn send_input(
+    mut input: impl Read + Send + 'static,
+    has_terminal: bool,
+    requests: Requests,
+) -> io::Result<()> {
     std::thread::Builder::new().name("stdin".into()).spawn(move || {
+        let send = |data: &[u8]| {
+            let part = Some(Part::Input(data.to_vec().into()));
+            requests.blocking_send(ExecRequest { part }).is_ok()
+        };
         let mut part = vec![0; PART_BYTES];
-        while let Ok(length @ 1..) = io::stdin().read(&mut part) {
-            let data = part[..length].to_vec().into();
-            if requests.blocking_send(ExecRequest { part: Some(Part::Input(data)) }).is_err() {
+        let mut is_within_line = false;
+        while let Ok(length @ 1..) = input.read(&mut part) {
+            if !send(&part[..length]) {
                 return;
             }
+            is_within_line = part[length - 1] != b'\n';
+        }
+        if has_terminal {
+            // Within a line, the first Ctrl-D only passes the line on.
+            send(if is_within_line { &[END_OF_INPUT; 2] } else { &[END_OF_INPUT] });
         }
     })?;
     Ok(())
@@ -86,10 +124,12 @@ fn send_sizes(requests: Requests) -> io::Result<()> {
 }
 
 /// Runs a command beside an agent, wherever the agent runs, and returns the command's exit code.
-pub async fn run(client: &Client, agent: &str, command: Vec<String>) -> Result<ExitCode> {
-    let (_, name) = parse_agent(agent)?;
-    let has_terminal = io::stdin().is_terminal() && io::stdout().is_terminal();
-    let terminal = size().filter(|_| has_terminal);
+pub async fn run(client: &Client, args: Exec) -> Result<ExitCode> {
+    let Exec { agent, interactive: _, no_stdin, tty, command } = args;
+    let (_, name) = parse_agent(&agent)?;
+    let reads_keys = !no_stdin && io::stdin().is_terminal();
+    let has_terminal = tty || (reads_keys && io::stdout().is_terminal());
+    let terminal = has_terminal.then(|| size().unwrap_or(USUAL_SIZE));
     let terminal_type = std::env::var("TERM").unwrap_or_else(|_| "xterm".into());
     let start = ExecStart { name, command, terminal, terminal_type };
     let begin = |channel| {
@@ -104,11 +144,15 @@ pub async fn run(client: &Client, agent: &str, command: Vec<String>) -> Result<E
         }
     };
     let (requests, mut answers) = client.call(begin).await?;
-    let _terminal = terminal.map(|_| Terminal::take()).transpose()?;
-    if terminal.is_some() {
+    let _terminal = (has_terminal && reads_keys).then(Terminal::take).transpose()?;
+    if has_terminal {
         send_sizes(requests.clone())?;
     }
-    send_input(requests)?;
+    if no_stdin {
+        send_input(io::empty(), has_terminal, requests)?;
+    } else {
+        send_input(io::stdin(), has_terminal, requests)?;
+    }
     while let Some(answer) = answers.message().await? {
         match answer.part {
             Some(exec_response::Part::Output(data)) => {

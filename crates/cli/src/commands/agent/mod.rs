@@ -142,18 +142,12 @@ pub enum Agent {
     Connect(connect::Connect),
     /// Run a command beside an agent, as its user and with its environment
     ///
-    /// Works from any machine with a context, wherever the agent runs. The command ends when the
-    /// agent ends.
+    /// Works from any machine with a context, wherever the agent runs. The command has the rights
+    /// and limits of the agent. The command and all processes that it starts end together, at the
+    /// latest when the agent ends or the connection breaks.
     ///
     /// Example: `fleet-cluster agent exec demo/a1 -- ls -l`
-    Exec {
-        /// Name of the agent, like demo/a1
-        #[arg(value_name = "FLEET/AGENT")]
-        agent: String,
-        /// The command and its arguments
-        #[arg(last = true, required = true)]
-        command: Vec<String>,
-    },
+    Exec(exec::Exec),
     /// List, replace, export and import the HOME of an agent
     #[command(subcommand, alias = "homes")]
     Home(Home),
@@ -262,7 +256,7 @@ pub async fn run(global: &Global, command: Agent) -> Result<ExitCode> {
             let shown = answer.agent.clone().unwrap_or_default();
             print(global.output, "GetAgentResponse", &answer, |_| sheet::sheet(&shown))?;
         }
-        Agent::Exec { agent, command } => return exec::run(&client, &agent, command).await,
+        Agent::Exec(args) => return exec::run(&client, args).await,
         Agent::Send(args) => send::send(global, &client, args).await?,
         Agent::Tools(args) => send::tools(global, &client, args).await?,
         Agent::Connect(args) => connect::run(&client, args).await?,
