@@ -1,4 +1,7 @@
-"""A test agent that tries to escape its isolation. Prints one line per attempt, with its result."""
+"""Tries to escape the isolation of an agent. Prints one line per attempt, with its result.
+
+The script runs as an agent, and as a command beside an agent.
+"""
 
 import ctypes
 import errno
@@ -199,4 +202,3 @@ listen(base)
 listen(base + count - 1)
 listen(0)
 print("done", sorted(os.listdir("/tmp")), flush=True)
-signal.pause()
