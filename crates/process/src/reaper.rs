@@ -178,9 +178,16 @@ impl Reaper {
 
     /// Kills children until none is left. The children of a killed child become children of the
     /// reaper, so the next round finds them.
+    ///
+    /// The reaper collects the dead only when no child lives. Until then the dead count against the
+    /// limit of processes, so that a fork bomb cannot replace them for ever.
     fn kill_descendants(&mut self) -> io::Result<()> {
-        while self.collect()? {
-            for child in self.children()? {
+        loop {
+            let children = self.children()?;
+            if children.is_empty() && !self.collect()? {
+                return Ok(());
+            }
+            for child in children {
                 // One signal to a process group also reaches processes that fork without a pause.
                 // The command has a session of its own, so no process of the agent is in the group.
                 if let Some(group) = getpgid(Some(child)).ok().filter(|it| *it != Pid::this()) {
@@ -191,11 +198,11 @@ impl Reaper {
             }
             let death = PollFd::new(self.deaths.as_fd(), PollFlags::POLLIN);
             wait_for(&mut [death], SEARCH_PAUSE_MS.into())?;
+            self.deaths.read_signal()?;
         }
-        Ok(())
     }
 
-    /// Returns the children of the reaper.
+    /// Returns the living children of the reaper.
     ///
     /// The control group lists pids as the reader's namespace numbers them, whereas the node's
     /// `/proc` has the numbers of the machine.
