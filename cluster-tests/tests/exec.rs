@@ -123,6 +123,21 @@ fn descendants_end_with_their_command() {
 }
 
 #[test]
+fn a_fork_bomb_ends_with_its_command() {
+    let cluster = Cluster::formed(1, "fast");
+    cluster.ok(&["fleet", "create", "f"]);
+    let create = ["agent", "create", "f/a", "--runtime", "exec", "--processes", "60"];
+    cluster.ok(&[&create[..], &["--", "/bin/sleep", "infinity"]].concat());
+    // Each process has a session of its own. The command ends when the limit refuses its fork.
+    let bomb = "import os, time\ncommand = os.getpid()\nwhile True:\n  \
+                try: os.fork() or os.setsid()\n  except BlockingIOError:\n    \
+                if os.getpid() == command: break\n    time.sleep(0.001)";
+    let mut caller = spawn_exec(&cluster, &["f/a", "--", "python3", "-c", bomb]);
+    assert!(until(30, "the end of the bomb", || caller.try_wait().unwrap()).success());
+    assert_eq!(command_lines(&cluster.agent_group(1, "f.a")), ["/bin/sleep infinity"]);
+}
+
+#[test]
 fn descendants_end_when_the_caller_leaves() {
     let cluster = Cluster::formed(2, "fast");
     let host = with_agent(&cluster);
@@ -163,10 +178,17 @@ fn descendants_end_when_the_daemon_dies() {
     // The lease of this profile outlasts the daemon's absence.
     let mut cluster = Cluster::formed(1, "default");
     let group = cluster.agent_group(with_agent(&cluster), "f.a");
-    let mut caller = scatter(&cluster, &group, &[]);
-    cluster.end(1, "KILL");
+    let daemon = cluster.daemon_pid(1).to_string();
+    let said = std::thread::scope(|scope| {
+        let caller = scope.spawn(|| exec(&cluster, &[], &format!("{SCATTER}; sleep 7004"), ""));
+        for command_line in SCATTERED {
+            await_process(&group, command_line);
+        }
+        assert!(Command::new("kill").args(["-KILL", &daemon]).status().unwrap().success());
+        caller.join().unwrap()
+    });
     await_only_agent(&group);
-    assert!(!caller.wait().unwrap().success());
+    assert!(said.code == 3 && said.err.contains("the connection to agent f/a broke"), "{said:?}");
 }
 
 #[test]

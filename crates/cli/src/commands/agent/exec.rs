@@ -1,13 +1,14 @@
 //! The command `agent exec`.
 
 use std::{
+    error::Error,
     io::{self, IsTerminal, Read, Write},
     process::ExitCode,
 };
 
 use anyhow::Result;
 use clap::Args;
-use fleet_client::Client;
+use fleet_client::{Client, cause};
 use fleet_proto::v1::{
     ExecRequest, ExecStart, TerminalSize, access_service_client::AccessServiceClient,
     exec_request::Part, exec_response,
@@ -18,6 +19,7 @@ use tokio::{
     sync::mpsc,
 };
 use tokio_stream::wrappers::ReceiverStream;
+use tonic::Status;
 
 use crate::lookup::parse_agent;
 
@@ -153,7 +155,13 @@ pub async fn run(client: &Client, args: Exec) -> Result<ExitCode> {
     } else {
         send_input(io::stdin(), has_terminal, requests)?;
     }
-    while let Some(answer) = answers.message().await? {
+    let broke = |status: Status| {
+        let why = format!("the connection to agent {agent} broke, which ends the command");
+        Status::new(status.code(), format!("{why}: {}", cause(&status)))
+    };
+    // Only a broken connection has a source. Other errors are answers of a node.
+    let explain = |status: Status| if status.source().is_some() { broke(status) } else { status };
+    while let Some(answer) = answers.message().await.map_err(explain)? {
         match answer.part {
             Some(exec_response::Part::Output(data)) => {
                 io::stdout().write_all(&data)?;
