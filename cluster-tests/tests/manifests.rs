@@ -4,7 +4,7 @@
 use std::fs;
 
 use cluster_tests::{
-    Cluster, Said,
+    Cluster, SHORT_TRIAL, Said,
     api::{SLEEP, connect, create},
     transcript,
 };

@@ -19,8 +19,8 @@ use fleet_proto::{
 use fleet_types::{FleetName, Labels, SecretName};
 use tonic::{Request, Response, Status};
 
-use crate::proposer::voter_too_old;
 use super::{Api, paging::Page, secret::parse_names};
+use crate::proposer::voter_too_old;
 
 /// The defaults that a fleet gives its agents.
 #[derive(Clone, Default)]
