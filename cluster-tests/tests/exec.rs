@@ -252,8 +252,15 @@ fn scripts_can_use_the_streams_of_a_command() {
         assert!(said.out.contains("24 80\r\n") && said.out.ends_with("4\r\n"), "{said:?}");
     }
     assert_eq!(exec(&cluster, &["-nt"], "wc -c", "unread\n").out, "0\r\n");
-    assert_eq!(exec(&cluster, &["-it"], "sleep 1000", "\x03").code, 130, "Ctrl-C interrupts");
     assert_eq!(exec(&cluster, &["-in"], "true", "").code, 2);
+
+    // A terminal has no process to interrupt before the command runs.
+    let runs = cluster.shared().join("runs");
+    let keys = format!("until [ -e {} ]; do sleep 0.05; done; printf '\\003'", runs.display());
+    let command = format!("sh -c ': >{}; exec sleep 60'", runs.display());
+    let script = format!("({keys}) | {} agent exec -it f/a -- {command}", operator(&cluster));
+    let interrupted = cluster.spawn_at_switch("sh", &["-c", &script]).wait().unwrap();
+    assert_eq!(interrupted.code(), Some(130), "Ctrl-C interrupts");
 
     let seen = cluster.shared().join("seen");
     let each = format!("{} agent exec -n f/a -- sh -c \"cat; echo got $n\"", operator(&cluster));

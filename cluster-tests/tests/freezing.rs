@@ -205,7 +205,7 @@ fn stand_in_for_a_daemon(group: &str) -> ! {
     freezer.freeze().unwrap();
     freezer.thaw();
     freezer.freeze().unwrap();
-    writeln!(std::io::stdout(), "frozen").unwrap();
+    std::io::stdout().write_all(b"frozen\n").unwrap();
     loop {
         std::thread::park();
     }

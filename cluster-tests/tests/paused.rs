@@ -26,7 +26,8 @@ class Handler(socketserver.BaseRequestHandler):
         while kind == b'd':
             try: sent += self.request.send(bytes(65536))
             except TimeoutError: paused[self] = sent
-socketserver.ThreadingTCPServer(('127.0.0.1', int(os.environ['PORT_BASE'])), Handler).serve_forever()
+address = ('127.0.0.1', int(os.environ['PORT_BASE']))
+socketserver.ThreadingTCPServer(address, Handler).serve_forever()
 ";
 
 /// Transfers that stand still in each direction. Their windows of 128 KiB add up to 5 MiB.

@@ -102,7 +102,7 @@ pub fn connect_to_agents(
     open(identity, &address, node_name(&identity.cluster, node), STREAM_OF_AGENTS_BYTES)
 }
 
-/// Returns a connection as [`connect_to_agents`] does, and a guard whose drop closes the connection.
+/// Returns a connection like [`connect_to_agents`], and a guard that closes it when dropped.
 ///
 /// Use this connection if the node must learn that the caller has gone. Dropping the answers of a
 /// call does not cancel the call while a request waits for a node that does not read.

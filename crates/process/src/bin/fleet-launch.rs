@@ -1,7 +1,7 @@
 //! `fleet-launch`: forks itself for each agent and for each command beside an agent, and confines
 //! the copy. `fleet-init` starts this program, never a person.
 //!
-//! The daemon starts the program as well, with an argument, to thaw agents after the daemon's death.
+//! The daemon also starts the program, with an argument, to thaw agents after the daemon's death.
 #![forbid(unsafe_code)]
 
 use std::{
