@@ -81,7 +81,7 @@ pub fn until<T>(seconds: u64, what: &str, mut look: impl FnMut() -> Option<T>) -
         assert!(Instant::now() < end, "{what} did not happen within {seconds} s");
         // Most looks run the command line. Pause for longer than the look took, so that polling
         // leaves the processor to the daemons.
-        std::thread::sleep(pause.max((began.elapsed() * 2).min(Duration::from_millis(200))));
+        std::thread::sleep(pause.max((began.elapsed() * 4).min(Duration::from_millis(250))));
         pause = (pause * 2).min(Duration::from_millis(50));
     }
 }

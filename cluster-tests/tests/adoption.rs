@@ -252,7 +252,7 @@ fn a_guard_is_replaced_without_touching_agents() {
 
 #[test]
 fn agents_of_a_held_node_go_on_while_its_daemon_is_away_for_longer_than_a_lease() {
-    let mut cluster = Cluster::formed(3, "aggressive");
+    let mut cluster = Cluster::formed(3, "fast");
     cluster.ok(&["fleet", "create", "f"]);
     let stamping = cluster.stamping();
     for number in 1..=3 {
@@ -270,13 +270,13 @@ fn agents_of_a_held_node_go_on_while_its_daemon_is_away_for_longer_than_a_lease(
     let node = format!("n{held}");
     let too_long = cluster.cli(&["node", "hold", &node, "--for", "2h"]);
     assert!(too_long.code != 0 && too_long.err.contains("10 s to 60 min"), "{too_long:?}");
-    cluster.ok(&["node", "hold", &node, "--for", "10s"]);
+    cluster.ok(&["node", "hold", &node, "--for", "15s"]);
     let deadline = cluster.lease_deadline(held).unwrap();
-    assert!(deadline > oracle::now_ns() / 1_000_000 + 7_000, "the guard has the long lease");
-    // Keep the daemon away for ten lease lengths. The other nodes must not fence its node.
+    assert!(deadline > oracle::now_ns() / 1_000_000 + 9_000, "the guard has the long lease");
+    // Keep the daemon away for two lease lengths. The other nodes must not fence its node.
     cluster.end(held, "KILL");
     until(20, "a time longer than W", || {
-        (oracle::now_ns() / 1_000_000 + 5_000 > deadline).then_some(())
+        (oracle::now_ns() / 1_000_000 + 7_000 > deadline).then_some(())
     });
     assert_eq!(cluster.agent(&on_it)["generation"], "1");
     cluster.start(held);

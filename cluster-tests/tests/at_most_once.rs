@@ -87,8 +87,11 @@ fn assert_none(overlaps: &[Overlap]) {
     assert!(overlaps.is_empty(), "{}", overlaps[0]);
 }
 
+/// Plays a scenario with a mistake up to three times, because a mistake shows only if the second
+/// copy starts within a second or so, and a busy machine may be slower.
 #[allow(clippy::print_stderr, reason = "a test says what it noticed")]
-fn assert_caught(overlaps: &[Overlap]) {
+fn assert_caught(scenario: impl Fn() -> Vec<Overlap>) {
+    let overlaps = (0..3).map(|_| scenario()).find(|found| !found.is_empty()).unwrap_or_default();
     let overlap = overlaps.first().expect("the mistake was not noticed, or never planted");
     eprintln!("noticed: {overlap}");
 }
@@ -100,7 +103,7 @@ fn losing_leader_and_node_together_leads_to_no_second_copy() {
 
 #[test]
 fn mutant_new_leader_does_not_wait_is_noticed() {
-    assert_caught(&leader_and_node_are_lost_together(Some("new-leader-does-not-wait")));
+    assert_caught(|| leader_and_node_are_lost_together(Some("new-leader-does-not-wait")));
 }
 
 #[test]
@@ -110,12 +113,12 @@ fn a_deposed_leader_keeps_no_second_copy_alive() {
 
 #[test]
 fn mutant_grants_without_quorum_is_noticed() {
-    assert_caught(&node_is_cut_off_with_the_leader(Some("grants-without-quorum")));
+    assert_caught(|| node_is_cut_off_with_the_leader(Some("grants-without-quorum")));
 }
 
 #[test]
 fn mutant_round_before_receipt_is_noticed() {
-    assert_caught(&node_is_cut_off_with_the_leader(Some("round-before-receipt")));
+    assert_caught(|| node_is_cut_off_with_the_leader(Some("round-before-receipt")));
 }
 
 #[test]
@@ -125,7 +128,7 @@ fn a_paused_node_runs_no_second_copy() {
 
 #[test]
 fn mutant_no_pid_namespace_is_noticed() {
-    assert_caught(&node_is_paused(Some("no-pid-namespace")));
+    assert_caught(|| node_is_paused(Some("no-pid-namespace")));
 }
 
 /// Agent that sends its generation to the receiver, a hundred times a second.
@@ -297,8 +300,5 @@ fn the_guard_never_waits_for_the_processor() {
 
 #[test]
 fn mutant_no_realtime_priority_is_noticed() {
-    // Try three times: a process that rarely wakes up sometimes runs before others, whatever their
-    // priority.
-    let mut turns = (0..3).map(|_| guard_is_due_on_a_busy_core(Some("no-realtime-priority")));
-    assert_caught(&turns.find(|overlaps| !overlaps.is_empty()).unwrap_or_default());
+    assert_caught(|| guard_is_due_on_a_busy_core(Some("no-realtime-priority")));
 }

@@ -22,19 +22,19 @@ fn with_agents() -> Cluster {
     cluster
 }
 
-fn agent_on(cluster: &Cluster, host: u32, class: &str) -> String {
+pub fn agent_on(cluster: &Cluster, host: u32, class: &str) -> String {
     let names = (1..=3).map(|number| format!("f/{class}{number}"));
     names.into_iter().find(|name| host_of(&cluster.agent(name)) == host).expect("one on each host")
 }
 
-fn pid(cluster: &Cluster, name: &str) -> u64 {
+pub fn pid(cluster: &Cluster, name: &str) -> u64 {
     until(30, &format!("{name} ready"), || {
         let agent = cluster.agent(name);
         (agent["state"] == "STATE_READY").then(|| agent["pid"].as_u64()).flatten()
     })
 }
 
-fn runs(pid: u64) -> bool {
+pub fn runs(pid: u64) -> bool {
     Path::new(&format!("/proc/{pid}")).exists()
 }
 
@@ -135,31 +135,6 @@ fn a_new_agent_with_an_old_name_inherits_nothing() {
     for mut foreign in foreign {
         foreign.kill().unwrap();
     }
-}
-
-/// This takes a hundred seconds, even with the shortest leases. The name of the test comes first, so
-/// that the other tests run at the same time.
-#[test]
-fn a_cut_off_sticky_agent_moves_by_itself_and_never_runs_twice() {
-    let cluster = Cluster::formed(3, "aggressive");
-    cluster.ok(&["fleet", "create", "f"]);
-    let stamping = cluster.stamping();
-    for number in 1..=3 {
-        let name = format!("f/sticky{number}");
-        let create = ["agent", "create", &name, "--runtime", "exec", "--class", "sticky", "--"];
-        let stamping = stamping.iter().map(String::as_str);
-        cluster.ok(&create.into_iter().chain(stamping).collect::<Vec<_>>());
-    }
-    let cut = cluster.leader() % 3 + 1;
-    let sticky = agent_on(&cluster, cut, "sticky");
-    let old = pid(&cluster, &sticky);
-    let others: Vec<u32> = (1..=3).filter(|host| *host != cut).collect();
-    cluster.cut(cut);
-    cluster.point_at(&others);
-    assert_ne!(cluster.wait_ready(&sticky, 2, 180), cut);
-    assert!(!runs(old), "the guard did not end the old copy");
-    let found = oracle::overlaps(&oracle::runs(&cluster.stamps()));
-    assert!(found.is_empty(), "{}", found[0]);
 }
 
 #[test]

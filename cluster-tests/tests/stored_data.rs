@@ -166,9 +166,10 @@ fn an_agent_continues_from_a_copy_of_the_second_version() {
     // The first host has the HOME, and never starts.
     (2..=3).for_each(|number| cluster.start(number));
     cluster.point_at(&[2, 3]);
-    until(60, "the old copy accepted", || {
-        (cluster.cli(&["agent", "home", "accept", "kept/follow"]).code == 0).then_some(())
+    until(60, "an agent that waits, because its copy is old", || {
+        cluster.cli(&["agent", "get", "kept/follow"]).out.contains("home accept").then_some(())
     });
+    cluster.ok(&["agent", "home", "accept", "kept/follow"]);
     assert_eq!(note(&cluster, "kept/follow"), "memory of follow");
 }
 

@@ -606,7 +606,9 @@ fn stored_bytes_stay_what_they_are() {
             stored.push('\n');
         }
     }
-    fs::write(FILE, &stored).unwrap();
+    if std::env::var_os("UPDATE").is_some() {
+        fs::write(FILE, &stored).unwrap();
+    }
     for line in stored.lines() {
         let (kind, bytes) = line.split_once(' ').unwrap();
         let bytes = unhex(bytes);

@@ -119,6 +119,8 @@ fn the_page_of_the_api_lists_every_reason() {
     for internal in INTERNAL_REASONS {
         assert!(in_code.remove(internal), "remove {internal} from INTERNAL_REASONS");
     }
+    // The host sets this environment variable for commands.
+    in_code.remove("TERM");
     assert_same("api.md", &in_page, &in_code);
 }
 

@@ -8,7 +8,7 @@ use clap::Parser;
 use crate::check::{PLANTED, cargo};
 
 /// Number of cluster tests that share a core. `.config/nextest.toml` counts with this number.
-const TESTS_PER_CORE: usize = 3;
+const TESTS_PER_CORE: usize = 2;
 
 /// Arguments of `cargo xtask test`.
 #[derive(Parser)]
