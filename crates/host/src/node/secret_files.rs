@@ -168,7 +168,7 @@ mod tests {
 
     #[test]
     fn a_secret_is_not_written_to_a_disk() {
-        let disk = tempfile::tempdir_in(env!("CARGO_MANIFEST_DIR")).unwrap();
+        let disk = tempfile::tempdir_in("/var/tmp").unwrap();
         let (files, uid) = (SecretFiles::open(disk.path()), own_uid(disk.path()));
         files.store(uid, &values("one"));
         assert!(files.missing(uid).unwrap().contains("mount a tmpfs"));
