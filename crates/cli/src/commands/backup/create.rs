@@ -59,11 +59,20 @@ async fn write(
     Ok(to.flush()?)
 }
 
+/// Returns whether the name of a file is a time, like `2026-12-25T023217Z`.
+///
+/// An operator may keep backups with other names in the same directory. They would sort after all
+/// dates, and push every new backup out.
+fn is_dated(file: &Path) -> bool {
+    let name = file.file_stem().and_then(|name| name.to_str()).unwrap_or_default();
+    name.replace(|letter: char| letter.is_ascii_digit(), "0") == "0000-00-00T000000Z"
+}
+
 /// Removes the oldest backups of the directory, except for the latest [`KEPT`].
 fn remove_old(directory: &Path) -> io::Result<()> {
     let files = fs::read_dir(directory)?.map(|entry| Ok(entry?.path()));
     let mut files = files.collect::<io::Result<Vec<PathBuf>>>()?;
-    files.retain(|file| file.extension().is_some_and(|it| it == EXTENSION));
+    files.retain(|file| file.extension().is_some_and(|it| it == EXTENSION) && is_dated(file));
     // The names begin with the time.
     files.sort();
     let old = files.len().saturating_sub(KEPT);
@@ -149,13 +158,14 @@ mod tests {
     fn the_latest_backups_stay() {
         let directory = tempfile::tempdir().unwrap();
         for day in 10..=28 {
-            fs::write(directory.path().join(format!("2026-12-{day}.backup")), "").unwrap();
+            fs::write(directory.path().join(format!("2026-12-{day}T023217Z.backup")), "").unwrap();
         }
         fs::write(directory.path().join("2020.notes"), "").unwrap();
+        fs::write(directory.path().join("shop.backup"), "").unwrap();
         remove_old(directory.path()).unwrap();
         let left = fs::read_dir(directory.path()).unwrap().count();
-        assert_eq!(left, KEPT + 1, "a file of somebody else stays");
-        assert!(directory.path().join("2026-12-28.backup").exists());
-        assert!(!directory.path().join("2026-12-14.backup").exists());
+        assert_eq!(left, KEPT + 2, "files of somebody else stay");
+        assert!(directory.path().join("2026-12-28T023217Z.backup").exists());
+        assert!(!directory.path().join("2026-12-14T023217Z.backup").exists());
     }
 }
