@@ -1,6 +1,7 @@
 //! HOMEs as tar archives.
 
 use std::{
+    cell::Cell,
     ffi::OsStr,
     fs::File,
     io::{self, Read, Write},
@@ -147,7 +148,9 @@ pub(crate) fn import(
     if COMPRESSED.iter().any(|magic| start.starts_with(magic)) {
         return Err(invalid("it is compressed; decompress it first"));
     }
-    let mut archive = Archive::new(start.as_slice().chain(archive));
+    let progress = Progress::default();
+    let bytes = start.as_slice().chain(archive);
+    let mut archive = Archive::new(Watched { bytes, progress: &progress });
     let open = || Tree::new(to).at(to);
     let mut import = Import {
         work,
@@ -160,8 +163,10 @@ pub(crate) fn import(
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     import.add_directory(Vec::new(), now.as_secs())?;
     let mut entries = 0;
+    progress.bytes_left.set(HEADERS_BYTES_MAX);
     for entry in archive.entries().map_err(invalid)? {
         let entry = entry.map_err(|error| invalid(format!("it is no tar archive: {error}")))?;
+        progress.bytes_left.set(entry.size().saturating_add(HEADERS_BYTES_MAX));
         entries += u64::from(import.add(entry)?);
         let max = Limits::default().entries;
         if entries > max {
@@ -171,8 +176,47 @@ pub(crate) fn import(
     if entries == 0 {
         return Err(invalid("it has no files"));
     }
+    if progress.has_ended.get() {
+        return Err(invalid(format!(
+            "it ends after {entries} files without its end mark, so it was cut short; make the \
+             archive again, and check that tar succeeds"
+        )));
+    }
     import.finish()?;
     Ok(entries)
+}
+
+/// Most bytes between the contents of two files. The library `tar` keeps long names and extended
+/// headers in memory.
+const HEADERS_BYTES_MAX: u64 = 1 << 20;
+
+/// The position of an import in its input.
+#[derive(Default)]
+struct Progress {
+    /// Bytes that may be read before the next entry begins.
+    bytes_left: Cell<u64>,
+    /// Set once the input has ended. `tar` stops at the end mark of a whole archive, and takes the
+    /// end of the input for such a mark.
+    has_ended: Cell<bool>,
+}
+
+/// Reads an archive, and notes the [`Progress`].
+struct Watched<'a, R> {
+    bytes: R,
+    progress: &'a Progress,
+}
+
+impl<R: Read> Read for Watched<'_, R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let length = self.bytes.read(buffer)?;
+        if length == 0 && !buffer.is_empty() {
+            self.progress.has_ended.set(true);
+        }
+        let left = self.progress.bytes_left.get().checked_sub(length as u64);
+        let too_long = || io::Error::other("the name or the header of a file has more than 1 MiB");
+        self.progress.bytes_left.set(left.ok_or_else(too_long)?);
+        Ok(length)
+    }
 }
 
 /// State of an import.

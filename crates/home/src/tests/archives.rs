@@ -168,3 +168,26 @@ fn a_link_that_is_replaced_is_not_followed() {
     assert_eq!(fs::read(&outside).unwrap(), b"untouched");
     assert_eq!(fs::read(fixture.store.home().join("a")).unwrap(), b"written");
 }
+
+#[test]
+fn an_archive_that_is_cut_between_two_files_changes_nothing() {
+    let fixture = Fixture::new();
+    let bytes = archive(&[("a", EntryType::Regular, "x"), ("b", EntryType::Regular, "y")]);
+    for length in [1_024, 2_048] {
+        let error = fixture.store.import(&mut &bytes[..length], 10, fixture.label(1)).unwrap_err();
+        assert!(error.to_string().contains("without its end mark"), "{error}");
+        assert!(!fixture.store.home().exists());
+    }
+}
+
+#[test]
+fn a_huge_name_is_refused_before_it_is_read() {
+    let fixture = Fixture::new();
+    let mut header = Header::new_gnu();
+    header.set_entry_type(EntryType::GNULongName);
+    header.set_size(1 << 40);
+    header.set_cksum();
+    let mut endless = std::io::Read::chain(&header.as_bytes()[..], std::io::repeat(b'x'));
+    let error = fixture.store.import(&mut endless, 10, fixture.label(1)).unwrap_err();
+    assert!(error.to_string().contains("more than 1 MiB"), "{error}");
+}
