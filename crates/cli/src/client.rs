@@ -89,6 +89,20 @@ pub async fn learn_members(global: &Global) {
     let _ = tokio::time::timeout(LEARNING, learnt).await;
 }
 
+/// Returns the addresses of the nodes in the context file that accept no connection.
+pub async fn silent_nodes(global: &Global) -> Result<Vec<String>> {
+    let context = Context::load(&context_path(global)?)?;
+    let mut addresses =
+        if context.members.is_empty() { context.endpoints } else { context.members };
+    addresses.sort();
+    let if_silent = |address: String| async move {
+        let connected = tokio::time::timeout(LEARNING, tokio::net::TcpStream::connect(&address));
+        (!matches!(connected.await, Ok(Ok(_)))).then_some(address)
+    };
+    let silent = futures::future::join_all(addresses.into_iter().map(if_silent)).await;
+    Ok(silent.into_iter().flatten().collect())
+}
+
 /// Returns a new idempotency key, with which the client can safely repeat a call.
 pub fn request_id() -> String {
     let mut bytes = [0_u8; 16];

@@ -9,7 +9,7 @@ use fleet_proto::v1::{ClusterStatus, Node, Problem};
 
 use crate::{
     args::{Format, Global},
-    client::client,
+    client::{client, silent_nodes},
     commands::{node, placement},
     exit,
     lookup::cluster_status,
@@ -180,13 +180,31 @@ async fn watch(global: &Global, client: &Client) -> Result<ExitCode> {
     }
 }
 
+/// Returns the way out for a cluster without a leader, in which the `silent` nodes do not answer.
+fn without_majority(silent: &[String]) -> String {
+    if silent.is_empty() {
+        return "all known nodes accept connections; check the ports between the voters".into();
+    }
+    format!(
+        "these nodes do not answer: {}\nStart their machines and daemons. If most voters are gone for \
+         good, run `fleet-cluster recover` on a voter that is left, or `fleet-cluster restore` if none is",
+        silent.join(", ")
+    )
+}
+
 /// Carries out `status`. Exits with 6 when something is wrong that the command does not ignore.
 pub async fn run(global: &Global, args: &Status) -> Result<ExitCode> {
     let client = client(global)?;
     if args.watch {
         return watch(global, &client).await;
     }
-    let answer = cluster_status(&client).await?;
+    let answer = match cluster_status(&client).await {
+        Err(error) if error.downcast_ref().is_some_and(exit::is_unanswered) => {
+            eprintln!("{}", without_majority(&silent_nodes(global).await?));
+            return Err(error);
+        }
+        answer => answer?,
+    };
     let status = answer.status.clone().unwrap_or_default();
     print(global.output, "GetClusterStatusResponse", &answer, |wide| table(&status, wide))?;
     for reason in unknown(&args.ignore, &status.problems) {
