@@ -53,7 +53,15 @@ fn a_fleet_made_anew_goes_on_with_its_homes() {
     let home = format!("n{node}");
     cluster.ok(&["agent", "delete", name]);
     cluster.ok(&["node", "cordon", &home]);
-    let create = ["agent", "create", name, "--runtime", "exec"];
+    let (next, said) = make(&cluster, name);
+    assert!(next != *node && said == "still logged in", "the HOME follows to n{next}: {said}");
+
+    // Only a local HOME stays behind.
+    let home = format!("n{next}");
+    cluster.ok(&["agent", "delete", name]);
+    cluster.ok(&["node", "cordon", &home]);
+    let create =
+        ["agent", "create", name, "--runtime", "exec", "--home", "local", "--allow-overcommit"];
     let sleeps = ["--", "sleep", "infinity"];
     let left = format!("stays on {home}");
     let rehearsed = cluster.ok(&[&create[..], &["--dry-run"], &sleeps].concat());

@@ -13,6 +13,7 @@ mod bad_input;
 mod change;
 mod classes;
 mod cli;
+mod descent;
 mod exec;
 mod explain;
 mod failover;

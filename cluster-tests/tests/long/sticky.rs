@@ -11,9 +11,11 @@ fn a_cut_off_sticky_agent_moves_by_itself_and_never_runs_twice() {
     let stamping = cluster.stamping();
     for number in 1..=3 {
         let name = format!("f/sticky{number}");
-        let create = ["agent", "create", &name, "--runtime", "exec", "--class", "sticky", "--"];
+        let create = ["agent", "create", &name, "--runtime", "exec", "--class", "sticky"];
+        // The agent may run on for its whole lease, so its copy may lack that time.
+        let create = create.into_iter().chain(["--home-copy-age", "3m", "--"]);
         let stamping = stamping.iter().map(String::as_str);
-        cluster.ok(&create.into_iter().chain(stamping).collect::<Vec<_>>());
+        cluster.ok(&create.chain(stamping).collect::<Vec<_>>());
     }
     let cut = cluster.leader() % 3 + 1;
     let sticky = agent_on(&cluster, cut, "sticky");

@@ -36,7 +36,14 @@ fn stopped(grown: &mut Grown, agent: AgentId, next: Option<NodeId>) -> Result<()
     let Some(placement) = &of.placement else { return Ok(()) };
     let (node, generation) = (placement.node, of.generation);
     let epoch = grown.state.nodes()[&node].epoch;
-    grown.apply(Operation::ConfirmStopped(ConfirmStopped { agent, generation, node, epoch, next }))
+    grown.apply(Operation::ConfirmStopped(ConfirmStopped {
+        agent,
+        generation,
+        node,
+        epoch,
+        next,
+        has_not_arrived: false,
+    }))
 }
 
 fn register(grown: &mut Grown, node: NodeId) -> Result<()> {

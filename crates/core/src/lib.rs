@@ -53,16 +53,17 @@ pub use capacity::{
 };
 pub use commands::{
     AcceptHome, Admission, AdmitNode, AgentDraft, ChangeFleet, ChangeStep, ChangedAgent, Command,
-    ConfirmStopped, CreateAgents, CreateAll, CreateFleet, CreateToken, DeleteAgent, DeleteAgents,
-    DeleteFleet, DeleteSecret, EvictAgents, Eviction, FenceNode, HoldChange, HoldNode, InitCluster,
-    InstalledRuntimes, NoteBackup, Operation, Outcome, Parked, PlaceAgents, QuarantinePorts,
-    RegisterNode, ReleasePorts, RemoveNode, ReportDoubleRun, ReportParked, ReportRestarted,
-    ReportVersions, Request, RestartAgent, Restarted, RevokeToken, RollAgents, RolledAgent,
-    RunningVersion, SetAgentDesired, SetMovePolicy, SetNodeAddress, SetPlacementPolicy, SetRole,
-    SetSchedulable, SetSecret, SteerChange, apply, apply_by, are_ports_taken_anew,
-    are_versions_new, check_change, check_create, check_create_all, check_drafts, check_register,
-    check_wants, is_parked_anew, is_restarted_anew, is_without_version, keep_version,
-    latest_change, older_versions, waits_for_change,
+    ConfirmPurged, ConfirmStopped, CreateAgents, CreateAll, CreateFleet, CreateToken, DeleteAgent,
+    DeleteAgents, DeleteFleet, DeleteSecret, EvictAgents, Eviction, FenceNode, HoldChange,
+    HoldNode, InitCluster, InstalledRuntimes, LostHome, NoteBackup, Operation, Outcome, Parked,
+    PlaceAgents, PurgeHome, QuarantinePorts, RegisterNode, ReleasePorts, RemoveNode,
+    ReportDoubleRun, ReportHomesLost, ReportParked, ReportRestarted, ReportVersions, Request,
+    RestartAgent, Restarted, RevokeToken, RollAgents, RolledAgent, RunningVersion, SetAgentDesired,
+    SetMovePolicy, SetNodeAddress, SetPlacementPolicy, SetRole, SetSchedulable, SetSecret,
+    SteerChange, apply, apply_by, are_ports_taken_anew, are_versions_new, check_change,
+    check_create, check_create_all, check_drafts, check_register, check_wants, is_parked_anew,
+    is_restarted_anew, is_without_version, keep_version, latest_change, older_versions,
+    waits_for_change,
 };
 pub use model::{
     Agent, AgentSpec, Cause, Change, ChangeState, Cluster, Cost, Desired, Drain, Event, EventKind,
@@ -73,10 +74,10 @@ pub use model::{
 };
 pub use rejection::{Kind, Rejection};
 pub use rules::{
-    RULES, RULES_OF_ADDRESSES, RULES_OF_BACKUPS, RULES_OF_CHANGES, RULES_OF_FIRST_RELEASE,
-    RULES_OF_HOME_COPIES, RULES_OF_JOINED_CHANGES, RULES_OF_LIVE_CHANGES, RULES_OF_PUBLIC_PATHS,
-    RULES_OF_SECRET_CHANGES, RULES_OF_SECRET_ENVIRONMENT, RULES_OF_SECRETS, RULES_OF_TOGETHER,
-    RULES_OF_VERSIONS,
+    RULES, RULES_OF_ADDRESSES, RULES_OF_BACKUPS, RULES_OF_CHANGES, RULES_OF_DESCENT,
+    RULES_OF_FIRST_RELEASE, RULES_OF_HOME_COPIES, RULES_OF_JOINED_CHANGES, RULES_OF_LIVE_CHANGES,
+    RULES_OF_PUBLIC_PATHS, RULES_OF_SECRET_CHANGES, RULES_OF_SECRET_ENVIRONMENT, RULES_OF_SECRETS,
+    RULES_OF_TOGETHER, RULES_OF_VERSIONS,
 };
 pub use state::{
     State,

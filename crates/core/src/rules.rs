@@ -7,7 +7,7 @@
 ///
 /// Raise it when a command's effect on the state changes. Old log entries keep the version that
 /// they were written with.
-pub const RULES: u32 = 8;
+pub const RULES: u32 = 9;
 /// Version of the first release. No log has older entries.
 pub const RULES_OF_FIRST_RELEASE: u32 = 5;
 /// First version that stores where the HOMEs of deleted agents are.
@@ -48,6 +48,10 @@ pub const RULES_OF_BACKUPS: u32 = 8;
 /// First version that can read [`Operation::ReportVersions`](crate::Operation::ReportVersions),
 /// nodes with several versions of a runtime, and agents with a version.
 pub const RULES_OF_VERSIONS: u32 = 8;
+/// First version in which a new agent inherits the HOME of a deleted agent from any node, and in
+/// which a fence says until when its agents may have run. It can also read
+/// [`Operation::ReportHomesLost`](crate::Operation::ReportHomesLost) and purges.
+pub const RULES_OF_DESCENT: u32 = 9;
 
 /// Returns the version that content needs: `rules` if the content `is_used`, and otherwise the
 /// version of the first release.

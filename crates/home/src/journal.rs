@@ -12,7 +12,9 @@ use fleet_proto::home::{SyncEnd, SyncResponse};
 use prost::Message;
 use rustix::fs::{AtFlags, CWD, Mode, OFlags, fsync, linkat, openat};
 
-use crate::{CopyLabel, HomeStore, StoreError, error::At, store::Work, tree::Tree, writer::Writer};
+use crate::{
+    CopyLabel, HomeStore, Origin, StoreError, error::At, store::Work, tree::Tree, writer::Writer,
+};
 
 /// Name of a complete journal. It is applied, again after a crash, and deleted.
 pub(crate) const COMPLETE: &str = "incoming";
@@ -82,7 +84,7 @@ pub(crate) fn apply(work: &mut Work) -> Result<(), StoreError> {
     writer.sync()?;
     let synced = fs::metadata(&path).and_then(|about| about.modified());
     let synced = synced.at(&path)?;
-    work.label_copy(&label_after(&end.unwrap_or_default(), label.uid, synced))?;
+    work.label_copy(&label_after(&work.store, &end.unwrap_or_default(), label.uid, synced))?;
     work.delete(COMPLETE)
 }
 
@@ -100,7 +102,13 @@ fn next(journal: &mut impl BufRead) -> io::Result<Option<SyncResponse>> {
 }
 
 /// Returns the label of a copy after a complete response.
-pub(crate) fn label_after(end: &SyncEnd, uid: u32, synced: SystemTime) -> CopyLabel {
-    let SyncEnd { base, generation, r#final: is_final, entries, bytes, .. } = *end;
-    CopyLabel { uid, generation, is_final, base, entries, bytes, synced }
+pub(crate) fn label_after(
+    store: &HomeStore,
+    end: &SyncEnd,
+    uid: u32,
+    synced: SystemTime,
+) -> CopyLabel {
+    let SyncEnd { base, generation, r#final: is_final, entries, bytes, line, continues, .. } = *end;
+    let origin = Origin { cluster: store.cluster, line, continues, foreign_uid: 0 };
+    CopyLabel { uid, generation, is_final, base, entries, bytes, origin, synced }
 }

@@ -90,5 +90,5 @@ pub use receiver::Receiver;
 pub use skip::Skip;
 pub use source::{Freezer, Limits, Round, Source, SourceError};
 pub use store::{
-    CopyLabel, HomeLabel, HomeStore, Homes, Imported, OpenState, StoreError, VERSION_FILE,
+    CopyLabel, HomeLabel, HomeStore, Homes, Imported, OpenState, Origin, StoreError, VERSION_FILE,
 };

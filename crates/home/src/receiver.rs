@@ -3,6 +3,7 @@
 use std::{fs, io, path::Path, time::SystemTime};
 
 use fleet_proto::home::{KnownFile, KnownFiles, SyncEnd, SyncResponse};
+use fleet_types::Descent;
 use rustix::fs::OFlags;
 
 use crate::{
@@ -75,6 +76,12 @@ impl Receiver {
         if self.store.basis(self.uid) == self.basis { Ok(()) } else { Err(StoreError::Changed) }
     }
 
+    /// Returns whether there are changes that apply to the copy, and not to a HOME that was left.
+    fn changes_copy(&self) -> bool {
+        let is_copy = |basis: &Basis| basis.directory != self.store.home();
+        self.journal.is_some() && self.basis.as_ref().is_some_and(is_copy)
+    }
+
     /// Takes the next message.
     pub fn add(&mut self, message: SyncResponse) -> Result<(), StoreError> {
         message.changes.iter().try_for_each(writer::check)?;
@@ -90,18 +97,24 @@ impl Receiver {
 
     /// Changes the copy. Fails if the last message had no `end`.
     ///
-    /// If the agent has left a HOME on this node, that HOME becomes a point.
+    /// If the agent has left a HOME on this node, that HOME becomes a point. So does the copy, if
+    /// the new state does not follow from the copy.
     pub fn finish(mut self) -> Result<CopyLabel, StoreError> {
         let end = self.end.as_ref().ok_or(StoreError::Incomplete)?;
-        let label = label_after(end, self.uid, self.began);
+        let label = label_after(&self.store, end, self.uid, self.began);
+        let descent = Descent { line: end.line, continues: end.continues };
         let mut work = match self.first.take() {
             Some((work, writer)) => {
                 writer.sync()?;
                 work
             }
             None => {
-                let work = Work::start(&self.store)?;
+                let mut work = Work::start(&self.store)?;
                 self.check_basis()?;
+                let copy = self.store.copy_label().filter(|_| self.changes_copy());
+                if let Some(copy) = copy.filter(|copy| !descent.succeeds(copy.origin.line)) {
+                    work.save_copy(&copy)?;
+                }
                 work
             }
         };

@@ -9,7 +9,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use fleet_home::{Index, Source};
+use fleet_home::{Index, OpenState, Source};
 use fleet_process::Freezer;
 use fleet_proto::{
     convert::host::parse_agent,
@@ -26,7 +26,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Request, Response, Status, Streaming};
 
 use crate::{
-    homes::{copying::BASE_UNKNOWN, permission::Permission},
+    homes::{copying::BASE_UNKNOWN, permission::Permission, served::Served},
     host::Host,
 };
 
@@ -98,18 +98,8 @@ impl Call {
     fn send(&mut self) -> Result<(), Status> {
         let failed = |why: String| refused(Code::Unavailable, "HOME_NOT_READ", why);
         let homes = self.host.homes();
-        let (own, copy) = (homes.home_label(&self.agent), homes.copy(&self.agent));
-        let own = own.filter(|own| own.uid == self.start.uid);
-        let copy = copy.map(|copy| copy.label).filter(|copy| copy.uid == self.start.uid);
-        let (own, copy) = (own.map_or(0, |own| own.generation), copy.map_or(0, |it| it.generation));
-        let has_copy_only = copy > own;
-        // An agent that never ran has no HOME yet, and its copy is an empty directory.
-        let is_new = own == 0 && copy == 0 && self.start.point.is_empty();
-        let state = match self.start.point.as_str() {
-            "" if has_copy_only => "copy",
-            "" => "home",
-            point => point,
-        };
+        let Served { state, generation, descent, is_new } =
+            homes.served(&self.agent, &self.start)?;
         let resting = self.host.resting(&self.agent);
         let open = match homes.of(&self.agent).open(state) {
             Ok(open) => Some(open),
@@ -118,9 +108,7 @@ impl Call {
         };
         let empty = tempfile::tempdir().map_err(|error| failed(error.to_string()))?;
         let path = open.as_ref().map_or(empty.path(), |open| open.path());
-        // An earlier state may be of an earlier agent of this name, which had another user id.
-        let uid = open.as_ref().map_or(0, |open| open.point().uid);
-        let uid = if uid == 0 { self.start.uid } else { uid };
+        let uid = open.as_ref().map_or(self.start.uid, OpenState::owner);
         let freezer = match resting {
             None if state == "home" => self.host.freezer(&self.agent).map(Standstill),
             _ => None,
@@ -150,7 +138,9 @@ impl Call {
         let pause = PAUSE.max(round.cpu * PAUSE_PER_CPU);
         let end = SyncEnd {
             base,
-            generation: if is_new { self.start.generation } else { own.max(copy) },
+            generation,
+            line: descent.line,
+            continues: descent.continues,
             r#final: is_final,
             entries: round.entries,
             bytes: round.bytes,

@@ -169,6 +169,7 @@ fn happenings() -> Vec<core::EventKind> {
         },
         EventKind::AgentParked { start: 2, why: "exit code 78".into() },
         EventKind::AgentRestarted { start: 2, why: "exit code 1".into() },
+        EventKind::HomeLost,
     ]
 }
 
@@ -184,6 +185,7 @@ fn records() -> Vec<core::Record> {
         evidence: core::Evidence::LeaseExpired { waited_ms: 6_701 },
         placed: Timestamp(9),
         home: Some(NodeId(4)),
+        home_lost: Timestamp(0),
     };
     let placed = core::Agent {
         id: agent(),
@@ -199,6 +201,7 @@ fn records() -> Vec<core::Record> {
         former: Some((NodeId(4), Generation(2))),
         left: Timestamp(7),
         takes_any_home: true,
+        inherits: None,
         asked: Some(Arc::new(spec())),
         before: Some(Arc::new(spec())),
         stated: Revision(6),
@@ -209,6 +212,10 @@ fn records() -> Vec<core::Record> {
         created: Timestamp(8),
         revision: Revision(10),
     };
+    let lost = core::Placement { home_lost: Timestamp(11), ..placed.placement.clone().unwrap() };
+    let last = core::model::Predecessor { uid: 1_999_999, generation: Generation(2) };
+    let heir = core::Agent { placement: Some(lost), inherits: Some(last), ..placed.clone() };
+    let home = core::Home::on(agent(), NodeId(5), Revision(12));
     let pending = core::Agent {
         desired: core::Desired::Stopped,
         lifecycle: core::Lifecycle::Deleting,
@@ -311,7 +318,15 @@ fn records() -> Vec<core::Record> {
             revision: Revision(14),
             at: Timestamp(15),
         }),
-        core::Record::Home(core::Home { agent: agent(), node: NodeId(5), revision: Revision(12) }),
+        core::Record::Agent(Box::new(heir)),
+        core::Record::Home(core::Home { left: Timestamp(11), last, ..home.clone() }),
+        core::Record::Home(home),
+        core::Record::Purge(core::model::Purge {
+            agent: agent(),
+            below_uid: 2_000_001,
+            nodes: [NodeId(5), NodeId(6)].into(),
+            revision: Revision(12),
+        }),
         core::Record::Secret(core::Secret {
             fleet: "shop".parse().unwrap(),
             name: "openai".parse().unwrap(),
@@ -372,6 +387,7 @@ fn operations() -> Vec<Op> {
             paused: true,
             reach: AgentClass::Sticky,
             homes: homes(),
+            left: Timestamp(0),
         }),
         Op::HoldNode(core::HoldNode { node, change: core::HoldChange::Set { lease_ms: 60_000 } }),
         Op::HoldNode(core::HoldNode { node, change: core::HoldChange::Release }),
@@ -488,6 +504,7 @@ fn operations() -> Vec<Op> {
             node,
             epoch: Epoch(4),
             next: Some(NodeId(1)),
+            has_not_arrived: false,
         }),
         Op::SetPlacementPolicy(core::SetPlacementPolicy { policy: placement_policy() }),
         Op::EvictAgents(core::EvictAgents {
@@ -589,12 +606,14 @@ fn stored_bytes_stay_what_they_are() {
         assert_eq!(decode_record(&bytes).unwrap(), record);
         lines.push(format!("record {}", hex(&bytes)));
     }
-    for (number, operation) in operations().into_iter().enumerate() {
+    for (number, operation) in operations().into_iter().chain(operations_of_rules_9()).enumerate() {
         let request =
             (number % 2 == 0).then(|| core::Request { id: "key".parse().unwrap(), fingerprint: 1 });
+        // Older commands keep the version of their golden bytes.
+        let rules = operation.min_rules().max(8);
         let commands = vec![core::Command { at: Timestamp(7), request, operation }];
-        let bytes = encode_batch(core::RULES, &commands);
-        assert_eq!(decode_batch(&bytes).unwrap().0, core::RULES);
+        let bytes = encode_batch(rules, &commands);
+        assert_eq!(decode_batch(&bytes).unwrap().0, rules);
         assert_eq!(decoded(&bytes).unwrap(), commands);
         lines.push(format!("batch {}", hex(&bytes)));
     }
@@ -657,7 +676,8 @@ fn every_kind_and_every_command_has_golden_bytes() {
     let record = |record| dynamic(&pool, "Record", &encode_record(&record));
     assert_every_choice(&records().into_iter().map(record).collect::<Vec<_>>());
     let command = |operation| stored_command(&pool, operation);
-    assert_every_choice(&operations().into_iter().map(command).collect::<Vec<_>>());
+    let operations = operations().into_iter().chain(operations_of_rules_9());
+    assert_every_choice(&operations.map(command).collect::<Vec<_>>());
 }
 
 #[test]
@@ -698,6 +718,7 @@ fn stored_keys_stay_what_they_are_and_each_kind_has_its_own_letter() {
         "e00000000000000000003",
         "hshop/support",
         "sshop/openai",
+        "pshop/support",
     ];
     assert_eq!(stored, expected);
     let letters: BTreeSet<&str> = stored.iter().map(|key| &key[..1]).collect();
@@ -713,6 +734,35 @@ fn has_unknown_fields(value: &Value) -> bool {
         Value::List(values) => values.iter().any(has_unknown_fields),
         _ => false,
     }
+}
+
+fn operations_of_rules_9() -> Vec<Op> {
+    let node = NodeId(5);
+    let epoch = Epoch(4);
+    let lost = core::LostHome { agent: agent(), generation: Generation(3), left: Timestamp(6) };
+    vec![
+        Op::ReportHomesLost(core::ReportHomesLost { node, epoch, agents: vec![lost] }),
+        Op::ConfirmStopped(core::ConfirmStopped {
+            agent: agent(),
+            generation: Generation(3),
+            node,
+            epoch,
+            next: None,
+            has_not_arrived: true,
+        }),
+        Op::PurgeHome(core::PurgeHome { agent: agent() }),
+        Op::ConfirmPurged(core::ConfirmPurged { node, epoch, purged: vec![(agent(), 2_000_001)] }),
+        Op::FenceNode(core::FenceNode {
+            node,
+            epoch,
+            evidence: core::Evidence::LeaseExpired { waited_ms: 6_701 },
+            moves: Vec::new(),
+            paused: false,
+            reach: AgentClass::Strict,
+            homes: core::HomePlan::default(),
+            left: Timestamp(6),
+        }),
+    ]
 }
 
 /// Returns commands that differ from a command of the first release in at most one field.
@@ -760,7 +810,11 @@ fn operations_with_one_new_field() -> Vec<Op> {
 fn a_command_needs_newer_rules_exactly_if_a_release_cannot_read_it() {
     for (rules, descriptors) in RELEASES {
         let pool = DescriptorPool::decode(*descriptors).unwrap();
-        for operation in operations().into_iter().chain(operations_with_one_new_field()) {
+        for operation in operations()
+            .into_iter()
+            .chain(operations_with_one_new_field())
+            .chain(operations_of_rules_9())
+        {
             let read = Value::Message(stored_command(&pool, operation.clone()));
             let is_refused = operation.min_rules() > *rules;
             assert_eq!(is_refused, has_unknown_fields(&read), "rules {rules}: {operation:?}");

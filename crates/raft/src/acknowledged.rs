@@ -32,8 +32,14 @@ impl Acknowledged {
     /// The real time is lost in a restart, and a time that is too late only makes the next leader
     /// wait longer.
     pub(crate) fn new() -> Self {
+        Self::after(Duration::ZERO)
+    }
+
+    /// Starts with a last answer that lies `downtime` in the past.
+    pub(crate) fn after(downtime: Duration) -> Self {
         let now = Instant::now();
-        Self(Mutex::new(Times { newest: (0, now), earlier: now, elected: None }))
+        let last = now.checked_sub(downtime).unwrap_or(now);
+        Self(Mutex::new(Times { newest: (0, last), earlier: last, elected: None }))
     }
 
     fn times(&self) -> MutexGuard<'_, Times> {
@@ -96,6 +102,16 @@ mod tests {
     fn a_restarted_voter_may_have_answered_just_now() {
         let before = Instant::now();
         assert!(Acknowledged::new().before(1) >= before);
+    }
+
+    #[test]
+    fn downtime_counts_only_if_no_voter_answered_since() {
+        let candidate = Acknowledged::after(90 * SECOND);
+        candidate.voted(7, 80 * SECOND);
+        let ago = candidate.before_elected(7).elapsed();
+        assert!((80 * SECOND..90 * SECOND).contains(&ago), "{ago:?}");
+        candidate.answering(7);
+        assert!(candidate.before_elected(8).elapsed() < 80 * SECOND);
     }
 
     #[test]

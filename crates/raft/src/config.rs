@@ -35,6 +35,8 @@ pub struct RaftConfig {
     /// File that notes the last acknowledged entry and vote. Put it outside of `dir`, so that the
     /// node notices when somebody has emptied `dir`.
     pub acknowledged: PathBuf,
+    /// Time for which no daemon ran on this node before this one; zero if that is unknown.
+    pub downtime: std::time::Duration,
     /// Heartbeat and election times.
     pub timing: LeaseTiming,
     /// Address of this node's peer listener.

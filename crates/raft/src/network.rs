@@ -51,6 +51,7 @@ pub(crate) struct Network {
     pub(crate) own: String,
     pub(crate) find: Find,
     pub(crate) acknowledged: Arc<Acknowledged>,
+    pub(crate) answered: Arc<Acknowledged>,
     /// The runtime that sends snapshots. On the thread of consensus, encrypting a snapshot would
     /// delay heartbeats and votes.
     pub(crate) aside: Handle,
@@ -66,6 +67,7 @@ pub(crate) struct Peer {
     own: String,
     find: Find,
     acknowledged: Arc<Acknowledged>,
+    answered: Arc<Acknowledged>,
     aside: Handle,
     removed: watch::Sender<bool>,
     client: Result<RaftServiceClient<Channel>, Status>,
@@ -80,7 +82,8 @@ impl RaftNetworkFactory<TypeConfig> for Network {
         let client = connect(&self.dial, target, &address);
         let (dial, aside) = (self.dial.clone(), self.aside.clone());
         let (acknowledged, removed) = (self.acknowledged.clone(), self.removed.clone());
-        Peer { target, address, dial, own, find, acknowledged, aside, removed, client }
+        let answered = self.answered.clone();
+        Peer { target, address, dial, own, find, acknowledged, answered, aside, removed, client }
     }
 }
 
@@ -139,6 +142,9 @@ impl Peer {
         if answer.granted && !pre_vote {
             let ago = Duration::from_millis(answer.acknowledged_ms_ago);
             self.acknowledged.voted(rpc.vote.leader_id.term, ago);
+            // A voter of release 0.2.0 names only the first time.
+            let answered = Duration::from_millis(answer.answered_ms_ago).max(ago);
+            self.answered.voted(rpc.vote.leader_id.term, answered);
         }
         Ok(VoteResponse::new(vote, last, answer.granted))
     }
@@ -360,7 +366,8 @@ mod tests {
         let (acknowledged, aside) = (Arc::new(Acknowledged::new()), Handle::current());
         let (own, find): (String, Find) = (String::new(), Arc::new(|_| None));
         let removed = watch::Sender::new(false);
-        let mut network = Network { dial, own, find, acknowledged, aside, removed };
+        let answered = acknowledged.clone();
+        let mut network = Network { dial, own, find, acknowledged, answered, aside, removed };
         let mut peer = network.new_client(2, &Address::default()).await;
         let vote = Vote { leader_id: LeaderId { term: 1, node_id: 1 }, committed: true };
         let request =

@@ -92,6 +92,7 @@ impl Node {
         let machine = StateMachine::open(store, snapshots.clone(), changes.clone())?;
         let (applied, index) = (machine.shared(), machine.index());
         let acknowledged = Arc::new(Acknowledged::new());
+        let answered = Arc::new(Acknowledged::after(options.downtime));
         let (dial, aside) = (options.dial, Handle::current());
         let dial_first = dial.clone();
         let directory = Arc::new(Directory::new(applied.clone()));
@@ -104,6 +105,7 @@ impl Node {
             own,
             find,
             acknowledged: acknowledged.clone(),
+            answered: answered.clone(),
             aside,
             removed: removed.clone(),
         };
@@ -122,6 +124,7 @@ impl Node {
                 raft,
                 snapshots,
                 acknowledged,
+                answered,
                 directory,
                 applied,
                 index,
@@ -223,12 +226,16 @@ impl Node {
     /// caller may try again.
     pub async fn linearize(&self) -> Result<(), ReadError> {
         // The leader is part of the quorum that answers this round.
-        self.inner.acknowledged.answering(self.status().term);
+        let term = self.status().term;
+        self.inner.acknowledged.answering(term);
         let confirmed = self.inner.raft.ensure_linearizable(ReadPolicy::ReadIndex);
         // openraft sets no time limit, although a later leader may have removed the entries it
         // waits for.
         match tokio::time::timeout(self.inner.patience, confirmed).await {
-            Ok(Ok(_)) => Ok(()),
+            Ok(Ok(_)) => {
+                self.inner.answered.answering(term);
+                Ok(())
+            }
             Ok(Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(forward)))) => {
                 Err(ReadError::NotLeader { leader: forward.leader_id.map(NodeId) })
             }
@@ -311,6 +318,15 @@ impl Node {
     /// voters, so allow for clocks that run at different rates.
     pub fn since_predecessors(&self, term: u64) -> Duration {
         self.inner.acknowledged.before_elected(term).elapsed()
+    }
+
+    /// Returns for how long no quorum had existed when [`Node::since_predecessors`] begins to count,
+    /// because the voters' daemons were down.
+    ///
+    /// The result relies on calendar clocks, so no fence may depend on the result.
+    pub fn outage_before(&self, term: u64) -> Duration {
+        let answered = self.inner.answered.before_elected(term);
+        self.inner.acknowledged.before_elected(term).saturating_duration_since(answered)
     }
 
     /// Waits until [`Node::status`] differs from `seen`, and returns the new status.

@@ -102,6 +102,7 @@ impl RaftService for Service {
                 let rpc = get_append(message)?;
                 service.check(caller, target, &rpc.vote)?;
                 service.inner.acknowledged.answering(rpc.vote.leader_id.term);
+                service.inner.answered.answering(rpc.vote.leader_id.term);
                 Ok(rpc)
             });
             futures::future::ready(match checked {
@@ -134,10 +135,12 @@ impl RaftService for Service {
         let answer = answer.map_err(|e| Status::unavailable(e.to_string()))?;
         // Read this time after voting, because this node answers no older leader from then on.
         let ago = self.inner.acknowledged.before(vote.leader_id.term).elapsed();
+        let answered = self.inner.answered.before(vote.leader_id.term).elapsed();
         Ok(Response::new(wire::RequestVoteResponse {
             vote: Some(put_vote(&answer.vote)),
             granted: answer.vote_granted,
             last_log_id: answer.last_log_id.as_ref().map(put_log_id),
+            answered_ms_ago: u64::try_from(answered.as_millis()).unwrap_or(0),
             acknowledged_ms_ago: u64::try_from(ago.as_millis()).unwrap_or(0),
         }))
     }
@@ -155,6 +158,7 @@ impl RaftService for Service {
         let vote = get_vote(header.vote).map_err(invalid)?;
         self.check(caller, header.target, &vote)?;
         self.inner.acknowledged.answering(vote.leader_id.term);
+        self.inner.answered.answering(vote.leader_id.term);
         let meta = get_meta(header.meta).map_err(invalid)?;
         let failed =
             |e: std::io::Error| Status::unavailable(format!("cannot store the snapshot: {e}"));

@@ -18,6 +18,9 @@ pub(crate) struct Inner {
     /// Directory of the snapshot files.
     pub(crate) snapshots: PathBuf,
     pub(crate) acknowledged: Arc<Acknowledged>,
+    /// Like `acknowledged`, but without the time for which no daemon ran and without rounds that
+    /// failed. These times rely on the calendar clock, so they decide no fence.
+    pub(crate) answered: Arc<Acknowledged>,
     pub(crate) directory: Arc<Directory>,
     pub(crate) applied: Arc<SharedState>,
     /// Index of the last applied entry.

@@ -35,6 +35,7 @@ const LIMITS: LogLimits = LogLimits { between_snapshots: 50, kept: 10, held: 10 
 
 async fn open(id: u64, dir: &Path) -> Result<Node, OpenError> {
     Node::open(RaftConfig {
+        downtime: std::time::Duration::ZERO,
         id: NodeId(id),
         dir: dir.to_owned(),
         acknowledged: dir.join("acknowledged"),

@@ -69,6 +69,7 @@ pub(crate) fn agent(number: usize) -> Agent {
         former: None,
         left: Timestamp(0),
         takes_any_home: false,
+        inherits: None,
         asked: None,
         before: None,
         stated: Revision(0),

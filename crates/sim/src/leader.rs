@@ -149,6 +149,7 @@ impl Leader {
                 node,
                 epoch: state.nodes().get(&node)?.epoch,
                 next: planner.arrive(agent),
+                has_not_arrived: false,
             }))
         })
     }

@@ -9,6 +9,7 @@ extern crate alloc;
 
 mod address;
 mod class;
+mod descent;
 mod id;
 mod label;
 mod lease;
@@ -23,6 +24,7 @@ mod version;
 
 pub use address::{Host, HostPort, InvalidAddress};
 pub use class::{AgentClass, UnknownClass};
+pub use descent::{Descent, Owner, Standing, Start};
 pub use id::{ClusterId, Epoch, Generation, InvalidId, NodeId, RequestId, Revision, TokenId};
 pub use label::{InvalidLabel, Labels};
 pub use lease::{LeaseProfile, LeaseTiming, UnknownProfile};

@@ -19,7 +19,7 @@ use crate::{
         events::{self, Latest},
         port,
     },
-    lookup::{list_nodes, node_name},
+    lookup::{display_agent, list_nodes, node_name},
     output::{age, columns, last, print, short},
 };
 
@@ -125,6 +125,9 @@ pub enum Node {
     Remove {
         /// Name or number of the node
         node: String,
+        /// Remove nothing; only name the agents whose newest HOME is on the node
+        #[arg(long)]
+        dry_run: bool,
     },
     /// Restart the agents of a machine elsewhere at once, because you have cut its power
     ///
@@ -336,9 +339,24 @@ async fn demote(client: &Client, node: &str) -> Result<()> {
     Ok(())
 }
 
-async fn remove(client: &Client, node: &str) -> Result<()> {
-    let request = RemoveNodeRequest { name: node_name(node), request_id: request_id() };
-    call!(client, NodeServiceClient::remove_node, request).await?;
+async fn remove(client: &Client, node: &str, validate_only: bool) -> Result<()> {
+    let request =
+        RemoveNodeRequest { name: node_name(node), request_id: request_id(), validate_only };
+    let removed = call!(client, NodeServiceClient::remove_node, request).await?;
+    if !validate_only {
+        eprintln!("node {node} was removed from the cluster");
+    }
+    match removed.home_count {
+        0 if validate_only => {
+            eprintln!("no waiting or deleted agent has its newest HOME on {node}")
+        }
+        0 => {}
+        count => eprintln!(
+            "the newest HOMEs of {count} waiting or deleted agents are on {node}; keep its \
+             /var/lib/fleets if you need more than their copies:"
+        ),
+    }
+    removed.homes.iter().for_each(|name| println!("{}", display_agent(name)));
     Ok(())
 }
 
@@ -415,10 +433,7 @@ pub async fn run(global: &Global, command: Node) -> Result<ExitCode> {
             eprintln!("node {node} no longer votes");
             show_votes(&client).await?;
         }
-        Node::Remove { node } => {
-            remove(&client, &node).await?;
-            eprintln!("node {node} was removed from the cluster");
-        }
+        Node::Remove { node, dry_run } => remove(&client, &node, dry_run).await?,
         Node::PlanLoss { node } => plan_loss(global, &client, &node).await?,
         Node::Hold { node, seconds } => hold(&client, &node, seconds, request_id).await?,
         Node::Release { node } => release(&client, &node, request_id).await?,

@@ -2,13 +2,13 @@
 //!
 //! An agent that was being deleted is gone now. An agent that was moving gets its next placement.
 
-use fleet_types::{AgentId, Epoch, Generation, NodeId};
+use fleet_types::{AgentId, Epoch, Generation, NodeId, Timestamp};
 
 use crate::{
     commands::{Apply, Context, Outcome},
-    model::{Evidence, HomeMode, HomeSource, Lifecycle},
+    model::{Evidence, HomeMode, HomeSource, Lifecycle, PendingReason},
     rejection::Rejection,
-    rules::{RULES_OF_FIRST_RELEASE, RULES_OF_HOME_COPIES},
+    rules::{RULES_OF_DESCENT, RULES_OF_HOME_COPIES, needed_if},
     state::State,
 };
 
@@ -25,11 +25,13 @@ pub struct ConfirmStopped {
     pub epoch: Epoch,
     /// Next node of a moving agent, chosen by the leader.
     pub next: Option<NodeId>,
+    /// Set if the node has not fetched the agent's HOME yet, so that the agent never ran there.
+    pub has_not_arrived: bool,
 }
 
 impl Apply for ConfirmStopped {
     fn min_rules(&self) -> u32 {
-        RULES_OF_FIRST_RELEASE
+        needed_if(self.has_not_arrived, RULES_OF_DESCENT)
     }
 
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
@@ -47,17 +49,29 @@ impl Apply for ConfirmStopped {
             return Err(Rejection::NotStopping(self.agent.clone()));
         }
         let now = context.now();
-        state.unplace(&self.agent, Evidence::ConfirmedEmpty, now);
+        let home_lost = Some(placement.home_lost).filter(|left| *left != Timestamp(0));
+        // The newest HOME is still where the agent was to fetch it.
+        let unfetched = placement.home.filter(|_| self.has_not_arrived);
+        let former = agent.former;
+        let evidence = unfetched.map_or(Evidence::ConfirmedEmpty, |_| placement.evidence.clone());
+        state.unplace(&self.agent, evidence, now);
+        if unfetched.is_some() {
+            state.keep_former(&self.agent, former);
+        } else if rules >= RULES_OF_HOME_COPIES {
+            state.note_left(&self.agent, home_lost.unwrap_or(now.at));
+        }
         if deleting {
             state.remove_agent(rules, &self.agent, now);
             return Ok(Outcome::Done(revision));
         }
-        if rules >= RULES_OF_HOME_COPIES {
-            state.note_left(&self.agent, &Evidence::ConfirmedEmpty, now);
+        if home_lost.is_some() {
+            // The leader chooses a copy next, because the node has no HOME to hand over.
+            state.wait(&self.agent, PendingReason::HomeAway, now);
+            return Ok(Outcome::Done(revision));
         }
         state.place(&self.agent, self.next, now);
         if rules >= RULES_OF_HOME_COPIES && home_follows {
-            let source = HomeSource { node: self.node, behind_ms: 0 };
+            let source = HomeSource { node: unfetched.unwrap_or(self.node), behind_ms: 0 };
             state.note_home_source(&self.agent, source, now);
         }
         Ok(Outcome::Done(revision))

@@ -11,10 +11,10 @@ use fleet_types::{
 
 use crate::{
     commands::{Admission, Apply, Context, Outcome, admission},
-    model::{Agent, AgentSpec, Desired, Evidence, Lifecycle, Wants},
+    model::{Agent, AgentSpec, Desired, Evidence, HomeMode, Lifecycle, Wants},
     rejection::Rejection,
-    rules::RULES_OF_FIRST_RELEASE,
-    state::{Moment, State},
+    rules::{RULES_OF_DESCENT, RULES_OF_FIRST_RELEASE},
+    state::State,
 };
 
 /// A new agent.
@@ -51,7 +51,7 @@ impl Apply for CreateAgents {
 
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
         check_all(state, self)?;
-        make(state, context.now(), &self.fleet, &self.agents)?;
+        make(state, context, &self.fleet, &self.agents)?;
         Ok(Outcome::Done(context.revision))
     }
 }
@@ -59,15 +59,16 @@ impl Apply for CreateAgents {
 /// Creates checked agents of a fleet.
 pub(crate) fn make(
     state: &mut State,
-    moment: Moment,
+    context: Context,
     fleet: &FleetName,
     drafts: &[AgentDraft],
 ) -> Result<(), Rejection> {
-    let Moment { at, revision } = moment;
+    let Context { rules, at, revision } = context;
     let mut cluster = state.cluster().ok_or(Rejection::NoCluster)?.clone();
     for draft in drafts {
         let id = AgentId { fleet: fleet.clone(), agent: draft.name.clone() };
         let home = state.take_home(&id);
+        let home_follows = draft.spec.wants.home.mode() != HomeMode::Local;
         let agent = Agent {
             id,
             spec: Arc::new(draft.spec.clone()),
@@ -79,9 +80,12 @@ pub(crate) fn make(
             placement: None,
             pending: None,
             evidence: Evidence::First,
-            former: home.map(|node| (node, Generation(0))),
-            left: Timestamp(0),
+            former: home.as_ref().map(|home| (home.node, Generation(0))),
+            left: home.as_ref().map_or(Timestamp(0), |home| home.left),
             takes_any_home: false,
+            inherits: home
+                .map(|home| home.last)
+                .filter(|_| rules >= RULES_OF_DESCENT && home_follows),
             asked: None,
             before: None,
             stated: Revision(0),
@@ -93,7 +97,7 @@ pub(crate) fn make(
             revision,
         };
         cluster.next_uid += 1;
-        state.add_agent(agent, draft.node, moment);
+        state.add_agent(agent, draft.node, context.now());
     }
     cluster.revision = revision;
     state.put_cluster(cluster);

@@ -45,7 +45,7 @@ impl Apply for CreateAll {
             create_fleet::make(state, revision, at, fleet);
         }
         for (fleet, drafts) in &self.agents {
-            create_agents::make(state, context.now(), fleet, drafts)?;
+            create_agents::make(state, context, fleet, drafts)?;
         }
         Ok(Outcome::Done(revision))
     }

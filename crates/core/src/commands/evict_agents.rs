@@ -5,7 +5,7 @@
 
 use alloc::vec::Vec;
 
-use fleet_types::{AgentId, Generation, NodeId, limits::EVICTIONS_MAX};
+use fleet_types::{AgentId, Generation, NodeId, Timestamp, limits::EVICTIONS_MAX};
 
 use crate::{
     commands::{Apply, Context, Outcome},
@@ -84,6 +84,8 @@ pub(crate) fn keep(state: &mut State, id: &AgentId, now: Moment) {
     }
     let node = placement.node;
     (placement.evicting, placement.next, placement.taken_by) = (false, None, None);
+    // A host that still lacks the HOME reports the loss again.
+    placement.home_lost = Timestamp(0);
     agent.revision = now.revision;
     state.put_agent(agent);
     state.record_event(now, Some(node), Some(id.clone()), EventKind::AgentKept);

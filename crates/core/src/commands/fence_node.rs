@@ -8,13 +8,13 @@
 
 use alloc::{collections::BTreeMap, vec::Vec};
 
-use fleet_types::{AgentClass, AgentId, Epoch, NodeId};
+use fleet_types::{AgentClass, AgentId, Epoch, NodeId, Timestamp};
 
 use crate::{
     commands::{Apply, Context, Outcome},
     model::{EventKind, Evidence, HomePlan, Lifecycle, NodeStatus},
     rejection::Rejection,
-    rules::RULES_OF_HOME_COPIES,
+    rules::{RULES_OF_DESCENT, RULES_OF_HOME_COPIES, needed_if},
     state::{State, recovery::Certainty},
 };
 
@@ -35,11 +35,24 @@ pub struct FenceNode {
     pub reach: AgentClass,
     /// HOMEs with which the agents continue.
     pub homes: HomePlan,
+    /// Time until which the agents may have run; 0 under rules that cannot read this time.
+    pub left: Timestamp,
+}
+
+impl FenceNode {
+    /// Returns the time until which the agents count as having run, for a fence at the time `now`.
+    fn left(&self, now: Timestamp) -> Timestamp {
+        match self.evidence {
+            _ if self.left != Timestamp(0) => self.left,
+            Evidence::LeaseExpired { waited_ms } => Timestamp(now.0.saturating_sub(waited_ms)),
+            _ => now,
+        }
+    }
 }
 
 impl Apply for FenceNode {
     fn min_rules(&self) -> u32 {
-        self.homes.min_rules()
+        self.homes.min_rules().max(needed_if(self.left != Timestamp(0), RULES_OF_DESCENT))
     }
 
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
@@ -73,7 +86,7 @@ impl Apply for FenceNode {
         for id in lost {
             state.unplace(&id, self.evidence.clone(), now);
             if rules >= RULES_OF_HOME_COPIES {
-                state.note_left(&id, &self.evidence, now);
+                state.note_left(&id, self.left(now.at));
             }
             let deleting = state.agent(&id).is_some_and(|a| a.lifecycle == Lifecycle::Deleting);
             match moves.get(&id) {

@@ -29,11 +29,13 @@ pub(crate) mod hold_node;
 pub(crate) mod init_cluster;
 pub(crate) mod note_backup;
 pub(crate) mod place_agents;
+pub(crate) mod purge_home;
 pub(crate) mod quarantine_ports;
 pub(crate) mod register_node;
 pub(crate) mod release_ports;
 pub(crate) mod remove_node;
 pub(crate) mod report_double_run;
+pub(crate) mod report_homes_lost;
 pub(crate) mod report_parked;
 pub(crate) mod report_restarted;
 pub(crate) mod report_versions;
@@ -75,11 +77,13 @@ pub use hold_node::{HoldChange, HoldNode};
 pub use init_cluster::InitCluster;
 pub use note_backup::NoteBackup;
 pub use place_agents::PlaceAgents;
+pub use purge_home::{ConfirmPurged, PurgeHome};
 pub use quarantine_ports::QuarantinePorts;
 pub use register_node::RegisterNode;
 pub use release_ports::ReleasePorts;
 pub use remove_node::RemoveNode;
 pub use report_double_run::ReportDoubleRun;
+pub use report_homes_lost::{LostHome, ReportHomesLost};
 pub use report_parked::{Parked, ReportParked};
 pub use report_restarted::{ReportRestarted, Restarted};
 pub use report_versions::{InstalledRuntimes, ReportVersions, RunningVersion, older_versions};
@@ -173,6 +177,12 @@ pub enum Operation {
     SetNodeAddress(SetNodeAddress),
     /// Records which versions of runtimes a node has, and which ones its agents run.
     ReportVersions(ReportVersions),
+    /// Records that a node has lost the HOMEs of its agents.
+    ReportHomesLost(ReportHomesLost),
+    /// Deletes an agent, and orders all nodes to erase its files.
+    PurgeHome(PurgeHome),
+    /// Records that a node has erased the files of purged agents.
+    ConfirmPurged(ConfirmPurged),
 }
 
 impl Operation {
@@ -221,6 +231,9 @@ impl Operation {
             Self::NoteBackup(op) => op,
             Self::SetNodeAddress(op) => op,
             Self::ReportVersions(op) => op,
+            Self::ReportHomesLost(op) => op,
+            Self::PurgeHome(op) => op,
+            Self::ConfirmPurged(op) => op,
         }
     }
 }

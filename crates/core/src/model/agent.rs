@@ -154,6 +154,9 @@ pub struct Placement {
     pub placed: Timestamp,
     /// Another node, from which the host fetches the agent's HOME before the first start.
     pub home: Option<NodeId>,
+    /// Set when the node has lost the agent's HOME: the time until which the agent may have run in
+    /// that HOME. Otherwise 0.
+    pub home_lost: Timestamp,
 }
 
 impl Placement {
@@ -162,7 +165,20 @@ impl Placement {
         let (evicting, next, taken_by, parked) = (false, None, None, None);
         let restarted = Timestamp(0);
         let home = None;
-        Self { node, block, evicting, next, taken_by, parked, restarted, evidence, placed, home }
+        let home_lost = Timestamp(0);
+        Self {
+            node,
+            block,
+            evicting,
+            next,
+            taken_by,
+            parked,
+            restarted,
+            evidence,
+            placed,
+            home,
+            home_lost,
+        }
     }
 }
 
@@ -251,6 +267,8 @@ pub struct Agent {
     pub left: Timestamp,
     /// Set when an operator allowed the agent to start with any copy of its HOME.
     pub takes_any_home: bool,
+    /// The deleted agent of its name whose HOME the agent continues, on whichever node.
+    pub inherits: Option<Predecessor>,
     /// Time of its creation.
     pub created: Timestamp,
     /// Revision of its last change.
@@ -258,13 +276,31 @@ pub struct Agent {
 }
 
 impl Agent {
+    /// Returns the last HOME of an agent without a node: its own, or else the HOME that it inherits.
+    pub(crate) fn last_home(&self) -> Predecessor {
+        match self.former.filter(|(_, generation)| *generation > Generation(0)) {
+            Some((_, generation)) => Predecessor { uid: self.uid, generation },
+            None => self.inherits.unwrap_or_default(),
+        }
+    }
+
     /// Returns the node with the HOME that a deleted agent of this name left, if this new agent was
-    /// placed on another node.
+    /// placed on another node and does not inherit the HOME.
     pub fn home_left_behind(&self) -> Option<NodeId> {
         let placement = self.placement.as_ref()?;
         let (home, generation) = self.former?;
-        (generation == Generation(0) && home != placement.node).then_some(home)
+        (generation == Generation(0) && home != placement.node && self.inherits.is_none())
+            .then_some(home)
     }
+}
+
+/// Identifies the last HOME of a deleted agent. Both numbers are 0 if they are unknown.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Predecessor {
+    /// User id of the agent.
+    pub uid: u32,
+    /// Generation under which the agent last had a node.
+    pub generation: Generation,
 }
 
 /// Location of a deleted agent's HOME.
@@ -274,6 +310,17 @@ pub struct Home {
     pub agent: AgentId,
     /// Last node of the agent.
     pub node: NodeId,
+    /// Time until which the agent may have run there; 0 if that is unknown.
+    pub left: Timestamp,
+    /// The agent's last HOME.
+    pub last: Predecessor,
     /// Revision that deleted the agent.
     pub revision: Revision,
+}
+
+impl Home {
+    /// Returns the location of a HOME of which only the node is known.
+    pub fn on(agent: AgentId, node: NodeId, revision: Revision) -> Self {
+        Self { agent, node, left: Timestamp(0), last: Predecessor::default(), revision }
+    }
 }

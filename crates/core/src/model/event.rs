@@ -114,6 +114,8 @@ pub enum EventKind {
     },
     /// An operator allowed the agent to start with any copy of its HOME.
     HomeAccepted,
+    /// The node no longer has the HOME of the agent, so the agent leaves the node.
+    HomeLost,
     /// The agent got a new definition.
     AgentChanged {
         /// Cost for the agent.
@@ -218,6 +220,7 @@ impl EventKind {
             | Self::HomeLeftBehind
             | Self::HomeCopyUsed { .. }
             | Self::HomeAccepted
+            | Self::HomeLost
             | Self::AgentChanged { .. }
             | Self::ChangeStopped { .. }
             | Self::AgentRunsTwice { .. }

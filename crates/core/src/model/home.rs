@@ -1,8 +1,8 @@
 //! Rules for the HOMEs of agents that change nodes.
 
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 
-use fleet_types::{AgentId, NodeId, limits::HOME_AGE_MAX_S};
+use fleet_types::{AgentId, NodeId, Revision, limits::HOME_AGE_MAX_S};
 
 use crate::{
     model::PendingReason,
@@ -56,6 +56,19 @@ pub struct HomeSource {
     pub node: NodeId,
     /// Largest time by which this HOME is older than the newest one, in milliseconds.
     pub behind_ms: u64,
+}
+
+/// An order to erase the HOMEs, copies and earlier states of a name on all nodes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Purge {
+    /// The name.
+    pub agent: AgentId,
+    /// The order covers the files of agents with a lower uid, and so no agent that is created later.
+    pub below_uid: u32,
+    /// Nodes that have not confirmed the order yet.
+    pub nodes: BTreeSet<NodeId>,
+    /// Revision of the last change.
+    pub revision: Revision,
 }
 
 /// The leader's choice of HOMEs for agents that get their next nodes.

@@ -16,13 +16,15 @@ mod secret;
 mod spec_fields;
 mod token;
 
-pub use agent::{Agent, AgentSpec, Desired, Evidence, Home, Lifecycle, PendingReason, Placement};
+pub use agent::{
+    Agent, AgentSpec, Desired, Evidence, Home, Lifecycle, PendingReason, Placement, Predecessor,
+};
 pub use change::{Change, ChangeState, Cost, FleetDefinition};
 pub use cluster::{Cluster, MovePolicy, MoveRule, PlacementPolicy, Recovery};
 pub(crate) use event::EventGroup;
 pub use event::{Cause, Event, EventKind, RoleCause};
 pub use fleet::{Fleet, Wants};
-pub use home::{HomeMode, HomePlan, HomePolicy, HomeSource};
+pub use home::{HomeMode, HomePlan, HomePolicy, HomeSource, Purge};
 pub use node::{
     Drain, Hold, Node, NodeAddress, NodeReport, NodeStatus, Quarantine, QuarantineCause, Role,
     Schedulable, accepts_agents,
@@ -58,6 +60,8 @@ pub enum Key {
     Home(AgentId),
     /// A secret, by its fleet and its name.
     Secret(FleetName, SecretName),
+    /// An order to erase the files of a name.
+    Purge(AgentId),
 }
 
 /// A record of any type, which is the unit of storage and of snapshots.
@@ -86,6 +90,8 @@ pub enum Record {
     Home(Home),
     /// A secret.
     Secret(Secret),
+    /// An order to erase the files of a name.
+    Purge(Purge),
 }
 
 impl Record {
@@ -100,6 +106,7 @@ impl Record {
             Self::Request(request) => Key::Request(request.id.clone()),
             Self::Quarantine(quarantine) => Key::Quarantine(quarantine.node, quarantine.block.base),
             Self::Event(event) => Key::Event(event.serial),
+            Self::Purge(purge) => Key::Purge(purge.agent.clone()),
             Self::Home(home) => Key::Home(home.agent.clone()),
             Self::Secret(secret) => Key::Secret(secret.fleet.clone(), secret.name.clone()),
         }

@@ -32,12 +32,13 @@ pub fn fence(
     homes: Option<KnownAt<'_>>,
 ) -> FenceNode {
     let paused = !is_failover_allowed(state, silent);
+    let left = homes.map_or(Timestamp(0), |known| known.left);
     let (moves, homes) = match homes {
         _ if paused => (Vec::new(), HomePlan::default()),
         None => (replacements(state, node, reach), HomePlan::default()),
         Some(homes) => continue_elsewhere(state, node, reach, &evidence, homes),
     };
-    FenceNode { node, epoch, evidence, moves, paused, reach, homes }
+    FenceNode { node, epoch, evidence, moves, paused, reach, homes, left }
 }
 
 /// The known HOMEs, with the time until which the agents of a lost node may have run.

@@ -10,16 +10,22 @@
 //! with the newest copy, if the copy lacks no more than the owner allows. Otherwise the agent waits
 //! and says why, until its node returns or an operator accepts the copy.
 //!
+//! A new agent inherits the newest state of its name in the same way, from a deleted agent or from
+//! an earlier cluster.
+//!
 //! Example: an agent ran on node 1 until 12:00:00, and node 2 has a copy of 11:59:57. The copy is 3
 //! seconds behind, so the agent continues on node 2. If the copy were of 11:50:00, the agent would
 //! wait, because by default a copy may be 60 seconds behind.
 
 use alloc::{collections::BTreeMap, vec, vec::Vec};
 
-use fleet_types::{AgentId, Generation, NodeId, Timestamp};
+use fleet_types::{AgentId, Generation, NodeId, Owner, Timestamp};
 
 use crate::{
-    model::{Agent, Evidence, HomeMode, HomeSource, NodeStatus, PendingReason},
+    model::{
+        Agent, Evidence, HomeMode, HomePolicy, HomeSource, Node, NodeStatus, PendingReason,
+        Predecessor,
+    },
     state::State,
 };
 
@@ -28,7 +34,9 @@ use crate::{
 pub struct KnownHome {
     /// The node.
     pub node: NodeId,
-    /// Generation under which the agent last used the HOME.
+    /// The agent that used the HOME last.
+    pub owner: Owner,
+    /// Generation under which that agent last used the HOME.
     pub generation: Generation,
     /// Set for a copy, and not set for a HOME in which the agent ran.
     pub is_copy: bool,
@@ -78,24 +86,109 @@ impl<'a> Departure<'a> {
     }
 }
 
+/// The loss that an agent may suffer without a question to its operator.
+#[derive(Clone, Copy)]
+struct Allowance {
+    policy: HomePolicy,
+    /// Time until which the newest HOME may have changed.
+    left: Timestamp,
+    /// Set when an operator has accepted any loss.
+    is_accepted: bool,
+}
+
+impl Allowance {
+    fn allows(self, lost_ms: u64) -> bool {
+        let follows = self.policy.mode() == HomeMode::Follow;
+        self.is_accepted || follows && lost_ms <= self.policy.age_max_ms()
+    }
+
+    /// Continues with the best of some states that may all lack the latest changes.
+    fn choose(self, known: &[&KnownHome]) -> Option<Choice> {
+        let (best, current) = best(known)?;
+        let behind_ms = self.left.0.saturating_sub(current.0).max(1);
+        Some(match self.allows(behind_ms) {
+            true => Choice::From(vec![HomeSource { node: best.node, behind_ms }]),
+            false => Choice::Wait(PendingReason::HomeOld),
+        })
+    }
+}
+
+fn is_up(state: &State, node: NodeId) -> bool {
+    state.nodes().get(&node).is_some_and(|node| node.status == NodeStatus::Active)
+}
+
+/// Returns the newest of some states, and the latest time at which that state is known to have
+/// been current; 0 if no copy tells such a time.
+fn best<'a>(known: &[&'a KnownHome]) -> Option<(&'a KnownHome, Timestamp)> {
+    let standing = |home: &KnownHome| (home.owner, home.generation);
+    // A HOME has everything that the copies of its generation have.
+    let best = *known.iter().max_by_key(|home| (standing(home), !home.is_copy, home.current))?;
+    let copies = known.iter().filter(|home| home.is_copy && standing(home) == standing(best));
+    Some((best, copies.map(|copy| copy.current).max().unwrap_or(Timestamp(0))))
+}
+
 impl Homes {
+    /// Returns the states of a name on live nodes, without those on the node that is `lost` now.
+    fn reachable(&self, state: &State, id: &AgentId, lost: Option<NodeId>) -> Vec<&KnownHome> {
+        let known = self.known.get(id).into_iter().flatten();
+        known.filter(|home| is_up(state, home.node) && lost != Some(home.node)).collect()
+    }
+
+    /// Returns the node with the newest state for a waiting agent, and the time at which that state
+    /// is known to have been current; 0 if that time is unknown.
+    pub fn best_for(&self, state: &State, id: &AgentId) -> Option<(NodeId, Timestamp)> {
+        best(&self.reachable(state, id, None)).map(|(home, current)| (home.node, current))
+    }
+
+    /// Returns whether an agent that is created `now` may start on `node` at once, because its name
+    /// has no state or because that node has the newest state.
+    ///
+    /// The leader creates any other agent without a node, and then chooses a HOME for the agent.
+    pub fn may_begin_on(
+        &self,
+        state: &State,
+        id: &AgentId,
+        policy: HomePolicy,
+        node: NodeId,
+        now: Timestamp,
+    ) -> bool {
+        let former = state.deleted_home(id).map(|home| (home.node, home.last));
+        let allowance = Allowance { policy, left: now, is_accepted: false };
+        match self.inherit(state, id, former, None, allowance) {
+            Choice::Any => true,
+            Choice::From(sources) => sources == [HomeSource { node, behind_ms: 0 }],
+            Choice::Wait(_) | Choice::Later => false,
+        }
+    }
+
     /// Returns the HOMEs with which an agent may continue.
     pub(crate) fn choose(&self, state: &State, agent: &Agent, from: Departure<'_>) -> Choice {
         let policy = agent.spec.wants.home;
-        let Some((_, generation)) = from.former.filter(|(_, it)| *it > Generation(0)) else {
-            return Choice::Any;
+        let allowance = Allowance { policy, left: from.left, is_accepted: agent.takes_any_home };
+        let Some((former, generation)) = from.former.filter(|(_, it)| *it > Generation(0)) else {
+            // An earlier agent of this name had ended when this agent was created.
+            let left = if from.left == Timestamp(0) { agent.created } else { from.left };
+            let former = from.former.map(|(node, _)| (node, agent.inherits.unwrap_or_default()));
+            return self.inherit(
+                state,
+                &agent.id,
+                former,
+                from.lost,
+                Allowance { left, ..allowance },
+            );
         };
         // An earlier release did not record when the agent left, and made no copies.
         if policy.mode() == HomeMode::Local || from.left == Timestamp(0) {
             return Choice::Any;
         }
-        let is_up = |id| {
-            let node = state.nodes().get(&id).filter(|node| node.status == NodeStatus::Active);
-            node.is_some() && from.lost != Some(id)
+        let known = self.reachable(state, &agent.id, from.lost);
+        // A node that has lost the HOME does not know whether the agent ran after a final copy.
+        let has_home = |home: &&KnownHome| {
+            home.node == former && !home.is_copy && home.generation >= generation
         };
-        let known = self.known.get(&agent.id).into_iter().flatten();
-        let known: Vec<&KnownHome> = known.filter(|home| is_up(home.node)).collect();
-        let newest = newest(&known, generation, *from.evidence == Evidence::ConfirmedEmpty);
+        let is_lost = is_up(state, former) && self.is_complete && !known.iter().any(has_home);
+        let has_stopped = *from.evidence == Evidence::ConfirmedEmpty && !is_lost;
+        let newest = newest(&known, generation, has_stopped);
         // After a recovery, the agent may have run where the state does not know of it. A node that
         // has not reported yet can then have a newer HOME.
         let is_certain = agent.generation == generation || self.is_complete;
@@ -105,21 +198,53 @@ impl Homes {
         if !self.is_complete {
             return Choice::Later;
         }
-        let follows = policy.mode() == HomeMode::Follow;
-        let copies = known.into_iter().filter(|home| home.is_copy);
-        let Some(copy) = copies.max_by_key(|copy| (copy.generation, copy.current)) else {
+        allowance.choose(&known).unwrap_or_else(|| {
             // A HOME that is younger than the allowed age of a copy may be lost as a whole.
-            let age_ms = from.left.0.saturating_sub(agent.created.0);
-            let is_young = follows && age_ms <= policy.age_max_ms();
-            let may_start = is_young || agent.takes_any_home;
-            return if may_start { Choice::Any } else { Choice::Wait(PendingReason::HomeAway) };
-        };
-        let behind_ms = from.left.0.saturating_sub(copy.current.0).max(1);
-        let is_recent = follows && behind_ms <= policy.age_max_ms();
-        if is_recent || agent.takes_any_home {
-            return Choice::From(vec![HomeSource { node: copy.node, behind_ms }]);
+            let created = if agent.inherits.is_some() { Timestamp(0) } else { agent.created };
+            match allowance.allows(from.left.0.saturating_sub(created.0)) {
+                true => Choice::Any,
+                false => Choice::Wait(PendingReason::HomeAway),
+            }
+        })
+    }
+
+    /// Returns the HOMEs with which an agent may begin that has never had a node. `former` is the
+    /// last node and HOME of a deleted agent of the same name.
+    fn inherit(
+        &self,
+        state: &State,
+        id: &AgentId,
+        former: Option<(NodeId, Predecessor)>,
+        lost: Option<NodeId>,
+        allowance: Allowance,
+    ) -> Choice {
+        let known = self.reachable(state, id, lost);
+        if allowance.policy.mode() == HomeMode::Local || known.is_empty() && former.is_none() {
+            return Choice::Any;
         }
-        Choice::Wait(PendingReason::HomeOld)
+        if !self.is_complete {
+            return Choice::Later;
+        }
+        let is_down = |node: &Node| node.status == NodeStatus::Fenced || lost == Some(node.id);
+        let are_all_up = !state.nodes().values().any(is_down);
+        let is_newest = |home: &KnownHome| match former {
+            // An earlier release noted only the node.
+            Some((node, Predecessor { uid: 0, .. })) => home.node == node,
+            Some((_, last)) => {
+                (home.owner, home.generation) >= (Owner::Deleted(last.uid), last.generation)
+            }
+            // Nobody knows where the name ran last, so any node that is down may have more.
+            None => are_all_up,
+        };
+        if let Some((home, _)) = best(&known).filter(|(home, _)| !home.is_copy && is_newest(home)) {
+            return Choice::From(vec![HomeSource { node: home.node, behind_ms: 0 }]);
+        }
+        // The deleted agent left nothing if all nodes are up and have nothing.
+        let without_state = match are_all_up || allowance.is_accepted {
+            true => Choice::Any,
+            false => Choice::Wait(PendingReason::HomeAway),
+        };
+        allowance.choose(&known).unwrap_or(without_state)
     }
 }
 
@@ -130,11 +255,20 @@ impl Homes {
 /// agent ran last.
 fn newest(known: &[&KnownHome], generation: Generation, has_stopped: bool) -> Vec<HomeSource> {
     let lacks_nothing = |home: &&&KnownHome| {
-        home.generation >= generation && (!home.is_copy || home.is_final && has_stopped)
+        let is_last = home.owner == Owner::Present && home.generation >= generation;
+        is_last && (!home.is_copy || home.is_final && has_stopped)
     };
     let mut newest: Vec<&KnownHome> = known.iter().filter(lacks_nothing).copied().collect();
     let latest = newest.iter().map(|home| home.generation).max();
     newest.retain(|home| Some(home.generation) == latest);
     newest.sort_by_key(|home| home.is_copy);
     newest.into_iter().map(|home| HomeSource { node: home.node, behind_ms: 0 }).collect()
+}
+
+/// Returns the names whose newest HOME is on a node without agents: those of agents that have left
+/// the node and have no other node yet, and those of deleted agents.
+pub fn homes_only_on(state: &State, node: NodeId) -> Vec<AgentId> {
+    let waiting = state.unplaced().filter(|id| state.home_of(id) == Some(node));
+    let deleted = state.homes().filter(|home| home.node == node).map(|home| &home.agent);
+    waiting.chain(deleted).cloned().collect()
 }

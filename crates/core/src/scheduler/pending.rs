@@ -99,7 +99,8 @@ fn find(
     Some((planner.choose(fleet, spec)?, source))
 }
 
-fn waits_for_home(agent: &Agent) -> bool {
+/// Returns whether an agent waits because no node has a HOME with which the agent may start.
+pub fn waits_for_home(agent: &Agent) -> bool {
     matches!(agent.pending, Some(PendingReason::HomeOld | PendingReason::HomeAway))
 }
 

@@ -3,10 +3,10 @@
 //! The leader knows which nodes have copies, and the command names the leader's choice. `apply`
 //! records that choice, so that replicas need not know the copies.
 
-use fleet_types::{AgentId, Timestamp};
+use fleet_types::{AgentId, Generation, NodeId, Timestamp};
 
 use crate::{
-    model::{EventKind, Evidence, HomeSource, PendingReason},
+    model::{EventKind, HomeSource, PendingReason},
     state::{Moment, State},
 };
 
@@ -39,13 +39,17 @@ impl State {
         self.record_event(now, None, Some(id.clone()), EventKind::AgentPending { reason });
     }
 
+    /// Gives an agent its earlier previous placement back, because it never ran on its last node.
+    pub(crate) fn keep_former(&mut self, id: &AgentId, former: Option<(NodeId, Generation)>) {
+        if let Some(agent) = self.tables.agents.get_mut(id) {
+            agent.former = former;
+        }
+    }
+
     /// Records until when an agent may have run on the node that it just lost.
-    pub(crate) fn note_left(&mut self, id: &AgentId, evidence: &Evidence, now: Moment) {
-        let Some(agent) = self.tables.agents.get_mut(id) else { return };
-        let waited_ms = match evidence {
-            Evidence::LeaseExpired { waited_ms } => *waited_ms,
-            _ => 0,
-        };
-        agent.left = Timestamp(now.at.0.saturating_sub(waited_ms));
+    pub(crate) fn note_left(&mut self, id: &AgentId, left: Timestamp) {
+        if let Some(agent) = self.tables.agents.get_mut(id) {
+            agent.left = left;
+        }
     }
 }

@@ -7,25 +7,30 @@
 
 use alloc::vec::Vec;
 
-use fleet_types::{AgentId, NodeId, Revision, limits::HOMES_REMEMBERED_MAX};
+use fleet_types::{AgentId, NodeId, limits::HOMES_REMEMBERED_MAX};
 
 use crate::{model::Home, state::State};
 
 impl State {
     /// Stores the location of a HOME whose agent is being deleted, and replaces an older location
     /// of the same name.
-    pub(super) fn keep_home(&mut self, agent: AgentId, node: NodeId, revision: Revision) {
-        self.take_home(&agent);
-        self.homes_by_age.insert((revision, agent.clone()));
-        self.tables.homes.insert(agent.clone(), Home { agent, node, revision });
+    pub(super) fn keep_home(&mut self, home: Home) {
+        self.take_home(&home.agent);
+        self.homes_by_age.insert((home.revision, home.agent.clone()));
+        self.tables.homes.insert(home.agent.clone(), home);
         self.forget_old_homes();
     }
 
-    /// Forgets the location of a deleted agent's HOME, and returns the node.
-    pub(crate) fn take_home(&mut self, agent: &AgentId) -> Option<NodeId> {
+    /// Forgets the location of a deleted agent's HOME, and returns the location.
+    pub(crate) fn take_home(&mut self, agent: &AgentId) -> Option<Home> {
         let home = self.tables.homes.remove(agent)?;
-        self.homes_by_age.remove(&(home.revision, home.agent));
-        Some(home.node)
+        self.homes_by_age.remove(&(home.revision, home.agent.clone()));
+        Some(home)
+    }
+
+    /// Returns the location of the HOME that a deleted agent of this name left.
+    pub fn deleted_home(&self, agent: &AgentId) -> Option<&Home> {
+        self.tables.homes.get(agent)
     }
 
     /// Forgets the oldest locations beyond the limit.
@@ -48,21 +53,24 @@ impl State {
 
 #[cfg(test)]
 mod tests {
+    use fleet_types::Revision;
+
     use super::*;
     use crate::model::Key;
 
     #[test]
     fn beyond_the_limit_the_oldest_home_is_forgotten() {
         let agent = |n: usize| format!("f/a{n}").parse::<AgentId>().unwrap();
+        let home = |n, revision| Home::on(agent(n), NodeId(1), Revision(revision));
         let mut state = State::default();
         for n in 0..HOMES_REMEMBERED_MAX {
-            state.keep_home(agent(n), NodeId(1), Revision(10 + n as u64 / 3));
+            state.keep_home(home(n, 10 + n as u64 / 3));
         }
-        state.keep_home(agent(0), NodeId(1), Revision(1 << 40));
+        state.keep_home(home(0, 1 << 40));
         let most = HOMES_REMEMBERED_MAX;
         assert_eq!(state.homes().len(), most, "the location replaces its older record");
         state.take_changed();
-        state.keep_home(agent(most), NodeId(1), Revision(1 << 40));
+        state.keep_home(home(most, 1 << 40));
         assert_eq!(state.take_changed(), [1, most].map(agent).map(Key::Home).into());
         assert_eq!((state.homes().len(), state.homes_by_age.len()), (most, most));
         assert_eq!(state.home_of(&agent(1)), None);

@@ -18,6 +18,7 @@ pub mod headroom;
 pub(crate) mod home_source;
 pub(crate) mod homes;
 pub mod placing;
+mod purges;
 pub(crate) mod quarantine;
 pub(crate) mod quorum;
 pub mod recovery;
@@ -44,7 +45,7 @@ use crate::{
         NodeStatus, PendingReason, PlacementPolicy, Record, RequestRecord,
     },
     rejection::Rejection,
-    rules::{RULES, RULES_OF_HOMES},
+    rules::{RULES, RULES_OF_DESCENT, RULES_OF_HOMES},
     state::tables::Tables,
 };
 
@@ -307,6 +308,7 @@ impl State {
             self.forget_quarantine(id, base);
         }
         self.forget_homes_on(id);
+        self.forget_purges_on(id);
     }
 
     pub(crate) fn put_fleet(&mut self, fleet: Fleet) {
@@ -374,9 +376,15 @@ impl State {
         self.index.unplaced.remove(id);
         if let Some(agent) = self.tables.agents.remove(id) {
             self.index.remove_agent(&id.fleet, &agent.spec);
-            let home = agent.former.filter(|_| rules >= RULES_OF_HOMES);
+            let home =
+                agent.former.filter(|_| rules >= RULES_OF_HOMES && !self.is_purged(id, agent.uid));
             if let Some((node, _)) = home.filter(|(node, _)| self.tables.nodes.contains_key(node)) {
-                self.keep_home(id.clone(), node, now.revision);
+                let mut home = Home::on(id.clone(), node, now.revision);
+                if rules >= RULES_OF_DESCENT {
+                    home.left = agent.left;
+                    home.last = agent.last_home();
+                }
+                self.keep_home(home);
             }
             self.record_event(now, None, Some(id.clone()), EventKind::AgentDeleted);
         }

@@ -130,7 +130,7 @@ fn left_behind(agent: &Agent, how: &Circumstances) -> Vec<Record> {
     let mut left =
         Vec::from([Record::Quarantine(Quarantine { node, block, cause, since, revision })]);
     if agent.lifecycle == Lifecycle::Deleting {
-        left.push(Record::Home(Home { agent: agent.id.clone(), node, revision }));
+        left.push(Record::Home(Home::on(agent.id.clone(), node, revision)));
     }
     left
 }
@@ -165,6 +165,10 @@ pub fn recovered(before: &State, how: &Circumstances) -> State {
             }
             Record::Quarantine(kept) if is_lost(&kept.node) => {}
             Record::Home(home) if is_lost(&home.node) => {}
+            Record::Purge(mut purge) => {
+                purge.nodes.retain(|node| !is_lost(node));
+                records.extend((!purge.nodes.is_empty()).then_some(Record::Purge(purge)));
+            }
             // These records stay as they are. A new kind that names a node needs an arm above.
             Record::Fleet(_)
             | Record::Token(_)

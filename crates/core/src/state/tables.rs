@@ -9,7 +9,7 @@ use fleet_types::{AgentId, FleetName, NodeId, RequestId, SecretName, TokenId};
 
 use crate::{
     model::{
-        Agent, Cluster, Event, Fleet, Home, JoinToken, Key, Node, Quarantine, Record,
+        Agent, Cluster, Event, Fleet, Home, JoinToken, Key, Node, Purge, Quarantine, Record,
         RequestRecord, Secret,
     },
     state::table::Table,
@@ -29,6 +29,7 @@ pub(super) struct Tables {
     pub(super) events: Table<u64, Box<Event>>,
     pub(super) homes: Table<AgentId, Home>,
     pub(super) secrets: Table<(FleetName, SecretName), Secret>,
+    pub(super) purges: Table<AgentId, Purge>,
 }
 
 impl Tables {
@@ -44,6 +45,7 @@ impl Tables {
         let mut events = Vec::new();
         let mut homes = Vec::new();
         let mut secrets = Vec::new();
+        let mut purges = Vec::new();
         for record in records {
             match record {
                 Record::Cluster(it) => cluster.push(((), it)),
@@ -56,6 +58,7 @@ impl Tables {
                 Record::Event(it) => events.push((it.serial, it)),
                 Record::Home(it) => homes.push((it.agent.clone(), it)),
                 Record::Secret(it) => secrets.push(((it.fleet.clone(), it.name.clone()), it)),
+                Record::Purge(it) => purges.push((it.agent.clone(), it)),
             }
         }
         Self {
@@ -69,6 +72,7 @@ impl Tables {
             events: Table::restore(events),
             homes: Table::restore(homes),
             secrets: Table::restore(secrets),
+            purges: Table::restore(purges),
         }
     }
 
@@ -85,6 +89,7 @@ impl Tables {
             events: _,
             homes,
             secrets,
+            purges,
         } = self;
         core::iter::empty()
             .chain(cluster.values().cloned().map(Record::Cluster))
@@ -96,6 +101,7 @@ impl Tables {
             .chain(quarantine.values().cloned().map(Record::Quarantine))
             .chain(homes.values().cloned().map(Record::Home))
             .chain(secrets.values().cloned().map(Record::Secret))
+            .chain(purges.values().cloned().map(Record::Purge))
     }
 
     /// Returns the record with this key.
@@ -112,6 +118,7 @@ impl Tables {
             }
             Key::Event(serial) => self.events.get(serial).cloned().map(Record::Event),
             Key::Home(agent) => self.homes.get(agent).cloned().map(Record::Home),
+            Key::Purge(agent) => self.purges.get(agent).cloned().map(Record::Purge),
             Key::Secret(fleet, name) => {
                 self.secrets.get(&(fleet.clone(), name.clone())).cloned().map(Record::Secret)
             }
@@ -131,6 +138,7 @@ impl Tables {
             events,
             homes,
             secrets,
+            purges,
         } = self;
         let mut keys = Vec::new();
         keys.extend(cluster.take_changed().map(|()| Key::Cluster));
@@ -143,6 +151,7 @@ impl Tables {
         keys.extend(events.take_changed().map(Key::Event));
         keys.extend(homes.take_changed().map(Key::Home));
         keys.extend(secrets.take_changed().map(|(fleet, name)| Key::Secret(fleet, name)));
+        keys.extend(purges.take_changed().map(Key::Purge));
         keys.into_iter().collect()
     }
 }

@@ -107,7 +107,14 @@ fn an_agent_without_free_ports_on_its_node_moves() {
     apply(&mut state, 2_002, &command(taken)).unwrap();
     let placement = state.agents()[&id].placement.clone().unwrap();
     assert!(placement.node == node && placement.evicting, "it may run by now");
-    let stopped = ConfirmStopped { agent: id, generation, node, epoch, next: Some(nodes[0]) };
+    let stopped = ConfirmStopped {
+        agent: id,
+        generation,
+        node,
+        epoch,
+        next: Some(nodes[0]),
+        has_not_arrived: false,
+    };
     apply(&mut state, 2_003, &command(Operation::ConfirmStopped(stopped))).unwrap();
     let causes: Vec<_> = state.quarantined(node).map(|kept| kept.cause.clone()).collect();
     assert_eq!(causes, [QuarantineCause::Foreign("pid 7".into())], "who listens is not forgotten");
@@ -213,7 +220,14 @@ fn room_is_reserved_for_a_moving_agent() {
     assert_eq!(next, Some(nodes[0]));
     let (agent, generation) = (agent.id.clone(), agent.generation);
     let (node, epoch) = (nodes[1], state.nodes()[&nodes[1]].epoch);
-    let stopped = ConfirmStopped { agent: agent.clone(), generation, node, epoch, next };
+    let stopped = ConfirmStopped {
+        agent: agent.clone(),
+        generation,
+        node,
+        epoch,
+        next,
+        has_not_arrived: false,
+    };
     apply(&mut state, 2_103, &command(Operation::ConfirmStopped(stopped))).unwrap();
     assert_eq!(state.agents()[&agent].placement.as_ref().map(|p| p.node), next);
     assert_eq!(why(&state, "b"), Some(PendingReason::NoPorts));
@@ -248,7 +262,8 @@ fn a_drain_keeps_its_pace_and_forces_no_agent_out_early() {
         assert_eq!(drain::drains(&state, Timestamp(1), &rebalance::Arriving::new()), []);
         for Eviction { agent, generation, to: next } in evict.agents {
             let epoch = state.nodes()[&node].epoch;
-            let stopped = ConfirmStopped { agent, generation, node, epoch, next };
+            let stopped =
+                ConfirmStopped { agent, generation, node, epoch, next, has_not_arrived: false };
             apply(&mut state, 2_102, &command(Operation::ConfirmStopped(stopped))).unwrap();
             moved += 1;
         }
@@ -278,7 +293,8 @@ fn freed_ports_stay_blocked_until_their_node_releases_them() {
     apply(&mut state, 2_001, &command(Operation::DeleteAgent(delete))).unwrap();
     let epoch = state.nodes()[&node].epoch;
     let generation = fleet_types::Generation(1);
-    let stopped = ConfirmStopped { agent: id, generation, node, epoch, next: None };
+    let stopped =
+        ConfirmStopped { agent: id, generation, node, epoch, next: None, has_not_arrived: false };
     apply(&mut state, 2_002, &command(Operation::ConfirmStopped(stopped))).unwrap();
     assert_eq!(Planner::new(&state).choose(&fleet(0), &whole), None);
     assert_eq!(state.room(node).unwrap().load(), 0, "nobody owns them");

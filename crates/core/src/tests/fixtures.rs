@@ -149,7 +149,7 @@ pub(crate) fn stopped(state: &mut State, agent: &AgentId, next: Option<NodeId>) 
     let of = &state.agents()[agent];
     let (node, generation) = (of.placement.as_ref().unwrap().node, of.generation);
     let (agent, epoch) = (agent.clone(), state.nodes()[&node].epoch);
-    let stopped = ConfirmStopped { agent, generation, node, epoch, next };
+    let stopped = ConfirmStopped { agent, generation, node, epoch, next, has_not_arrived: false };
     apply(state, 3_002, &command(Operation::ConfirmStopped(stopped))).unwrap();
 }
 

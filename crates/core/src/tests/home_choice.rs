@@ -1,6 +1,6 @@
 //! An agent continues with its newest HOME, or says why it waits.
 
-use fleet_types::{AgentClass, AgentId, Generation, NodeId, Timestamp};
+use fleet_types::{AgentClass, AgentId, Generation, NodeId, Owner, Timestamp};
 
 use crate::{
     model::EventKind,
@@ -43,7 +43,7 @@ fn with_agent(home: HomePolicy) -> (State, Vec<NodeId>) {
 fn copy(node: NodeId, generation: u64, behind_ms: u64) -> KnownHome {
     let current = Timestamp(LEFT.0 - behind_ms);
     let generation = Generation(generation);
-    KnownHome { node, generation, is_copy: true, is_final: false, current }
+    KnownHome { node, owner: Owner::Present, generation, is_copy: true, is_final: false, current }
 }
 
 fn homes(known: Vec<KnownHome>) -> Homes {
@@ -143,6 +143,10 @@ fn an_agent_that_wants_its_exact_home_takes_only_final_copies() {
     assert_eq!(placed(&lost), None, "it may have been started again since that copy");
     stop_for_move(&mut state);
     stopped(&mut state, &id(), None);
+    let epoch = state.nodes()[&nodes[0]].epoch;
+    let evidence = Evidence::LeaseExpired { waited_ms: 6_000 };
+    let fence = failover::fence(&state, nodes[0], epoch, evidence, AgentClass::Strict, 0, None);
+    apply(&mut state, 3_000, &command(Operation::FenceNode(fence))).unwrap();
     place(&mut state, &homes(vec![last]));
     assert_eq!(placed(&state), Some((nodes[1], None)));
 }
@@ -172,5 +176,96 @@ fn the_leader_waits_until_all_nodes_have_reported() {
     assert_eq!(pending::place(&state, Some(&unheard), 10, false).moves, []);
     let heard = Homes { is_complete: true, ..unheard };
     place(&mut state, &heard);
+    assert_eq!(placed(&state), Some((nodes[1], None)));
+}
+
+#[test]
+fn an_agent_whose_node_lost_its_home_gets_a_copy_or_waits() {
+    let (mut state, nodes) = with_agent(follow());
+    let agents = vec![LostHome { agent: id(), generation: Generation(1), left: LEFT }];
+    let report = ReportHomesLost { node: nodes[0], epoch: state.nodes()[&nodes[0]].epoch, agents };
+    apply(&mut state, 2_000, &command(Operation::ReportHomesLost(report))).unwrap();
+    assert_eq!(placed(&state), Some((nodes[0], None)), "its host must confirm the stop first");
+    stopped(&mut state, &id(), Some(nodes[2]));
+    assert_eq!((placed(&state), state.agent(&id()).unwrap().left), (None, LEFT));
+
+    let stale = KnownHome { is_final: true, ..copy(nodes[1], 1, 90_000) };
+    for known in [vec![], vec![stale]] {
+        place(&mut state, &homes(known));
+        assert_eq!(placed(&state), None);
+    }
+    place(&mut state, &homes(vec![copy(nodes[1], 1, 3_000)]));
+    assert_eq!(placed(&state), Some((nodes[1], None)));
+}
+
+/// Deletes the agent at [`LEFT`], and creates its name again without a node.
+fn create_again(state: &mut State, home: HomePolicy) {
+    let at_left = |operation| Command { at: LEFT, request: None, operation };
+    let agent = state.agent(&id()).unwrap().clone();
+    let node = agent.placement.unwrap().node;
+    let epoch = state.nodes()[&node].epoch;
+    let stop = ConfirmStopped {
+        agent: id(),
+        generation: agent.generation,
+        node,
+        epoch,
+        next: None,
+        has_not_arrived: false,
+    };
+    apply(state, 2_000, &at_left(Operation::DeleteAgent(DeleteAgent { agent: id() }))).unwrap();
+    apply(state, 2_001, &at_left(Operation::ConfirmStopped(stop))).unwrap();
+    let mut spec = asking(Ask { ..PLAIN });
+    spec.wants.home = home;
+    create(state, 2_002, fleet(0), "a", None, spec, Admission::Overcommit).unwrap();
+}
+
+fn of_deleted(home: KnownHome) -> KnownHome {
+    let first_uid = with_agent(follow()).0.agent(&id()).unwrap().uid;
+    KnownHome { owner: Owner::Deleted(first_uid), ..home }
+}
+
+#[test]
+fn a_name_that_is_created_again_continues_with_its_newest_state() {
+    let (mut state, nodes) = with_agent(follow());
+    for next in [nodes[1], nodes[0]] {
+        stop_for_move(&mut state);
+        stopped(&mut state, &id(), Some(next));
+    }
+    create_again(&mut state, follow());
+    let close = SetSchedulable { node: nodes[0], schedulable: Schedulable::Cordoned, drain: None };
+    apply(&mut state, 2_100, &command(Operation::SetSchedulable(close))).unwrap();
+    let home = of_deleted(KnownHome { is_copy: false, ..copy(nodes[0], 3, 0) });
+    let stale = of_deleted(KnownHome { is_copy: false, ..copy(nodes[1], 2, 0) });
+    let kept = of_deleted(copy(nodes[2], 3, 3_000));
+    for (known, source) in [(vec![home, stale, kept], nodes[0]), (vec![stale, kept], nodes[2])] {
+        let plan = pending::place(&state, Some(&homes(known)), 10, false).homes;
+        assert_eq!(plan.sources[&id()].node, source);
+    }
+    let plan = pending::place(&state, Some(&homes(vec![stale])), 10, false).homes;
+    assert_eq!(plan.waiting[&id()], PendingReason::HomeOld, "an earlier stay has no known age");
+}
+
+#[test]
+fn a_young_heir_does_not_start_empty() {
+    let young = HomePolicy { mode: None, age_max_s: 900 };
+    let (mut state, nodes) = with_agent(young);
+    create_again(&mut state, young);
+    place(
+        &mut state,
+        &homes(vec![of_deleted(KnownHome { is_copy: false, ..copy(nodes[0], 1, 0) })]),
+    );
+    assert_eq!(placed(&state), Some((nodes[0], None)));
+    let mut with_copy = state.clone();
+    lose(&mut with_copy, &homes(vec![of_deleted(copy(nodes[1], 4, 3_000))]));
+    assert_eq!(placed(&with_copy), Some((nodes[1], None)));
+    lose(&mut state, &homes(vec![]));
+    assert_eq!(placed(&state), None);
+}
+
+#[test]
+fn a_state_of_an_earlier_cluster_never_beats_a_state_of_this_cluster() {
+    let (mut state, nodes) = with_agent(follow());
+    let old = KnownHome { owner: Owner::OtherCluster(9), is_copy: false, ..copy(nodes[2], 3, 0) };
+    lose(&mut state, &homes(vec![old, copy(nodes[1], 1, 2_000)]));
     assert_eq!(placed(&state), Some((nodes[1], None)));
 }

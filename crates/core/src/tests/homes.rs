@@ -23,7 +23,8 @@ fn delete_by(rules: u32, state: &mut State, name: &str) {
     let Some(agent) = state.agent(&id(name)) else { return };
     let (node, generation) = (agent.placement.as_ref().unwrap().node, agent.generation);
     let (agent, epoch) = (id(name), state.nodes()[&node].epoch);
-    let stopped = ConfirmStopped { agent, generation, node, epoch, next: None };
+    let stopped =
+        ConfirmStopped { agent, generation, node, epoch, next: None, has_not_arrived: false };
     apply_by(rules, state, 3_001, &command(Operation::ConfirmStopped(stopped))).unwrap();
 }
 
@@ -101,6 +102,12 @@ fn a_recreated_fleet_in_another_order_finds_its_homes() {
 #[test]
 fn a_home_on_an_ineligible_node_stays_with_an_event() {
     let (mut state, nodes) = cluster(&[SIZE, SIZE, Size { rack: 1, ..SIZE }]);
+    // Any other HOME follows the new agent.
+    let asking = |ask| {
+        let mut spec = asking(ask);
+        spec.wants.home.mode = Some(HomeMode::Local);
+        spec
+    };
     let spec = asking(Ask { memory: 16, ..PLAIN });
     let home = |state: &mut State, name: &str| {
         let (to, spec) = (Some(nodes[0]), spec.clone());

@@ -345,6 +345,7 @@ fn agents_of_many_lost_nodes_wait_and_return_to_their_nodes() {
         paused: false,
         reach,
         homes: HomePlan::default(),
+        left: fleet_types::Timestamp(0),
     };
     apply(&mut dead, 2_001, &command(Operation::FenceNode(fence))).unwrap();
     assert_eq!(dead.unplaced().count(), 0, "an operator's word moves them");

@@ -47,7 +47,8 @@ fn place(state: &mut State, homes: Option<&Homes>) -> Vec<String> {
 fn fence(state: &mut State, node: NodeId, reach: AgentClass, evidence: Evidence) {
     let (moves, homes) = (Vec::new(), HomePlan::default());
     let epoch = state.nodes()[&node].epoch;
-    let fence = FenceNode { node, epoch, evidence, moves, paused: false, reach, homes };
+    let fence =
+        FenceNode { node, epoch, evidence, moves, paused: false, reach, homes, left: Timestamp(0) };
     apply(state, 3_000_001, &command(Operation::FenceNode(fence))).unwrap();
 }
 
@@ -99,6 +100,7 @@ fn an_agent_continues_with_the_home_that_the_state_does_not_know_of() {
         register(&mut state, node, sized(SIZE));
     }
     let known = |node, generation| KnownHome {
+        owner: fleet_types::Owner::Present,
         node,
         generation: Generation(generation),
         is_copy: false,

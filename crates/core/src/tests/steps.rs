@@ -56,6 +56,9 @@ pub(super) enum Step {
     RunsTwice { agent: usize, start: u32 },
     AcceptHome { agent: usize },
     AwaitHome { agent: usize },
+    LoseHome { agent: usize },
+    Purge { agent: usize },
+    Purged { purge: usize },
     PlaceWithHome { agent: usize, source: usize },
     Secret { fleet: usize, name: u8, stale: bool },
     DeleteSecret { secret: usize },
@@ -108,6 +111,9 @@ pub(super) fn step() -> impl Strategy<Value = Step> {
         1 => (any::<usize>(), 1_u32..3).prop_map(|(agent, start)| Step::RunsTwice { agent, start }),
         1 => any::<usize>().prop_map(|agent| Step::AcceptHome { agent }),
         1 => any::<usize>().prop_map(|agent| Step::AwaitHome { agent }),
+        1 => any::<usize>().prop_map(|agent| Step::LoseHome { agent }),
+        1 => any::<usize>().prop_map(|agent| Step::Purge { agent }),
+        2 => any::<usize>().prop_map(|purge| Step::Purged { purge }),
         1 => (any::<usize>(), any::<usize>())
             .prop_map(|(agent, source)| Step::PlaceWithHome { agent, source }),
         3 => (any::<usize>(), 0_u8..2, prop::bool::weighted(0.2))
@@ -311,7 +317,14 @@ pub(super) fn propose(state: &State, number: usize, step: &Step) -> Option<Comma
             let generation = if stale { Generation(0) } else { agent.generation };
             let next = Planner::beside_moves(state).arrive(agent);
             let epoch = state.nodes()[&node].epoch;
-            Operation::ConfirmStopped(ConfirmStopped { agent: id, generation, node, epoch, next })
+            Operation::ConfirmStopped(ConfirmStopped {
+                agent: id,
+                generation,
+                node,
+                epoch,
+                next,
+                has_not_arrived: generation.0 % 3 == 0,
+            })
         }
         Step::Leave { agent: n, to } => {
             let agent = agent(n)?;
@@ -394,6 +407,25 @@ pub(super) fn propose(state: &State, number: usize, step: &Step) -> Option<Comma
             })
         }
         Step::AcceptHome { agent: n } => Operation::AcceptHome(AcceptHome { agent: agent(n)? }),
+        Step::LoseHome { agent: n } => {
+            let agent = state.agent(&agent(n)?)?;
+            let node = agent.placement.as_ref()?.node;
+            let lost =
+                LostHome { agent: agent.id.clone(), generation: agent.generation, left: NOW };
+            let epoch = state.nodes()[&node].epoch;
+            Operation::ReportHomesLost(ReportHomesLost { node, epoch, agents: vec![lost] })
+        }
+        Step::Purge { agent: n } => Operation::PurgeHome(PurgeHome { agent: agent(n)? }),
+        Step::Purged { purge } => {
+            let purge = pick(state.purges().values(), purge)?;
+            let node = *purge.nodes.first()?;
+            let purged = vec![(purge.agent.clone(), purge.below_uid)];
+            Operation::ConfirmPurged(ConfirmPurged {
+                node,
+                epoch: state.nodes()[&node].epoch,
+                purged,
+            })
+        }
         Step::AwaitHome { agent: n } => {
             let waiting = [(agent(n)?, PendingReason::HomeAway)].into();
             let homes = HomePlan { waiting, ..HomePlan::default() };

@@ -9,8 +9,8 @@ use std::{
 };
 
 use super::{
-    CopyLabel, HomeLabel, HomeStore, Imported, StoreError,
-    labels::{self, PointLabel},
+    CopyLabel, HomeLabel, HomeStore, Imported, Origin, StoreError,
+    labels::PointLabel,
     points::LEFT,
     to_ms, unless_missing,
     work::{NEW, Work},
@@ -29,9 +29,11 @@ impl HomeStore {
         let mut work = Work::start(self)?;
         let missing = || StoreError::NoState { state: state.into() };
         let mut left = None;
+        let mut continues = 0;
         let directory = if state == "copy" {
-            let copy = self.copy_label().filter(|copy| copy.uid == label.uid);
-            let synced = to_ms(copy.ok_or_else(missing)?.synced);
+            let copy = self.copy_label().ok_or_else(missing)?;
+            let synced = to_ms(copy.synced);
+            continues = if copy.is_final { copy.origin.line } else { 0 };
             // The last update of the copy may have made a point of the HOME.
             left = self
                 .points()
@@ -44,8 +46,15 @@ impl HomeStore {
             work.link(&self.path("points").join(state), &Skip::default())?
         };
         work.give(&directory, label.uid)?;
-        let replaced = work.replace_home(&directory, label)?;
+        let replaced = work.replace_home(&directory, label, continues)?;
         Ok(replaced.or(left.map(|point| point.name)))
+    }
+
+    /// Gives the HOME of an earlier agent of this name to the agent with `label`.
+    pub fn inherit(&self, label: HomeLabel) -> Result<(), StoreError> {
+        let work = Work::start(self)?;
+        work.give(&self.home, label.uid)?;
+        self.write_home_file(label, Origin::new_line(self.cluster, 0))
     }
 
     /// Makes the content of a tar archive the HOME of a stopped agent. Paths in the archive are
@@ -64,7 +73,7 @@ impl HomeStore {
         let entries = archive::import(&mut work, &new, archive, bytes_max, label.uid)?;
         let mark = self.path(IMPORTED);
         fs::write(&mark, "").at(&mark)?;
-        Ok(Imported { entries, replaced: work.replace_home(&new, label)? })
+        Ok(Imported { entries, replaced: work.replace_home(&new, label, 0)? })
     }
 
     /// Returns whether the HOME was imported, and its runtime has not checked it since.
@@ -80,21 +89,21 @@ impl HomeStore {
 }
 
 impl Work {
-    /// Makes `directory` the HOME.
+    /// Makes `directory` the HOME, which begins a new line that `continues` another line.
     ///
     /// A crash between the two renames leaves no HOME. The caller then repeats the call.
     fn replace_home(
         &mut self,
         directory: &Path,
         label: HomeLabel,
+        continues: u64,
     ) -> Result<Option<String>, StoreError> {
         let home = self.store.home.clone();
         if let Some(fleet) = home.parent() {
             fs::create_dir_all(fleet).at(fleet)?;
         }
         let replaced = self.leave_home()?;
-        let path = self.path("home.json");
-        labels::write(&path, &label).at(&path)?;
+        self.store.write_home_file(label, Origin::new_line(self.store.cluster, continues))?;
         self.rename(directory, &home)?;
         if !self.path("copy").exists() {
             self.delete("copy.json")?;
@@ -123,7 +132,7 @@ impl Work {
         Ok(Some(name))
     }
 
-    /// Makes a point of a complete copy that belongs to an earlier agent.
+    /// Makes a point of a complete copy that nothing updates any more.
     pub(crate) fn leave_copy(&mut self) -> Result<(), StoreError> {
         if let Some(copy) = self.store.copy_label() {
             let CopyLabel { uid, generation, base, bytes, synced, .. } = copy;
@@ -131,6 +140,12 @@ impl Work {
             self.leave(&self.path("copy"), &label)?;
         }
         self.delete("copy.json")
+    }
+
+    /// Makes a point with the same files as the copy, because a state that does not follow from the
+    /// copy is about to replace the copy.
+    pub(crate) fn save_copy(&mut self, copy: &CopyLabel) -> Result<(), StoreError> {
+        self.make_point(LEFT, copy, SystemTime::now())
     }
 
     /// Makes a point of a HOME that the agent has left on this node. If the HOME is newer than the
@@ -152,6 +167,7 @@ impl Work {
             self.link(&self.path("points").join(left), &Skip::default())?
         };
         let Some((label, used)) = basis else { return Ok(()) };
+        self.leave_copy()?;
         self.discard(&self.path("copy"))?;
         // The agent has changed the HOME since `used`, but it is unknown for how long.
         self.label_copy(&CopyLabel {
@@ -161,6 +177,7 @@ impl Work {
             base: 0,
             entries: 0,
             bytes: 0,
+            origin: Origin { cluster: self.store.cluster, ..Origin::default() },
             synced: used,
         })?;
         self.rename(&new, &self.path("copy"))?;

@@ -18,6 +18,45 @@ pub struct HomeLabel {
     pub generation: u64,
 }
 
+/// Says where a HOME or a copy comes from. All numbers are 0 in labels of release 0.2.0.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Origin {
+    /// Id of the cluster.
+    pub cluster: u64,
+    /// Line of the state, see [`fleet_types::Descent`].
+    pub line: u64,
+    /// The line with whose last state `line` began; 0 for none.
+    pub continues: u64,
+    /// Uid of the agent, if another cluster made the state. The label has the uid 0 then, so that
+    /// no agent of this cluster takes the state for its own.
+    #[serde(skip)]
+    pub foreign_uid: u32,
+}
+
+impl Origin {
+    /// Returns the origin of a HOME that begins a new line.
+    pub(super) fn new_line(cluster: u64, continues: u64) -> Self {
+        Self { cluster, line: rand::random_range(1..=u64::MAX), continues, foreign_uid: 0 }
+    }
+
+    /// Moves `uid` into `foreign_uid` if the state is of another cluster than `cluster`.
+    pub(super) fn disown(&mut self, uid: &mut u32, cluster: u64) {
+        if cluster != 0 && self.cluster != 0 && self.cluster != cluster {
+            self.foreign_uid = std::mem::take(uid);
+        }
+    }
+}
+
+/// Content of the file that describes a HOME.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(super) struct HomeFile {
+    #[serde(flatten)]
+    pub(super) label: HomeLabel,
+    #[serde(default)]
+    pub(super) origin: Origin,
+}
+
 /// Describes a complete copy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CopyLabel {
@@ -34,6 +73,9 @@ pub struct CopyLabel {
     pub entries: u64,
     /// Size of all files, in bytes; 0 if it is unknown.
     pub bytes: u64,
+    /// Cluster and line of the HOME.
+    #[serde(default)]
+    pub origin: Origin,
     /// Time at which the copy was last known to be equal to its HOME.
     ///
     /// It is the time of modification of the label's file, so that a copy of a HOME that does not

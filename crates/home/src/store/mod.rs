@@ -2,8 +2,9 @@
 //!
 //! This file says where each of them lies. `work.rs` lets one operation at a time change the files,
 //! `install.rs` replaces a HOME, `points.rs` keeps earlier states, and `versions.rs` those from
-//! before an upgrade.
+//! before an upgrade. `erase.rs` erases the states of purged agents.
 
+mod erase;
 mod install;
 mod labels;
 mod points;
@@ -13,16 +14,18 @@ mod work;
 
 use std::{
     fs, io,
+    os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
     time::{SystemTime, UNIX_EPOCH},
 };
 
 use fleet_proto::host::Point;
-use fleet_types::{AgentId, ExactVersion};
+use fleet_types::{AgentId, ClusterId, ExactVersion};
 
+use self::labels::HomeFile;
 pub(crate) use self::{install::Basis, work::Work};
 pub use self::{
-    labels::{CopyLabel, HomeLabel},
+    labels::{CopyLabel, HomeLabel, Origin},
     versions::VERSION_FILE,
 };
 use crate::{
@@ -39,18 +42,28 @@ const STORE: &str = ".homes";
 #[derive(Clone, Debug)]
 pub struct Homes {
     root: PathBuf,
+    /// Id of the node's cluster; 0 if the caller does not tell clusters apart.
+    cluster: u64,
 }
 
 impl Homes {
     /// Returns the HOMEs in the directory `root`, which is `/var/lib/fleets` outside tests.
     pub fn new(root: &Path) -> Self {
-        Self { root: root.into() }
+        Self { root: root.into(), cluster: 0 }
+    }
+
+    /// Returns the HOMEs as a node of `cluster` sees them. States of other clusters have the uid 0.
+    #[must_use]
+    pub fn in_cluster(self, cluster: &ClusterId) -> Self {
+        let cluster = u64::from_str_radix(cluster.as_str(), 16).expect("an id has 16 hex digits");
+        Self { cluster, ..self }
     }
 
     /// Returns the files of one agent. They need not exist.
     pub fn of(&self, id: &AgentId) -> HomeStore {
         let path = |root: PathBuf| root.join(id.fleet.as_str()).join(id.agent.as_str());
-        HomeStore { home: path(self.root.clone()), store: path(self.root.join(STORE)) }
+        let store = path(self.root.join(STORE));
+        HomeStore { home: path(self.root.clone()), store, cluster: self.cluster }
     }
 
     /// Returns all agents that have a HOME, a copy or a point on this node, in order.
@@ -129,6 +142,7 @@ pub enum StoreError {
 pub struct HomeStore {
     home: PathBuf,
     store: PathBuf,
+    pub(crate) cluster: u64,
 }
 
 impl HomeStore {
@@ -145,22 +159,56 @@ impl HomeStore {
 
     /// Returns the label of the HOME; none if there is no HOME or if it has no label.
     pub fn home_label(&self) -> Option<HomeLabel> {
-        labels::read(&self.path("home.json")).filter(|_| self.home.exists())
+        self.home_file().map(|file| file.label)
+    }
+
+    /// Returns where the HOME comes from; zeros if the HOME has no label.
+    pub fn home_origin(&self) -> Origin {
+        self.home_file().map(|file| file.origin).unwrap_or_default()
+    }
+
+    fn home_file(&self) -> Option<HomeFile> {
+        let mut file: HomeFile = labels::read(&self.path("home.json"))?;
+        file.origin.disown(&mut file.label.uid, self.cluster);
+        self.home.exists().then_some(file)
     }
 
     /// Labels the HOME. Call this method before the agent starts.
+    ///
+    /// A HOME that had no label of this agent begins a new line.
     pub fn label_home(&self, label: HomeLabel) -> Result<(), StoreError> {
         if self.home_label() == Some(label) {
             return Ok(());
         }
         let _lock = self.lock_shared()?;
+        let origin = match self.home_file().filter(|file| file.label.uid == label.uid) {
+            Some(file) => Origin { cluster: self.cluster, ..file.origin },
+            None => Origin::new_line(self.cluster, 0),
+        };
+        self.write_home_file(label, origin)
+    }
+
+    /// Adds the cluster to the label of a HOME of release 0.2.0, if the HOME still has `label`.
+    pub fn note_cluster(&self, label: HomeLabel) -> Result<(), StoreError> {
+        let is_old = |file: &HomeFile| file.label == label && file.origin.cluster == 0;
+        if !self.home_file().as_ref().is_some_and(is_old) {
+            return Ok(());
+        }
+        let _work = Work::start(self)?;
+        let Some(file) = self.home_file().filter(is_old) else { return Ok(()) };
+        self.write_home_file(label, Origin { cluster: self.cluster, ..file.origin })
+    }
+
+    fn write_home_file(&self, label: HomeLabel, origin: Origin) -> Result<(), StoreError> {
         let path = self.path("home.json");
-        Ok(labels::write(&path, &label).at(&path)?)
+        Ok(labels::write(&path, &HomeFile { label, origin }).at(&path)?)
     }
 
     /// Returns the label of the copy; none if there is no complete copy.
     pub fn copy_label(&self) -> Option<CopyLabel> {
-        labels::read_copy(&self.path("copy.json")).filter(|_| self.path("copy").exists())
+        let mut label = labels::read_copy(&self.path("copy.json"))?;
+        label.origin.disown(&mut label.uid, self.cluster);
+        self.path("copy").exists().then_some(label)
     }
 
     /// Records that the HOME had not changed at the time `synced`, so that the copy was equal to
@@ -221,6 +269,18 @@ impl OpenState {
     /// Returns the directory of the state.
     pub fn path(&self) -> &Path {
         &self.path
+    }
+
+    /// Returns the uid that owns the files. An earlier agent of this name had another uid.
+    pub fn owner(&self) -> u32 {
+        match self.point.uid {
+            // A new cluster gives the directory itself to root.
+            0 => {
+                let mut entries = fs::read_dir(&self.path).into_iter().flatten().flatten();
+                entries.find_map(|entry| entry.metadata().ok()).map_or(0, |about| about.uid())
+            }
+            uid => uid,
+        }
     }
 
     /// Returns name, time, generation, size and user id of the state.

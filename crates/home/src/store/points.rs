@@ -95,22 +95,23 @@ impl HomeStore {
             }
             work.keep_newest(series.prefix, series.count)?;
         }
-        for (at, name) in work.series(LEFT) {
-            if now.duration_since(at).is_ok_and(|age| age > LEFT_TIME) {
-                work.delete_point(&name)?;
-            }
+        // Without a HOME or a copy here, such a point may be the last state of the HOME.
+        if self.copy_label().is_some() || self.home_label().is_some() {
+            work.delete_old_left(now)?;
         }
         work.keep_newest(LEFT, LEFT_COUNT)?;
         let trash = self.path("trash");
         Ok(work.trash.empty().at(&trash)?)
     }
 
-    /// Deletes the copy and its hourly and daily points.
+    /// Deletes the copy, its hourly and daily points, and the points of replaced HOMEs that are too
+    /// old. Call this method only while other nodes have newer states.
     pub fn remove_copy(&self) -> Result<(), StoreError> {
         if !self.store.exists() {
             return Ok(());
         }
         let mut work = Work::start_unrecovered(self)?;
+        work.delete_old_left(SystemTime::now())?;
         work.discard(&self.path("copy"))?;
         work.recover()?;
         for series in SERIES {
@@ -140,13 +141,23 @@ impl Work {
         points
     }
 
+    /// Deletes the points of replaced HOMEs that are too old at `now`.
+    fn delete_old_left(&mut self, now: SystemTime) -> Result<(), StoreError> {
+        for (at, name) in self.series(LEFT) {
+            if now.duration_since(at).is_ok_and(|age| age > LEFT_TIME) {
+                self.delete_point(&name)?;
+            }
+        }
+        Ok(())
+    }
+
     /// Returns whether a point has the present state of the copy.
     fn has_state(&self, point: &str, copy: &CopyLabel) -> bool {
         let label = self.store.point_label(point);
         copy.base != 0 && label.is_some_and(|label| label.base == copy.base)
     }
 
-    fn make_point(
+    pub(super) fn make_point(
         &mut self,
         prefix: &str,
         copy: &CopyLabel,
@@ -205,7 +216,7 @@ impl Work {
             .try_for_each(|(_, name)| if is_old(&name) { self.delete_point(&name) } else { Ok(()) })
     }
 
-    fn delete_point(&mut self, name: &str) -> Result<(), StoreError> {
+    pub(super) fn delete_point(&mut self, name: &str) -> Result<(), StoreError> {
         let path: PathBuf = self.path("points").join(name);
         self.discard(&path)?;
         self.delete(&format!("points/{name}.json"))

@@ -121,12 +121,11 @@ fn points_do_not_change_with_the_home_or_the_copy() {
 }
 
 #[test]
-fn a_copy_of_an_earlier_agent_is_not_used() {
+fn a_copy_of_an_earlier_agent_is_saved_before_a_new_copy_begins() {
     let mut fixture = Fixture::new();
     fixture.write("file", "1");
     fixture.sync();
     let other = HomeLabel { uid: fixture.uid + 1, generation: 1 };
-    assert!(matches!(fixture.store.install("copy", other), Err(StoreError::NoState { .. })));
     drop(fixture.store.receive(other.uid).unwrap());
     assert_eq!(fixture.store.copy_label(), None);
     let point = fixture.store.points().pop().unwrap();

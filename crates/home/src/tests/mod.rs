@@ -1,4 +1,5 @@
 mod archives;
+mod descent;
 mod fixture;
 mod freezing;
 mod hostile;

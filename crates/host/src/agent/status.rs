@@ -47,6 +47,7 @@ impl Task {
         if self.life.at_rest() || self.life.state() == State::BackingOff {
             message = self.explained(message);
         }
+        let gone = self.life.state() == State::Stopped && (self.removing || !self.assignment.run);
         let observation = Observation {
             fleet: self.id.fleet.to_string(),
             agent: self.id.agent.to_string(),
@@ -61,7 +62,8 @@ impl Task {
             uid: self.assignment.uid,
             revision: self.assignment.revision,
             version: self.running_version(),
-            gone: self.life.state() == State::Stopped && (self.removing || !self.assignment.run),
+            gone,
+            has_not_arrived: gone && self.node.homes.is_awaited(&self.id, &self.assignment),
             update: update.map_or(Update::Unspecified, |update| update.state).into(),
             refusal,
         };

@@ -4,24 +4,27 @@
 //! 2. Make the copy the HOME, unless this node has a newer HOME. The replaced HOME stays as an
 //!    earlier state.
 //! 3. Label the HOME with the agent's generation, so that later starts skip these steps.
+//!
+//! An agent whose HOME is missing does not start. The host reports that, and the leader chooses a
+//! copy. [`Start`] has the rule.
 
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
-use fleet_home::HomeLabel;
+use fleet_home::{HomeLabel, StoreError};
 use fleet_proto::{
     error::reason,
     host::{Assignment, HomeSource},
     v1::home_policy::Mode,
 };
 use fleet_supervision::Fault;
-use fleet_types::{AgentId, limits::HOME_AGE_MAX_S};
+use fleet_types::{AgentId, Owner, Start, limits::HOME_AGE_MAX_S};
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 use tonic::Code;
 
 use crate::{
     homes::{
-        copying::{CopyError, Remote},
+        copying::{CopyError, HOME_MISSING, Remote},
         table::NodeHomes,
     },
     runtimes::launch_plan::Refusal,
@@ -37,6 +40,12 @@ const SILENCE_PAUSE: Duration = Duration::from_millis(500);
 
 fn refused(why: String) -> Refusal {
     Refusal::new(Fault::Node, why)
+}
+
+/// Returns whether the agent's HOME follows the agent to other nodes.
+pub(crate) fn follows(assignment: &Assignment) -> bool {
+    let policy = assignment.spec.as_ref().and_then(|spec| spec.home).unwrap_or_default();
+    policy.mode() != Mode::Local
 }
 
 /// Returns the largest age of a copy with which an agent starts if its previous node does not
@@ -70,30 +79,66 @@ impl NodeHomes {
     ) -> Result<(), Refusal> {
         let (uid, generation) = (assignment.uid, assignment.generation);
         let label = HomeLabel { uid, generation };
-        let own = self.home_label(agent).filter(|own| own.uid == uid);
-        if own == Some(label) {
+        if self.is_replacing(agent) {
+            return Err(refused("an import or a restore of its HOME has not ended yet".into()));
+        }
+        if self.home_label(agent).is_some() && !self.of(agent).home().exists() {
+            self.reread(agent);
+        }
+        if self.home_label(agent) == Some(label) {
             return Ok(());
         }
         self.stop_keeping(agent);
-        let fetched = match &assignment.home_source {
-            Some(source) if source.node_id != self.node.0 => {
-                self.fetch(agent, assignment, source, runtime, cancelled)?;
-                true
-            }
-            _ => false,
-        };
-        let copy = self.copy(agent).map(|copy| copy.label).filter(|copy| copy.uid == uid);
-        let is_newer = |copy: &fleet_home::CopyLabel| {
-            fetched || own.is_none_or(|own| own.generation < copy.generation)
-        };
-        if copy.as_ref().is_some_and(is_newer) {
-            let replaced = self.of(agent).install("copy", label).map_err(|error| {
-                refused(format!("the copy of its HOME cannot be used: {error}"))
+        if assignment.purged_below_uid > 0 {
+            self.erase(agent, assignment.purged_below_uid).map_err(|error| {
+                refused(format!("the HOME of the purged agent of its name is not erased: {error}"))
             })?;
-            self.reread(agent);
-            tracing::info!(%agent, ?replaced, "the agent continues with a copy of its HOME");
         }
+        let has_run = follows(assignment) && self.starts.last(agent) == Some(label);
+        let source = assignment.home_source.as_ref().filter(|source| source.node_id != self.node.0);
+        let source = source.filter(|_| !has_run);
+        if let Some(source) = source {
+            self.fetch(agent, assignment, source, runtime, cancelled)?;
+        }
+        let [home, copy] = self.standings(agent, uid);
+        let copy = copy.filter(|copy| follows(assignment) || copy.owner == Owner::Present);
+        let start = match source {
+            Some(_) => Start::Copy,
+            None => Start::with(home, copy, generation, has_run),
+        };
+        let is_inherited = home.is_some_and(|home| home.owner != Owner::Present);
+        let prepared = match start {
+            Start::Lost => return Err(self.refuse_missing(agent, label, "this node")),
+            Start::Copy => self.install_copy(agent, label),
+            Start::Home if is_inherited => self.of(agent).inherit(label),
+            Start::Home | Start::Empty => return Ok(()),
+        };
+        self.reread(agent);
+        prepared.map_err(|error| refused(format!("its earlier HOME cannot be used: {error}")))
+    }
+
+    /// Returns whether the node has yet to fetch the agent's HOME from another node.
+    pub(crate) fn is_awaited(&self, agent: &AgentId, assignment: &Assignment) -> bool {
+        let label = Some(HomeLabel { uid: assignment.uid, generation: assignment.generation });
+        // The last check reads a file, but only in the moments after a move.
+        assignment.home_source.is_some()
+            && self.home_label(agent) != label
+            && self.starts.last(agent) != label
+    }
+
+    fn install_copy(&self, agent: &AgentId, label: HomeLabel) -> Result<(), StoreError> {
+        let replaced = self.of(agent).install("copy", label)?;
+        tracing::info!(%agent, ?replaced, "the agent continues with a copy of its HOME");
         Ok(())
+    }
+
+    /// Notes for the leader that the HOME is missing on a node, and returns the refusal to start.
+    fn refuse_missing(&self, agent: &AgentId, label: HomeLabel, node: &str) -> Refusal {
+        self.starts.note_missing(agent, label, SystemTime::now());
+        refused(format!(
+            "its HOME is missing on {node}; the leader looks for a copy once all voters run version \
+             0.3.0 or later"
+        ))
     }
 
     /// Notes that the agent starts with the HOME here. This blocks.
@@ -136,6 +181,13 @@ impl NodeHomes {
                     std::thread::sleep(STOPPING_PAUSE);
                 }
                 Ok(_) => return Ok(()),
+                Err(CopyError::Call(status))
+                    if reason(&status).as_deref() == Some(HOME_MISSING) =>
+                {
+                    let label =
+                        HomeLabel { uid: assignment.uid, generation: assignment.generation };
+                    return Err(self.refuse_missing(agent, label, "its previous node"));
+                }
                 Err(error)
                     if is_silent(&error)
                         && silent_since.get_or_insert_with(Instant::now).elapsed()

@@ -21,6 +21,8 @@ use crate::homes::table::NodeHomes;
 
 /// Reason with which a node refuses a call that builds on a response that it has forgotten.
 pub(crate) const BASE_UNKNOWN: &str = "BASE_UNKNOWN";
+/// Reason with which a node refuses a call for a HOME that the node does not have.
+pub(crate) const HOME_MISSING: &str = "HOME_MISSING";
 /// Largest size of a message, in bytes.
 pub(super) const MESSAGE_BYTES_MAX: usize = 16 << 20;
 
@@ -132,6 +134,7 @@ impl NodeHomes {
             base,
             point: remote.point.into(),
             runtime: remote.runtime.into(),
+            inherits: remote.replaces_newer,
         })];
         if base == 0 {
             receiver.known(&mut |known: KnownFiles| -> io::Result<()> {
@@ -157,8 +160,8 @@ impl NodeHomes {
             return Err(CopyError::NoNewer);
         }
         let label = self.copy(remote.agent).map(|copy| copy.label).filter(|label| {
-            (label.base, label.is_final, label.generation)
-                == (end.base, end.r#final, end.generation)
+            (label.base, label.is_final, label.generation, label.origin.line)
+                == (end.base, end.r#final, end.generation, end.line)
         });
         if is_changed || label.is_none() {
             receiver.finish()?;

@@ -1,30 +1,31 @@
 //! Knows the HOMEs and copies on this node.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
+    hash::{DefaultHasher, Hash, Hasher},
     path::Path,
     sync::{Arc, Mutex},
     time::{Duration, Instant, SystemTime},
 };
 
 use fleet_client::Identity;
-use fleet_home::{CopyLabel, HomeLabel, HomeStore, Homes, StoreError};
+use fleet_home::{CopyLabel, HomeLabel, HomeStore, Homes, Origin, StoreError};
 use fleet_proto::{
     convert::host::agent_key,
     host::{HomeReport, HomeSource},
 };
-use fleet_types::{AgentId, NodeId};
+use fleet_types::{AgentId, Descent, NodeId, Owner, Standing};
 use tokio::sync::{Semaphore, watch};
 use tonic::{Status, transport::Channel};
 
-use crate::homes::{keeping::KeptCopies, serving::Serving};
+use crate::homes::{keeping::KeptCopies, purging::Purges, serving::Serving, starts::Starts};
 
 /// Copies that this node updates at the same time.
 const UPDATES_MAX: usize = 4;
 /// Shortest pause between two records on disk that a copy is current.
 const TOUCH_PAUSE: Duration = Duration::from_secs(30);
-/// Time after which a copy is deleted that the leader no longer wants here.
-const UNWANTED_MAX: Duration = Duration::from_secs(7 * 24 * 3_600);
+/// Time for which a copy stays after the leader has called the copy superseded.
+const SUPERSEDED_MAX: Duration = Duration::from_secs(7 * 24 * 3_600);
 
 /// A complete copy, with the time at which it was last equal to its HOME.
 #[derive(Clone, Copy, Debug)]
@@ -37,6 +38,8 @@ pub(crate) struct Copied {
 #[derive(Clone, Copy, Debug, Default)]
 struct Known {
     home: Option<HomeLabel>,
+    /// Origin of the HOME.
+    origin: Origin,
     copy: Option<Copied>,
 }
 
@@ -48,11 +51,38 @@ pub(crate) struct NodeHomes {
     known: Mutex<BTreeMap<AgentId, Known>>,
     /// Connections to the API of other nodes, with their addresses.
     channels: Mutex<BTreeMap<u64, (String, Channel)>>,
+    /// Identifies this boot of this node.
+    boot: u64,
+    /// Copies that are superseded, with the time since which the leader says so.
+    superseded: Mutex<BTreeMap<AgentId, Instant>>,
+    /// Agents whose HOMEs an operator is replacing.
+    replacing: Mutex<BTreeSet<AgentId>>,
+    pub(crate) starts: Starts,
+    pub(super) purges: Purges,
     pub(super) kept: KeptCopies,
     pub(crate) serving: Serving,
     pub(super) updates: Arc<Semaphore>,
     /// True while the disk with the HOMEs is nearly full.
     pub(crate) low_disk: watch::Receiver<bool>,
+}
+
+/// Keeps an agent from starting while an operator replaces its HOME.
+pub(crate) struct Replacing {
+    homes: Arc<NodeHomes>,
+    agent: AgentId,
+}
+
+impl Replacing {
+    /// Returns the HOMEs on this node.
+    pub(crate) fn homes(&self) -> &NodeHomes {
+        &self.homes
+    }
+}
+
+impl Drop for Replacing {
+    fn drop(&mut self) {
+        self.homes.replacing.lock().expect("no holder panics").remove(&self.agent);
+    }
 }
 
 /// Converts a stored time to one that does not follow changes of the clock.
@@ -65,12 +95,21 @@ impl NodeHomes {
     /// Reads what is stored below `root`. This blocks.
     pub(crate) fn open(
         root: &Path,
+        data_dir: &Path,
+        boot_id: &str,
         node: NodeId,
         identity: Identity,
         low_disk: watch::Receiver<bool>,
     ) -> Self {
+        let mut boot = DefaultHasher::new();
+        (boot_id, node.0).hash(&mut boot);
         let homes = Self {
-            store: Homes::new(root),
+            store: Homes::new(root).in_cluster(&identity.cluster),
+            boot: boot.finish(),
+            superseded: Mutex::default(),
+            replacing: Mutex::default(),
+            purges: Purges::default(),
+            starts: Starts::new(data_dir.join("starts")),
             node,
             identity,
             known: Mutex::default(),
@@ -89,12 +128,24 @@ impl NodeHomes {
         homes
     }
 
-    /// Deletes copies that the leader has not wanted for long, and earlier states that are too old.
-    /// This blocks.
+    /// Stores which copies the leader calls superseded now.
+    pub(crate) fn note_superseded(&self, agents: impl Iterator<Item = AgentId>) {
+        let mut superseded = self.superseded.lock().expect("no holder panics");
+        let since = |agent: AgentId| {
+            let since = superseded.get(&agent).copied().unwrap_or_else(Instant::now);
+            (agent, since)
+        };
+        *superseded = agents.map(since).collect();
+    }
+
+    /// Deletes copies that have been superseded for long, and earlier states that are too old. The
+    /// age of a copy does not count, because an old copy may be the last state of its HOME. This
+    /// blocks.
     pub(crate) fn clean(&self) {
         let known = self.known.lock().expect("no holder panics").clone();
-        for (agent, Known { copy, .. }) in known {
-            let is_old = copy.is_some_and(|copy| copy.synced.elapsed() >= UNWANTED_MAX);
+        for agent in known.into_keys() {
+            let since = self.superseded.lock().expect("no holder panics").get(&agent).copied();
+            let is_old = since.is_some_and(|since| since.elapsed() >= SUPERSEDED_MAX);
             let store = self.of(&agent);
             let cleaned = if is_old && !self.kept.contains(&agent) {
                 store.remove_copy()
@@ -120,7 +171,10 @@ impl NodeHomes {
         let mut known = self.known.lock().expect("no holder panics");
         let copy = store.copy_label();
         let copy = copy.map(|label| Copied { label, synced: instant(label.synced) });
-        known.insert(agent.clone(), Known { home: store.home_label(), copy });
+        known.insert(
+            agent.clone(),
+            Known { home: store.home_label(), origin: store.home_origin(), copy },
+        );
     }
 
     /// Notes that a copy was equal to its HOME at the time `synced`.
@@ -155,30 +209,75 @@ impl NodeHomes {
         self.known.lock().expect("no holder panics").get(agent)?.copy
     }
 
+    /// Returns the ranks of the HOME and of the copy, for the agent with the uid `present`.
+    pub(crate) fn standings(&self, agent: &AgentId, present: u32) -> [Option<Standing>; 2] {
+        let known = self.known.lock().expect("no holder panics").get(agent).copied();
+        let Known { home, origin, copy } = known.unwrap_or_default();
+        let standing = |uid, generation, origin: Origin| Standing {
+            owner: Owner::of(present, uid, origin.foreign_uid),
+            generation,
+        };
+        let copy = copy.map(|copy| copy.label);
+        [
+            home.map(|home| standing(home.uid, home.generation, origin)),
+            copy.map(|copy| standing(copy.uid, copy.generation, copy.origin)),
+        ]
+    }
+
+    /// Returns the descent of the HOME here.
+    ///
+    /// The line differs after each boot, because a power cut or an old image of the disk can set
+    /// the HOME back.
+    pub(crate) fn descent(&self, agent: &AgentId) -> Descent {
+        let known = self.known.lock().expect("no holder panics").get(agent).copied();
+        let Origin { line, continues, .. } = known.unwrap_or_default().origin;
+        Descent { line: (line ^ self.boot).max(1), continues }
+    }
+
     /// Labels the HOME with which an agent starts now. This blocks.
     pub(crate) fn label_home(&self, agent: &AgentId, label: HomeLabel) -> Result<(), StoreError> {
         if self.home_label(agent) != Some(label) {
             self.of(agent).label_home(label)?;
             self.reread(agent);
         }
+        // A stopped agent that never ran has no HOME, and so nothing to lose.
+        if self.home_label(agent) == Some(label)
+            && let Err(error) = self.starts.note(agent, label)
+        {
+            tracing::warn!(%agent, %error, "the node could not note that it has the agent's HOME");
+        }
         Ok(())
+    }
+
+    /// Keeps an agent from starting until the returned value is dropped. Returns none if an
+    /// operator is replacing the agent's HOME already.
+    pub(crate) fn begin_replacing(self: &Arc<Self>, agent: &AgentId) -> Option<Replacing> {
+        let is_first = self.replacing.lock().expect("no holder panics").insert(agent.clone());
+        is_first.then(|| Replacing { homes: self.clone(), agent: agent.clone() })
+    }
+
+    /// Returns whether an operator is replacing the agent's HOME.
+    pub(super) fn is_replacing(&self, agent: &AgentId) -> bool {
+        self.replacing.lock().expect("no holder panics").contains(agent)
     }
 
     /// Lists the HOMEs and copies for the leader.
     pub(crate) fn reports(&self) -> Vec<HomeReport> {
         let known = self.known.lock().expect("no holder panics").clone();
         let mut reports = Vec::new();
-        for (agent, Known { home, copy }) in &known {
+        for (agent, Known { home, origin, copy }) in &known {
             let key = Some(agent_key(agent));
             if let Some(HomeLabel { uid, generation }) = *home {
                 let (agent, report) = (key.clone(), HomeReport::default());
-                reports.push(HomeReport { agent, uid, generation, ..report });
+                let foreign_uid = origin.foreign_uid;
+                reports.push(HomeReport { agent, uid, generation, foreign_uid, ..report });
             }
             let problem = self.kept.problem(agent);
             if let Some(Copied { label, synced }) = copy {
                 reports.push(HomeReport {
                     agent: key,
                     uid: label.uid,
+                    foreign_uid: label.origin.foreign_uid,
                     generation: label.generation,
                     is_copy: true,
                     r#final: label.is_final,

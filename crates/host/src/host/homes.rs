@@ -1,6 +1,9 @@
 //! Tells the copying of HOMEs about the agents on this node.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::Arc,
+    time::{Duration, SystemTime},
+};
 
 use fleet_home::{HomeLabel, Skip};
 use fleet_process::Freezer;
@@ -12,7 +15,11 @@ use fleet_types::{AgentId, Epoch, NodeId};
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 
-use crate::{assignments::freshness::AssignError, homes::table::NodeHomes, host::Host};
+use crate::{
+    assignments::freshness::AssignError,
+    homes::{arrival::follows, table::NodeHomes},
+    host::Host,
+};
 
 /// Pause before the HOME of a stopped agent is fetched again.
 const BRING_PAUSE: Duration = Duration::from_secs(5);
@@ -34,7 +41,7 @@ impl Host {
         self.check(request.term, NodeId(request.node_id), Epoch(request.epoch))?;
         let homes = self.homes();
         *homes.serving.key.lock().expect("no holder panics") = request.permission_key;
-        {
+        let (missing, purged) = {
             // An order may be older than the assignment that brought its agent here. Hold the state
             // until the orders are stored, so that no agent arrives in between.
             let state = self.state.lock().expect("no holder panics");
@@ -44,8 +51,18 @@ impl Host {
                     || task.is_some_and(|it| !self.shared.observed.is_gone(agent, it.revision))
             };
             homes.keep(request.copies, is_here);
-        }
-        Ok(SyncHomesResponse { homes: homes.reports() })
+            let assigned = &state.assignments.agents;
+            // A task without an assignment may still be stopping the purged agent.
+            let may_run = |agent: &AgentId, below_uid| {
+                assigned.get(agent).map_or_else(|| is_here(agent), |it| it.uid < below_uid)
+            };
+            let missing = homes.starts.missing(|agent| assigned.contains_key(agent));
+            (missing, homes.purge(request.purges, may_run))
+        };
+        let superseded = request.superseded.iter();
+        homes
+            .note_superseded(superseded.filter_map(|key| parse_agent(&key.fleet, &key.agent).ok()));
+        Ok(SyncHomesResponse { homes: homes.reports(), missing, purged })
     }
 
     /// Returns a value if the agent rests: it does not run here, and this host does not start it
@@ -72,12 +89,19 @@ impl Host {
         skip.unwrap_or_default()
     }
 
-    /// Fetches the HOME of a stopped agent that moved here, because its previous node may be
-    /// switched off before the agent starts.
-    pub(super) fn bring_home(&self, assignment: Assignment) {
+    /// Prepares the HOME of a stopped agent that came here, because its previous node may be
+    /// switched off before the agent starts, and because keepers copy only a prepared HOME.
+    pub(super) fn bring_home(&self, assignment: &Assignment) {
+        let Ok(id) = parse_agent(&assignment.fleet, &assignment.agent) else { return };
+        let label = HomeLabel { uid: assignment.uid, generation: assignment.generation };
+        let has_state = self.homes().standings(&id, label.uid).iter().any(Option::is_some);
+        let is_prepared = self.homes().home_label(&id) == Some(label);
+        if is_prepared || !has_state && assignment.home_source.is_none() {
+            return;
+        }
         let host = self.clone();
+        let assignment = assignment.clone();
         tokio::spawn(async move {
-            let Ok(id) = parse_agent(&assignment.fleet, &assignment.agent) else { return };
             let is_current = || {
                 let state = host.state.lock().expect("no holder panics");
                 let current = state.assignments.agents.get(&id);
@@ -102,26 +126,42 @@ impl Host {
         });
     }
 
-    /// Labels the HOMEs of agents that an earlier release started here.
-    pub(super) async fn label_old_homes(&self) {
-        let host = self.clone();
-        let label = move || {
-            let assigned: Vec<_> = {
-                let state = host.state.lock().expect("no holder panics");
-                let agents = state.assignments.agents.iter();
-                agents.map(|(id, assigned)| (id.clone(), assigned.clone())).collect()
+    /// Compares the HOMEs with the assignments that the previous daemon left. Notes which HOMEs are
+    /// missing, and completes the labels that earlier releases wrote.
+    pub(super) async fn check_homes(&self) {
+        let assigned: Vec<(AgentId, HomeLabel, bool)> = {
+            let state = self.state.lock().expect("no holder panics");
+            let describe = |(id, it): (&AgentId, &Assignment)| {
+                (id.clone(), HomeLabel { uid: it.uid, generation: it.generation }, follows(it))
             };
-            for (agent, assigned) in assigned {
-                let label = HomeLabel { uid: assigned.uid, generation: assigned.generation };
-                let is_old = host.homes().home_label(&agent).is_none()
-                    && host.homes().of(&agent).open("home").is_ok();
-                if is_old && let Err(error) = host.homes().label_home(&agent, label) {
-                    tracing::warn!(%agent, %error, "a HOME has no label");
+            state.assignments.agents.iter().map(|(id, it)| describe((id, it))).collect()
+        };
+        let homes = self.homes().clone();
+        let idle_since = self.disk.previous_daemon().unwrap_or_else(SystemTime::now);
+        let check = move || {
+            let mut labelled = Vec::new();
+            for (agent, label, follows) in assigned {
+                let found = homes.home_label(&agent);
+                if found == Some(label) || found.is_none() && homes.of(&agent).home().exists() {
+                    if let Err(error) = homes.label_home(&agent, label) {
+                        tracing::warn!(%agent, %error, "a HOME has no label");
+                    }
+                    labelled.push((agent, label));
+                } else if follows && homes.starts.last(&agent) == Some(label) {
+                    homes.starts.note_missing(&agent, label, idle_since);
                 }
             }
+            // Each new label waits for the disk, and the agents' lease must not run out meanwhile.
+            tokio::task::spawn_blocking(move || {
+                for (agent, label) in labelled {
+                    if let Err(error) = homes.of(&agent).note_cluster(label) {
+                        tracing::warn!(%agent, %error, "the label of a HOME names no cluster");
+                    }
+                }
+            });
         };
-        if let Err(error) = tokio::task::spawn_blocking(label).await {
-            tracing::warn!(%error, "old HOMEs have no labels");
+        if let Err(error) = tokio::task::spawn_blocking(check).await {
+            tracing::warn!(%error, "the HOMEs were not compared with the assignments");
         }
     }
 }

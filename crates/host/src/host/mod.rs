@@ -204,7 +204,11 @@ impl Host {
         crash_histories.sweep();
         let (low, low_disk) = watch::channel(false);
         let (identity, is_low) = (options.identity, low_disk.clone());
-        let open = move || NodeHomes::open(Path::new(HOMES), options.node, identity, is_low);
+        let data_dir = options.data_dir.clone();
+        let boot_id = crash_histories.boot.clone();
+        let open = move || {
+            NodeHomes::open(Path::new(HOMES), &data_dir, &boot_id, options.node, identity, is_low)
+        };
         let homes = tokio::task::spawn_blocking(open).await.expect("reading labels never panics");
         let installed = versions::find(&options.runtimes);
         let shared = Arc::new(NodeState {
@@ -244,7 +248,7 @@ impl Host {
             thawer: Thawer::start(),
             installed: watch::channel(installed).0,
         };
-        host.label_old_homes().await;
+        host.check_homes().await;
         for class in AgentClass::ALL {
             host.adopt(class).await?;
             if class > AgentClass::Strict {
@@ -451,8 +455,8 @@ impl Host {
                 first_error.get_or_insert(error);
             }
         }
-        let resting = request.put.iter().filter(|it| !it.run && it.home_source.is_some());
-        resting.for_each(|assignment| self.bring_home(assignment.clone()));
+        let resting = request.put.iter().filter(|it| !it.run);
+        resting.for_each(|assignment| self.bring_home(assignment));
         for tasks in &mut state.tasks {
             while tasks.try_join_next().is_some() {}
         }

@@ -1,9 +1,6 @@
 //! Lists, restores, exports and imports HOMEs for operators.
 
-use std::{
-    io::{self, Read, Write},
-    sync::Arc,
-};
+use std::io::{self, Read, Write};
 
 use fleet_home::{HomeLabel, Skip, Source, StoreError};
 use fleet_proto::{
@@ -20,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Code, Status, Streaming};
 
 use crate::{
-    homes::{copying::Remote, table::NodeHomes},
+    homes::{copying::Remote, table::Replacing},
     host::Host,
 };
 
@@ -94,13 +91,18 @@ async fn blocking<T: Send + 'static>(
 }
 
 impl Host {
-    /// Returns the HOMEs on this node, if the agent does not run here.
-    fn homes_of_resting(&self, agent: &AgentId) -> Result<Arc<NodeHomes>, Status> {
+    /// Keeps a stopped agent from starting, so that the caller can replace its HOME.
+    fn begin_replacing(&self, agent: &AgentId) -> Result<Replacing, Status> {
+        // Block starts first. Otherwise the agent could start right after the check below.
+        let replacing = self.homes().begin_replacing(agent).ok_or_else(|| {
+            let why = format!("another import or restore of the HOME of agent {agent} is running");
+            status(Code::FailedPrecondition, "HOME_NOT_CHANGED", why, &[])
+        })?;
         if self.resting(agent).is_none() {
             let why = format!("agent {agent} runs; stop it first");
             return Err(status(Code::FailedPrecondition, "AGENT_RUNNING", why, &[]));
         }
-        Ok(self.homes().clone())
+        Ok(replacing)
     }
 
     /// Lists the HOME, the copy and the earlier states of an agent.
@@ -118,11 +120,12 @@ impl Host {
         request: RestorePointRequest,
     ) -> Result<RestorePointResponse, Status> {
         let agent = agent_of(request.agent)?;
-        let homes = self.homes_of_resting(&agent)?;
+        let replacing = self.begin_replacing(&agent)?;
         let (runtime, cancelled) = (Handle::current(), CancellationToken::new());
         // Ends the transfer if the caller gives up.
         let _cancel = cancelled.clone().drop_guard();
         blocking(move || {
+            let homes = replacing.homes();
             let mut state = request.point.as_str();
             if let Some(source) = &request.source {
                 let (uid, point) = (request.uid, state);
@@ -138,6 +141,7 @@ impl Host {
             let installed = homes.of(&agent).install(state, label);
             homes.reread(&agent);
             let replaced = installed.map_err(|error| refused(&error))?.unwrap_or_default();
+            homes.label_home(&agent, label).map_err(|error| refused(&error))?;
             Ok(RestorePointResponse { replaced })
         })
         .await
@@ -179,18 +183,20 @@ impl Host {
         let missing = || Status::invalid_argument("the first message must name the agent");
         let first = requests.message().await?.ok_or_else(missing)?;
         let agent = agent_of(first.agent)?;
-        let homes = self.homes_of_resting(&agent)?;
-        if *homes.low_disk.borrow() {
+        let replacing = self.begin_replacing(&agent)?;
+        if *replacing.homes().low_disk.borrow() {
             let why = "the disk with the HOMEs is nearly full".to_owned();
             return Err(status(Code::ResourceExhausted, "DISK_LOW", why, &[]));
         }
         let label = HomeLabel { uid: first.uid, generation: first.generation };
         let runtime = Handle::current();
         blocking(move || {
+            let homes = replacing.homes();
             let mut archive = Archive { data: first.data, read: 0, requests, runtime };
             let imported = homes.of(&agent).import(&mut archive, HOME_IMPORT_BYTES_MAX, label);
             homes.reread(&agent);
             let imported = imported.map_err(|error| refused(&error))?;
+            homes.label_home(&agent, label).map_err(|error| refused(&error))?;
             let (entries, replaced) = (imported.entries, imported.replaced.unwrap_or_default());
             Ok(ImportHomeResponse { replaced, entries })
         })

@@ -13,7 +13,7 @@ use std::{
         Arc,
         atomic::{AtomicU64, Ordering},
     },
-    time::Duration,
+    time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
 use fleet_mutants::panic_if_asked;
@@ -25,6 +25,26 @@ const ROOM_BYTES: u64 = 64 << 10;
 
 /// Name of the test file in the directory of HOMEs. No fleet can have this name.
 const HOMES_PROBE: &str = ".disk-probe";
+
+/// Name of the test file in the data directory.
+const DATA_PROBE: &str = "disk-probe";
+
+/// Returns the content of a test file: the time since boot, and the calendar time after which this
+/// daemon renews no lease without another write. Both are in milliseconds.
+fn probe_bytes(begun_ms: u64, period: Duration) -> Vec<u8> {
+    let until = (SystemTime::now() + 2 * period).duration_since(UNIX_EPOCH).unwrap_or_default();
+    let until_ms = u64::try_from(until.as_millis()).unwrap_or(u64::MAX);
+    [begun_ms.to_le_bytes(), until_ms.to_le_bytes()].concat()
+}
+
+/// Returns the time until which the previous daemon of this data directory may have worked; none
+/// if that daemon was of release 0.2.0 or older. Call this before the disk probe starts.
+pub fn previous_daemon(directory: &Path) -> Option<SystemTime> {
+    let bytes = fs::read(directory.join(DATA_PROBE)).ok()?;
+    let until_ms = u64::from_le_bytes(bytes.get(8..16)?.try_into().ok()?);
+    let until = UNIX_EPOCH.checked_add(Duration::from_millis(until_ms))?;
+    Some(until.min(SystemTime::now()))
+}
 
 /// Writes `bytes` to the start of a file and waits until they are on disk.
 fn write(path: &Path, bytes: &[u8]) -> io::Result<()> {
@@ -42,6 +62,7 @@ pub struct DiskProbe {
     /// Size of the ledger entry that last failed for lack of space, in bytes; 0 if none did.
     needed: Arc<AtomicU64>,
     period: Duration,
+    previous_daemon: Option<SystemTime>,
 }
 
 impl DiskProbe {
@@ -51,10 +72,12 @@ impl DiskProbe {
     /// # Errors
     /// If the directory of HOMEs or a thread cannot be created.
     pub fn start(directory: &Path, homes: &Path, period: Duration) -> io::Result<Self> {
-        let mut probe = Self { written_ms: Vec::new(), needed: Arc::default(), period };
+        let previous_daemon = previous_daemon(directory);
+        let mut probe =
+            Self { written_ms: Vec::new(), needed: Arc::default(), period, previous_daemon };
         let (room, needed) = (directory.join("disk-room"), probe.needed.clone());
         // Overwriting the test file succeeds on a full disk, too. So check the free space as well.
-        probe.watch(directory.join("disk-probe"), move |written| {
+        probe.watch(directory.join(DATA_PROBE), move |written| {
             written?;
             disk_room(&room, ROOM_BYTES.saturating_add(needed.load(Ordering::Relaxed)))
         })?;
@@ -84,7 +107,7 @@ impl DiskProbe {
             loop {
                 let begun = boot_ms();
                 path.parent().into_iter().for_each(panic_if_asked);
-                match judge(write(&path, &begun.to_le_bytes())) {
+                match judge(write(&path, &probe_bytes(begun, period))) {
                     Ok(()) => written_ms.store(begun, Ordering::Relaxed),
                     Err(error) => {
                         tracing::error!(path = %path.display(), %error, "the disk takes no writes");
@@ -94,6 +117,11 @@ impl DiskProbe {
             }
         })?;
         Ok(())
+    }
+
+    /// Returns the result of [`previous_daemon`] from before the first write.
+    pub(crate) fn previous_daemon(&self) -> Option<SystemTime> {
+        self.previous_daemon
     }
 
     /// Sets how many bytes the data disk must have free in addition to [`ROOM_BYTES`], because a

@@ -241,11 +241,11 @@ pub fn pending(reason: core::PendingReason, spec: &core::AgentSpec) -> String {
             "its node was lost, and agents are not moved now".into()
         }
         core::PendingReason::HomeOld => {
-            "its newest HOME is on a node that is down, and the copies are older than it allows"
+            "its newest HOME is on a node that is down or has lost it, and the copies are older than it allows"
                 .into()
         }
         core::PendingReason::HomeAway => {
-            "its HOME is on a node that is down, and no other node has a copy".into()
+            "its HOME is on a node that is down or has lost it, and no other node has a copy".into()
         }
         core::PendingReason::NodesAwaited => {
             "the cluster was recovered, and an earlier copy may still run on a node that has not come \
@@ -438,6 +438,9 @@ pub fn agent(state: &core::State, agent: &core::Agent) -> v1::Agent {
             }
         }
     };
+    // Generation 0 tells clients that a HOME stays behind, which an inherited HOME does not.
+    let former =
+        agent.former.filter(|(_, generation)| generation.0 > 0 || agent.inherits.is_none());
     v1::Agent {
         name: resource::agent(&agent.id),
         spec: Some(agent_spec(agent.asked.as_ref().unwrap_or(&agent.spec))),
@@ -457,12 +460,13 @@ pub fn agent(state: &core::State, agent: &core::Agent) -> v1::Agent {
         double_run: String::new(),
         ignored_environment: Vec::new(),
         home_copies: Vec::new(),
+        waits_for_home: core::scheduler::pending::waits_for_home(agent),
         etag: agent.stated.0.to_string(),
         change_pending: state
             .fleets()
             .get(&agent.id.fleet)
             .is_some_and(|fleet| core::waits_for_change(fleet, agent)),
-        former_placement: agent.former.map(|(node, generation)| v1::FormerPlacement {
+        former_placement: former.map(|(node, generation)| v1::FormerPlacement {
             node: format!("nodes/{node}"),
             node_display_name: name(node),
             generation: generation.0,

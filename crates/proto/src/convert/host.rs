@@ -47,6 +47,7 @@ pub fn assignment(
     let mut spec = super::api::agent_spec(&agent.spec);
     spec.config_json = config;
     Some(host::Assignment {
+        purged_below_uid: 0,
         fleet: agent.id.fleet.to_string(),
         agent: agent.id.agent.to_string(),
         generation: agent.generation.0,

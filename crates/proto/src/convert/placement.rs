@@ -349,6 +349,10 @@ fn about_home(state: &State, event: &fleet_core::Event) -> (&'static str, String
             );
             ("HOME_COPY_USED", text)
         }
+        EventKind::HomeLost => {
+            let node = event.node.map_or_else(String::new, |node| node_name(state, node));
+            ("HOME_LOST", format!("{node} no longer has its HOME, so it looks for a copy"))
+        }
         _ => ("HOME_ACCEPTED", "an operator lets it start with any copy of its HOME".into()),
     }
 }
@@ -386,9 +390,10 @@ fn told(state: &State, event: &fleet_core::Event) -> (&'static str, String) {
         }
         EventKind::AgentKept => ("AGENT_KEPT", "stays after all".into()),
         EventKind::AgentDeleted => ("AGENT_DELETED", "deleted".into()),
-        EventKind::HomeLeftBehind | EventKind::HomeCopyUsed { .. } | EventKind::HomeAccepted => {
-            about_home(state, event)
-        }
+        EventKind::HomeLeftBehind
+        | EventKind::HomeCopyUsed { .. }
+        | EventKind::HomeAccepted
+        | EventKind::HomeLost => about_home(state, event),
         EventKind::AgentChanged { .. } | EventKind::ChangeStopped { .. } => about_change(event),
         EventKind::NodeAdmitted { role: as_role } => {
             ("NODE_ADMITTED", format!("admitted as {}", role_name(*as_role)))

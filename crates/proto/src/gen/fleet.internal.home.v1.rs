@@ -58,6 +58,10 @@ pub struct SyncStart {
     /// Runtime of the agent. Its definition on the called node names the files that are not copied.
     #[prost(string, tag = "8")]
     pub runtime: ::prost::alloc::string::String,
+    /// True if the HOME or copy of an earlier agent of this name will do, because the caller is about
+    /// to start the agent.
+    #[prost(bool, tag = "20")]
+    pub inherits: bool,
 }
 impl ::prost::Name for SyncStart {
     const NAME: &'static str = "SyncStart";
@@ -270,6 +274,14 @@ pub struct SyncEnd {
     /// the node's processor time.
     #[prost(uint64, tag = "6")]
     pub pause_ms: u64,
+    /// Identifies the line of states to which this state belongs; 0 from a node of release 0.2.0.
+    ///
+    /// The caller saves its copy first, unless the copy is of this line or of the line `continues`.
+    #[prost(uint64, tag = "20")]
+    pub line: u64,
+    /// The line with whose last state `line` began; 0 for none.
+    #[prost(uint64, tag = "21")]
+    pub continues: u64,
 }
 impl ::prost::Name for SyncEnd {
     const NAME: &'static str = "SyncEnd";

@@ -121,6 +121,10 @@ pub struct Assignment {
     /// configuration.
     #[prost(uint64, tag = "13")]
     pub definition: u64,
+    /// Set while a purge of the agent's name is not complete. The host first erases the files of
+    /// agents with a lower uid, so that the agent does not inherit them.
+    #[prost(uint32, tag = "20")]
+    pub purged_below_uid: u32,
 }
 impl ::prost::Name for Assignment {
     const NAME: &'static str = "Assignment";
@@ -457,6 +461,9 @@ pub struct Observation {
     /// The agent's reason to refuse that configuration, in its own words. Empty if there is none.
     #[prost(string, tag = "16")]
     pub refusal: ::prost::alloc::string::String,
+    /// True if the agent is gone, and the host has not fetched its HOME from `home_source` yet.
+    #[prost(bool, tag = "30")]
+    pub has_not_arrived: bool,
 }
 /// Nested message and enum types in `Observation`.
 pub mod observation {
@@ -744,9 +751,17 @@ pub struct SyncHomesRequest {
     pub permission_key: ::prost::alloc::vec::Vec<u8>,
     /// All copies that the host should keep.
     ///
-    /// The host stops to update other copies, and deletes them after some days.
+    /// The host stops to update other copies.
     #[prost(message, repeated, tag = "5")]
     pub copies: ::prost::alloc::vec::Vec<KeptCopy>,
+    /// Agents whose copies on this node are superseded, because two other nodes have newer states.
+    ///
+    /// The host deletes such a copy after some days.
+    #[prost(message, repeated, tag = "20")]
+    pub superseded: ::prost::alloc::vec::Vec<AgentKey>,
+    /// Names whose files the host must erase.
+    #[prost(message, repeated, tag = "21")]
+    pub purges: ::prost::alloc::vec::Vec<Purge>,
 }
 impl ::prost::Name for SyncHomesRequest {
     const NAME: &'static str = "SyncHomesRequest";
@@ -794,6 +809,12 @@ pub struct SyncHomesResponse {
     /// The HOMEs and copies on the node.
     #[prost(message, repeated, tag = "1")]
     pub homes: ::prost::alloc::vec::Vec<HomeReport>,
+    /// The HOMEs that the node should have, but lacks.
+    #[prost(message, repeated, tag = "20")]
+    pub missing: ::prost::alloc::vec::Vec<MissingHome>,
+    /// The purges of the request that the host has completed.
+    #[prost(message, repeated, tag = "21")]
+    pub purged: ::prost::alloc::vec::Vec<Purge>,
 }
 impl ::prost::Name for SyncHomesResponse {
     const NAME: &'static str = "SyncHomesResponse";
@@ -803,6 +824,52 @@ impl ::prost::Name for SyncHomesResponse {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "/fleet.internal.host.v1.SyncHomesResponse".into()
+    }
+}
+/// An order to erase the HOME, the copy and the earlier states of a name.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Purge {
+    /// The name.
+    #[prost(message, optional, tag = "1")]
+    pub agent: ::core::option::Option<AgentKey>,
+    /// The order covers the files of agents with a lower uid.
+    #[prost(uint32, tag = "2")]
+    pub below_uid: u32,
+}
+impl ::prost::Name for Purge {
+    const NAME: &'static str = "Purge";
+    const PACKAGE: &'static str = "fleet.internal.host.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.host.v1.Purge".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.host.v1.Purge".into()
+    }
+}
+/// The HOME of an agent that cannot start on its node, because the HOME is missing.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct MissingHome {
+    /// Name of the agent.
+    #[prost(message, optional, tag = "1")]
+    pub agent: ::core::option::Option<AgentKey>,
+    /// Unix user id of the agent.
+    #[prost(uint32, tag = "2")]
+    pub uid: u32,
+    /// Generation of the agent.
+    #[prost(uint64, tag = "3")]
+    pub generation: u64,
+    /// Time since the agent last had a daemon that could renew its lease, in milliseconds.
+    #[prost(uint64, tag = "4")]
+    pub idle_ms: u64,
+}
+impl ::prost::Name for MissingHome {
+    const NAME: &'static str = "MissingHome";
+    const PACKAGE: &'static str = "fleet.internal.host.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.host.v1.MissingHome".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.host.v1.MissingHome".into()
     }
 }
 /// A HOME or a copy of a HOME on a node.
@@ -832,6 +899,9 @@ pub struct HomeReport {
     /// Reason why the copy is not brought up to date, in words. Empty if there is none.
     #[prost(string, tag = "8")]
     pub problem: ::prost::alloc::string::String,
+    /// Uid of the agent in an earlier cluster that made this HOME or copy. `uid` is 0 then.
+    #[prost(uint32, tag = "20")]
+    pub foreign_uid: u32,
 }
 impl ::prost::Name for HomeReport {
     const NAME: &'static str = "HomeReport";

@@ -125,6 +125,10 @@ pub struct RequestVoteResponse {
     /// Time since the voter last answered a leader of an earlier term, in milliseconds.
     #[prost(uint64, tag = "4")]
     pub acknowledged_ms_ago: u64,
+    /// The same time, but with the time for which the voter's daemon was down. It follows the calendar
+    /// clock, so it bounds the work that an agent has lost, and never decides a fence.
+    #[prost(uint64, tag = "5")]
+    pub answered_ms_ago: u64,
 }
 impl ::prost::Name for RequestVoteResponse {
     const NAME: &'static str = "RequestVoteResponse";

@@ -179,7 +179,7 @@ impl ::prost::Name for SnapshotMeta {
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Record {
     /// The kind of record, with its content.
-    #[prost(oneof = "record::Kind", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10")]
+    #[prost(oneof = "record::Kind", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11")]
     pub kind: ::core::option::Option<record::Kind>,
 }
 /// Nested message and enum types in `Record`.
@@ -217,6 +217,9 @@ pub mod record {
         /// A secret.
         #[prost(message, tag = "10")]
         Secret(super::SecretRecord),
+        /// An order to erase the files of a name.
+        #[prost(message, tag = "11")]
+        Purge(super::PurgeRecord),
     }
 }
 impl ::prost::Name for Record {
@@ -992,6 +995,10 @@ pub struct PlacementRecord {
     /// with what it has.
     #[prost(uint64, tag = "12")]
     pub home_node: u64,
+    /// Set when the node has lost the agent's HOME: the time until which the agent may have run in that
+    /// HOME, in milliseconds since 1970. Otherwise 0.
+    #[prost(uint64, tag = "13")]
+    pub home_lost_ms: u64,
 }
 impl ::prost::Name for PlacementRecord {
     const NAME: &'static str = "PlacementRecord";
@@ -1087,6 +1094,9 @@ pub struct AgentRecord {
     /// that never happened.
     #[prost(uint64, tag = "23")]
     pub upgraded_ms: u64,
+    /// The deleted agent of its name whose HOME the agent continues, on whichever node.
+    #[prost(message, optional, tag = "24")]
+    pub inherits: ::core::option::Option<Predecessor>,
 }
 impl ::prost::Name for AgentRecord {
     const NAME: &'static str = "AgentRecord";
@@ -1231,6 +1241,12 @@ pub struct HomeRecord {
     /// Revision at which the agent was deleted.
     #[prost(uint64, tag = "4")]
     pub revision: u64,
+    /// Time until which the agent may have run there, in milliseconds since 1970; 0 if it is unknown.
+    #[prost(uint64, tag = "5")]
+    pub left_ms: u64,
+    /// The agent's last HOME. Absent if it is unknown.
+    #[prost(message, optional, tag = "6")]
+    pub last: ::core::option::Option<Predecessor>,
 }
 impl ::prost::Name for HomeRecord {
     const NAME: &'static str = "HomeRecord";
@@ -1266,7 +1282,7 @@ pub struct EventRecord {
     /// The kind of event, with its details.
     #[prost(
         oneof = "event_record::What",
-        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33"
+        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34"
     )]
     pub what: ::core::option::Option<event_record::What>,
 }
@@ -1353,6 +1369,9 @@ pub mod event_record {
         /// The change of the agent's fleet stopped because of the agent. The value is the reason.
         #[prost(string, tag = "33")]
         ChangeStopped(::prost::alloc::string::String),
+        /// The node no longer has the agent's HOME.
+        #[prost(bool, tag = "34")]
+        HomeLost(bool),
     }
 }
 impl ::prost::Name for EventRecord {
@@ -1566,6 +1585,55 @@ impl ::prost::Name for PortBlock {
         "/fleet.internal.storage.v1.PortBlock".into()
     }
 }
+/// An order to erase the HOMEs, copies and earlier states of a name on all nodes.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PurgeRecord {
+    /// Name of the agent's fleet.
+    #[prost(string, tag = "1")]
+    pub fleet: ::prost::alloc::string::String,
+    /// Name of the agent within the fleet.
+    #[prost(string, tag = "2")]
+    pub agent: ::prost::alloc::string::String,
+    /// The order covers the files of agents with a lower uid.
+    #[prost(uint32, tag = "3")]
+    pub below_uid: u32,
+    /// Numbers of the nodes that have not confirmed the order yet.
+    #[prost(uint64, repeated, tag = "4")]
+    pub nodes: ::prost::alloc::vec::Vec<u64>,
+    /// Revision of the last change.
+    #[prost(uint64, tag = "5")]
+    pub revision: u64,
+}
+impl ::prost::Name for PurgeRecord {
+    const NAME: &'static str = "PurgeRecord";
+    const PACKAGE: &'static str = "fleet.internal.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.storage.v1.PurgeRecord".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.storage.v1.PurgeRecord".into()
+    }
+}
+/// Identifies the last HOME of a deleted agent. Both numbers are 0 if they are unknown.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Predecessor {
+    /// User id of the agent.
+    #[prost(uint32, tag = "1")]
+    pub uid: u32,
+    /// Generation under which the agent last had a node.
+    #[prost(uint64, tag = "2")]
+    pub generation: u64,
+}
+impl ::prost::Name for Predecessor {
+    const NAME: &'static str = "Predecessor";
+    const PACKAGE: &'static str = "fleet.internal.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.storage.v1.Predecessor".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.storage.v1.Predecessor".into()
+    }
+}
 /// The commands of one log entry. Nodes apply them in order.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Batch {
@@ -1603,7 +1671,7 @@ pub struct Command {
     /// The change to apply.
     #[prost(
         oneof = "command::Operation",
-        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46"
+        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 49"
     )]
     pub operation: ::core::option::Option<command::Operation>,
 }
@@ -1723,6 +1791,15 @@ pub mod command {
         /// Changes the address of a node.
         #[prost(message, tag = "46")]
         SetNodeAddress(super::SetNodeAddress),
+        /// Records that a node has lost the HOMEs of its agents.
+        #[prost(message, tag = "47")]
+        ReportHomesLost(super::ReportHomesLost),
+        /// Deletes an agent, and orders all nodes to erase its files.
+        #[prost(message, tag = "48")]
+        PurgeHome(super::AgentRef),
+        /// Records that a node has erased the files of purged agents.
+        #[prost(message, tag = "49")]
+        ConfirmPurged(super::ConfirmPurged),
     }
 }
 impl ::prost::Name for Command {
@@ -1963,6 +2040,9 @@ pub struct FenceNode {
     /// Agents that must wait for their HOMEs.
     #[prost(message, repeated, tag = "7")]
     pub awaited: ::prost::alloc::vec::Vec<AwaitedHome>,
+    /// Time until which the agents may have run, in milliseconds since 1970; 0 if it is not stated.
+    #[prost(uint64, tag = "8")]
+    pub left_ms: u64,
 }
 impl ::prost::Name for FenceNode {
     const NAME: &'static str = "FenceNode";
@@ -2419,6 +2499,9 @@ pub struct ConfirmStopped {
     /// Number of the node that the agent goes to next; 0 for none.
     #[prost(uint64, tag = "5")]
     pub next: u64,
+    /// True if the node has not fetched the agent's HOME yet, so that the agent never ran there.
+    #[prost(bool, tag = "6")]
+    pub has_not_arrived: bool,
 }
 impl ::prost::Name for ConfirmStopped {
     const NAME: &'static str = "ConfirmStopped";
@@ -2731,5 +2814,94 @@ impl ::prost::Name for SetRole {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "/fleet.internal.storage.v1.SetRole".into()
+    }
+}
+/// Records that a node has lost the HOMEs of its agents.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ReportHomesLost {
+    /// Number of the node.
+    #[prost(uint64, tag = "1")]
+    pub node: u64,
+    /// Epoch of the node.
+    #[prost(uint64, tag = "2")]
+    pub epoch: u64,
+    /// The agents.
+    #[prost(message, repeated, tag = "3")]
+    pub agents: ::prost::alloc::vec::Vec<LostHome>,
+}
+impl ::prost::Name for ReportHomesLost {
+    const NAME: &'static str = "ReportHomesLost";
+    const PACKAGE: &'static str = "fleet.internal.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.storage.v1.ReportHomesLost".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.storage.v1.ReportHomesLost".into()
+    }
+}
+/// An agent whose HOME is missing on its node.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LostHome {
+    /// The agent.
+    #[prost(message, optional, tag = "1")]
+    pub agent: ::core::option::Option<AgentRef>,
+    /// Generation of the agent.
+    #[prost(uint64, tag = "2")]
+    pub generation: u64,
+    /// Time until which the agent may have run in the HOME, in milliseconds since 1970.
+    #[prost(uint64, tag = "3")]
+    pub left_ms: u64,
+}
+impl ::prost::Name for LostHome {
+    const NAME: &'static str = "LostHome";
+    const PACKAGE: &'static str = "fleet.internal.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.storage.v1.LostHome".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.storage.v1.LostHome".into()
+    }
+}
+/// Records that a node has erased the files of purged agents.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ConfirmPurged {
+    /// Number of the node.
+    #[prost(uint64, tag = "1")]
+    pub node: u64,
+    /// Epoch of the node.
+    #[prost(uint64, tag = "2")]
+    pub epoch: u64,
+    /// The orders that the node has followed.
+    #[prost(message, repeated, tag = "3")]
+    pub purged: ::prost::alloc::vec::Vec<PurgedName>,
+}
+impl ::prost::Name for ConfirmPurged {
+    const NAME: &'static str = "ConfirmPurged";
+    const PACKAGE: &'static str = "fleet.internal.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.storage.v1.ConfirmPurged".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.storage.v1.ConfirmPurged".into()
+    }
+}
+/// An order to erase files that a node has followed.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PurgedName {
+    /// The name.
+    #[prost(message, optional, tag = "1")]
+    pub agent: ::core::option::Option<AgentRef>,
+    /// The order covered the files of agents with a lower uid.
+    #[prost(uint32, tag = "2")]
+    pub below_uid: u32,
+}
+impl ::prost::Name for PurgedName {
+    const NAME: &'static str = "PurgedName";
+    const PACKAGE: &'static str = "fleet.internal.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.storage.v1.PurgedName".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.storage.v1.PurgedName".into()
     }
 }

@@ -1049,6 +1049,10 @@ pub struct Agent {
     /// no versions. Output only.
     #[prost(string, tag = "21")]
     pub running_version: ::prost::alloc::string::String,
+    /// True while the agent has no node because no node has a HOME with which the agent may start.
+    /// HomeService.AcceptHome ends the wait. Output only.
+    #[prost(bool, tag = "30")]
+    pub waits_for_home: bool,
 }
 /// Nested message and enum types in `Agent`.
 pub mod agent {
@@ -7306,6 +7310,9 @@ pub struct RemoveNodeRequest {
     /// The server carries out a request only once, however often it is sent with the same key.
     #[prost(string, tag = "2")]
     pub request_id: ::prost::alloc::string::String,
+    /// If true, the server removes nothing, and only says which HOMEs the removal would give up.
+    #[prost(bool, tag = "3")]
+    pub validate_only: bool,
 }
 impl ::prost::Name for RemoveNodeRequest {
     const NAME: &'static str = "RemoveNodeRequest";
@@ -7318,8 +7325,16 @@ impl ::prost::Name for RemoveNodeRequest {
     }
 }
 /// Response of NodeService.RemoveNode.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct RemoveNodeResponse {}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RemoveNodeResponse {
+    /// Resource names of the agents whose newest HOME is on the node: agents that wait for that HOME,
+    /// and deleted agents. At most 1,000. Empty when the request is repeated.
+    #[prost(string, repeated, tag = "1")]
+    pub homes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Number of all such agents.
+    #[prost(uint64, tag = "2")]
+    pub home_count: u64,
+}
 impl ::prost::Name for RemoveNodeResponse {
     const NAME: &'static str = "RemoveNodeResponse";
     const PACKAGE: &'static str = "fleet.v1";
@@ -10153,7 +10168,8 @@ pub struct Event {
     /// Stable code of the event.
     ///
     /// One of AGENT_PLACED, AGENT_PENDING, AGENT_EVICTED, AGENT_KEPT, AGENT_DELETED, HOME_LEFT_BEHIND,
-    /// HOME_COPY_USED, HOME_ACCEPTED, AGENT_CHANGED, CHANGE_STOPPED, AGENT_RUNS_TWICE,
+    /// HOME_COPY_USED, HOME_ACCEPTED, HOME_LOST,
+    /// AGENT_CHANGED, CHANGE_STOPPED, AGENT_RUNS_TWICE,
     /// AGENT_RESTARTED, AGENT_PARKED, NODE_ADMITTED,
     /// NODE_REGISTERED, NODE_FENCED, NODE_SCHEDULING, NODE_REMOVED, NODE_HELD, HOLD_ENDED,
     /// ROLE_CHANGED, PORTS_QUARANTINED or PORTS_RELEASED.
@@ -10650,8 +10666,13 @@ impl ::prost::Name for AcceptHomeRequest {
     }
 }
 /// Response of HomeService.AcceptHome.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct AcceptHomeResponse {}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AcceptHomeResponse {
+    /// The state with which the agent starts and the work that it loses, in words. Empty if the agent
+    /// does not wait for its HOME.
+    #[prost(string, tag = "1")]
+    pub consequence: ::prost::alloc::string::String,
+}
 impl ::prost::Name for AcceptHomeResponse {
     const NAME: &'static str = "AcceptHomeResponse";
     const PACKAGE: &'static str = "fleet.v1";
@@ -10774,6 +10795,46 @@ impl ::prost::Name for ImportHomeResponse {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "/fleet.v1.ImportHomeResponse".into()
+    }
+}
+/// Request for HomeService.PurgeHome.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PurgeHomeRequest {
+    /// Resource name of the agent: "fleets/{fleet}/agents/{agent}". Required.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// Idempotency key; see CreateAgentRequest.
+    #[prost(string, tag = "2")]
+    pub request_id: ::prost::alloc::string::String,
+}
+impl ::prost::Name for PurgeHomeRequest {
+    const NAME: &'static str = "PurgeHomeRequest";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.PurgeHomeRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.PurgeHomeRequest".into()
+    }
+}
+/// Response of HomeService.PurgeHome.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PurgeHomeResponse {
+    /// Names of the nodes that are up and have not erased the files yet.
+    #[prost(string, repeated, tag = "1")]
+    pub erasing_nodes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Names of the nodes that are down, and may still have files.
+    #[prost(string, repeated, tag = "2")]
+    pub down_nodes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+impl ::prost::Name for PurgeHomeResponse {
+    const NAME: &'static str = "PurgeHomeResponse";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.PurgeHomeResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.PurgeHomeResponse".into()
     }
 }
 /// Generated client implementations.
@@ -11004,6 +11065,34 @@ pub mod home_service_client {
                 .insert(GrpcMethod::new("fleet.v1.HomeService", "ImportHome"));
             self.inner.client_streaming(req, path, codec).await
         }
+        /// Deletes an agent, and erases its HOME, the copies and the earlier states on all nodes.
+        ///
+        /// The agent may have been deleted before. A node that is down erases its files when it returns.
+        /// Repeat the call with the same `request_id` until `erasing_nodes` is empty.
+        pub async fn purge_home(
+            &mut self,
+            request: impl tonic::IntoRequest<super::PurgeHomeRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::PurgeHomeResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.v1.HomeService/PurgeHome",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("fleet.v1.HomeService", "PurgeHome"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -11068,6 +11157,17 @@ pub mod home_service_server {
             request: tonic::Request<tonic::Streaming<super::ImportHomeRequest>>,
         ) -> std::result::Result<
             tonic::Response<super::ImportHomeResponse>,
+            tonic::Status,
+        >;
+        /// Deletes an agent, and erases its HOME, the copies and the earlier states on all nodes.
+        ///
+        /// The agent may have been deleted before. A node that is down erases its files when it returns.
+        /// Repeat the call with the same `request_id` until `erasing_nodes` is empty.
+        async fn purge_home(
+            &self,
+            request: tonic::Request<super::PurgeHomeRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::PurgeHomeResponse>,
             tonic::Status,
         >;
     }
@@ -11375,6 +11475,51 @@ pub mod home_service_server {
                                 max_encoding_message_size,
                             );
                         let res = grpc.client_streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.v1.HomeService/PurgeHome" => {
+                    #[allow(non_camel_case_types)]
+                    struct PurgeHomeSvc<T: HomeService>(pub Arc<T>);
+                    impl<
+                        T: HomeService,
+                    > tonic::server::UnaryService<super::PurgeHomeRequest>
+                    for PurgeHomeSvc<T> {
+                        type Response = super::PurgeHomeResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::PurgeHomeRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as HomeService>::purge_home(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = PurgeHomeSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)

@@ -4,8 +4,8 @@ use std::{pin::Pin, time::Duration};
 
 use fleet_client::connect_node;
 use fleet_core::{
-    AcceptHome, Agent, NodeStatus, Operation, PendingReason, RULES_OF_HOME_COPIES, Rejection,
-    State, scheduler::rebalance::Move,
+    AcceptHome, Agent, NodeStatus, Operation, PurgeHome, RULES_OF_HOME_COPIES, Rejection, State,
+    scheduler::{pending::waits_for_home, rebalance::Move},
 };
 use fleet_proto::{
     convert::{api::timestamp, host::agent_key, placement::seconds},
@@ -15,8 +15,8 @@ use fleet_proto::{
     v1::{
         self, AcceptHomeRequest, AcceptHomeResponse, ExportHomeRequest, ExportHomeResponse,
         HomeCopy, HomeState, ImportHomeRequest, ImportHomeResponse, ListHomesRequest,
-        ListHomesResponse, RestoreHomeRequest, RestoreHomeResponse,
-        home_service_server::HomeService,
+        ListHomesResponse, PurgeHomeRequest, PurgeHomeResponse, RestoreHomeRequest,
+        RestoreHomeResponse, home_service_server::HomeService,
     },
 };
 use fleet_types::{AgentId, NodeId, Timestamp};
@@ -113,23 +113,31 @@ impl Api {
             bytes: found.report.bytes,
             problem: found.report.problem.clone(),
         };
-        shown.home_copies = copies.clone().filter(is_shown).map(copy).collect();
+        shown.home_copies = copies.filter(is_shown).map(copy).collect();
         shown.home_copies.sort_by_key(|copy| copy.age_ms);
-        if !matches!(agent.pending, Some(PendingReason::HomeOld | PendingReason::HomeAway)) {
+        if !waits_for_home(agent) {
             return;
         }
-        let newest = copies.filter(is_complete).min_by_key(|copy| copy.age_ms);
-        let newest = newest.map_or_else(String::new, |copy| {
-            let lost_ms = fleet_runtime::clock::now().0.saturating_sub(agent.left.0);
-            let behind = seconds(copy.age_ms.saturating_sub(lost_ms));
-            let node = node_name(state, copy.node);
-            format!(" The newest copy, on {node}, lacks the last {behind}.")
-        });
         shown.state_message += &format!(
-            ".{newest} Bring its node back, or let it start without these changes: `fleet-cluster \
-             agent home accept {}`",
+            ". Bring its node back, or let it start with {}: `fleet-cluster agent home accept {}`",
+            self.fallback(state, agent),
             agent.id
         );
+    }
+
+    /// Describes the state with which a waiting agent would start if an operator accepted the loss.
+    fn fallback(&self, state: &State, agent: &Agent) -> String {
+        let known = self.copies.known(state, [&agent.id].into_iter());
+        let Some((node, current)) = known.best_for(state, &agent.id) else {
+            return "an empty HOME".into();
+        };
+        let node = node_name(state, node);
+        if current == Timestamp(0) {
+            return format!("the earlier HOME on {node}, whose age is unknown");
+        }
+        let left = if agent.left == Timestamp(0) { agent.created } else { agent.left };
+        let behind = seconds(left.0.saturating_sub(current.0));
+        format!("the copy on {node}, which lacks at most the last {behind}")
     }
 
     fn host_of(&self, state: &State, node: NodeId) -> Option<HostOf> {
@@ -226,9 +234,40 @@ impl HomeService for Api {
     ) -> Result<Response<AcceptHomeResponse>, Status> {
         let request = request.into_inner();
         let agent = resource::parse_agent("name", &request.name)?;
+        let consequence = self.read(|state| {
+            let waiting = state.agent(&agent).filter(|agent| waits_for_home(agent));
+            waiting.map(|agent| format!("starts with {}", self.fallback(state, agent)))
+        });
+        let consequence = consequence.await?.unwrap_or_default();
         let operation = Operation::AcceptHome(AcceptHome { agent });
         self.change(&request.request_id, &request, operation).await?;
-        Ok(Response::new(AcceptHomeResponse {}))
+        Ok(Response::new(AcceptHomeResponse { consequence }))
+    }
+
+    async fn purge_home(
+        &self,
+        request: Request<PurgeHomeRequest>,
+    ) -> Result<Response<PurgeHomeResponse>, Status> {
+        let request = request.into_inner();
+        let id = resource::parse_agent("name", &request.name)?;
+        if !self.is_done(&request.request_id, &request).await? {
+            let operation = Operation::PurgeHome(PurgeHome { agent: id.clone() });
+            self.change(&request.request_id, &request, operation).await?;
+        }
+        let progress = self.read(|state| {
+            let mut progress = PurgeHomeResponse::default();
+            let nodes = state.purges().get(&id).into_iter().flat_map(|purge| &purge.nodes);
+            for node in nodes.filter_map(|node| state.nodes().get(node)) {
+                if node.status == NodeStatus::Active {
+                    self.copies.call(node.id);
+                    progress.erasing_nodes.push(node.name.to_string());
+                } else {
+                    progress.down_nodes.push(node.name.to_string());
+                }
+            }
+            progress
+        });
+        Ok(Response::new(progress.await?))
     }
 
     async fn restore_home(

@@ -8,7 +8,7 @@ use std::{
 use anyhow::{Result, bail};
 use fleet_client::connect_node;
 use fleet_core::{InitCluster, Operation};
-use fleet_host::runtimes::Runtimes;
+use fleet_host::{disk::previous_daemon, runtimes::Runtimes};
 use fleet_raft::{LogLimits, Node, RaftConfig};
 
 use super::Daemon;
@@ -36,7 +36,9 @@ impl Daemon {
         let secrets = self.data.voter_secrets()?;
         let authority = self.data.authority(&self.me.cluster)?;
         let identity = self.identity.clone();
+        let downtime = previous_daemon(self.data.path()).and_then(|until| until.elapsed().ok());
         let raft = Node::open(RaftConfig {
+            downtime: downtime.unwrap_or_default(),
             id: self.me.node,
             dir: self.data.raft(),
             acknowledged: self.data.path().join("acknowledged"),

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use fleet_core::{
-    Evidence, HoldChange, HoldNode, NodeStatus, Operation, RULES_OF_HOME_COPIES,
+    Evidence, HoldChange, HoldNode, NodeStatus, Operation, RULES_OF_DESCENT, RULES_OF_HOME_COPIES,
     scheduler::failover::{self, KnownAt},
 };
 use fleet_mutants::{Mutant, planted};
@@ -52,8 +52,10 @@ pub(super) async fn run(leader: Leader) {
 /// Waiting is safe, because the leader no longer renews the lease of this epoch.
 async fn fence(leader: &Leader, pulse: &Pulse, overdue: OverdueNode) {
     let OverdueNode { node, epoch, waited_ms, reach } = overdue;
-    // The agents ran until the node's lease was over, or ended earlier.
-    let left = Timestamp(clock::now().0.saturating_sub(waited_ms));
+    let left = leader.raft.read(|state| {
+        let known = state.nodes().get(&node);
+        known.map_or_else(clock::now, |it| leader.leases.ran_until(it, reach, &leader.timing))
+    });
     let others = leader.raft.read(|state| {
         let suspected = leader.leases.suspected_lost(state, &leader.timing);
         let others = state.nodes().values().filter(|it| it.status == NodeStatus::Active);
@@ -64,7 +66,7 @@ async fn fence(leader: &Leader, pulse: &Pulse, overdue: OverdueNode) {
     loop {
         let evidence = Evidence::LeaseExpired { waited_ms };
         let has_copies = leader.raft.rules() >= RULES_OF_HOME_COPIES;
-        let (fence, agents) = leader.raft.read(|state| {
+        let (mut fence, agents) = leader.raft.read(|state| {
             let suspected = leader.leases.suspected_lost(state, &leader.timing).len();
             let lost = state.placed_on(node).chain(state.unplaced());
             let homes = has_copies.then(|| leader.copies.known(state, lost));
@@ -72,6 +74,9 @@ async fn fence(leader: &Leader, pulse: &Pulse, overdue: OverdueNode) {
             let fence = failover::fence(state, node, epoch, evidence, reach, suspected, homes);
             (fence, state.placed_on(node).len())
         });
+        if leader.raft.rules() < RULES_OF_DESCENT {
+            fence.left = Timestamp(0);
+        }
         let paused = fence.paused;
         let operation = Operation::FenceNode(fence);
         match pulse.wait(leader.proposer.submit(operation)).await {

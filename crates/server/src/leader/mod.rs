@@ -100,6 +100,7 @@ impl Leader {
                 continue;
             }
             self.leases.begin_term(self.raft.since_predecessors(term), &self.timing);
+            self.leases.note_outage(self.raft.outage_before(term));
             self.observed.clear();
             self.copies.clear();
             tracing::info!(raft.term = term, "this node leads");

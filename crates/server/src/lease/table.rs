@@ -11,8 +11,8 @@ use std::{
 
 use fleet_core::{Agent, Node, NodeStatus, State};
 use fleet_mutants::{Mutant, planted};
-use fleet_runtime::clock::raw_ms;
-use fleet_types::{AgentClass, Epoch, LeaseTiming, NodeId, Revision, limits};
+use fleet_runtime::clock::{self, raw_ms};
+use fleet_types::{AgentClass, Epoch, LeaseTiming, NodeId, Revision, Timestamp, limits};
 
 use super::machines::Machines;
 
@@ -52,6 +52,8 @@ impl Term {
 struct Table {
     /// The current term; none while this node does not lead.
     term: Option<Term>,
+    /// Time without a quorum before the earlier leaders' grants are assumed to have ended.
+    outage_ms: u64,
     /// Time at which the last granted renewal of each node arrived.
     heard_ms: BTreeMap<NodeId, u64>,
     /// Time at which the last renewal that was granted for longer than usual arrived, for each
@@ -124,6 +126,18 @@ pub fn wait_ms(class: AgentClass, node: &Node, timing: &LeaseTiming) -> Option<u
     Some(class.fence_after_ms(timing)?.max(held_ms))
 }
 
+/// Returns when the lease of agents of `class` ended that a node renewed `silent_ms` ago. Returns
+/// the present time if the lease still lasts.
+pub fn lease_end(
+    silent_ms: u64,
+    node: &Node,
+    class: AgentClass,
+    timing: &LeaseTiming,
+) -> Timestamp {
+    let lease_ms = class.lease_ms(timing.lease_ms).max(timing_of(node, timing).lease_ms);
+    Timestamp(clock::now().0.saturating_sub(silent_ms.saturating_sub(lease_ms)))
+}
+
 /// Returns how many milliseconds a leader waits for a node that has not come back since a recovery.
 ///
 /// Nobody knows whether the node was held, so it may have the longest possible lease.
@@ -181,6 +195,23 @@ impl Leases {
             let (heard_ms, held_ms) = (since(&mut table.heard_ms), since(&mut table.held_ms));
             *table = Table { term: Some(term), heard_ms, held_ms, ..Table::default() };
         });
+    }
+
+    /// Notes for how long no quorum had existed before this term. Call this after
+    /// [`Leases::begin_term`].
+    pub fn note_outage(&self, outage: Duration) {
+        self.with(|table| table.outage_ms = u64::try_from(outage.as_millis()).unwrap_or(0));
+    }
+
+    /// Returns the time until which agents of `class` may have run on a silent node, which is the
+    /// end of the last lease that a leader can have granted.
+    pub fn ran_until(&self, node: &Node, class: AgentClass, timing: &LeaseTiming) -> Timestamp {
+        let silent_ms = self.with(|table| {
+            let waited_ms = table.term?.waited_ms(&table.heard_ms, node.id, raw_ms());
+            let is_heard = table.heard_ms.contains_key(&node.id);
+            Some(waited_ms + if is_heard { 0 } else { table.outage_ms })
+        });
+        lease_end(silent_ms.unwrap_or(0), node, class, timing)
     }
 
     /// Ends the term, because this node no longer leads. Renewals stay recorded, in case it leads

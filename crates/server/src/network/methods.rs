@@ -94,6 +94,7 @@ const METHODS: &[Method<'static>] = &[
     row("/fleet.v1.HomeService/RestoreHome", Operators, Leader),
     row("/fleet.v1.HomeService/ExportHome", Operators, Leader),
     row("/fleet.v1.HomeService/ImportHome", Operators, Leader),
+    row("/fleet.v1.HomeService/PurgeHome", Operators, Leader),
     row("/fleet.v1.JoinService/JoinCluster", Anyone, Leader),
     row("/fleet.v1.NodeService/GetNode", Operators, Leader),
     row("/fleet.v1.NodeService/ListNodes", Operators, Leader),

@@ -17,6 +17,7 @@ use crate::tests::{NODE, registered_node};
 async fn start(dir: &Path) -> Proposer {
     let node = registered_node();
     let raft = Node::open(RaftConfig {
+        downtime: std::time::Duration::ZERO,
         id: NODE,
         dir: dir.join("raft"),
         acknowledged: dir.join("acknowledged"),

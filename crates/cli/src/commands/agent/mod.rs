@@ -7,6 +7,7 @@ mod change;
 mod connect;
 mod create;
 mod definition;
+mod delete;
 mod exec;
 mod home;
 mod logs;
@@ -116,9 +117,9 @@ pub enum Agent {
     Stop(Named),
     /// Stop agents and start them again on the same node; also starts parked agents
     Restart(Named),
-    /// Delete agents; their HOME directories stay on disk
+    /// Delete agents; their HOME directories stay on disk unless you purge them
     #[command(aliases = ["rm", "remove", "del"])]
-    Delete(Named),
+    Delete(delete::Delete),
     /// Send a message to an agent and print the reply
     ///
     /// Works from any machine with a context, wherever the agent runs. If the agent is moving to
@@ -273,7 +274,7 @@ pub async fn run(global: &Global, command: Agent) -> Result<ExitCode> {
         Agent::Start(named) => return change::all(&client, &named, Change::Start).await,
         Agent::Stop(named) => return change::all(&client, &named, Change::Stop).await,
         Agent::Restart(named) => return change::all(&client, &named, Change::Restart).await,
-        Agent::Delete(named) => return change::all(&client, &named, Change::Delete).await,
+        Agent::Delete(args) => return delete::run(&client, &args).await,
         Agent::Logs { agent, follow, lines } => logs::show(&client, &agent, follow, lines).await?,
     }
     Ok(ExitCode::SUCCESS)

@@ -12,11 +12,11 @@ use prost::{
 use super::{records::*, *};
 use crate::storage as wire;
 
-fn put_agent_ref(id: &AgentId) -> wire::AgentRef {
+pub(super) fn put_agent_ref(id: &AgentId) -> wire::AgentRef {
     wire::AgentRef { fleet: id.fleet.to_string(), agent: id.agent.to_string() }
 }
 
-fn get_agent_ref(r: wire::AgentRef) -> Result<AgentId> {
+pub(super) fn get_agent_ref(r: wire::AgentRef) -> Result<AgentId> {
     Ok(AgentId { fleet: parse("fleet", &r.fleet)?, agent: parse("agent", &r.agent)? })
 }
 
@@ -119,7 +119,11 @@ fn put_operation(operation: &core::Operation) -> wire::command::Operation {
             paused: o.paused,
             reach: put_class(o.reach),
             awaited: put_awaited(&o.homes),
+            left_ms: o.left.0,
         }),
+        Op::PurgeHome(o) => Wire::PurgeHome(put_agent_ref(&o.agent)),
+        Op::ConfirmPurged(o) => Wire::ConfirmPurged(homes::put_purged(o)),
+        Op::ReportHomesLost(o) => Wire::ReportHomesLost(homes::put_lost(o)),
         Op::HoldNode(o) => Wire::HoldNode(put_hold(o)),
         Op::SetMovePolicy(o) => Wire::SetMovePolicy(put_move_policy(o.policy)),
         Op::SetSchedulable(o) => Wire::SetSchedulable(wire::SetSchedulable {
@@ -147,6 +151,7 @@ fn put_operation(operation: &core::Operation) -> wire::command::Operation {
             node: o.node.0,
             epoch: o.epoch.0,
             next: o.next.map_or(0, |node| node.0),
+            has_not_arrived: o.has_not_arrived,
         }),
         Op::SetPlacementPolicy(o) => Wire::SetPlacementPolicy(put_placement_policy(&o.policy)),
         Op::EvictAgents(o) => Wire::EvictAgents(put_evict_agents(o)),
@@ -522,6 +527,7 @@ fn get_fence(o: wire::FenceNode) -> Result<core::FenceNode> {
         homes,
         paused: o.paused,
         reach: get_class(o.reach)?,
+        left: Timestamp(o.left_ms),
     })
 }
 
@@ -593,6 +599,7 @@ fn get_operation(operation: wire::command::Operation) -> Result<core::Operation>
             node: NodeId(o.node),
             epoch: Epoch(o.epoch),
             next: some_node(o.next),
+            has_not_arrived: o.has_not_arrived,
         }),
         Wire::SetPlacementPolicy(o) => {
             Op::SetPlacementPolicy(core::SetPlacementPolicy { policy: get_placement_policy(o)? })
@@ -614,6 +621,9 @@ fn get_operation(operation: wire::command::Operation) -> Result<core::Operation>
             epoch: Epoch(o.epoch),
             line: o.line,
         }),
+        Wire::PurgeHome(o) => Op::PurgeHome(core::PurgeHome { agent: get_agent_ref(o)? }),
+        Wire::ConfirmPurged(o) => Op::ConfirmPurged(homes::get_purged(o)?),
+        Wire::ReportHomesLost(o) => Op::ReportHomesLost(homes::get_lost(o)?),
         Wire::ReportParked(o) => Op::ReportParked(get_report_parked(o)?),
         Wire::ReportRestarted(o) => Op::ReportRestarted(get_report_restarted(o)?),
         Wire::SetRole(o) => Op::SetRole(core::SetRole {

@@ -26,6 +26,7 @@ fn put_kind(kind: &EventKind) -> wire::event_record::What {
             })
         }
         EventKind::HomeAccepted => Wire::HomeAccepted(true),
+        EventKind::HomeLost => Wire::HomeLost(true),
         EventKind::AgentChanged { cost } => Wire::AgentChanged(put_cost(*cost)),
         EventKind::ChangeStopped { why } => Wire::ChangeStopped(why.clone()),
         EventKind::NodeAdmitted { role } => Wire::NodeAdmitted(put_role(*role)),
@@ -106,6 +107,7 @@ pub(super) fn get_event(e: wire::EventRecord) -> Result<Event> {
             behind_ms: w.behind_ms,
         },
         Wire::HomeAccepted(_) => EventKind::HomeAccepted,
+        Wire::HomeLost(_) => EventKind::HomeLost,
         Wire::AgentChanged(cost) => EventKind::AgentChanged { cost: get_cost(cost)? },
         Wire::ChangeStopped(why) => EventKind::ChangeStopped { why },
         Wire::NodeAdmitted(role) => EventKind::NodeAdmitted { role: get_role(role)? },

@@ -5,6 +5,7 @@
 
 mod commands;
 mod events;
+mod homes;
 mod records;
 
 use fleet_core as core;

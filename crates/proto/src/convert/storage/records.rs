@@ -366,6 +366,7 @@ fn put_agent(a: &core::Agent) -> wire::AgentRecord {
             parked_epoch: p.parked.as_ref().map_or(0, |parked| parked.1.0),
             restarted_ms: p.restarted.0,
             home_node: p.home.map_or(0, |node| node.0),
+            home_lost_ms: p.home_lost.0,
         }),
         pending: a.pending.map_or(0, put_pending),
         evidence: Some(put_evidence(&a.evidence)),
@@ -384,6 +385,7 @@ fn put_agent(a: &core::Agent) -> wire::AgentRecord {
         rolled: a.rolled.0,
         left_ms: a.left.0,
         takes_any_home: a.takes_any_home,
+        inherits: a.inherits.map(homes::put_predecessor),
     }
 }
 
@@ -401,6 +403,7 @@ fn get_agent(a: wire::AgentRecord) -> Result<core::Agent> {
             evidence: get_evidence(p.evidence)?,
             placed: Timestamp(p.placed_ms),
             home: some_node(p.home_node),
+            home_lost: Timestamp(p.home_lost_ms),
         })
     };
     Ok(core::Agent {
@@ -424,6 +427,7 @@ fn get_agent(a: wire::AgentRecord) -> Result<core::Agent> {
         rolled: Revision(a.rolled),
         left: Timestamp(a.left_ms),
         takes_any_home: a.takes_any_home,
+        inherits: a.inherits.map(homes::get_predecessor),
         created: Timestamp(a.created_ms),
         revision: Revision(a.revision),
     })
@@ -459,6 +463,8 @@ fn put_home(home: &core::Home) -> wire::HomeRecord {
         fleet: home.agent.fleet.to_string(),
         agent: home.agent.agent.to_string(),
         node: home.node.0,
+        left_ms: home.left.0,
+        last: (home.last.uid != 0).then(|| homes::put_predecessor(home.last)),
         revision: home.revision.0,
     }
 }
@@ -466,7 +472,9 @@ fn put_home(home: &core::Home) -> wire::HomeRecord {
 fn get_home(home: &wire::HomeRecord) -> Result<core::Home> {
     let (fleet, agent) = (parse("fleet", &home.fleet)?, parse("agent", &home.agent)?);
     let agent = AgentId { fleet, agent };
-    Ok(core::Home { agent, node: NodeId(home.node), revision: Revision(home.revision) })
+    let left = Timestamp(home.left_ms);
+    let last = home.last.map(homes::get_predecessor).unwrap_or_default();
+    Ok(core::Home { agent, node: NodeId(home.node), left, last, revision: Revision(home.revision) })
 }
 
 fn put_secret(secret: &core::Secret) -> wire::SecretRecord {
@@ -517,6 +525,7 @@ pub fn encode_key(key: &core::Key) -> Vec<u8> {
         Key::Request(id) => ('r', id.to_string()),
         Key::Quarantine(node, base) => ('q', format!("{:020}/{base:05}", node.0)),
         Key::Event(serial) => ('e', format!("{serial:020}")),
+        Key::Purge(agent) => ('p', agent.to_string()),
         Key::Home(agent) => ('h', agent.to_string()),
         Key::Secret(fleet, name) => ('s', format!("{fleet}/{name}")),
     };
@@ -589,6 +598,7 @@ pub fn encode_record(record: &core::Record) -> Vec<u8> {
         }),
         core::Record::Quarantine(q) => Kind::Quarantine(put_quarantine(q)),
         core::Record::Event(e) => Kind::Event(events::put_event(e)),
+        core::Record::Purge(purge) => Kind::Purge(homes::put_purge(purge)),
         core::Record::Home(home) => Kind::Home(put_home(home)),
         core::Record::Secret(secret) => Kind::Secret(put_secret(secret)),
     };
@@ -661,6 +671,7 @@ pub fn decode_record(bytes: &[u8]) -> Result<core::Record> {
         }),
         Kind::Quarantine(q) => core::Record::Quarantine(get_quarantine(q)?),
         Kind::Event(e) => core::Record::Event(Box::new(events::get_event(e)?)),
+        Kind::Purge(purge) => core::Record::Purge(homes::get_purge(purge)?),
         Kind::Home(home) => core::Record::Home(get_home(&home)?),
         Kind::Secret(secret) => core::Record::Secret(get_secret(secret)?),
     })

@@ -12,7 +12,7 @@ use tonic::Status;
 
 use super::{
     create::{admission, is_repeated},
-    find_all,
+    find_all, heirs,
     parse::clear_output_fields,
     plan::{check_count, drafts, first},
 };
@@ -45,16 +45,21 @@ impl Api {
         }
         let (names, admission) = (parsed.names(), admission(request.allow_overcommit));
         let request = key.clone();
+        let copies = self.copies.clone();
         let build: Build = Box::new(move |draft| {
             let state = draft.planner.state();
-            let op = parsed.place(&mut draft.planner, admission);
+            let mut op = parsed.place(&mut draft.planner, admission);
             // The entry itself answers a repeated call, and a call that the state refuses.
             if !is_repeated(state, request.as_ref()) && check_create_all(state, &op).is_ok() {
                 draft.loss_check.admit(drafts(&op), admission)?;
             }
+            for (fleet, drafts) in &mut op.agents {
+                heirs::defer(&copies, state, fleet, drafts);
+            }
             Ok(Operation::CreateAll(op))
         });
         self.commit_new(key, bytes, build).await?;
+        self.await_heirs(&names).await;
         // The entry is applied on this node, so no barrier is needed to see the agents.
         self.raft.read(|state| find_all(state, &names))
     }

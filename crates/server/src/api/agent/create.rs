@@ -6,7 +6,8 @@
 use std::slice;
 
 use fleet_core::{
-    Admission, AgentDraft, CreateAgents, Operation, PendingReason, State, check_create,
+    Admission, AgentDraft, CreateAgents, HomeMode, Operation, PendingReason, RULES_OF_DESCENT,
+    State, check_create,
     scheduler::{loss_check::LossCheck, planner::Planner},
     why_pending,
 };
@@ -16,12 +17,12 @@ use fleet_proto::{
     resource,
     v1::{Agent, BatchCreateAgentsRequest, CreateAgentRequest, FormerPlacement, Placement, agent},
 };
-use fleet_types::{AgentId, FleetName, limits};
+use fleet_types::{AgentId, FleetName, NodeId, limits};
 use prost::Message;
 use tonic::{Code, Status};
 
 use super::{
-    find_all,
+    find_all, heirs,
     parse::{ParsedAgent, clear_output_fields},
     versions::choose_versions,
 };
@@ -55,7 +56,10 @@ pub(super) fn is_repeated(state: &State, request: Option<&fleet_core::Request>) 
 /// Returns an agent as a call would create it.
 pub(super) fn planned_agent(state: &State, fleet: &FleetName, draft: &AgentDraft) -> Agent {
     let id = AgentId { fleet: fleet.clone(), agent: draft.name.clone() };
-    let home = state.home_of(&id);
+    // Clients take a former placement on another node for a HOME that stays behind.
+    let follows = draft.spec.wants.home.mode() != HomeMode::Local;
+    let inherits = |_: &NodeId| follows && state.rules() >= RULES_OF_DESCENT;
+    let home = state.home_of(&id).filter(|node| !inherits(node));
     let called = |id| state.nodes().get(&id).map_or_else(String::new, |node| node.name.to_string());
     let placement = draft.node.map(|id| Placement {
         node: format!("nodes/{id}"),
@@ -134,18 +138,21 @@ impl Api {
             return self.dry_run(plan).await;
         }
         let request = key.clone();
+        let copies = self.copies.clone();
         let build: Build = Box::new(move |draft| {
             let state = draft.planner.state();
-            let op = plan(&mut draft.planner);
+            let mut op = plan(&mut draft.planner);
             // Check the room only for a new call that the state accepts. In all other cases the log
             // entry itself answers the call.
             if !is_repeated(state, request.as_ref()) && check_create(state, &op).is_ok() {
                 let drafts = op.agents.iter().map(|draft| (&op.fleet, draft));
                 draft.loss_check.admit(drafts, op.admission)?;
             }
+            heirs::defer(&copies, state, &op.fleet, &mut op.agents);
             Ok(Operation::CreateAgents(op))
         });
         self.commit_new(key, bytes, build).await?;
+        self.await_heirs(&names).await;
         // The entry is applied on this node, so no barrier is needed to see the agents.
         self.raft.read(|state| find_all(state, &names))
     }

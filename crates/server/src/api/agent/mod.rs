@@ -18,6 +18,7 @@ mod batch;
 mod create;
 mod environment;
 mod explain;
+mod heirs;
 mod list;
 mod logs;
 mod moves;

@@ -35,7 +35,8 @@ fn fence_dead(
         Some(known) => continue_elsewhere(state, node, reach, &evidence, known),
         None => (replacements(state, node, reach), HomePlan::default()),
     };
-    FenceNode { node, epoch, evidence, moves, paused, reach, homes }
+    // Without a time, the agents count as having run until the fence.
+    FenceNode { node, epoch, evidence, moves, paused, reach, homes, left: Timestamp(0) }
 }
 
 impl Api {
@@ -65,8 +66,8 @@ impl Api {
             "an operator states that this node has no power"
         );
         let has_copies = self.raft.rules() >= RULES_OF_HOME_COPIES;
-        let heard_ms = self.leases.age_ms(node).unwrap_or(0);
-        let left = Timestamp(clock::now().0.saturating_sub(heard_ms));
+        // Sticky and pinned agents may have run on without a lease until the power was cut.
+        let left = clock::now();
         let copies = self.copies.clone();
         let build: Build = Box::new(move |draft| {
             let state = draft.planner.state();

@@ -16,7 +16,7 @@ use std::{ops::Bound, time::Duration};
 
 use fleet_core::{
     Drain, HoldChange, HoldNode, Operation, Rejection, RemoveNode, Role, RoleCause, Schedulable,
-    SetRole, SetSchedulable, State, scheduler::voters,
+    SetRole, SetSchedulable, State, scheduler::homes::homes_only_on, scheduler::voters,
 };
 use fleet_proto::{
     convert::{api as convert, placement},
@@ -39,6 +39,8 @@ use tonic::{Code, Request, Response, Status};
 
 use super::{Api, paging::Page};
 
+/// Most HOMEs that the answer to a removal names.
+const HOMES_NAMED_MAX: usize = 1_000;
 /// Longest time until the deadline of a drain.
 const DRAIN_MAX: Duration = Duration::from_secs(30 * 24 * 3_600);
 
@@ -224,12 +226,17 @@ impl NodeService for Api {
     ) -> Result<Response<RemoveNodeResponse>, Status> {
         let request = request.into_inner();
         if self.is_done(&request.request_id, &request).await? {
-            return Ok(Response::new(RemoveNodeResponse {}));
+            return Ok(Response::new(RemoveNodeResponse::default()));
         }
         let node = self.node_id("name", &request.name).await?;
-        let operation = Operation::RemoveNode(RemoveNode { node });
-        self.change(&request.request_id, &request, operation).await?;
-        Ok(Response::new(RemoveNodeResponse {}))
+        let homes = self.read(|state| homes_only_on(state, node)).await?;
+        let home_count = homes.len() as u64;
+        let homes = homes.iter().take(HOMES_NAMED_MAX).map(resource::agent).collect();
+        if !request.validate_only {
+            let operation = Operation::RemoveNode(RemoveNode { node });
+            self.change(&request.request_id, &request, operation).await?;
+        }
+        Ok(Response::new(RemoveNodeResponse { homes, home_count }))
     }
 
     async fn plan_node_loss(

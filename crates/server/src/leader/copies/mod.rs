@@ -22,11 +22,11 @@ use fleet_core::{
     scheduler::homes::{Homes, KnownHome},
 };
 use fleet_proto::{
-    convert::host::parse_agent,
-    host::{HomeReport, KeptCopy},
+    convert::host::{agent_key, parse_agent},
+    host::{AgentKey, HomeReport, KeptCopy},
 };
 use fleet_runtime::clock;
-use fleet_types::{AgentId, Generation, NodeId, Timestamp};
+use fleet_types::{AgentId, Generation, NodeId, Owner, Timestamp};
 use tokio::sync::{Notify, watch};
 
 pub(crate) use self::keepers::home_source;
@@ -107,16 +107,18 @@ impl Default for Copies {
 impl Inner {
     /// Returns the reports on an agent's files, with their present ages.
     fn of(&self, agent: &AgentId, uid: u32) -> Vec<Found> {
-        let mut found = Vec::new();
-        for (node, reported) in &self.hosts {
-            let passed = u64::try_from(reported.at.elapsed().as_millis()).unwrap_or(u64::MAX);
-            let reports = reported.homes.get(agent).into_iter().flatten();
-            for report in reports.filter(|report| report.uid == uid) {
+        self.of_name(agent).filter(|found| found.report.uid == uid).collect()
+    }
+
+    /// Like [`Inner::of`], with the files of earlier agents of the same name.
+    fn of_name<'a>(&'a self, agent: &'a AgentId) -> impl Iterator<Item = Found> + 'a {
+        self.hosts.iter().flat_map(move |(node, reported)| {
+            reported.homes.get(agent).into_iter().flatten().map(move |report| {
+                let passed = u64::try_from(reported.at.elapsed().as_millis()).unwrap_or(u64::MAX);
                 let age_ms = report.age_ms.saturating_add(passed);
-                found.push(Found { node: *node, report: report.clone(), age_ms });
-            }
-        }
-        found
+                Found { node: *node, report: report.clone(), age_ms }
+            })
+        })
     }
 }
 
@@ -143,8 +145,21 @@ impl Copies {
     }
 
     /// Returns the copies that a node is to keep.
-    pub(super) fn orders(&self, node: NodeId) -> Vec<KeptCopy> {
-        self.inner().orders.get(&node).cloned().unwrap_or_default()
+    pub(super) fn orders(&self, state: &State, node: NodeId) -> Vec<KeptCopy> {
+        let mut orders = self.inner().orders.get(&node).cloned().unwrap_or_default();
+        // An order may be older than a purge, and would bring the erased files back.
+        let is_purged = |order: &KeptCopy| {
+            let agent =
+                order.agent.as_ref().and_then(|key| parse_agent(&key.fleet, &key.agent).ok());
+            agent.is_some_and(|agent| state.is_purged(&agent, order.uid))
+        };
+        orders.retain(|order| state.purges().is_empty() || !is_purged(order));
+        orders
+    }
+
+    /// Lets the leader call a host at once.
+    pub(crate) fn call(&self, node: NodeId) {
+        self.calls(node).notify_one();
     }
 
     /// Stores the report of a host.
@@ -187,26 +202,57 @@ impl Copies {
                 homes.is_complete &= since.elapsed() >= REPORT_MAX;
             }
         }
-        for agent in agents.filter_map(|id| state.agent(id)) {
-            let found = inner.of(&agent.id, agent.uid).into_iter();
+        for id in agents {
+            let agent = state.agent(id);
+            // No state belongs to an agent that does not exist yet.
+            let uid = agent.map_or(u32::MAX, |agent| agent.uid);
             // A copy of generation 0 is not complete.
-            let found = found.filter(|found| found.report.generation > 0);
+            let found = inner.of_name(id).filter(|found| found.report.generation > 0);
+            let found = found.filter(|found| !state.is_purged(id, found.report.uid));
             let known = found.map(|Found { node, report, age_ms }| {
+                let owner = Owner::of(uid, report.uid, report.foreign_uid);
                 // The HOME on the previous node is as good as a copy of the time of the move.
-                let moved = agent.placement.as_ref().map(|placement| placement.placed);
-                let is_previous = report.generation + 1 == agent.generation.0;
-                let moved = moved.filter(|_| !report.is_copy && is_previous);
+                let is_previous = |agent: &&Agent| report.generation + 1 == agent.generation.0;
+                let moved = agent.filter(is_previous).and_then(|agent| agent.placement.as_ref());
+                let moved = moved.filter(|_| !report.is_copy && owner == Owner::Present);
+                let moved = moved.map(|placement| placement.placed);
                 KnownHome {
                     node,
+                    owner,
                     generation: Generation(report.generation),
                     is_copy: report.is_copy || moved.is_some(),
                     is_final: report.r#final,
                     current: moved.unwrap_or(Timestamp(now.0.saturating_sub(age_ms))),
                 }
             });
-            homes.known.insert(agent.id.clone(), known.collect());
+            let known: Vec<KnownHome> = known.collect();
+            if !known.is_empty() {
+                homes.known.insert(id.clone(), known);
+            }
         }
         homes
+    }
+
+    /// Returns the agents whose copies on `node` nobody needs, because the agent's HOME and a
+    /// current copy are on two other nodes.
+    pub(super) fn superseded(&self, state: &State, node: NodeId) -> Vec<AgentKey> {
+        let inner = self.inner();
+        let is_superseded = |id: &&AgentId| {
+            let Some(agent) = state.agent(id) else { return false };
+            let found = inner.of(id, agent.uid);
+            let is_newer = |found: &&Found| {
+                let is_current = found.report.generation == agent.generation.0;
+                found.node != node && is_up(state, found.node) && is_current
+            };
+            let has = |is_copy| {
+                let mut newer = found.iter().filter(is_newer);
+                newer.any(|it| it.report.is_copy == is_copy && it.age_ms <= BEHIND_MS)
+            };
+            has(false) && has(true)
+        };
+        let homes = inner.hosts.get(&node).into_iter().flat_map(|host| &host.homes);
+        let copies = homes.filter(|(_, reports)| reports.iter().any(|report| report.is_copy));
+        copies.map(|(id, _)| id).filter(is_superseded).map(agent_key).collect()
     }
 
     /// Counts the agents that have left a node, while their new nodes still fetch the HOMEs from

@@ -7,23 +7,30 @@
 use std::collections::BTreeSet;
 
 use fleet_core::{
-    Agent, ConfirmStopped, InstalledRuntimes, Lifecycle, Operation, Parked, QuarantinePorts,
-    Rejection, ReleasePorts, ReportDoubleRun, ReportParked, ReportRestarted, ReportVersions,
-    Restarted, RunningVersion, State, are_ports_taken_anew, are_versions_new, is_parked_anew,
-    is_restarted_anew, is_without_version,
+    Agent, ConfirmPurged, ConfirmStopped, InstalledRuntimes, Lifecycle, LostHome, Operation,
+    Parked, QuarantinePorts, RULES_OF_DESCENT, Rejection, ReleasePorts, ReportDoubleRun,
+    ReportHomesLost, ReportParked, ReportRestarted, ReportVersions, Restarted, RunningVersion,
+    State, are_ports_taken_anew, are_versions_new, is_parked_anew, is_restarted_anew,
+    is_without_version,
 };
 use fleet_proto::{
-    convert::{api::port_block, host::parse_agent},
+    convert::{
+        api::port_block,
+        host::{agent_key, parse_agent},
+    },
     host::{self, Observation},
     v1::{PortBlock, agent::State as AgentState},
 };
-use fleet_types::{AgentId, ExactVersion, Revision, Timestamp, limits};
+use fleet_types::{AgentId, ExactVersion, Generation, Revision, Timestamp, limits};
 
 use super::{
     observations::{is_about, is_stopped},
     session::Session,
 };
-use crate::proposer::{Build, SMALL};
+use crate::{
+    lease::table::lease_end,
+    proposer::{Build, SMALL},
+};
 
 impl Session {
     /// Records everything in the reports that the state has to know.
@@ -49,6 +56,8 @@ impl Session {
             });
             let generation = awaited?;
             let (node, epoch, said) = (self.node, self.epoch, observation.clone());
+            let has_not_arrived =
+                said.has_not_arrived && self.leader.raft.rules() >= RULES_OF_DESCENT;
             let build: Build = Box::new(move |draft| {
                 // The agent may have been ordered to run again since the report.
                 let agent = draft.planner.state().agent(&id);
@@ -57,7 +66,8 @@ impl Session {
                 let moves = agent.lifecycle == Lifecycle::Live;
                 let next = moves.then(|| draft.planner.arrive(agent)).flatten();
                 let agent = agent.id.clone();
-                let confirm = ConfirmStopped { agent, generation, node, epoch, next };
+                let confirm =
+                    ConfirmStopped { agent, generation, node, epoch, next, has_not_arrived };
                 Ok(Operation::ConfirmStopped(confirm))
             });
             Some(self.leader.proposer.commit(None, SMALL, build))
@@ -123,6 +133,53 @@ impl Session {
         let done = self.leader.proposer.commit(None, bytes, Box::new(|_| Ok(report))).await;
         done.inspect_err(|status| tracing::warn!(%status, "could not record {what}; trying again"))
             .is_ok()
+    }
+
+    /// Records that the host lacks the HOMEs of agents, so that the agents leave and get a copy.
+    pub(super) async fn report_homes_lost(&self, missing: &[host::MissingHome]) {
+        let news: Vec<LostHome> = self.leader.raft.read(|state| {
+            let news = missing.iter().filter_map(|home| {
+                let key = home.agent.as_ref()?;
+                let agent = state.agent(&parse_agent(&key.fleet, &key.agent).ok()?)?;
+                let generation = Generation(home.generation);
+                let is_news = ReportHomesLost::is_news(agent, self.node, generation);
+                let node = state.nodes().get(&self.node)?;
+                let left = lease_end(home.idle_ms, node, agent.spec.class, &self.leader.timing);
+                let lost = LostHome { agent: agent.id.clone(), generation, left };
+                (is_news && agent.uid == home.uid).then_some(lost)
+            });
+            news.collect()
+        });
+        for agents in news.chunks(limits::EVICTIONS_MAX) {
+            let report =
+                ReportHomesLost { node: self.node, epoch: self.epoch, agents: agents.to_vec() };
+            let bytes = agents.len() * SMALL;
+            if !self.record(Operation::ReportHomesLost(report), bytes, "lost HOMEs").await {
+                return;
+            }
+        }
+    }
+
+    /// Returns the purges that the host must follow next.
+    pub(super) fn purges(&self, state: &State) -> Vec<host::Purge> {
+        let own = state.purges().values().filter(|purge| purge.nodes.contains(&self.node));
+        let due = own.filter(|purge| state.is_due(purge)).take(limits::ENDED_MAX);
+        due.map(|it| host::Purge { agent: Some(agent_key(&it.agent)), below_uid: it.below_uid })
+            .collect()
+    }
+
+    /// Records that the host has erased the files of purged agents.
+    pub(super) async fn confirm_purged(&self, purged: &[host::Purge]) {
+        let parse = |purge: &host::Purge| {
+            let key = purge.agent.as_ref()?;
+            Some((parse_agent(&key.fleet, &key.agent).ok()?, purge.below_uid))
+        };
+        let purged: Vec<_> = purged.iter().take(limits::ENDED_MAX).filter_map(parse).collect();
+        if !purged.is_empty() {
+            let bytes = purged.len() * SMALL;
+            let confirm = ConfirmPurged { node: self.node, epoch: self.epoch, purged };
+            self.record(Operation::ConfirmPurged(confirm), bytes, "erased HOMEs").await;
+        }
     }
 
     /// Returns how an agent ended before its host restarted it, if the state does not know of that

@@ -30,7 +30,7 @@ use fleet_proto::{
     },
     host::{
         AgentSecrets, AssignRequest, Assignment, Nodes, Observation, Quarantined, SyncHomesRequest,
-        WatchObservedRequest, agent_host_service_client::AgentHostServiceClient,
+        SyncHomesResponse, WatchObservedRequest, agent_host_service_client::AgentHostServiceClient,
     },
     v1::{self, Member},
 };
@@ -113,6 +113,9 @@ impl Session {
         let mut role = complete.role;
         client.assign(complete).await?;
         self.leader.observed.note_answer(self.node, Ok(()));
+        // Learn of lost HOMEs before any stop is confirmed. Otherwise an agent that is leaving would
+        // fetch its HOME from a node that no longer has the HOME.
+        self.sync_homes(&mut client).await?;
         let watch =
             WatchObservedRequest { term: self.term, node_id: self.node.0, epoch: self.epoch.0 };
         let mut reports = client.watch_observed(watch).await?.into_inner();
@@ -179,20 +182,29 @@ impl Session {
         if self.leader.raft.rules() < RULES_OF_HOME_COPIES {
             return Ok(());
         }
+        let copies = &self.leader.copies;
+        let (orders, superseded, purges) = self.leader.raft.read(|state| {
+            let purges = self.purges(state);
+            (copies.orders(state, self.node), copies.superseded(state, self.node), purges)
+        });
         let request = SyncHomesRequest {
             term: self.term,
             node_id: self.node.0,
             epoch: self.epoch.0,
             permission_key: permission::key(&self.leader.agent_token_key, self.node),
-            copies: self.leader.copies.orders(self.node),
+            copies: orders,
+            superseded,
+            purges,
         };
-        let reports = match client.sync_homes(request).await {
-            Ok(response) => response.into_inner().homes,
+        let response = match client.sync_homes(request).await {
+            Ok(response) => response.into_inner(),
             // The host is of an earlier release, which has no copies.
-            Err(status) if status.code() == Code::Unimplemented => Vec::new(),
+            Err(status) if status.code() == Code::Unimplemented => SyncHomesResponse::default(),
             Err(status) => return Err(status),
         };
-        self.leader.copies.report(self.node, reports);
+        self.leader.copies.report(self.node, response.homes);
+        self.report_homes_lost(&response.missing).await;
+        self.confirm_purged(&response.purged).await;
         Ok(())
     }
 
@@ -224,7 +236,10 @@ impl Session {
         let home = home.and_then(|source| home_source(state, secret, agent, source, self.node));
         let assignment = assignment(agent, config, token, home)?;
         let secrets = self.secrets(state, fleet, agent.base, assignment.run);
-        Some(Assignment { secrets, ..assignment })
+        let purged_below_uid = state.purges().get(&agent.id).map_or(0, |purge| purge.below_uid);
+        // A purged agent is being deleted, and keeps its files until it has stopped.
+        let purged_below_uid = if agent.uid < purged_below_uid { 0 } else { purged_below_uid };
+        Some(Assignment { secrets, purged_below_uid, ..assignment })
     }
 
     /// Returns the secrets of an agent that runs with the configuration `settings` of its fleet;

@@ -175,6 +175,7 @@ impl HomeService for Cluster {
     }
 
     unused! { accept_home AcceptHomeRequest AcceptHomeResponse }
+    unused! { purge_home PurgeHomeRequest PurgeHomeResponse }
 }
 
 #[tokio::test]

@@ -40,10 +40,19 @@ pub enum Home {
     ///
     /// An agent waits when its node is lost and the copies of its HOME are too old. The agent loses
     /// the changes that the copy lacks. Without a copy, the agent starts with an empty HOME.
+    ///
+    /// Example: `fleet-cluster agent home accept --node n3`
+    #[command(group = clap::ArgGroup::new("agents").required(true).multiple(true))]
     Accept {
         /// Name of the agent, like demo/a1
-        #[arg(value_name = "FLEET/AGENT")]
-        agent: String,
+        #[arg(value_name = "FLEET/AGENT", group = "agents", conflicts_with_all = ["fleet", "node"])]
+        agent: Option<String>,
+        /// All agents of this fleet that wait for their HOMEs
+        #[arg(long, value_name = "FLEET", group = "agents")]
+        fleet: Option<String>,
+        /// All agents that wait for their HOMEs on this node
+        #[arg(long, value_name = "NODE", group = "agents")]
+        node: Option<String>,
         /// Waiting for the result.
         #[command(flatten)]
         wait: Wait,
@@ -142,7 +151,10 @@ pub fn all_copies(copies: &[HomeCopy]) -> String {
 pub async fn run(global: &Global, client: &Client, command: Home) -> Result<()> {
     match command {
         Home::List { agent } => states::list(global, client, &agent).await,
-        Home::Accept { agent, wait } => accept::run(client, &agent, wait).await,
+        Home::Accept { agent: Some(agent), wait, .. } => accept::run(client, &agent, wait).await,
+        Home::Accept { fleet, node, wait, .. } => {
+            accept::run_for_all(client, fleet.as_deref(), node.as_deref(), wait).await
+        }
         Home::Restore { agent, state, node, wait } => {
             restore::run(client, &agent, &state, node.as_deref(), wait).await
         }

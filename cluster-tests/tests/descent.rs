@@ -1,0 +1,274 @@
+//! No ordinary bad day loses a HOME: emptied disks, names that are created again, outages, purges.
+
+use std::{fs, path::Path, process::Command};
+
+use cluster_tests::{Cluster, binary, host_of, until};
+
+/// Script that adds a line to a file in HOME at each start.
+const DIARY: &str = "echo started >> diary; exec sleep infinity";
+
+fn cluster() -> Cluster {
+    let cluster = Cluster::formed(3, "fast");
+    cluster.ok(&["placement", "set", "--rebalance", "false"]);
+    cluster.ok(&["fleet", "create", "f"]);
+    cluster
+}
+
+fn create(cluster: &Cluster, agent: &str, options: &[&str]) {
+    let create = ["agent", "create", agent, "--runtime", "exec", "--allow-overcommit"];
+    cluster.ok(&[&create[..], options, &["--", "sh", "-c", DIARY]].concat());
+}
+
+/// Returns the hosts that have a file with this text in a HOME, a copy or an earlier state.
+fn hosts_with(cluster: &Cluster, text: &str) -> Vec<u32> {
+    let has = |host: &u32| {
+        let mut grep = Command::new("grep");
+        grep.args(["-rqs", text]).arg(cluster.folder(*host, "fleets")).status().unwrap().success()
+    };
+    (1..=3).filter(has).collect()
+}
+
+/// Writes a memory into the HOME, and waits for its copy. Returns the agent's host and the keeper.
+fn remember(cluster: &Cluster, agent: &str, memory: &str) -> (u32, u32) {
+    cluster.ok(&["agent", "exec", agent, "--", "sh", "-c", &format!("echo {memory} > memory")]);
+    let host = host_of(&cluster.agent(agent));
+    let has_copy = |other: &u32| {
+        let store = cluster.folder(*other, "fleets").join(".homes").join(agent);
+        let copy = fs::read_to_string(store.join("copy/memory")).unwrap_or_default();
+        let is_complete = store.join("copy.json").exists() && !store.join("incoming").exists();
+        *other != host && copy.trim() == memory && is_complete
+    };
+    (host, until(30, "a copy of the memory", || (1..=3).find(has_copy)))
+}
+
+/// Returns the memory in the HOME, once the agent runs.
+fn memory(cluster: &Cluster, agent: &str) -> String {
+    until(60, "an answer of the agent", || {
+        let read = ["agent", "exec", agent, "--", "sh", "-c", "cat memory || true"];
+        let said = cluster.cli(&read);
+        (said.code == 0).then(|| said.out.trim().to_owned())
+    })
+}
+
+fn await_advice(cluster: &Cluster, agent: &str) -> String {
+    until(60, "an agent that waits for its HOME", || {
+        let message = cluster.agent(agent)["stateMessage"].as_str()?.to_owned();
+        message.contains(&format!("agent home accept {agent}")).then_some(message)
+    })
+}
+
+fn empty(folder: &Path) {
+    let mut find = Command::new("find");
+    assert!(find.arg(folder).args(["-mindepth", "1", "-delete"]).status().unwrap().success());
+}
+
+fn power_on(cluster: &mut Cluster, host: u32) {
+    cluster.mend(host);
+    cluster.start(host);
+}
+
+#[test]
+fn a_node_that_returns_with_an_empty_disk_empties_no_copy() {
+    let mut cluster = cluster();
+    ["n2", "n3"].iter().for_each(|node| drop(cluster.ok(&["node", "cordon", node])));
+    create(&cluster, "f/follow", &[]);
+    create(&cluster, "f/exact", &["--home", "exact"]);
+    create(&cluster, "f/stopped", &[]);
+    for name in ["follow", "exact", "stopped"] {
+        remember(&cluster, &format!("f/{name}"), name);
+    }
+    cluster.ok(&["agent", "stop", "f/stopped"]);
+    // The hold keeps the agents on the node while the node is away.
+    cluster.ok(&["node", "hold", "n1", "--for", "3m"]);
+    cluster.power_off(1);
+    empty(&cluster.folder(1, "fleets"));
+    power_on(&mut cluster, 1);
+
+    assert_eq!(memory(&cluster, "f/follow"), "follow");
+    let events = cluster.ok(&["agent", "events", "f/follow"]);
+    assert!(events.contains("HOME_LOST") && events.contains("HOME_COPY_USED"), "{events}");
+    cluster.ok(&["agent", "start", "f/stopped"]);
+    assert_eq!(memory(&cluster, "f/stopped"), "stopped");
+
+    let advice = await_advice(&cluster, "f/exact");
+    assert!(advice.contains("the copy on n"), "{advice}");
+    assert_eq!(cluster.cli(&["status"]).code, 6);
+    cluster.ok(&["agent", "home", "accept", "--node", "n1"]);
+    assert_eq!(memory(&cluster, "f/exact"), "exact");
+}
+
+#[test]
+fn a_copy_is_saved_before_an_imported_home_replaces_it_and_a_cut_import_changes_nothing() {
+    let cluster = cluster();
+    create(&cluster, "f/a", &[]);
+    let (_, keeper) = remember(&cluster, "f/a", "before");
+    let archive = cluster.shared().join("a.tar");
+    let archive = archive.to_str().unwrap();
+    fs::write(cluster.shared().join("memory"), "imported").unwrap();
+    let mut tar = Command::new("tar");
+    assert!(
+        tar.args(["-cf", archive, "-C"])
+            .arg(cluster.shared())
+            .arg("memory")
+            .status()
+            .unwrap()
+            .success()
+    );
+
+    let import = format!("--context={}", cluster.context().display());
+    let script =
+        format!("head -c 1024 {archive} | {} {import} agent home import f/a -", binary().display());
+    assert!(!cluster.spawn_at_switch("sh", &["-c", &script]).wait().unwrap().success());
+    assert_eq!(memory(&cluster, "f/a"), "before");
+
+    cluster.ok(&["agent", "home", "import", "f/a", archive]);
+    until(30, "the copy of the import", || {
+        hosts_with(&cluster, "imported").contains(&keeper).then_some(())
+    });
+    let states = cluster.ok(&["agent", "home", "list", "f/a"]);
+    let is_saved = |line: &str| line.starts_with(&format!("n{keeper} ")) && line.contains("left-");
+    assert!(states.lines().any(is_saved), "{states}");
+}
+
+#[test]
+fn a_name_that_is_created_again_finds_its_copy_or_waits() {
+    let mut cluster = cluster();
+    ["n1", "n2"].iter().for_each(|node| drop(cluster.ok(&["node", "cordon", node])));
+    for (agent, options) in [("f/follow", &[][..]), ("f/exact", &["--home", "exact"])] {
+        create(&cluster, agent, options);
+        remember(&cluster, agent, &agent[2..]);
+    }
+    ["n1", "n2"].iter().for_each(|node| drop(cluster.ok(&["node", "uncordon", node])));
+    cluster.ok(&["agent", "delete", "f/follow", "f/exact"]);
+    cluster.power_off(3);
+    cluster.point_at(&[1, 2]);
+    until(30, "the fence", || {
+        cluster.cli(&["node", "get", "n3"]).out.contains("fenced").then_some(())
+    });
+    assert_eq!(cluster.ok(&["node", "remove", "n3", "--dry-run"]), "f/exact\nf/follow\n");
+
+    create(&cluster, "f/follow", &[]);
+    assert_eq!(memory(&cluster, "f/follow"), "follow");
+    create(&cluster, "f/exact", &["--home", "exact", "--no-wait"]);
+    await_advice(&cluster, "f/exact");
+    power_on(&mut cluster, 3);
+    assert_eq!(memory(&cluster, "f/exact"), "exact");
+    assert_eq!(host_of(&cluster.agent("f/exact")), 3);
+}
+
+#[test]
+fn a_rebuilt_cluster_inherits_the_newest_home_and_never_returns_to_it() {
+    let mut old = cluster();
+    create(&old, "f/a", &[]);
+    for to in ["n2", "n3"] {
+        old.ok(&["agent", "move", "f/a", to]);
+    }
+    remember(&old, "f/a", "old");
+    (1..=3).for_each(|host| old.power_off(host));
+    let new = Cluster::hosts(3);
+    (1..=3).for_each(|host| new.restore(host, "fleets", &old.folder(host, "fleets")));
+    drop(old);
+
+    let mut new = new.form(3, "fast");
+    new.ok(&["placement", "set", "--rebalance", "false"]);
+    new.ok(&["fleet", "create", "f"]);
+    ["n1", "n3"].iter().for_each(|node| drop(new.ok(&["node", "cordon", node])));
+    until(30, "the reports of all nodes", || {
+        new.cli(&["agent", "home", "list", "f/a"]).out.contains("n3").then_some(())
+    });
+    create(&new, "f/a", &[]);
+    assert_eq!(memory(&new, "f/a"), "old");
+    ["n1", "n3"].iter().for_each(|node| drop(new.ok(&["node", "uncordon", node])));
+    assert_eq!(remember(&new, "f/a", "new").0, 2);
+    new.power_off(2);
+    new.point_at(&[1, 3]);
+    new.wait_ready("f/a", 2, 60);
+    assert_eq!(memory(&new, "f/a"), "new");
+}
+
+/// Returns the loss that the event `HOME_COPY_USED` states, in seconds.
+fn stated_loss(cluster: &Cluster, agent: &str) -> f64 {
+    let events = cluster.ok(&["agent", "events", agent]);
+    let stated = events.split_once("may be up to ").expect("a stated loss").1;
+    stated.split_once(" s newer").unwrap().0.parse().unwrap()
+}
+
+#[test]
+fn the_stated_loss_covers_what_an_agent_wrote_after_its_node_was_cut_off() {
+    let cluster = Cluster::formed(3, "default");
+    cluster.ok(&["fleet", "create", "f"]);
+    let clock = "while :; do date +%s.%N > new; mv new memory; sleep 0.2; done";
+    let script = format!("[ -e found ] || cp memory found; {clock}");
+    cluster.ok(&["agent", "create", "f/a", "--runtime", "exec", "--", "sh", "-c", &script]);
+    until(30, "a copy of the clock", || {
+        let bytes = cluster.agent("f/a")["homeCopies"][0]["bytes"].clone();
+        bytes.as_str().is_some_and(|bytes| bytes != "0").then_some(())
+    });
+    let host = host_of(&cluster.agent("f/a"));
+    cluster.cut(host);
+    cluster.point_at(&[host % 3 + 1]);
+    let next = cluster.wait_ready("f/a", 2, 60);
+    let time = |host: u32, file: &str| {
+        let path = cluster.folder(host, "fleets").join("f/a").join(file);
+        until(10, file, || fs::read_to_string(&path).ok()?.trim().parse::<f64>().ok())
+    };
+    let lost = time(host, "memory") - time(next, "found");
+    let stated = stated_loss(&cluster, "f/a");
+    assert!(lost > 3.0 && lost <= stated, "{lost} s are lost, and {stated} s were stated");
+}
+
+#[test]
+fn the_length_of_an_outage_is_no_lost_work() {
+    let mut cluster = cluster();
+    create(&cluster, "f/a", &[]);
+    let (host, keeper) = remember(&cluster, "f/a", "kept");
+    (1..=3).for_each(|host| cluster.power_off(host));
+    // Date the disks back by an hour, instead of waiting.
+    let others: Vec<u32> = (1..=3).filter(|other| *other != host).collect();
+    for other in &others {
+        let probe = cluster.folder(*other, "data").join("disk-probe");
+        let mut bytes = fs::read(&probe).unwrap();
+        let until_ms = u64::from_le_bytes(bytes[8..].try_into().unwrap());
+        bytes[8..].copy_from_slice(&(until_ms - 3_600_000).to_le_bytes());
+        fs::write(probe, bytes).unwrap();
+    }
+    let label = cluster.folder(keeper, "fleets").join(".homes/f/a/copy.json");
+    let mut touch = Command::new("touch");
+    assert!(
+        touch.args(["-d", "-1 hour", "-r"]).arg(&label).arg(&label).status().unwrap().success()
+    );
+    power_on(&mut cluster, others[0]);
+    let status = cluster.cli(&["status", "--connect-timeout", "2"]);
+    let names = |host: u32| status.err.contains(&format!("10.87.0.{host}:7400"));
+    assert!(names(host) && names(others[1]) && status.err.contains("recover"), "{status:?}");
+    power_on(&mut cluster, others[1]);
+    cluster.point_at(&others);
+    until(60, "a leader", || (cluster.cli(&["agent", "get", "f/a"]).code == 0).then_some(()));
+    cluster.wait_ready("f/a", 2, 60);
+    assert_eq!(memory(&cluster, "f/a"), "kept");
+    assert!(stated_loss(&cluster, "f/a") < 60.0);
+}
+
+#[test]
+fn a_purge_reaches_a_node_that_returns_later_and_spares_the_next_agent() {
+    let mut cluster = cluster();
+    create(&cluster, "f/a", &[]);
+    let (host, keeper) = remember(&cluster, "f/a", "customer-one");
+    cluster.power_off(keeper);
+    cluster.point_at(&[host]);
+    let purged = cluster.cli(&["agent", "delete", "f/a", "--purge"]);
+    assert!(purged.code == 0 && purged.err.contains(&format!("except on n{keeper}")), "{purged:?}");
+    assert_eq!(hosts_with(&cluster, "customer-one"), [keeper]);
+
+    create(&cluster, "f/a", &[]);
+    assert_eq!(memory(&cluster, "f/a"), "");
+    remember(&cluster, "f/a", "customer-two");
+    power_on(&mut cluster, keeper);
+    until(60, "the late purge", || hosts_with(&cluster, "customer-one").is_empty().then_some(()));
+    assert_eq!(memory(&cluster, "f/a"), "customer-two");
+
+    cluster.ok(&["agent", "delete", "f/a"]);
+    assert_eq!(hosts_with(&cluster, "customer-two").len(), 2);
+    cluster.ok(&["agent", "delete", "f/a", "--purge"]);
+    assert_eq!(hosts_with(&cluster, "customer-two"), [0; 0]);
+}

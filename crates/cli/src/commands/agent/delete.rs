@@ -1,0 +1,68 @@
+//! The command `agent delete`, and its option `--purge`.
+
+use std::process::ExitCode;
+
+use anyhow::Result;
+use clap::Parser;
+use fleet_client::Client;
+use fleet_proto::v1::{PurgeHomeRequest, home_service_client::HomeServiceClient};
+
+use super::{
+    change::{self, Change, Named},
+    several,
+};
+use crate::{
+    args::Wait,
+    client::{call, request_id, wait_for},
+    lookup::parse_agent,
+};
+
+/// Arguments of `agent delete`.
+#[derive(Parser)]
+pub struct Delete {
+    /// The agents.
+    #[command(flatten)]
+    pub named: Named,
+    /// Also erase the HOME, its copies and its earlier states on all nodes; this cannot be undone
+    ///
+    /// Works for agents that were deleted earlier, too. A node that is down erases its files when it
+    /// returns.
+    #[arg(long)]
+    pub purge: bool,
+}
+
+/// Purges one agent and returns the result as a sentence.
+async fn purge(client: &Client, agent: &str, wait: Wait) -> Result<String> {
+    let (_, name) = parse_agent(agent)?;
+    // The same request id makes each further call a question about the first one.
+    let request = PurgeHomeRequest { name, request_id: request_id() };
+    let look = || async {
+        let now = call!(client, HomeServiceClient::purge_home, request).await?;
+        Ok(match now.erasing_nodes.join(", ") {
+            nodes if nodes.is_empty() || wait.no_wait => Ok(now),
+            nodes => Err(format!("{nodes} must still erase its files")),
+        })
+    };
+    let now = wait_for(wait.timeout, &format!("agent {agent} is not purged"), look).await?;
+    let erased = match (now.erasing_nodes.is_empty(), now.down_nodes.join(", ")) {
+        (false, _) => "the nodes will erase its HOME, copies and earlier states".to_owned(),
+        (true, down) if down.is_empty() => {
+            "no node has its HOME, a copy or an earlier state".into()
+        }
+        (true, down) => {
+            format!("its files are erased, except on {down}, which will erase them on return")
+        }
+    };
+    Ok(format!(
+        "agent {agent} deleted; {erased}. Backups still hold its definition, but no files of its HOME"
+    ))
+}
+
+/// Deletes all agents that the command names, and prints the result of each.
+pub async fn run(client: &Client, args: &Delete) -> Result<ExitCode> {
+    if !args.purge {
+        return change::all(client, &args.named, Change::Delete).await;
+    }
+    let act = |agent: String| async move { purge(client, &agent, args.named.wait).await };
+    several::each(&args.named.agents, act).await
+}

@@ -1,0 +1,76 @@
+//! Deletes an agent, and orders all nodes to erase the HOMEs, copies and earlier states of its name.
+//!
+//! The order stays in the state until each node has confirmed it, so that it also reaches a node
+//! that is down now. A later agent of the same name is not affected.
+
+use alloc::vec::Vec;
+
+use fleet_types::{AgentId, Epoch, NodeId, limits::HOMES_REMEMBERED_MAX};
+
+use crate::{
+    commands::{Apply, Context, DeleteAgent, Outcome},
+    model::{NodeStatus, Purge},
+    rejection::Rejection,
+    rules::RULES_OF_DESCENT,
+    state::State,
+};
+
+/// Deletes the agent of a name, if there is one, and erases all files of that name.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PurgeHome {
+    /// The name.
+    pub agent: AgentId,
+}
+
+impl Apply for PurgeHome {
+    fn min_rules(&self) -> u32 {
+        RULES_OF_DESCENT
+    }
+
+    fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
+        let below_uid = state.cluster().ok_or(Rejection::NoCluster)?.next_uid;
+        if state.purges().len() >= HOMES_REMEMBERED_MAX {
+            let what = "purges that wait for nodes";
+            return Err(Rejection::LimitReached { what, limit: HOMES_REMEMBERED_MAX });
+        }
+        if state.agent(&self.agent).is_some() {
+            DeleteAgent { agent: self.agent.clone() }.apply(state, context)?;
+        }
+        state.take_home(&self.agent);
+        let nodes = state.nodes().values().filter(|node| node.status != NodeStatus::Joining);
+        let nodes = nodes.map(|node| node.id).collect();
+        let agent = self.agent.clone();
+        state.put_purge(Purge { agent, below_uid, nodes, revision: context.revision });
+        Ok(Outcome::Done(context.revision))
+    }
+}
+
+/// Records that a node has erased the files of some names.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ConfirmPurged {
+    /// Node that confirms.
+    pub node: NodeId,
+    /// Epoch of the node.
+    pub epoch: Epoch,
+    /// The names, each with the [`Purge::below_uid`] that the node followed.
+    pub purged: Vec<(AgentId, u32)>,
+}
+
+impl Apply for ConfirmPurged {
+    fn min_rules(&self) -> u32 {
+        RULES_OF_DESCENT
+    }
+
+    fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
+        state.require_epoch(self.node, self.epoch)?;
+        for (agent, below_uid) in &self.purged {
+            let purge = state.purges().get(agent);
+            let purge = purge.filter(|it| it.below_uid == *below_uid && state.is_due(it));
+            if let Some(mut purge) = purge.cloned() {
+                purge.nodes.remove(&self.node);
+                state.put_purge(Purge { revision: context.revision, ..purge });
+            }
+        }
+        Ok(Outcome::Done(context.revision))
+    }
+}

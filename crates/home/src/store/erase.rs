@@ -1,0 +1,53 @@
+//! Erases the states of purged agents.
+
+use std::{
+    fs::{self, File},
+    os::unix::fs::MetadataExt,
+};
+
+use super::{HomeStore, StoreError, work::Work};
+use crate::error::At;
+
+impl HomeStore {
+    /// Erases the HOME, the copy and the points, except those of agents with a uid of at least
+    /// `below_uid`. None of the purged agents may run.
+    pub fn erase(&self, below_uid: u32) -> Result<(), StoreError> {
+        if !self.store.exists() && !self.home.exists() {
+            return Ok(());
+        }
+        let mut work = Work::start(self)?;
+        for point in self.points() {
+            match point.name.as_str() {
+                "home" if self.owner_of_home() < below_uid => work.discard(&self.home)?,
+                "home" | "copy" => {}
+                name if point.uid < below_uid => work.delete_point(name)?,
+                _ => {}
+            }
+        }
+        // A first copy that is not complete has files, but no label.
+        if self.copy_label().is_none_or(|copy| copy.uid < below_uid) {
+            work.discard(&self.path("copy"))?;
+        }
+        work.recover()?;
+        let trash = self.path("trash");
+        work.trash.empty().at(&trash)?;
+        // The caller confirms the purge next, so a power cut must not bring the files back.
+        let synced = File::open(&self.store).and_then(|it| Ok(rustix::fs::syncfs(it)?));
+        synced.at(&self.store)?;
+        for directory in [trash, self.path("points"), self.store.clone()] {
+            // A directory that is not empty stays.
+            let _ = fs::remove_dir(directory);
+        }
+        Ok(())
+    }
+
+    /// Returns the uid of the agent whose HOME is here.
+    ///
+    /// A HOME without a label may belong to a new agent that is starting.
+    fn owner_of_home(&self) -> u32 {
+        match self.home_label() {
+            Some(label) => label.uid,
+            None => fs::metadata(&self.home).map_or(0, |about| about.uid()),
+        }
+    }
+}

@@ -1,0 +1,70 @@
+//! Erases the files of purged agents, as the leader orders.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex},
+};
+
+use fleet_home::StoreError;
+use fleet_proto::{convert::host::parse_agent, host::Purge};
+use fleet_types::AgentId;
+
+use crate::homes::table::NodeHomes;
+
+/// Purges that have begun, each with its uid limit. The value says whether the purge has ended.
+#[derive(Default)]
+pub(super) struct Purges(Mutex<BTreeMap<(AgentId, u32), bool>>);
+
+impl NodeHomes {
+    /// Erases all states that agents with a uid below `below_uid` left under a name. This blocks.
+    pub(super) fn erase(&self, agent: &AgentId, below_uid: u32) -> Result<(), StoreError> {
+        let erased = self.of(agent).erase(below_uid);
+        self.reread(agent);
+        erased
+    }
+
+    /// Begins the purges that are new, and returns those that have ended. `may_run` says whether a
+    /// purged agent may still have a process here. Call this in the async runtime.
+    pub(crate) fn purge(
+        self: &Arc<Self>,
+        orders: Vec<Purge>,
+        may_run: impl Fn(&AgentId, u32) -> bool,
+    ) -> Vec<Purge> {
+        let mut begun = self.purges.0.lock().expect("no holder panics");
+        let mut before = std::mem::take(&mut *begun);
+        let mut new = Vec::new();
+        let mut ended = Vec::new();
+        for order in orders {
+            let key = order.agent.clone().unwrap_or_default();
+            let Ok(agent) = parse_agent(&key.fleet, &key.agent) else { continue };
+            if may_run(&agent, order.below_uid) {
+                continue;
+            }
+            let key = (agent, order.below_uid);
+            let has_ended = before.remove(&key);
+            match has_ended {
+                Some(true) => ended.push(order),
+                Some(false) => {}
+                None => new.push(key.clone()),
+            }
+            begun.insert(key, has_ended.unwrap_or(false));
+        }
+        if !new.is_empty() {
+            let homes = self.clone();
+            tokio::task::spawn_blocking(move || new.into_iter().for_each(|it| homes.follow(it)));
+        }
+        ended
+    }
+
+    fn follow(&self, purge: (AgentId, u32)) {
+        let erased = self.erase(&purge.0, purge.1);
+        let mut begun = self.purges.0.lock().expect("no holder panics");
+        match erased {
+            Ok(()) => drop(begun.insert(purge, true)),
+            Err(error) => {
+                tracing::warn!(agent = %purge.0, %error, "a HOME is not erased yet; trying again");
+                begun.remove(&purge);
+            }
+        }
+    }
+}
