@@ -9,11 +9,14 @@
 //! after every step. Then the faults end, and every agent must be placed and running within a time
 //! limit.
 //!
-//! The simulation leaves out Raft's log, lost disks and the guard's kernel timer. The log is
+//! The simulation leaves out Raft's log and the guard's kernel timer; [`homes`] has lost disks.
+//! The log is
 //! assumed to be one ordered sequence. Several nodes may believe to lead, but only a leader with a
 //! quorum may grant leases.
 #![forbid(unsafe_code)]
 
+mod founding;
+pub mod homes;
 pub mod invariants;
 mod leader;
 pub mod lease;

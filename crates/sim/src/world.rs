@@ -3,20 +3,19 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use fleet_core::{
-    Admission, AdmitNode, AgentDraft, AgentSpec, Command, CreateAgents, CreateFleet, CreateToken,
-    DeleteAgent, Desired, Drain, InitCluster, NodeAddress, NodeReport, NodeStatus, Operation,
-    RegisterNode, ReleasePorts, Role, Schedulable, SetAgentDesired, SetSchedulable, State, Wants,
+    Admission, AgentDraft, AgentSpec, Command, CreateAgents, DeleteAgent, Desired, Drain,
+    NodeStatus, Operation, ReleasePorts, Schedulable, SetAgentDesired, SetSchedulable, State,
     apply,
     scheduler::{drain::drains, planner::Planner, rebalance},
 };
 use fleet_types::{
-    AgentId, AgentName, Epoch, FleetName, Labels, LeaseProfile, LeaseTiming, NodeId, PortRange,
-    Resources, RuntimeName, Timestamp,
+    AgentId, AgentName, Epoch, FleetName, LeaseProfile, LeaseTiming, NodeId, Timestamp,
 };
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 use crate::{
+    founding,
     invariants::{Broken, agents_run_once, ports_are_disjoint, replicas_agree, tokens_only_rise},
     leader::{Leader, should_run},
     mistake::Mistake,
@@ -88,14 +87,6 @@ struct World {
     report: Report,
     /// Proposals of deposed leaders that may still reach the log.
     late: VecDeque<Operation>,
-}
-
-fn exec() -> RuntimeName {
-    "exec".parse().expect("a runtime name")
-}
-
-fn address() -> NodeAddress {
-    NodeAddress { api: "a:1".into(), peer: "a:2".into(), lease: "a:3".into() }
 }
 
 /// Simulates one cluster.
@@ -174,40 +165,7 @@ impl World {
 
     /// Creates the cluster, its nodes and a fleet.
     fn found(&mut self) {
-        self.commit(Operation::InitCluster(InitCluster {
-            cluster: "0123456789abcdef".parse().expect("a cluster id"),
-            profile: LeaseProfile::Default,
-            node: NodeId(1),
-            name: "n1".parse().expect("a node name"),
-            address: address(),
-            storage: "s1".into(),
-        }));
-        self.commit(Operation::CreateFleet(CreateFleet {
-            fleet: "f".parse().expect("a fleet name"),
-            config: String::new(),
-            labels: Labels::default(),
-            wants: Wants::default(),
-            ports: 0,
-            priority: 0,
-            secrets: Vec::new(),
-        }));
-        for n in 2..=self.options.machines {
-            let token = format!("{n:012x}").parse::<fleet_types::TokenId>().expect("a token id");
-            self.commit(Operation::CreateToken(CreateToken {
-                token: token.clone(),
-                secret_sha256: [1; 32],
-                role: Role::Voter,
-                ttl_ms: 60_000,
-                uses: 1,
-            }));
-            self.commit(Operation::AdmitNode(AdmitNode {
-                token,
-                secret_sha256: [1; 32],
-                name: format!("n{n}").parse().expect("a node name"),
-                address: address(),
-                storage: format!("s{n}"),
-            }));
-        }
+        founding::found(self.options.machines).into_iter().for_each(|it| self.commit(it));
         let ids: Vec<NodeId> = self.state.nodes().keys().copied().collect();
         for id in ids {
             let rate = self.rng.random_range(1_000 - DRIFT_PERMILLE..=1_000 + DRIFT_PERMILLE);
@@ -306,7 +264,7 @@ impl World {
         if self.chance(60) {
             let name = self.rng.random_range(0..20);
             let mut planner = Planner::beside_moves(&self.state);
-            let spec = AgentSpec::new(exec(), 16);
+            let spec = AgentSpec::new(founding::exec(), 16);
             let fleet: FleetName = "f".parse().expect("a fleet name");
             let name: AgentName = format!("a{name}").parse().expect("an agent name");
             let node = planner.choose_new(&fleet, &[(&name, &spec)]).remove(0);
@@ -474,26 +432,7 @@ impl World {
     fn register(&mut self, n: usize) {
         let id = self.machines[n].id;
         let Some(node) = self.state.nodes().get(&id) else { return };
-        let report = NodeReport {
-            port_range: PortRange::new(10_240, 10_751).expect("a port range"),
-            runtimes: BTreeMap::from([(exec(), "-".to_owned())]),
-            older_versions: BTreeMap::new(),
-            capacity: Resources::default(),
-            disk_bytes: 0,
-            labels: Labels::default(),
-            version: "sim".into(),
-            boot: "boot".into(),
-            degraded: Vec::new(),
-            unfit: Vec::new(),
-            rules: fleet_core::RULES,
-        };
-        let storage = node.storage.clone();
-        self.commit(Operation::RegisterNode(RegisterNode {
-            node: id,
-            storage,
-            held: None,
-            report,
-        }));
+        self.commit(founding::register(node));
         let epoch = self.state.nodes().get(&id).map_or(Epoch(0), |node| node.epoch);
         self.machines[n].epoch = epoch;
         if let Some(leader) = self.leaders.last_mut() {
