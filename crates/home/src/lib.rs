@@ -82,6 +82,7 @@ mod store;
 mod tests;
 mod trash;
 mod tree;
+mod unsynced;
 mod writer;
 
 pub use error::FileError;

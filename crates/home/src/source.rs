@@ -23,6 +23,7 @@ use crate::{
     index::{Draft, Entry, Origin},
     outbox::{ChangedFile, Outbox},
     tree::{Tree, is_gone, split},
+    unsynced::Unsynced,
 };
 
 /// Maximum number of times that HOME is read before the agent is frozen.
@@ -191,6 +192,7 @@ impl<'a> Source<'a> {
             outbox: Outbox::new(send),
             reader: BlockReader::default(),
             directories: BTreeSet::new(),
+            unsynced: Unsynced::default(),
             is_running: freezer.is_some(),
             deadline: None,
         };
@@ -237,6 +239,7 @@ struct Reading<'a> {
     reader: BlockReader,
     /// Directories in which something has changed.
     directories: BTreeSet<Vec<u8>>,
+    unsynced: Unsynced,
     is_running: bool,
     /// Time at which to give up.
     deadline: Option<Instant>,
@@ -297,18 +300,26 @@ impl Reading<'_> {
         Ok((pass, time))
     }
 
-    /// Sends the rest and keeps the changes of the index.
+    /// Sends the rest, waits until HOME is on disk as it was sent, and keeps the changes of the
+    /// index.
     fn finish(mut self) -> Result<(), SourceError> {
+        let has_changed = self.has_changed();
         // The receiver changes the times of a directory when it replaces a file in it.
         for path in std::mem::take(&mut self.directories) {
             let origin = self.draft.get(&path).and_then(|entry| entry.origin);
             if let Some(Origin { about, .. }) = origin
                 && about.kind == Kind::Directory
             {
+                self.unsynced.add_directory(&path);
                 self.outbox.put(header(path, change::Kind::Directory, &about))?;
             }
         }
         self.outbox.finish_message()?;
+        if has_changed {
+            // Otherwise a power cut could leave HOME behind its copy, and the next round would
+            // damage the copy.
+            self.unsynced.sync(self.tree).at(self.source.home)?;
+        }
         self.draft.commit();
         Ok(())
     }
@@ -399,6 +410,7 @@ impl Reading<'_> {
             self.touch_parent(&path);
         }
         self.draft.set(&path, Entry::new(origin, hashes));
+        self.unsynced.add_file(file);
         Ok(about.size)
     }
 

@@ -51,6 +51,11 @@ impl Trash {
         }
     }
 
+    /// Returns the directory, which also takes files that are not complete yet.
+    pub(crate) fn tree(&self) -> &Tree {
+        &self.tree
+    }
+
     /// Deletes everything in the trash.
     pub(crate) fn empty(&mut self) -> io::Result<()> {
         loop {

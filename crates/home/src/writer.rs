@@ -10,8 +10,8 @@ use fleet_proto::home::{Block, Change, change};
 use rustix::{
     fd::OwnedFd,
     fs::{
-        AtFlags, FallocateFlags, Mode, OFlags, fallocate, fdatasync, ftruncate, ioctl_ficlone,
-        mkdirat, renameat, statat, symlinkat, syncfs, unlinkat,
+        AtFlags, FallocateFlags, Mode, OFlags, fallocate, ftruncate, ioctl_ficlone, mkdirat,
+        renameat, statat, symlinkat, unlinkat,
     },
     io::Errno,
 };
@@ -23,12 +23,11 @@ use crate::{
     error::At,
     store::Work,
     tree::{PATH_BYTES_MAX, Tree, split},
+    unsynced::Unsynced,
 };
 
 /// Name of a file that will replace one in the copy.
 pub(crate) const SUCCESSOR: &str = "successor";
-/// Maximum number of changed files that are synced to disk one by one.
-const SYNCED_MAX: usize = 32;
 /// Size of the zeros that are written where a file system cannot make holes, in bytes.
 const ZEROS: &[u8] = &[0; 64 << 10];
 
@@ -78,14 +77,13 @@ pub(crate) struct Writer {
     uid: u32,
     /// The file that was changed last.
     open: Option<(Vec<u8>, File)>,
-    /// Files to sync to disk; none if they are too many.
-    unsynced: Option<Vec<File>>,
+    unsynced: Unsynced,
 }
 
 impl Writer {
     /// Returns a writer of `tree`, which belongs to the agent with the Unix user id `uid`.
     pub(crate) fn new(tree: Tree, uid: u32) -> Self {
-        Self { tree, uid, open: None, unsynced: Some(Vec::new()) }
+        Self { tree, uid, open: None, unsynced: Unsynced::default() }
     }
 
     /// Applies a change that [`check`] has accepted.
@@ -94,6 +92,7 @@ impl Writer {
         if !is_open || change.kind() != change::Kind::File {
             self.close();
         }
+        self.unsynced.add_directory(split(&change.path).0);
         let applied = match change.kind() {
             change::Kind::Directory => self.write_directory(work, change),
             change::Kind::File => self.write_file(work, change),
@@ -103,21 +102,15 @@ impl Writer {
         Ok(applied.at_inner(&change.path)?)
     }
 
-    /// Waits until all changed files are on disk.
+    /// Waits until all changes are on disk.
     pub(crate) fn sync(mut self) -> Result<(), StoreError> {
         self.close();
-        let synced = match self.unsynced {
-            Some(files) => files.iter().try_for_each(fdatasync),
-            None => syncfs(self.tree.root()),
-        };
-        Ok(synced.at_inner(b"")?)
+        Ok(self.unsynced.sync(&self.tree).at_inner(b"")?)
     }
 
     fn close(&mut self) {
-        let Some((_, file)) = self.open.take() else { return };
-        self.unsynced = self.unsynced.take().filter(|files| files.len() < SYNCED_MAX);
-        if let Some(files) = &mut self.unsynced {
-            files.push(file);
+        if let Some((_, file)) = self.open.take() {
+            self.unsynced.add_file(file);
         }
     }
 
@@ -147,6 +140,7 @@ impl Writer {
 
     fn write_directory(&mut self, work: &mut Work, change: &Change) -> io::Result<()> {
         let directory = self.directory(work, &change.path)?;
+        self.unsynced.add_directory(&change.path);
         attributes::set(&directory, self.uid, change.mode, change.modified_ns)
     }
 
@@ -210,6 +204,14 @@ impl Writer {
 /// Flags for a new file.
 const CREATE: OFlags = OFlags::RDWR.union(OFlags::CREATE).union(OFlags::EXCL);
 
+/// Creates an empty file directly in `tree`, in place of a file that a crash may have left there.
+pub(crate) fn create_anew(tree: &Tree, name: &[u8]) -> io::Result<File> {
+    match unlinkat(tree.root(), name, AtFlags::empty()) {
+        Ok(()) | Err(Errno::NOENT) => Ok(tree.open(name, CREATE)?.into()),
+        Err(error) => Err(error.into()),
+    }
+}
+
 /// Replaces `name` in the directory `parent` by a copy of `file`, and returns the copy.
 pub(crate) fn replace_by_copy(
     store: &Tree,
@@ -217,18 +219,16 @@ pub(crate) fn replace_by_copy(
     parent: &OwnedFd,
     name: &[u8],
 ) -> io::Result<File> {
-    match unlinkat(store.root(), SUCCESSOR, AtFlags::empty()) {
-        Ok(()) | Err(Errno::NOENT) => {}
-        Err(error) => return Err(error.into()),
-    }
-    let copy = File::from(store.open(SUCCESSOR.as_bytes(), CREATE)?);
+    let copy = create_anew(store, SUCCESSOR.as_bytes())?;
     copy_content(file, &copy)?;
+    // Otherwise a power cut could leave an empty file under the name.
+    copy.sync_all()?;
     renameat(store.root(), SUCCESSOR, parent, name)?;
     Ok(copy)
 }
 
 /// Copies the content of a file. Shares it where the file system can do so, and keeps holes.
-fn copy_content(mut from: &File, mut to: &File) -> io::Result<()> {
+pub(crate) fn copy_content(mut from: &File, mut to: &File) -> io::Result<()> {
     if ioctl_ficlone(to, from).is_ok() {
         return Ok(());
     }

@@ -121,5 +121,6 @@ pub(super) fn write_at(path: &Path, label: &impl Serialize, time: SystemTime) ->
     file.write_all(&serde_json::to_vec(label)?)?;
     file.set_modified(time)?;
     file.sync_all()?;
-    fs::rename(new, path)
+    fs::rename(new, path)?;
+    path.parent().map_or(Ok(()), |directory| File::open(directory)?.sync_all())
 }

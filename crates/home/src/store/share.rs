@@ -3,19 +3,21 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs::{self, File},
+    io,
     os::fd::OwnedFd,
     path::{Path, PathBuf},
 };
 
-use rustix::fs::{AtFlags, Mode, OFlags, linkat, mkdirat, symlinkat};
+use rustix::fs::{AtFlags, Mode, OFlags, linkat, mkdirat, renameat, symlinkat};
 
 use super::work::{NEW, Work};
 use crate::{
     Skip, StoreError,
-    attributes::{self, Kind},
+    attributes::{self, Attributes, Kind},
     error::At,
     tree::{Tree, split},
-    writer::replace_by_copy,
+    unsynced::Unsynced,
+    writer::{copy_content, create_anew},
 };
 
 impl Work {
@@ -58,55 +60,100 @@ impl Work {
             };
             Ok(link().at_inner(path)?)
         })?;
+        let mut unsynced = Unsynced::default();
         for (path, about) in directories {
+            unsynced.add_directory(&path);
             let directory = target.directory(&path).at_inner(&path)?;
             attributes::set(directory, about.uid, about.mode, about.modified_ns).at_inner(&path)?;
         }
+        unsynced.sync(&target).at(&new)?;
         Ok(new)
     }
 
     /// Gives all files in `directory` to `owner`, and gives each file with several names a copy of
-    /// its own, because the agent will change files in place.
-    pub(super) fn give(&self, directory: &Path, owner: u32) -> Result<(), StoreError> {
+    /// its own, because the agent will change files in place. Returns when all of that is on disk.
+    pub(super) fn give(&mut self, directory: &Path, owner: u32) -> Result<(), StoreError> {
         let tree = Tree::new(directory).at(directory)?;
-        let (mut directories, mut wrong) = (BTreeMap::new(), Vec::new());
+        let (mut directories, mut foreign, mut shared) = (BTreeMap::new(), Vec::new(), Vec::new());
         tree.walk::<StoreError>(&Skip::default(), &mut |path, about| {
             if about.kind == Kind::Directory {
                 directories.insert(path.to_vec(), *about);
             }
-            if about.uid != owner || about.kind == Kind::File && about.links > 1 {
-                wrong.push((path.to_vec(), *about));
+            if about.kind == Kind::File && about.links > 1 {
+                shared.push((path.to_vec(), *about));
+            } else if about.uid != owner {
+                foreign.push((path.to_vec(), *about));
             }
             Ok(())
         })?;
-        let mut changed = BTreeSet::new();
-        for (path, about) in wrong {
-            let (parent, name) = split(&path);
-            let mut give = || match about.kind {
-                Kind::Directory => {
-                    attributes::set(tree.directory(&path)?, owner, about.mode, about.modified_ns)
-                }
-                Kind::File => {
-                    let mut file = File::from(tree.open(&path, OFlags::RDONLY)?);
-                    if about.links > 1 {
-                        let parent = tree.directory(parent)?;
-                        file = replace_by_copy(&self.tree, &file, &parent, name)?;
-                        changed.insert(split(&path).0.to_vec());
-                    }
-                    attributes::set(file, owner, about.mode, about.modified_ns)
-                }
-                Kind::Link => {
-                    attributes::set_link(tree.directory(parent)?, name, owner, about.modified_ns)
-                }
-                Kind::Other => Ok(()),
-            };
-            give().at_inner(&path)?;
+        self.unshare(&tree, &shared, owner)?;
+        // A new file changes the time of its directory.
+        let parents: BTreeSet<&[u8]> = shared.iter().map(|(path, _)| split(path).0).collect();
+        let parents = parents.into_iter().filter_map(|path| directories.get_key_value(path));
+        let mut unsynced = Unsynced::default();
+        for (path, about) in foreign.iter().map(|(path, about)| (path, about)).chain(parents) {
+            set_owner(&tree, path, about, owner, &mut unsynced).at_inner(path)?;
         }
-        for path in changed {
-            let Some(about) = directories.get(&path) else { continue };
-            let directory = tree.directory(&path).at_inner(&path)?;
-            attributes::set(directory, owner, about.mode, about.modified_ns).at_inner(&path)?;
+        Ok(unsynced.sync(&tree).at(directory)?)
+    }
+
+    /// Replaces files by copies of them.
+    ///
+    /// Each copy must be on disk before it gets its name. All copies wait in the trash until then,
+    /// because syncing many files one by one would take minutes.
+    fn unshare(
+        &mut self,
+        tree: &Tree,
+        files: &[(Vec<u8>, Attributes)],
+        owner: u32,
+    ) -> Result<(), StoreError> {
+        let waiting = self.trash.tree();
+        let name_of = |index: usize| format!("successor-{index}").into_bytes();
+        let mut unsynced = Unsynced::default();
+        for (index, (path, about)) in files.iter().enumerate() {
+            let copy = || -> io::Result<File> {
+                let file = File::from(tree.open(path, OFlags::RDONLY)?);
+                let copy = create_anew(waiting, &name_of(index))?;
+                copy_content(&file, &copy)?;
+                attributes::set(&copy, owner, about.mode, about.modified_ns)?;
+                Ok(copy)
+            };
+            unsynced.add_file(copy().at_inner(path)?);
+        }
+        unsynced.sync(waiting).at(&self.path("trash"))?;
+        for (index, (path, _)) in files.iter().enumerate() {
+            let (parent, name) = split(path);
+            let parent = tree.directory(parent).at_inner(path)?;
+            renameat(waiting.root(), name_of(index), parent, name).at_inner(path)?;
         }
         Ok(())
+    }
+}
+
+/// Gives a file, directory or link to `owner`, with the permissions and the time in `about`.
+fn set_owner(
+    tree: &Tree,
+    path: &[u8],
+    about: &Attributes,
+    owner: u32,
+    unsynced: &mut Unsynced,
+) -> io::Result<()> {
+    let (parent, name) = split(path);
+    match about.kind {
+        Kind::Directory => {
+            unsynced.add_directory(path);
+            attributes::set(tree.directory(path)?, owner, about.mode, about.modified_ns)
+        }
+        Kind::File => {
+            let file = File::from(tree.open(path, OFlags::RDONLY)?);
+            attributes::set(&file, owner, about.mode, about.modified_ns)?;
+            unsynced.add_file(file);
+            Ok(())
+        }
+        Kind::Link => {
+            unsynced.add_directory(parent);
+            attributes::set_link(tree.directory(parent)?, name, owner, about.modified_ns)
+        }
+        Kind::Other => Ok(()),
     }
 }

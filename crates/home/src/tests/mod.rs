@@ -5,5 +5,6 @@ mod freezing;
 mod hostile;
 mod installing;
 mod points;
+mod power_cuts;
 mod syncing;
 mod versions;

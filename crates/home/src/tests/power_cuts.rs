@@ -1,0 +1,157 @@
+//! A power cut loses nothing that a copy has, or that a label promises.
+
+use std::{
+    fs,
+    os::unix::fs::symlink,
+    path::{Path, PathBuf},
+    process::Command,
+    time::SystemTime,
+};
+
+use tempfile::TempDir;
+
+use super::fixture::{Fixture, assert_same, contents};
+use crate::Homes;
+
+/// A file system of its own, in an image.
+struct Disk {
+    dir: TempDir,
+}
+
+fn run(command: &mut Command) {
+    let output = command.output().unwrap_or_else(|error| panic!("{command:?}: {error}"));
+    assert!(output.status.success(), "{command:?}: {}", String::from_utf8_lossy(&output.stderr));
+}
+
+impl Disk {
+    fn new(kind: &str) -> Self {
+        let disk = Self { dir: tempfile::tempdir().unwrap() };
+        // XFS needs at least 300 MB. The image is sparse.
+        fs::File::create(disk.image()).unwrap().set_len(320 << 20).unwrap();
+        run(Command::new(format!("mkfs.{kind}")).arg("-q").arg(disk.image()));
+        fs::create_dir(disk.root()).unwrap();
+        disk.mount();
+        disk
+    }
+
+    fn image(&self) -> PathBuf {
+        self.dir.path().join("image")
+    }
+
+    fn root(&self) -> PathBuf {
+        self.dir.path().join("mounted")
+    }
+
+    fn mount(&self) {
+        run(Command::new("mount").args(["-o", "loop"]).args([self.image(), self.root()]));
+    }
+
+    /// Loses everything that is only in memory, and mounts the file system again.
+    fn cut_power(&self) {
+        let device = |path: &Path| rustix::fs::stat(path).unwrap().st_dev;
+        assert_ne!(device(&self.root()), device(self.dir.path()), "the image is not mounted");
+        // Without `-f`, the file system does not write its journal first. ext4 knows the call, too.
+        run(Command::new("xfs_io").args(["-x", "-c", "shutdown"]).arg(self.root()));
+        run(Command::new("umount").arg(self.root()));
+        self.mount();
+    }
+}
+
+impl Drop for Disk {
+    fn drop(&mut self) {
+        let _ = Command::new("umount").arg(self.root()).status();
+    }
+}
+
+/// Runs `test` on ext4 and XFS, with few files, which are synced one by one, and with many.
+fn on_each_disk(test: impl Fn(&Disk, u32)) {
+    for kind in ["ext4", "xfs"] {
+        for files in [3, 150] {
+            println!("{files} files on {kind}");
+            test(&Disk::new(kind), files);
+        }
+    }
+}
+
+fn write_files(fixture: &Fixture, files: u32, text: &str) {
+    for index in 0..files {
+        fixture.write(&format!("dir/{text}/{index}"), text.repeat(2_000));
+    }
+    fixture.write("rewritten", text);
+    symlink("rewritten", fixture.home.join(format!("link-{text}"))).unwrap();
+}
+
+/// Returns a fixture whose copy is on `disk`.
+fn keeping_on(disk: &Disk) -> Fixture {
+    let mut fixture = Fixture::new();
+    fixture.store = Homes::new(&disk.root()).of(&"sales/alice".parse().unwrap());
+    fixture
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_home_is_not_behind_its_copy() {
+    on_each_disk(|disk, files| {
+        let mut fixture = Fixture::new();
+        fixture.home = disk.root().join("home");
+        write_files(&fixture, files, "first");
+        fixture.sync();
+        write_files(&fixture, files, "second");
+        fs::remove_file(fixture.home.join("dir/first/0")).unwrap();
+        fixture.sync();
+        fs::write(disk.root().join("unsynced"), "lost").unwrap();
+        disk.cut_power();
+        fixture.assert_equal();
+        let unsynced = fs::read(disk.root().join("unsynced")).unwrap_or_default();
+        assert_ne!(unsynced, b"lost", "the cut loses nothing");
+    });
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_copy_and_its_points_are_whole() {
+    on_each_disk(|disk, files| {
+        let mut fixture = keeping_on(disk);
+        write_files(&fixture, files, "first");
+        fixture.sync();
+        fixture.store.update_points(SystemTime::now()).unwrap();
+        let first = contents(&fixture.home);
+        write_files(&fixture, files, "second");
+        // The copy shares this file with the points, and only its time changes.
+        let shared = fs::File::open(fixture.home.join("dir/first/0")).unwrap();
+        shared.set_modified(SystemTime::UNIX_EPOCH).unwrap();
+        fixture.sync();
+        disk.cut_power();
+        fixture.store.recover().unwrap();
+        fixture.assert_equal();
+        assert_eq!(fixture.store.copy_label().unwrap().base, fixture.base);
+        let mut points = fixture.store.points().into_iter();
+        let hourly = points.find(|point| point.name.starts_with("hourly-")).unwrap();
+        assert_same(&first, &contents(fixture.store.open(&hourly.name).unwrap().path()));
+    });
+}
+
+#[test]
+#[ignore = "needs root"]
+fn an_installed_or_imported_home_is_whole() {
+    on_each_disk(|disk, files| {
+        let mut fixture = keeping_on(disk);
+        write_files(&fixture, files, "first");
+        fixture.sync();
+        let store = fixture.store.clone();
+        store.update_points(SystemTime::now()).unwrap();
+        store.install("copy", fixture.label(2)).unwrap();
+        disk.cut_power();
+        assert_eq!(store.home_label(), Some(fixture.label(2)));
+        assert_same(&contents(&fixture.home), &contents(store.home()));
+
+        write_files(&fixture, files, "second");
+        let mut archive = Vec::new();
+        fixture.source().export(&mut archive).unwrap();
+        store.import(&mut archive.as_slice(), u64::MAX, fixture.label(3)).unwrap();
+        let imported = contents(store.home());
+        disk.cut_power();
+        assert_eq!(store.home_label(), Some(fixture.label(3)));
+        assert_same(&imported, &contents(store.home()));
+    });
+}
