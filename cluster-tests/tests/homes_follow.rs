@@ -1,6 +1,10 @@
 //! An agent keeps its HOME on whichever node it runs.
 
-use std::{fs, path::Path};
+use std::{
+    fs,
+    path::Path,
+    time::{Duration, Instant},
+};
 
 use cluster_tests::{Cluster, host_of, until};
 
@@ -178,4 +182,79 @@ fn a_home_that_went_on_elsewhere_is_set_aside_and_comes_back_on_request() {
     });
     cluster.ok(&["agent", "home", "restore", "f/a", &left]);
     assert_eq!(diary(&cluster, "f/a", 2), "1 2");
+}
+
+/// Returns the content of a file in the copy of the agent `f/a` on a node.
+fn in_copy(cluster: &Cluster, keeper: u32, path: &str) -> Option<String> {
+    fs::read_to_string(cluster.folder(keeper, "fleets").join(".homes/f/a/copy").join(path)).ok()
+}
+
+/// Creates the agent `f/a` in a cluster of two nodes that copy often. Returns the cluster, the
+/// agent's node and the other node.
+fn copying_often(command: &[&str]) -> (Cluster, u32, u32) {
+    let cluster = Cluster::hosts(2).timers("home_copy_pause_ms = 300").form(2, "fast");
+    cluster.ok(&["placement", "set", "--rebalance", "false"]);
+    cluster.ok(&["fleet", "create", "f"]);
+    cluster.ok(&[&["agent", "create", "f/a", "--runtime", "exec", "--"][..], command].concat());
+    let node = cluster.wait_ready("f/a", 1, 60);
+    (cluster, node, 3 - node)
+}
+
+/// Agent that makes files of all kinds, and then counts in a memory mapping.
+const MAKER: &str = r"
+import mmap, os, time
+if not os.path.exists('one'):
+    open('one', 'w').write('linked')
+    os.link('one', 'two')
+    os.setxattr('one', 'user.k', b'value')
+    os.mkdir('node-shm')
+    os.chmod('node-shm', 0o2750)
+    os.mkfifo('pipe')
+    open('mapped', 'w').write('0' * 8)
+print(os.stat('two').st_nlink, os.getxattr('two', 'user.k'), oct(os.stat('node-shm').st_mode), flush=True)
+with open('mapped', 'r+b') as file:
+    page = mmap.mmap(file.fileno(), 8)
+while True:
+    page[:] = b'%08d' % (int(page[:]) + 1)
+    time.sleep(0.01)
+";
+
+#[test]
+fn everything_in_a_home_is_copied_or_named() {
+    let (cluster, node, keeper) = copying_often(&["python3", "-c", MAKER]);
+    let made = diary(&cluster, "f/a", 1);
+    assert_eq!(made, "2 b'value' 0o42750");
+    let mapped = cluster.folder(node, "fleets").join("f/a/mapped");
+    for _ in 0..3 {
+        let count = fs::read_to_string(&mapped).unwrap();
+        until(20, "the mapped count", || {
+            in_copy(&cluster, keeper, "mapped").filter(|it| *it > count)
+        });
+    }
+    until(20, "the name of the pipe", || {
+        let sheet = cluster.ok(&["agent", "get", "f/a"]);
+        sheet.contains("pipe (a socket, pipe or device)").then_some(())
+    });
+    cluster.ok(&["agent", "move", "f/a", &format!("n{keeper}")]);
+    assert_eq!(diary(&cluster, "f/a", 2), made);
+}
+
+#[test]
+fn the_copy_of_a_stopped_agent_stays_current_and_follows_a_start() {
+    let (cluster, node, keeper) =
+        copying_often(&["sh", "-c", "echo >>starts; exec sleep infinity"]);
+    cluster.ok(&["agent", "stop", "f/a"]);
+    let label = cluster.folder(keeper, "fleets").join(".homes/f/a/copy.json");
+    let is_final = || fs::read_to_string(&label).is_ok_and(|it| it.contains(r#""final":true"#));
+    until(20, "a final copy", || is_final().then_some(()));
+    let stopped = Instant::now();
+    until(30, "a confirmation", || {
+        let age = cluster.agent("f/a")["homeCopies"][0]["ageMs"].as_str()?.parse().ok()?;
+        (Duration::from_millis(age) + Duration::from_secs(2) < stopped.elapsed()).then_some(())
+    });
+    fs::write(cluster.folder(node, "fleets").join("f/a/by-root"), "1").unwrap();
+    until(20, "the operator's file", || in_copy(&cluster, keeper, "by-root"));
+    cluster.ok(&["agent", "start", "f/a"]);
+    until(20, "the second start", || in_copy(&cluster, keeper, "starts").filter(|it| it == "\n\n"));
+    until(20, "a copy that is not final", || (!is_final()).then_some(()));
 }

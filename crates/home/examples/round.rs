@@ -27,6 +27,10 @@ impl Freezer for NoAgent {
     }
 
     fn thaw(&self) {}
+
+    fn processes(&self) -> io::Result<Vec<u32>> {
+        Ok(Vec::new())
+    }
 }
 
 fn main() -> Result<(), Box<dyn Error>> {
@@ -85,7 +89,7 @@ fn round(
     for base in 0..count {
         change()?;
         let mut messages = Vec::new();
-        let Round { entries, bytes, changed, cpu: used, frozen: stood } =
+        let Round { entries, bytes, changed, cpu: used, frozen: stood, .. } =
             Source::new(home, &skip, uid).sync(index, Some(&NoAgent), &mut |changes| {
                 messages.push(SyncResponse { changes, ..SyncResponse::default() });
                 Ok(())

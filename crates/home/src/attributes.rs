@@ -6,6 +6,7 @@ use rustix::fs::{
     AtFlags, FileType, Gid, Mode, Stat, Timespec, Timestamps, Uid, chownat, fchmod, fchown, fstat,
     futimens, statat, utimensat,
 };
+use rustix::process::geteuid;
 
 const SECOND_NS: i64 = 1_000_000_000;
 
@@ -62,17 +63,22 @@ impl Attributes {
     }
 }
 
-/// Returns permission bits without those that let a program run as another user.
-pub(crate) fn safe_mode(mode: u32) -> u32 {
-    mode & 0o1777
+/// Returns permission bits without those that let a program run as another user. On a directory,
+/// the set-group-id bit only chooses the group of new files.
+pub(crate) fn safe_mode(kind: Kind, mode: u32) -> u32 {
+    mode & if kind == Kind::Directory { 0o3777 } else { 0o1777 }
 }
 
 /// Sets the attributes of a file or directory.
 pub(crate) fn set(file: impl AsFd, owner: u32, mode: u32, modified_ns: i64) -> io::Result<()> {
-    if fstat(&file)?.st_uid != owner {
+    let stat = fstat(&file)?;
+    let mode = safe_mode(Attributes::new(&stat).kind, mode);
+    // With this bit, a directory would give a foreign group to the agent's files.
+    let has_foreign_group = mode & 0o2000 != 0 && stat.st_gid != owner && geteuid().is_root();
+    if stat.st_uid != owner || has_foreign_group {
         fchown(&file, Some(Uid::from_raw(owner)), Some(Gid::from_raw(owner)))?;
     }
-    fchmod(&file, Mode::from_raw_mode(safe_mode(mode)))?;
+    fchmod(&file, Mode::from_raw_mode(mode))?;
     futimens(&file, &times(modified_ns))?;
     Ok(())
 }

@@ -8,7 +8,10 @@ use rustix::{
 };
 use twox_hash::XxHash3_128;
 
-use crate::error::{At, FileError};
+use crate::{
+    error::{At, FileError},
+    source::FILE_BYTES_MAX,
+};
 
 /// Smallest size of a block, in bytes. SQLite's pages have this size.
 const BLOCK_BYTES_MIN: u64 = 4 << 10;
@@ -24,22 +27,38 @@ pub(crate) fn block_bytes(file_bytes: u64) -> u64 {
     file_bytes.div_ceil(BLOCKS_MAX).next_power_of_two().max(BLOCK_BYTES_MIN)
 }
 
-/// A block of a file.
+/// Hash of a block, as nodes send it.
+pub(crate) type Hash = [u8; 16];
+
+fn hash(data: &[u8]) -> Hash {
+    XxHash3_128::oneshot(data).to_le_bytes()
+}
+
+/// Returns the hash of a block of zeros; none if no file that is copied has such large blocks.
+/// `last` keeps size and hash from call to call.
+pub(crate) fn hash_of_zeros(bytes: u64, last: &mut Option<(u64, Hash)>) -> Option<Hash> {
+    if bytes > block_bytes(FILE_BYTES_MAX) {
+        return None;
+    }
+    if last.is_none_or(|(known, _)| known != bytes) {
+        *last = Some((bytes, hash(&vec![0; to_usize(bytes)])));
+    }
+    last.map(|(_, hash)| hash)
+}
+
+/// A block of a file, or a run of blocks that consist of zeros.
 pub(crate) struct Block<'a> {
     pub(crate) offset: u64,
-    /// Size, in bytes. Only the last block is smaller than the others.
+    /// Size, in bytes. Only the last block of a file is smaller than the others.
     pub(crate) bytes: u64,
-    pub(crate) hash: u128,
-    /// Content; none if the block consists of zeros.
-    pub(crate) data: Option<&'a [u8]>,
+    /// Data and its hash; none for zeros.
+    pub(crate) content: Option<(&'a [u8], Hash)>,
 }
 
 /// Reads files. It reuses its buffer.
 #[derive(Default)]
 pub(crate) struct BlockReader {
     buffer: Vec<u8>,
-    /// Size and hash of the last block of zeros.
-    zeros: Option<(u64, u128)>,
 }
 
 impl BlockReader {
@@ -58,10 +77,9 @@ impl BlockReader {
             if offset >= data.end {
                 data = next_data(file, offset, size).at_inner(path)?;
                 let hole_end = if data.is_empty() { size } else { data.start / block * block };
-                while offset < hole_end {
-                    let bytes = block.min(size - offset);
-                    visit(Block { offset, bytes, hash: self.hash_of_zeros(bytes), data: None })?;
-                    offset += bytes;
+                if offset < hole_end {
+                    visit(Block { offset, bytes: hole_end - offset, content: None })?;
+                    offset = hole_end;
                 }
                 if data.is_empty() {
                     break;
@@ -73,7 +91,7 @@ impl BlockReader {
             for part in self.buffer.chunks(to_usize(block)) {
                 let data = Some(part).filter(|part| part.iter().any(|byte| *byte != 0));
                 let bytes = part.len() as u64;
-                visit(Block { offset, bytes, hash: XxHash3_128::oneshot(part), data })?;
+                visit(Block { offset, bytes, content: data.map(|data| (data, hash(data))) })?;
                 offset += bytes;
             }
         }
@@ -94,17 +112,6 @@ impl BlockReader {
         }
         self.buffer[filled..].fill(0);
         Ok(())
-    }
-
-    fn hash_of_zeros(&mut self, bytes: u64) -> u128 {
-        match self.zeros {
-            Some((known, hash)) if known == bytes => hash,
-            _ => {
-                let hash = XxHash3_128::oneshot(&vec![0; to_usize(bytes)]);
-                self.zeros = Some((bytes, hash));
-                hash
-            }
-        }
     }
 }
 

@@ -1,12 +1,19 @@
 //! Index of the files that a copy has.
 
-use std::collections::HashMap;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Bound,
+    sync::Arc,
+};
 
 use fleet_proto::home::KnownFiles;
 
 use crate::{
     attributes::{Attributes, Kind},
-    blocks::block_bytes,
+    finding::Tracking,
+    hashes::Hashes,
+    left_out::{self, Reason},
+    tree::below,
 };
 
 /// Files that changed less than this time before they were read are read again, in nanoseconds. A
@@ -16,34 +23,62 @@ const TICK_NS: i64 = 10_000_000;
 /// that changes a file by a memory mapping changes the file's times only with the first write after
 /// the kernel has written the file to disk, which takes half a minute.
 const MAPPED_NS: i64 = 600_000_000_000;
+/// Maximum number of hashes in an index. They take 160 MB, and stand for at least 32 GiB of data.
+/// Further files have no hashes, and travel whole when they change.
+const HASHES_MAX: usize = 8 << 20;
 
-/// List of everything that a copy has, with the hashes of the files' blocks.
+/// A path below HOME. The tables of an index share it.
+pub(crate) type Name = Arc<[u8]>;
+
+/// List of everything that a copy has, with the hashes of the files' blocks, and of the paths that
+/// may have changed in HOME since.
 ///
 /// The default is the index of an empty copy.
 #[derive(Debug, Default)]
 pub struct Index {
-    entries: HashMap<Box<[u8]>, Entry>,
-    /// Number of the latest walk through HOME.
+    pub(crate) files: Files,
+    pub(crate) tracking: Tracking,
+}
+
+/// The files, directories and links of a copy.
+#[derive(Debug, Default)]
+pub(crate) struct Files {
+    entries: BTreeMap<Name, Entry>,
+    /// The names of all regular files, by their inodes in HOME.
+    names: BTreeSet<(u64, Name)>,
+    /// The entries that lack something.
+    incomplete: BTreeMap<Name, Reason>,
+    /// Size of all files without holes, in bytes, and the number of all hashes.
+    bytes: u64,
+    hashes: usize,
+    /// Number of the latest walk through HOME or through a directory in it.
     walk: u64,
 }
 
 /// Content of a copy at a path.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Entry {
-    /// Size of a file, and the hashes of its blocks.
+    /// Size of a file, and the hashes of its blocks if they are known.
     pub(crate) size: u64,
-    pub(crate) hashes: Box<[u128]>,
+    pub(crate) hashes: Option<Hashes>,
+    /// Hash of the extended attributes, or of the target of a link.
+    pub(crate) details: u64,
     /// The file in HOME that the copy was made from. Unknown if the copy's node has listed the
     /// entry.
     pub(crate) origin: Option<Origin>,
+    /// True if another entry has the content of this file.
+    pub(crate) is_further_name: bool,
+    /// Reason why the copy lacks a part of the entry.
+    pub(crate) lacks: Option<Reason>,
     /// Number of the last walk that has found the path in HOME.
-    walk: u64,
+    pub(crate) walk: u64,
 }
 
 /// A file, directory or link in HOME at the time at which it was read.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Origin {
     pub(crate) about: Attributes,
+    /// Time before which it was not read, in nanoseconds since 1970.
     pub(crate) read_ns: i64,
     /// True if the agent could change files at that time.
     pub(crate) was_running: bool,
@@ -51,23 +86,26 @@ pub(crate) struct Origin {
 
 impl Origin {
     /// Returns whether `about` describes the same file with the same content.
-    fn is_current(&self, about: &Attributes, is_running: bool) -> bool {
-        let was = &self.about;
-        if (was.kind, was.mode, was.modified_ns) != (about.kind, about.mode, about.modified_ns) {
-            return false;
-        }
+    pub(crate) fn is_current(&self, about: &Attributes, is_running: bool) -> bool {
+        let key =
+            |it: &Attributes| (it.kind, it.mode, it.inode, it.size, it.modified_ns, it.changed_ns);
         let margin = if self.was_running && !is_running { MAPPED_NS } else { TICK_NS };
-        about.kind == Kind::Directory
-            || (was.inode, was.size, was.changed_ns) == (about.inode, about.size, about.changed_ns)
-                && about.changed_ns.saturating_add(margin) < self.read_ns
+        key(&self.about) == key(about) && about.changed_ns.saturating_add(margin) < self.read_ns
     }
 }
 
 impl Entry {
-    /// Returns an entry that the current walk has found.
-    pub(crate) fn new(origin: Origin, hashes: Vec<u128>) -> Self {
-        let size = if origin.about.kind == Kind::File { origin.about.size } else { 0 };
-        Self { size, hashes: hashes.into(), origin: Some(origin), walk: 0 }
+    /// Returns the attributes of the origin if it is of this kind.
+    pub(crate) fn about(&self, kind: Kind) -> Option<&Attributes> {
+        self.origin.as_ref().map(|origin| &origin.about).filter(|about| about.kind == kind)
+    }
+
+    fn bytes(&self) -> u64 {
+        self.about(Kind::File).filter(|_| !self.is_further_name).map_or(0, |about| about.stored)
+    }
+
+    fn hash_count(&self) -> usize {
+        self.hashes.as_ref().map_or(0, Hashes::len)
     }
 }
 
@@ -75,91 +113,145 @@ impl Index {
     /// Adds what the node with the copy has listed.
     pub fn add_known(&mut self, known: KnownFiles) {
         for file in known.files {
-            let (hashes, rest) = file.hashes.as_chunks::<16>();
-            let is_complete = rest.is_empty()
-                && hashes.len() as u64 == file.size.div_ceil(block_bytes(file.size));
-            let hashes = if is_complete { hashes } else { &[] };
-            let hashes = hashes.iter().map(|hash| u128::from_le_bytes(*hash)).collect();
-            let entry = Entry { size: file.size, hashes, origin: None, walk: 0 };
-            self.entries.insert(file.path.into(), entry);
+            let is_further_name = file.is_further_name;
+            let hashes = Hashes::from_known(&file).filter(|_| !is_further_name);
+            let entry = Entry { size: file.size, hashes, is_further_name, ..Entry::default() };
+            self.files.replace(&file.path.into(), Some(entry));
         }
+    }
+
+    /// Returns whether the agent did not run during the last round, and the kernel has reported no
+    /// change since. This reads no file.
+    pub fn is_quiet(&self) -> bool {
+        self.tracking.is_quiet()
+    }
+
+    /// Describes the paths in HOME that the copy lacks after the last round, ten at most.
+    pub fn left_out(&self) -> Vec<String> {
+        let whole = self.tracking.left_out.iter().map(|(path, why)| (path.as_slice(), *why));
+        let in_part = self.files.incomplete.iter().map(|(path, why)| (&**path, *why));
+        left_out::describe(whole.chain(in_part))
+    }
+}
+
+impl Files {
+    pub(crate) fn get(&self, path: &[u8]) -> Option<&Entry> {
+        self.entries.get(path)
+    }
+
+    /// Returns the number of entries, with HOME itself.
+    pub(crate) fn len(&self) -> usize {
+        self.entries.len()
+    }
+
+    /// Returns the size of all files without holes, in bytes.
+    pub(crate) fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    /// Returns the paths that were made from a regular file in HOME.
+    pub(crate) fn names_of(&self, inode: u64) -> impl Iterator<Item = &Name> {
+        let from = self.names.range((inode, Name::default())..);
+        from.take_while(move |(other, _)| *other == inode).map(|(_, name)| name)
+    }
+
+    /// Returns all paths in a directory, at any depth and in order.
+    pub(crate) fn below(&self, path: &[u8]) -> impl Iterator<Item = (&Name, &Entry)> {
+        self.entries.range::<[u8], _>(below(path).bounds())
+    }
+
+    /// Returns all paths after `path`, in order.
+    pub(crate) fn after(&self, path: &[u8]) -> impl Iterator<Item = &Name> {
+        self.entries.range::<[u8], _>((Bound::Excluded(path), Bound::Unbounded)).map(|it| it.0)
+    }
+
+    /// Sets or removes an entry, and returns the previous one.
+    fn replace(&mut self, path: &Name, entry: Option<Entry>) -> Option<Entry> {
+        let previous = self.entries.remove(path);
+        if let Some(previous) = &previous {
+            self.bytes -= previous.bytes();
+            self.hashes -= previous.hash_count();
+            self.incomplete.remove(path);
+            if let Some(about) = previous.about(Kind::File) {
+                self.names.remove(&(about.inode, path.clone()));
+            }
+        }
+        if let Some(mut entry) = entry {
+            if self.hashes + entry.hash_count() > HASHES_MAX {
+                entry.hashes = None;
+            }
+            self.bytes += entry.bytes();
+            self.hashes += entry.hash_count();
+            self.incomplete.extend(entry.lacks.map(|reason| (path.clone(), reason)));
+            self.names.extend(entry.about(Kind::File).map(|about| (about.inode, path.clone())));
+            self.entries.insert(path.clone(), entry);
+        }
+        previous
     }
 }
 
 /// Changes of an index. They are undone when this value is dropped, unless they were committed.
 pub(crate) struct Draft<'a> {
-    index: &'a mut Index,
-    /// The previous entry of each changed path.
-    previous: HashMap<Box<[u8]>, Option<Entry>>,
-    /// Number of entries that the current walk has found.
-    found: usize,
+    files: &'a mut Files,
+    /// Each changed path with its previous entry, in the order of the changes.
+    previous: Vec<(Name, Option<Entry>)>,
 }
 
 impl<'a> Draft<'a> {
-    pub(crate) fn new(index: &'a mut Index) -> Self {
-        Self { index, previous: HashMap::new(), found: 0 }
+    pub(crate) fn new(files: &'a mut Files) -> Self {
+        Self { files, previous: Vec::new() }
+    }
+
+    /// Returns the entries with all changes so far.
+    pub(crate) fn files(&self) -> &Files {
+        self.files
     }
 
     /// Keeps the changes.
-    pub(crate) fn commit(mut self) {
+    pub(crate) fn commit(&mut self) {
         self.previous.clear();
     }
 
-    /// Starts a walk through HOME.
+    /// Returns the number of changes so far.
+    pub(crate) fn changes(&self) -> usize {
+        self.previous.len()
+    }
+
+    /// Undoes all changes except the first `count`.
+    pub(crate) fn undo_after(&mut self, count: usize) {
+        for (path, previous) in self.previous.drain(count..).rev() {
+            self.files.replace(&path, previous);
+        }
+    }
+
+    /// Starts a walk through a directory.
     pub(crate) fn start_walk(&mut self) {
-        self.index.walk += 1;
-        self.found = 0;
+        self.files.walk += 1;
     }
 
-    /// Records that the walk has found `path`. Returns whether the copy has the same there.
-    pub(crate) fn find(&mut self, path: &[u8], about: &Attributes, is_running: bool) -> bool {
-        let Some(entry) = self.index.entries.get_mut(path) else { return false };
-        if entry.walk != self.index.walk {
-            entry.walk = self.index.walk;
-            self.found += 1;
-        }
-        entry.origin.is_some_and(|origin| origin.is_current(about, is_running))
+    /// Records that the walk has found `path`, and returns the entry.
+    pub(crate) fn find(&mut self, path: &[u8]) -> Option<&Entry> {
+        let entry = self.files.entries.get_mut(path)?;
+        entry.walk = self.files.walk;
+        Some(entry)
     }
 
-    /// Removes and returns all paths that the walk has not found, in order.
-    pub(crate) fn take_missing(&mut self) -> Vec<Box<[u8]>> {
-        if self.found == self.index.entries.len() {
-            return Vec::new();
-        }
-        let walk = self.index.walk;
-        let missing = self.index.entries.iter().filter(|(_, entry)| entry.walk != walk);
-        let mut missing: Vec<_> = missing.map(|(path, _)| path.clone()).collect();
-        missing.sort_unstable();
-        for path in &missing {
-            self.remove(path);
-        }
-        missing
+    /// Returns all paths in a directory that the walk has not found, in order.
+    pub(crate) fn missing(&self, directory: &[u8]) -> Vec<Name> {
+        let missing = self.files.below(directory).filter(|(_, it)| it.walk != self.files.walk);
+        missing.map(|(path, _)| path.clone()).collect()
     }
 
-    pub(crate) fn get(&self, path: &[u8]) -> Option<&Entry> {
-        self.index.entries.get(path)
-    }
-
-    /// Sets the entry of a path that the walk has found.
-    pub(crate) fn set(&mut self, path: &[u8], mut entry: Entry) {
-        entry.walk = self.index.walk;
-        let previous = self.index.entries.insert(path.into(), entry);
-        self.previous.entry(path.into()).or_insert(previous);
-    }
-
-    pub(crate) fn remove(&mut self, path: &[u8]) {
-        let previous = self.index.entries.remove(path);
-        self.previous.entry(path.into()).or_insert(previous);
+    /// Sets or removes an entry.
+    pub(crate) fn set(&mut self, path: &[u8], entry: Option<Entry>) {
+        let path = Name::from(path);
+        let previous = self.files.replace(&path, entry);
+        self.previous.push((path, previous));
     }
 }
 
 impl Drop for Draft<'_> {
     fn drop(&mut self) {
-        for (path, previous) in self.previous.drain() {
-            match previous {
-                Some(entry) => self.index.entries.insert(path, entry),
-                None => self.index.entries.remove(&path),
-            };
-        }
+        self.undo_after(0);
     }
 }

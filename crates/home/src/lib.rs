@@ -9,6 +9,7 @@
 //! [`Source::sync`] sends the difference between a HOME and the [`Index`] of a copy. The caller
 //! keeps the index together with the `base` that it sent in `SyncEnd`, and discards both if the
 //! other node names another `base`. It then fills a new index with [`Index::add_known`].
+//! With a [`Watcher`], a round reads only the paths that have changed. Read `round.rs` first.
 //!
 //! # The node that has the copy
 //!
@@ -71,10 +72,18 @@ mod archive;
 mod attributes;
 mod blocks;
 mod error;
+mod extended;
+mod finding;
+mod hashes;
 mod index;
 mod journal;
+mod left_out;
+mod marks;
+mod open_files;
 mod outbox;
 mod receiver;
+mod round;
+mod sending;
 mod skip;
 mod source;
 mod store;
@@ -83,13 +92,15 @@ mod tests;
 mod trash;
 mod tree;
 mod unsynced;
+mod watch;
 mod writer;
 
 pub use error::FileError;
 pub use index::Index;
 pub use receiver::Receiver;
 pub use skip::Skip;
-pub use source::{Freezer, Limits, Round, Source, SourceError};
+pub use source::{Abilities, Freezer, Limits, Round, Source, SourceError};
 pub use store::{
     CopyLabel, HomeLabel, HomeStore, Homes, Imported, OpenState, Origin, StoreError, VERSION_FILE,
 };
+pub use watch::Watcher;

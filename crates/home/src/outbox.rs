@@ -1,10 +1,13 @@
 //! Packs changes into messages.
 
-use std::io;
+use std::{
+    io,
+    time::{Duration, Instant},
+};
 
 use fleet_proto::home::{Block, Change};
 
-use crate::{SourceError, blocks};
+use crate::{SourceError, blocks, extended};
 
 /// Maximum size of a message, in bytes.
 pub(crate) const MESSAGE_BYTES_MAX: usize = 1 << 20;
@@ -14,6 +17,8 @@ const PART_BYTES: usize = 256 << 10;
 const NUMBERS_BYTES: usize = 64;
 /// Maximum size of the changes that are kept in memory while the agent stands still, in bytes.
 const HELD_BYTES_MAX: usize = 64 << 20;
+/// Longest time without a message while HOME is read. The other node waits for a minute.
+const SILENCE_MAX: Duration = Duration::from_secs(10);
 
 /// Packs changes into messages and sends the messages, or holds them back for a while.
 pub(crate) struct Outbox<'a> {
@@ -21,9 +26,26 @@ pub(crate) struct Outbox<'a> {
     /// The next message, and its size.
     next: Vec<Change>,
     bytes: usize,
-    /// Complete messages that are held back, and their size; none while messages are sent at once.
-    held: Option<Vec<Vec<Change>>>,
-    held_bytes: usize,
+    /// None while messages are sent at once.
+    held: Option<Held>,
+    /// Size of all messages that were sent, and the time of the last one.
+    sent_bytes: usize,
+    sent: Instant,
+}
+
+/// Complete messages that wait while the agent stands still.
+struct Held {
+    messages: Vec<Vec<Change>>,
+    bytes: usize,
+    began: Instant,
+    /// Maximum time for which the agent may stand still.
+    limit: Duration,
+}
+
+/// Returns the size of a change without blocks in a message, in bytes.
+fn header_bytes(change: &Change) -> usize {
+    let extended = change.extended.as_ref().map_or(0, extended::bytes);
+    change.path.len() + change.target.len() + extended + NUMBERS_BYTES
 }
 
 /// A changed file whose blocks are being added.
@@ -42,12 +64,34 @@ impl ChangedFile {
 
 impl<'a> Outbox<'a> {
     pub(crate) fn new(send: &'a mut dyn FnMut(Vec<Change>) -> io::Result<()>) -> Self {
-        Self { send, next: Vec::new(), bytes: 0, held: None, held_bytes: 0 }
+        Self { send, next: Vec::new(), bytes: 0, held: None, sent_bytes: 0, sent: Instant::now() }
+    }
+
+    pub(crate) fn sent_bytes(&self) -> usize {
+        self.sent_bytes
+    }
+
+    /// Fails if the agent has stood still for too long. Sends a sign of life if the other node has
+    /// waited for long.
+    pub(crate) fn check_time(&mut self) -> Result<(), SourceError> {
+        match &self.held {
+            Some(held) if held.began.elapsed() >= held.limit => {
+                Err(SourceError::TooSlow { max: held.limit })
+            }
+            None if self.sent.elapsed() >= SILENCE_MAX => self.send(Vec::new(), 0),
+            _ => Ok(()),
+        }
+    }
+
+    fn send(&mut self, message: Vec<Change>, bytes: usize) -> Result<(), SourceError> {
+        (self.send)(message).map_err(SourceError::Send)?;
+        (self.sent_bytes, self.sent) = (self.sent_bytes + bytes, Instant::now());
+        Ok(())
     }
 
     /// Adds a change without blocks.
     pub(crate) fn put(&mut self, change: Change) -> Result<(), SourceError> {
-        let bytes = change.path.len() + change.target.len() + NUMBERS_BYTES;
+        let bytes = header_bytes(&change);
         if self.bytes + bytes > MESSAGE_BYTES_MAX {
             self.finish_message()?;
         }
@@ -62,7 +106,7 @@ impl<'a> Outbox<'a> {
         file: &mut ChangedFile,
         block: &blocks::Block<'_>,
     ) -> Result<(), SourceError> {
-        let Some(data) = block.data else {
+        let Some((data, _)) = block.content else {
             return self.put_part(file, block.offset, &[], block.bytes);
         };
         for (index, part) in data.chunks(PART_BYTES).enumerate() {
@@ -80,8 +124,7 @@ impl<'a> Outbox<'a> {
         zeros: u64,
     ) -> Result<(), SourceError> {
         let bytes = data.len() + NUMBERS_BYTES;
-        let header_bytes = file.header.path.len() + NUMBERS_BYTES;
-        if self.bytes + bytes + header_bytes > MESSAGE_BYTES_MAX {
+        if self.bytes + bytes + header_bytes(&file.header) > MESSAGE_BYTES_MAX {
             self.finish_message()?;
             file.is_open = false;
         }
@@ -124,27 +167,28 @@ impl<'a> Outbox<'a> {
         }
         let message = std::mem::take(&mut self.next);
         let bytes = std::mem::take(&mut self.bytes);
-        let Some(held) = &mut self.held else {
-            return (self.send)(message).map_err(SourceError::Send);
-        };
-        held.push(message);
-        self.held_bytes += bytes;
-        if self.held_bytes > HELD_BYTES_MAX {
+        let Some(held) = &mut self.held else { return self.send(message, bytes) };
+        held.messages.push(message);
+        held.bytes += bytes;
+        if held.bytes > HELD_BYTES_MAX {
             return Err(SourceError::TooMuchChanged { mib: HELD_BYTES_MAX >> 20 });
         }
         Ok(())
     }
 
-    /// Holds back all further messages.
-    pub(crate) fn hold(&mut self) {
-        self.held = Some(Vec::new());
+    /// Holds back all further messages, because the agent stands still for at most `limit`.
+    pub(crate) fn hold(&mut self, limit: Duration) {
+        self.held = Some(Held { messages: Vec::new(), bytes: 0, began: Instant::now(), limit });
     }
 
     /// Sends the messages that were held back, and all further ones at once.
     pub(crate) fn release(&mut self) -> Result<(), SourceError> {
-        for message in self.held.take().into_iter().flatten() {
-            (self.send)(message).map_err(SourceError::Send)?;
-        }
-        Ok(())
+        let held = self.held.take().into_iter().flat_map(|held| held.messages);
+        held.into_iter().try_for_each(|message| self.send(message, 0))
+    }
+
+    /// Drops all changes that were not sent, and sends further ones at once.
+    pub(crate) fn discard(&mut self) {
+        (self.held, self.next, self.bytes) = (None, Vec::new(), 0);
     }
 }

@@ -1,16 +1,19 @@
 //! Receives the changes of a copy.
 
-use std::{fs, io, path::Path, time::SystemTime};
+use std::{collections::HashSet, fs, io, path::Path, time::SystemTime};
 
 use fleet_proto::home::{KnownFile, KnownFiles, SyncEnd, SyncResponse};
 use fleet_types::Descent;
+use prost::Message;
 use rustix::fs::OFlags;
 
 use crate::{
-    CopyLabel, HomeStore, Skip, StoreError,
+    Abilities, CopyLabel, HomeStore, Skip, StoreError,
     attributes::Kind,
     blocks::BlockReader,
     error::{At, FileError},
+    extended,
+    hashes::Hashes,
     journal::{self, Journal, label_after},
     outbox::MESSAGE_BYTES_MAX,
     store::{Basis, Work},
@@ -58,6 +61,13 @@ impl Receiver {
     /// to send what [`Receiver::known`] lists.
     pub fn base(&self) -> u64 {
         self.basis.as_ref().map_or(0, |basis| basis.base)
+    }
+
+    /// Returns the kinds of changes that this node can apply, for `SyncStart`.
+    pub fn abilities(&self) -> Abilities {
+        let takes_extended_attributes =
+            fs::File::open(self.store.path("")).is_ok_and(extended::is_supported);
+        Abilities { takes_hard_links: true, takes_extended_attributes }
     }
 
     /// Passes a list of everything that the copy has to `send`, in messages of about 1 MiB at most.
@@ -157,26 +167,30 @@ fn list(
     let tree = Tree::new(directory).at(directory)?;
     let mut reader = BlockReader::default();
     let (mut known, mut bytes) = (KnownFiles::default(), 0);
+    let mut linked = HashSet::new();
     tree.walk::<StoreError>(&Skip::default(), &mut |path, about| {
         if path.is_empty() {
             return Ok(());
         }
-        let (mut size, mut hashes) = (0, Vec::new());
-        if about.kind == Kind::File {
+        let mut listed = KnownFile { path: path.into(), ..KnownFile::default() };
+        if about.kind == Kind::File && about.links > 1 && !linked.insert(about.inode) {
+            (listed.size, listed.is_further_name) = (about.size, true);
+        } else if about.kind == Kind::File {
             let file = fs::File::from(tree.open(path, OFlags::RDONLY).at_inner(path)?);
-            size = about.size;
-            reader.read::<FileError>(&file, path, size, &mut |block| {
-                hashes.extend_from_slice(&block.hash.to_le_bytes());
+            let mut hashes = Hashes::default();
+            reader.read::<FileError>(&file, path, about.size, &mut |block| {
+                hashes.push(&block, about.size);
                 Ok(())
             })?;
+            listed = hashes.to_known(path, about.size);
         }
-        let more = path.len() + hashes.len() + NUMBERS_BYTES;
+        let more = listed.encoded_len() + NUMBERS_BYTES;
         if bytes > 0 && bytes + more > MESSAGE_BYTES_MAX {
             send(std::mem::take(&mut known)).map_err(StoreError::Send)?;
             bytes = 0;
         }
         bytes += more;
-        known.files.push(KnownFile { path: path.into(), size, hashes });
+        known.files.push(listed);
         Ok(())
     })?;
     if known.files.is_empty() { Ok(()) } else { send(known).map_err(StoreError::Send) }

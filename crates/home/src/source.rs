@@ -1,37 +1,22 @@
 //! Reads a HOME and finds what differs from a copy.
 
-use std::{
-    collections::BTreeSet,
-    fs::File,
-    io,
-    path::Path,
-    time::{Duration, Instant, SystemTime, UNIX_EPOCH},
-};
+use std::{io, num::NonZeroUsize, path::Path, time::Duration};
 
-use fleet_proto::home::{Change, change};
+use fleet_proto::home::Change;
 use fleet_types::limits::HOME_ENTRIES_MAX;
-use rustix::{
-    fs::{OFlags, fstat},
-    time::{ClockId, clock_gettime},
-};
+use rustix::time::{ClockId, clock_gettime};
 
 use crate::{
-    Index, Skip,
+    Index, Skip, Watcher,
     attributes::{Attributes, Kind},
-    blocks::{BlockReader, READ_BYTES, block_bytes},
     error::{At, FileError},
-    index::{Draft, Entry, Origin},
-    outbox::{ChangedFile, Outbox},
-    tree::{Tree, is_gone, split},
-    unsynced::Unsynced,
+    left_out::Reason,
+    round::Reading,
+    tree::Tree,
 };
 
-/// Maximum number of times that HOME is read before the agent is frozen.
-const PASSES_MAX: usize = 5;
-/// Freeze the agent once a pass had to read at most this many bytes.
-const LITTLE_BYTES: u64 = 16 << 20;
 /// Maximum size of a file, in bytes. Larger files would need blocks that do not fit into memory.
-const FILE_BYTES_MAX: u64 = 1 << 40;
+pub(crate) const FILE_BYTES_MAX: u64 = 1 << 40;
 
 /// Stops an agent's processes for a moment, so that its files do not change while they are read.
 pub trait Freezer {
@@ -39,6 +24,8 @@ pub trait Freezer {
     fn freeze(&self) -> io::Result<()>;
     /// Lets the processes continue. Follows each call of `freeze`, even one that failed.
     fn thaw(&self);
+    /// Returns the ids of the agent's processes, whose open and mapped files have to be read.
+    fn processes(&self) -> io::Result<Vec<u32>>;
 }
 
 /// Reader of one HOME.
@@ -49,9 +36,22 @@ pub trait Freezer {
 pub struct Source<'a> {
     pub(crate) home: &'a Path,
     pub(crate) skip: &'a Skip,
-    uid: u32,
+    pub(crate) uid: u32,
     /// Limits. The defaults suit all HOMEs.
     pub limits: Limits,
+    /// Reports the changes of HOME. Without a watcher, each pass walks through HOME.
+    pub watcher: Option<&'a Watcher>,
+    /// Abilities of the node with the copy. They must be the same in all rounds with one index.
+    pub reader: Abilities,
+}
+
+/// Kinds of changes that not every node can apply.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Abilities {
+    /// False if each name of a file has to travel as a file of its own.
+    pub takes_hard_links: bool,
+    /// False if the node cannot store extended attributes.
+    pub takes_extended_attributes: bool,
 }
 
 /// Limits for reading a HOME.
@@ -61,6 +61,10 @@ pub struct Limits {
     pub entries: u64,
     /// Maximum time for which the agent stands still.
     pub frozen: Duration,
+    /// The same for a second attempt, in a round that has sent so much that it must not fail.
+    pub frozen_long: Duration,
+    /// Number of rounds within which each file is compared even without an event; none for never.
+    pub sweep_rounds: Option<NonZeroUsize>,
 }
 
 impl Limits {
@@ -72,7 +76,12 @@ impl Limits {
 
 impl Default for Limits {
     fn default() -> Self {
-        Self { entries: HOME_ENTRIES_MAX, frozen: Duration::from_millis(250) }
+        Self {
+            entries: HOME_ENTRIES_MAX,
+            frozen: Duration::from_millis(250),
+            frozen_long: Duration::from_secs(5),
+            sweep_rounds: NonZeroUsize::new(120),
+        }
     }
 }
 
@@ -89,6 +98,8 @@ pub struct Round {
     pub cpu: Duration,
     /// True if changes were sent.
     pub changed: bool,
+    /// True if the kernel reports the changes of HOME, so that the next round needs no walk.
+    pub is_watched: bool,
 }
 
 /// Reason why a HOME could not be read.
@@ -126,6 +137,9 @@ pub enum SourceError {
         /// The limit.
         mib: usize,
     },
+    /// The kernel could not report all changes in time.
+    #[error("too many files changed in HOME while it was read; the next attempt may succeed")]
+    EventsLost,
     /// The agent could not be stopped for a moment.
     #[error("the agent cannot be frozen")]
     Freeze(#[source] io::Error),
@@ -137,46 +151,31 @@ pub enum SourceError {
     File(#[from] FileError),
 }
 
-/// Thaws the agent when it is dropped, so that also after an error or a panic.
-struct Frozen<'a> {
-    freezer: &'a dyn Freezer,
-    began: Instant,
-}
-
-impl<'a> Frozen<'a> {
-    fn new(freezer: &'a dyn Freezer) -> Result<Self, SourceError> {
-        let frozen = Self { freezer, began: Instant::now() };
-        freezer.freeze().map_err(SourceError::Freeze)?;
-        Ok(frozen)
+impl SourceError {
+    /// Returns whether `message` tells of a failure that ends when the agent stops.
+    ///
+    /// The words decide, because older nodes report nothing else about a failure.
+    pub fn ends_with_stop(message: &str) -> bool {
+        ["would stand still", "changed in HOME while", "cannot be frozen"]
+            .iter()
+            .any(|words| message.contains(words))
     }
-}
-
-impl Drop for Frozen<'_> {
-    fn drop(&mut self) {
-        self.freezer.thaw();
-    }
-}
-
-/// Result of one pass through HOME.
-#[derive(Clone, Copy, Default)]
-struct Pass {
-    entries: u64,
-    /// Size of all files, and of those that were read.
-    bytes: u64,
-    read: u64,
 }
 
 impl<'a> Source<'a> {
     /// Returns a reader of `home`, which belongs to the agent with the Unix user id `uid`.
     pub fn new(home: &'a Path, skip: &'a Skip, uid: u32) -> Self {
-        Self { home, skip, uid, limits: Limits::default() }
+        let reader = Abilities { takes_hard_links: true, takes_extended_attributes: true };
+        Self { home, skip, uid, limits: Limits::default(), watcher: None, reader }
     }
 
     /// Passes the difference between HOME and `index` to `send`, in messages of at most 1 MiB, and
-    /// updates `index`.
+    /// updates `index`. Returns when everything that was sent is on the disk of HOME, too.
     ///
-    /// `freezer` is `None` for an agent that does not run. If the call fails, `index` is unchanged,
-    /// and the receiver has to discard the changes that were sent.
+    /// A long round passes an empty message every few seconds, as a sign of life.
+    ///
+    /// `freezer` is `None` for an agent that does not run. If the call fails, the receiver has to
+    /// discard the changes that were sent, and `index` still fits its copy.
     pub fn sync(
         &self,
         index: &mut Index,
@@ -185,251 +184,27 @@ impl<'a> Source<'a> {
     ) -> Result<Round, SourceError> {
         let cpu = cpu_time();
         let tree = Tree::new(self.home).at(self.home)?;
-        let mut reading = Reading {
-            source: self,
-            tree: &tree,
-            draft: Draft::new(index),
-            outbox: Outbox::new(send),
-            reader: BlockReader::default(),
-            directories: BTreeSet::new(),
-            unsynced: Unsynced::default(),
-            is_running: freezer.is_some(),
-            deadline: None,
-        };
-        let mut pass = reading.pass()?;
-        let mut frozen = Duration::ZERO;
-        if let Some(freezer) = freezer
-            && reading.has_changed()
-        {
-            for _ in 1..PASSES_MAX {
-                let before = pass.read;
-                if before <= LITTLE_BYTES {
-                    break;
-                }
-                pass = reading.pass()?;
-                if pass.read > before / 2 {
-                    break;
-                }
-            }
-            (pass, frozen) = reading.frozen_pass(freezer)?;
-        }
-        let changed = reading.has_changed();
-        reading.finish()?;
-        let (Pass { entries, bytes, .. }, cpu) = (pass, cpu_time().saturating_sub(cpu));
-        Ok(Round { entries, bytes, frozen, cpu, changed })
+        let round = Reading::new(self, &tree, index, freezer, send)?.run()?;
+        Ok(Round { cpu: cpu_time().saturating_sub(cpu), ..round })
     }
 
-    /// Returns whether something is copied. An agent could make another name for a file of root
-    /// that it may not read, so files of root with several names are left out.
+    /// Returns whether something is copied.
     pub(crate) fn is_copied(&self, about: &Attributes) -> bool {
+        self.refusal(about).is_none()
+    }
+
+    /// Returns the reason why something is not copied.
+    ///
+    /// All files of a copy belong to the agent. An agent could make another name for a file that it
+    /// may not read, so a foreign file with several names is copied only if everybody may read it.
+    pub(crate) fn refusal(&self, about: &Attributes) -> Option<Reason> {
+        let is_public = about.mode & 0o444 == 0o444;
         match about.kind {
-            Kind::Directory | Kind::Link => true,
-            Kind::File => about.uid == self.uid || about.uid == 0 && about.links == 1,
-            Kind::Other => false,
+            Kind::Directory | Kind::Link => None,
+            Kind::File if about.uid == self.uid || about.links == 1 || is_public => None,
+            Kind::File => Some(Reason::Foreign),
+            Kind::Other => Some(Reason::Special),
         }
-    }
-}
-
-/// State of one [`Source::sync`].
-struct Reading<'a> {
-    source: &'a Source<'a>,
-    tree: &'a Tree,
-    draft: Draft<'a>,
-    outbox: Outbox<'a>,
-    reader: BlockReader,
-    /// Directories in which something has changed.
-    directories: BTreeSet<Vec<u8>>,
-    unsynced: Unsynced,
-    is_running: bool,
-    /// Time at which to give up.
-    deadline: Option<Instant>,
-}
-
-impl Reading<'_> {
-    fn has_changed(&self) -> bool {
-        !self.directories.is_empty()
-    }
-
-    /// Walks through HOME, and reads and sends what differs from the index.
-    fn pass(&mut self) -> Result<Pass, SourceError> {
-        let mut pass = Pass::default();
-        let mut changed = Vec::new();
-        self.draft.start_walk();
-        self.tree.walk::<SourceError>(self.source.skip, &mut |path, about| {
-            self.check_deadline()?;
-            if !self.source.is_copied(about) {
-                return Ok(());
-            }
-            pass.entries += u64::from(!path.is_empty());
-            self.source.limits.check_entries(pass.entries)?;
-            if about.kind == Kind::File {
-                pass.bytes += about.stored;
-            }
-            if !self.draft.find(path, about, self.is_running) {
-                changed.push((path.to_vec(), *about));
-            }
-            Ok(())
-        })?;
-        self.send_removed()?;
-        // Directories come before their content.
-        changed.sort_unstable_by(|(a, _), (b, _)| a.cmp(b));
-        for (path, about) in changed {
-            self.check_deadline()?;
-            match about.kind {
-                Kind::Directory => self.send_directory(path, about)?,
-                Kind::Link => self.send_link(path, about)?,
-                Kind::File => pass.read += self.send_file(path)?,
-                Kind::Other => {}
-            }
-        }
-        Ok(pass)
-    }
-
-    /// Makes a last pass while the agent stands still.
-    fn frozen_pass(&mut self, freezer: &dyn Freezer) -> Result<(Pass, Duration), SourceError> {
-        self.outbox.finish_message()?;
-        self.outbox.hold();
-        let frozen = Frozen::new(freezer)?;
-        let began = frozen.began;
-        self.deadline = Some(began + self.source.limits.frozen);
-        let pass = self.pass()?;
-        drop(frozen);
-        let time = began.elapsed();
-        self.deadline = None;
-        self.outbox.release()?;
-        Ok((pass, time))
-    }
-
-    /// Sends the rest, waits until HOME is on disk as it was sent, and keeps the changes of the
-    /// index.
-    fn finish(mut self) -> Result<(), SourceError> {
-        let has_changed = self.has_changed();
-        // The receiver changes the times of a directory when it replaces a file in it.
-        for path in std::mem::take(&mut self.directories) {
-            let origin = self.draft.get(&path).and_then(|entry| entry.origin);
-            if let Some(Origin { about, .. }) = origin
-                && about.kind == Kind::Directory
-            {
-                self.unsynced.add_directory(&path);
-                self.outbox.put(header(path, change::Kind::Directory, &about))?;
-            }
-        }
-        self.outbox.finish_message()?;
-        if has_changed {
-            // Otherwise a power cut could leave HOME behind its copy, and the next round would
-            // damage the copy.
-            self.unsynced.sync(self.tree).at(self.source.home)?;
-        }
-        self.draft.commit();
-        Ok(())
-    }
-
-    fn check_deadline(&self) -> Result<(), SourceError> {
-        if self.deadline.is_some_and(|deadline| Instant::now() > deadline) {
-            return Err(SourceError::TooSlow { max: self.source.limits.frozen });
-        }
-        Ok(())
-    }
-
-    /// Records that the directory of `path` changes.
-    fn touch_parent(&mut self, path: &[u8]) {
-        self.directories.insert(split(path).0.to_vec());
-    }
-
-    fn send_removed(&mut self) -> Result<(), SourceError> {
-        let missing = self.draft.take_missing();
-        for path in &missing {
-            let parent = split(path).0;
-            // The receiver removes a directory with its content.
-            if parent.is_empty() || missing.binary_search_by(|other| (**other).cmp(parent)).is_err()
-            {
-                let kind = change::Kind::Removed.into();
-                self.outbox.put(Change { path: path.to_vec(), kind, ..Change::default() })?;
-                self.touch_parent(path);
-            }
-        }
-        Ok(())
-    }
-
-    fn send_directory(&mut self, path: Vec<u8>, about: Attributes) -> Result<(), SourceError> {
-        self.draft.set(&path, Entry::new(self.origin(about), Vec::new()));
-        self.touch_parent(&path);
-        self.directories.insert(path.clone());
-        self.outbox.put(header(path, change::Kind::Directory, &about))
-    }
-
-    fn send_link(&mut self, path: Vec<u8>, about: Attributes) -> Result<(), SourceError> {
-        let origin = self.origin(about);
-        let target = match self.tree.target(&path) {
-            // The next pass finds what is there instead.
-            Err(error) if is_gone(error) || error == rustix::io::Errno::INVAL => return Ok(()),
-            target => target.at_inner(&path)?,
-        };
-        self.draft.set(&path, Entry::new(origin, Vec::new()));
-        self.touch_parent(&path);
-        self.outbox.put(Change { target, ..header(path, change::Kind::Link, &about) })
-    }
-
-    /// Reads a file and sends the blocks that differ. Returns the number of bytes that were read.
-    fn send_file(&mut self, path: Vec<u8>) -> Result<u64, SourceError> {
-        let file = match self.tree.open(&path, OFlags::RDONLY) {
-            Err(error) if is_gone(error) => return Ok(0),
-            file => File::from(file.at_inner(&path)?),
-        };
-        let about = Attributes::new(&fstat(&file).at_inner(&path)?);
-        if about.kind != Kind::File || !self.source.is_copied(&about) {
-            return Ok(0);
-        }
-        if about.size > FILE_BYTES_MAX {
-            let path = String::from_utf8_lossy(&path).into_owned();
-            return Err(SourceError::FileTooLarge { path, bytes: about.size });
-        }
-        let origin = self.origin(about);
-        let previous = self.draft.get(&path);
-        let block_size = block_bytes(about.size);
-        let known = previous.filter(|entry| block_bytes(entry.size) == block_size);
-        let known = known.map_or(&[][..], |entry| &entry.hashes);
-        let mut hashes = Vec::with_capacity(known.len());
-        let mut changed = ChangedFile::new(header(path.clone(), change::Kind::File, &about));
-        let (outbox, deadline, limits) = (&mut self.outbox, self.deadline, self.source.limits);
-        self.reader.read::<SourceError>(&file, &path, about.size, &mut |block| {
-            if block.offset % READ_BYTES == 0 && deadline.is_some_and(|at| Instant::now() > at) {
-                return Err(SourceError::TooSlow { max: limits.frozen });
-            }
-            if known.get(hashes.len()) != Some(&block.hash) {
-                outbox.put_block(&mut changed, &block)?;
-            }
-            hashes.push(block.hash);
-            Ok(())
-        })?;
-        let is_same = previous.and_then(|entry| entry.origin).is_some_and(|was| {
-            let key = |about: &Attributes| (about.kind, about.mode, about.size, about.modified_ns);
-            key(&was.about) == key(&about)
-        });
-        if self.outbox.finish_file(changed, !is_same)? {
-            self.touch_parent(&path);
-        }
-        self.draft.set(&path, Entry::new(origin, hashes));
-        self.unsynced.add_file(file);
-        Ok(about.size)
-    }
-
-    fn origin(&self, about: Attributes) -> Origin {
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        let read_ns = i64::try_from(now.as_nanos()).unwrap_or(i64::MAX);
-        Origin { about, read_ns, was_running: self.is_running }
-    }
-}
-
-/// Returns a change without content.
-fn header(path: Vec<u8>, kind: change::Kind, about: &Attributes) -> Change {
-    Change {
-        path,
-        kind: kind.into(),
-        mode: about.mode,
-        modified_ns: about.modified_ns,
-        size: if kind == change::Kind::File { about.size } else { 0 },
-        ..Change::default()
     }
 }
 

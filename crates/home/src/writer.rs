@@ -10,8 +10,8 @@ use fleet_proto::home::{Block, Change, change};
 use rustix::{
     fd::OwnedFd,
     fs::{
-        AtFlags, FallocateFlags, Mode, OFlags, fallocate, ftruncate, ioctl_ficlone, mkdirat,
-        renameat, statat, symlinkat, unlinkat,
+        AtFlags, FallocateFlags, Mode, OFlags, fallocate, fstat, ftruncate, ioctl_ficlone, linkat,
+        mkdirat, renameat, statat, symlinkat, unlinkat,
     },
     io::Errno,
 };
@@ -21,6 +21,7 @@ use crate::{
     attributes::{self, Attributes, Kind},
     blocks::next_data,
     error::At,
+    extended,
     store::Work,
     tree::{PATH_BYTES_MAX, Tree, split},
     unsynced::Unsynced,
@@ -31,6 +32,11 @@ pub(crate) const SUCCESSOR: &str = "successor";
 /// Size of the zeros that are written where a file system cannot make holes, in bytes.
 const ZEROS: &[u8] = &[0; 64 << 10];
 
+/// Returns whether a path names something below the directory at which it begins.
+fn is_inside(path: &[u8]) -> bool {
+    !path.split(|byte| *byte == b'/').any(|part| matches!(part, b"" | b"." | b".."))
+}
+
 /// Returns an error unless `change` can be applied to a copy.
 pub(crate) fn check(change: &Change) -> Result<(), StoreError> {
     let invalid = |why| {
@@ -38,9 +44,11 @@ pub(crate) fn check(change: &Change) -> Result<(), StoreError> {
         Err(StoreError::InvalidChange { path, why })
     };
     let is_root = change.path.is_empty();
-    let mut parts = change.path.split(|byte| *byte == b'/');
-    if !is_root && parts.any(|part| matches!(part, b"" | b"." | b"..")) {
+    if !is_root && !is_inside(&change.path) {
         return invalid("the path must be relative and without \"..\"");
+    }
+    if change.extended.as_ref().is_some_and(|all| !extended::is_valid(all)) {
+        return invalid("an extended attribute is too large, or its name lacks \"user.\"");
     }
     if change.path.len() > PATH_BYTES_MAX || change.path.contains(&0) {
         return invalid("the path is too long or has a zero byte");
@@ -49,7 +57,10 @@ pub(crate) fn check(change: &Change) -> Result<(), StoreError> {
         change::Kind::Directory => {}
         _ if is_root => return invalid("HOME must be a directory"),
         change::Kind::Unspecified => return invalid("the kind is unknown"),
-        change::Kind::Link => {
+        change::Kind::HardLink if !is_inside(&change.target) || change.target == change.path => {
+            return invalid("the target of the hard link must be another path below HOME");
+        }
+        change::Kind::Link | change::Kind::HardLink => {
             let target = &change.target;
             if target.is_empty() || target.len() > PATH_BYTES_MAX || target.contains(&0) {
                 return invalid("the target of the link is empty, too long or has a zero byte");
@@ -61,8 +72,8 @@ pub(crate) fn check(change: &Change) -> Result<(), StoreError> {
         let bytes = (block.data.len() as u64).checked_add(block.zeros)?;
         block.offset.checked_add(bytes).filter(|_| block.data.is_empty() || block.zeros == 0)
     };
-    let is_inside = |block| end(block).is_some_and(|end| end <= change.size);
-    if i64::try_from(change.size).is_err() || !change.blocks.iter().all(is_inside) {
+    let is_in_file = |block| end(block).is_some_and(|end| end <= change.size);
+    if i64::try_from(change.size).is_err() || !change.blocks.iter().all(is_in_file) {
         return invalid("a block lies outside the file");
     }
     Ok(())
@@ -97,6 +108,7 @@ impl Writer {
             change::Kind::Directory => self.write_directory(work, change),
             change::Kind::File => self.write_file(work, change),
             change::Kind::Link => self.write_link(work, change),
+            change::Kind::HardLink => self.write_hard_link(work, change),
             change::Kind::Removed | change::Kind::Unspecified => self.remove(work, &change.path),
         };
         Ok(applied.at_inner(&change.path)?)
@@ -141,6 +153,7 @@ impl Writer {
     fn write_directory(&mut self, work: &mut Work, change: &Change) -> io::Result<()> {
         let directory = self.directory(work, &change.path)?;
         self.unsynced.add_directory(&change.path);
+        change.extended.iter().try_for_each(|all| extended::write(&directory, all))?;
         attributes::set(&directory, self.uid, change.mode, change.modified_ns)
     }
 
@@ -150,6 +163,24 @@ impl Writer {
         work.trash.remove(&parent, name)?;
         symlinkat(change.target.as_slice(), &parent, name)?;
         attributes::set_link(&parent, name, self.uid, change.modified_ns)
+    }
+
+    fn write_hard_link(&mut self, work: &mut Work, change: &Change) -> io::Result<()> {
+        let (target_parent, target) = split(&change.target);
+        let target_parent = self.tree.directory(target_parent)?;
+        let (parent, name) = split(&change.path);
+        let parent = self.directory(work, parent)?;
+        work.trash.remove(&parent, name)?;
+        match linkat(&target_parent, target, &parent, name, AtFlags::empty()) {
+            // The points use up names, too. Failing would end all updates of the copy.
+            Err(Errno::MLINK) => {
+                let file = File::from(self.tree.open(&change.target, OFlags::RDONLY)?);
+                let about = Attributes::new(&fstat(&file)?);
+                let copy = replace_by_copy(&work.tree, &file, &parent, name)?;
+                attributes::set(copy, self.uid, about.mode, about.modified_ns)
+            }
+            linked => Ok(linked?),
+        }
     }
 
     fn write_file(&mut self, work: &mut Work, change: &Change) -> io::Result<()> {
@@ -168,6 +199,7 @@ impl Writer {
                 file.write_all_at(&block.data, block.offset)?;
             }
         }
+        change.extended.iter().try_for_each(|all| extended::write(&file, all))?;
         attributes::set(&file, self.uid, change.mode, change.modified_ns)?;
         self.open = Some((change.path.clone(), file));
         Ok(())
@@ -175,7 +207,8 @@ impl Writer {
 
     /// Opens the file that `change` is about; none if it is right already.
     ///
-    /// A file with several names is replaced by a copy of it, because points share it.
+    /// A file with several names is replaced by a copy of it, because points share it. The other
+    /// names that the file has in the copy follow as hard links.
     fn open_file(&mut self, work: &mut Work, change: &Change) -> io::Result<Option<File>> {
         let (parent, name) = split(&change.path);
         let parent = self.directory(work, parent)?;
@@ -188,10 +221,14 @@ impl Writer {
             work.trash.remove(&parent, name)?;
             return Ok(Some(self.tree.open(&change.path, CREATE)?.into()));
         };
+        let mode = attributes::safe_mode(Kind::File, change.mode);
         let is_right = (about.uid, about.mode, about.size, about.modified_ns)
-            == (self.uid, attributes::safe_mode(change.mode), change.size, change.modified_ns);
+            == (self.uid, mode, change.size, change.modified_ns);
         if change.blocks.is_empty() && is_right {
-            return Ok(None);
+            let present = extended::read(self.tree.open(&change.path, OFlags::RDONLY)?)?.copied;
+            if change.extended.as_ref().is_none_or(|wanted| *wanted == present) {
+                return Ok(None);
+            }
         }
         let file = File::from(self.tree.open(&change.path, OFlags::RDWR)?);
         if about.links < 2 {
@@ -227,8 +264,10 @@ pub(crate) fn replace_by_copy(
     Ok(copy)
 }
 
-/// Copies the content of a file. Shares it where the file system can do so, and keeps holes.
+/// Copies the content and the extended attributes of a file. Shares the content where the file
+/// system can do so, and keeps holes.
 pub(crate) fn copy_content(mut from: &File, mut to: &File) -> io::Result<()> {
+    extended::copy(from, to)?;
     if ioctl_ficlone(to, from).is_ok() {
         return Ok(());
     }

@@ -5,18 +5,23 @@
 //! 1. Check the leader's permission for the caller.
 //! 2. Find out what the caller's copy has: from the last answer, or from the caller's list.
 //! 3. Read what differs, while the agent stands still for some milliseconds, and send it.
-//! 4. Remember what the copy has now.
+//! 4. Remember what the copy has now. After a failure, remember what it had before.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    cell::RefCell,
+    io,
+    path::Path,
+    time::{Duration, Instant},
+};
 
-use fleet_home::{Index, OpenState, Source};
+use fleet_home::{Abilities, Index, Round, Source};
 use fleet_process::Freezer;
 use fleet_proto::{
     convert::host::parse_agent,
     error::status,
     home::{
-        Change, SyncEnd, SyncRequest, SyncResponse, SyncStart,
-        home_copy_service_server::HomeCopyService, sync_request::Part,
+        Change, ConfirmCopiesRequest, ConfirmCopiesResponse, RestingCopy, SyncEnd, SyncRequest,
+        SyncResponse, SyncStart, home_copy_service_server::HomeCopyService, sync_request::Part,
     },
 };
 use fleet_types::{AgentId, NodeId, Principal};
@@ -26,16 +31,18 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Request, Response, Status, Streaming};
 
 use crate::{
-    homes::{copying::BASE_UNKNOWN, permission::Permission, served::Served},
+    homes::{
+        copying::{BASE_UNKNOWN, HOME_NOT_READ},
+        pacing::Pacing,
+        permission::Permission,
+        served::Served,
+        serving::{Remembered, Rest},
+    },
     host::Host,
 };
 
 /// Messages of an answer that wait for the network.
 const MESSAGES_WAITING: usize = 4;
-/// Copying one HOME may take one part in so many of a core's time.
-const PAUSE_PER_CPU: u32 = 50;
-/// Shortest pause between two updates of a copy.
-const PAUSE: Duration = Duration::from_secs(5);
 
 /// Implementation of the service for one host.
 pub struct HomeService {
@@ -57,21 +64,54 @@ struct Call {
     agent: AgentId,
     start: SyncStart,
     reader: NodeId,
-    index: Index,
+    copy: Remembered,
     answers: Answers,
 }
 
-/// Passes calls of `fleet_home` to the freezer of a control group.
-struct Standstill(Freezer);
+/// Passes calls of `fleet_home` to the control group of an agent. It looks for the group at each
+/// call, because the agent may start again during a round.
+struct Standstill<'a> {
+    host: &'a Host,
+    agent: &'a AgentId,
+    /// Longest time to wait until all processes stand still.
+    stopping: Duration,
+    /// Thaws the group when it is dropped.
+    frozen: RefCell<Option<Freezer>>,
+}
 
-impl fleet_home::Freezer for Standstill {
-    fn freeze(&self) -> std::io::Result<()> {
-        self.0.freeze().map_err(std::io::Error::other)
+impl fleet_home::Freezer for Standstill<'_> {
+    fn freeze(&self) -> io::Result<()> {
+        let Some(freezer) = self.host.freezer(self.agent) else { return Ok(()) };
+        let mut frozen = self.frozen.borrow_mut();
+        frozen.insert(freezer).freeze_within(self.stopping).map_err(io::Error::other)
     }
 
     fn thaw(&self) {
-        self.0.thaw();
+        self.frozen.take();
     }
+
+    fn processes(&self) -> io::Result<Vec<u32>> {
+        let freezer = self.host.freezer(self.agent);
+        freezer.map_or(Ok(Vec::new()), |freezer| freezer.processes().map_err(io::Error::other))
+    }
+}
+
+fn not_read(why: impl ToString) -> Status {
+    refused(Code::Unavailable, HOME_NOT_READ, why.to_string())
+}
+
+/// Returns the node that calls.
+fn reader_of<T>(request: &Request<T>) -> Result<NodeId, Status> {
+    match request.extensions().get::<Principal>() {
+        Some(Principal::Node(reader)) => Ok(*reader),
+        _ => Err(Status::permission_denied("only nodes of the cluster may call this")),
+    }
+}
+
+/// Returns the circumstances of an agent if it rests.
+fn rest_of(host: &Host, agent: &AgentId) -> Option<Rest> {
+    let (homes, order) = (host.homes(), host.resting(agent)?);
+    Some(Rest { order, home: homes.home_label(agent), copy: homes.copy(agent).map(|it| it.label) })
 }
 
 fn refused(code: Code, reason: &str, message: String) -> Status {
@@ -87,70 +127,101 @@ fn pack(response: &SyncResponse) -> SyncResponse {
 impl Call {
     /// Sends the difference, and remembers what the copy has then. This blocks.
     fn answer(mut self) {
-        let result = self.send();
-        if let Err(status) = result {
+        let last = self.send().inspect_err(|status| {
             tracing::debug!(agent = %self.agent, reader = self.reader.0, %status, "a HOME is not copied");
-            // This fails if the caller has gone, who then calls again.
-            let _ = self.answers.blocking_send(Err(status));
+        });
+        // A failed round leaves the index as it was, so that the next one need not read everything.
+        if self.copy.base != 0 {
+            self.host.homes().serving.remember(&self.agent, self.reader, self.copy);
         }
+        // This fails if the caller has gone, who then calls again.
+        let _ = self.answers.blocking_send(last);
     }
 
-    fn send(&mut self) -> Result<(), Status> {
-        let failed = |why: String| refused(Code::Unavailable, "HOME_NOT_READ", why);
-        let homes = self.host.homes();
-        let Served { state, generation, descent, is_new } =
-            homes.served(&self.agent, &self.start)?;
-        let resting = self.host.resting(&self.agent);
+    /// Sends the changes, and returns the last message.
+    fn send(&mut self) -> Result<SyncResponse, Status> {
+        let (began, rest) = (Instant::now(), rest_of(&self.host, &self.agent));
+        let homes = self.host.homes().clone();
+        let start = self.start.clone();
+        let Served { state, generation, descent, is_new } = homes.served(&self.agent, &start)?;
         let open = match homes.of(&self.agent).open(state) {
             Ok(open) => Some(open),
             Err(_) if is_new => None,
-            Err(error) => return Err(failed(error.to_string())),
+            Err(error) => return Err(not_read(error)),
         };
-        let empty = tempfile::tempdir().map_err(|error| failed(error.to_string()))?;
-        let path = open.as_ref().map_or(empty.path(), |open| open.path());
-        let uid = open.as_ref().map_or(self.start.uid, OpenState::owner);
-        let freezer = match resting {
-            None if state == "home" => self.host.freezer(&self.agent).map(Standstill),
-            _ => None,
+        let round = match &open {
+            Some(open) => {
+                let is_home = state == "home";
+                self.read(open.path(), open.owner(), is_home, is_home && rest.is_none())?
+            }
+            None => {
+                let empty = tempfile::tempdir().map_err(not_read)?;
+                self.read(empty.path(), self.start.uid, false, false)?
+            }
         };
-        let skip = self.host.skipped(&self.start.runtime);
-        let (mut sent, answers) = (0, self.answers.clone());
-        let mut send = |changes: Vec<Change>| {
-            let response = SyncResponse { changes, ..SyncResponse::default() };
-            let response = pack(&response);
-            let bytes = u64::try_from(response.packed.len()).unwrap_or(u64::MAX);
-            homes.serving.pace(sent, bytes);
-            sent += bytes;
-            answers.blocking_send(Ok(response)).map_err(std::io::Error::other)
-        };
-        let source = Source::new(path, &skip, uid);
-        let freezer = freezer.as_ref().map(|it| it as &dyn fleet_home::Freezer);
-        let round = source.sync(&mut self.index, freezer, &mut send);
-        let round = round.map_err(|error| failed(error.to_string()))?;
-        let base = if round.changed || self.start.base == 0 {
-            rand::random_range(1..=u64::MAX)
-        } else {
-            self.start.base
-        };
-        // The copy is final only if the agent rested the whole time.
-        let is_final = state != "home"
-            || resting.is_some_and(|since| self.host.resting(&self.agent) == Some(since));
-        let pause = PAUSE.max(round.cpu * PAUSE_PER_CPU);
+        let order = self.host.resting(&self.agent);
+        let has_rested = rest.as_ref().is_some_and(|rest| Some(rest.order) == order);
+        if state == "home" && rest.is_some() && order.is_none() && round.changed {
+            // The agent was not frozen, so the changes may be from different moments.
+            self.copy.base = 0;
+            return Err(not_read("the agent has started while its HOME was read"));
+        }
+        if round.changed || self.copy.base == 0 {
+            self.copy.base = rand::random_range(1..=u64::MAX);
+        }
+        self.copy.synced = Some(began);
+        // Only the kernel or a label can tell of a change without a round.
+        let can_confirm = round.is_watched && !is_new && generation > 0 || open.is_none();
+        self.copy.rest = rest.filter(|_| has_rested && can_confirm);
+        let pause = self.host.pacing(&self.agent).pause(&round);
         let end = SyncEnd {
-            base,
+            base: self.copy.base,
             generation,
             line: descent.line,
             continues: descent.continues,
-            r#final: is_final,
+            // The copy is final only if the agent rested the whole time.
+            r#final: state != "home" || has_rested,
             entries: round.entries,
             bytes: round.bytes,
             pause_ms: u64::try_from(pause.as_millis()).unwrap_or(u64::MAX),
+            is_resting: self.copy.rest.is_some(),
         };
-        let index = std::mem::take(&mut self.index);
-        homes.serving.remember(&self.agent, self.reader, base, index);
-        let last = SyncResponse { end: Some(end), ..SyncResponse::default() };
-        let _ = self.answers.blocking_send(Ok(last));
-        Ok(())
+        let left_out = self.copy.index.left_out();
+        Ok(SyncResponse { end: Some(end), left_out, ..SyncResponse::default() })
+    }
+
+    /// Sends the difference between the directory `path` and the copy.
+    fn read(
+        &mut self,
+        path: &Path,
+        uid: u32,
+        is_home: bool,
+        may_run: bool,
+    ) -> Result<Round, Status> {
+        let (host, agent) = (&self.host, &self.agent);
+        let serving = &host.homes().serving;
+        let skip = host.skipped(&self.start.runtime);
+        let mut source = Source::new(path, &skip, uid);
+        source.limits = host.pacing(agent).limits(self.copy.synced.map(|at| at.elapsed()));
+        source.watcher = serving.watcher.as_ref().filter(|_| is_home);
+        source.reader = self.copy.abilities;
+        let stopping = Pacing::stopping(&source.limits);
+        let standstill = Standstill { host, agent, stopping, frozen: RefCell::default() };
+        let freezer = may_run.then_some(&standstill as &dyn fleet_home::Freezer);
+        let mut sent = 0;
+        let mut send = |changes: Vec<Change>| {
+            let response = pack(&SyncResponse { changes, ..SyncResponse::default() });
+            let bytes = u64::try_from(response.packed.len()).unwrap_or(u64::MAX);
+            serving.pace(sent, bytes);
+            sent += bytes;
+            self.answers.blocking_send(Ok(response)).map_err(io::Error::other)
+        };
+        let round = source.sync(&mut self.copy.index, freezer, &mut send).map_err(not_read)?;
+        if source.watcher.is_some() && !round.is_watched && self.copy.synced.is_none() {
+            let advice = "raise the sysctl fs.inotify.max_user_watches";
+            tracing::warn!(%agent, advice, "a HOME cannot be watched, so each round reads all of it");
+        }
+        Ok(round)
     }
 }
 
@@ -162,9 +233,7 @@ impl HomeCopyService for HomeService {
         &self,
         request: Request<Streaming<SyncRequest>>,
     ) -> Result<Response<Self::SyncStream>, Status> {
-        let Some(Principal::Node(reader)) = request.extensions().get::<Principal>().copied() else {
-            return Err(Status::permission_denied("only nodes of the cluster may call this"));
-        };
+        let reader = reader_of(&request)?;
         let mut requests = request.into_inner();
         let first = requests.message().await?.and_then(|request| request.part);
         let Some(Part::Start(start)) = first else {
@@ -180,29 +249,49 @@ impl HomeCopyService for HomeService {
             let why = format!("the leader has not permitted node {reader} to read this HOME yet");
             return Err(refused(Code::Unavailable, "NOT_PERMITTED", why));
         }
-        let index = if start.base == 0 {
+        let SyncStart { takes_hard_links, takes_extended_attributes, .. } = start;
+        let abilities = Abilities { takes_hard_links, takes_extended_attributes };
+        let copy = if start.base == 0 {
             let mut index = Index::default();
             while let Some(request) = requests.message().await? {
                 if let Some(Part::Known(known)) = request.part {
                     index.add_known(known);
                 }
             }
-            index
+            Remembered { base: 0, index, abilities, synced: None, rest: None }
         } else {
-            homes.serving.take(&agent, reader, start.base).ok_or_else(|| {
+            // After an upgrade, the caller takes parts of files that it has not got so far.
+            let fits = |copy: &Remembered| (copy.base, copy.abilities) == (start.base, abilities);
+            homes.serving.take(&agent, reader).filter(fits).ok_or_else(|| {
                 let why = format!("{BASE_UNKNOWN}: send the list of files");
                 refused(Code::FailedPrecondition, BASE_UNKNOWN, why)
             })?
         };
-        let alone = homes.serving.alone(&agent).await;
-        let turn = Arc::clone(&homes.serving.rounds).acquire_owned().await;
-        let turn = turn.map_err(|_| Status::unavailable("the node is stopping"))?;
         let (answers, responses) = mpsc::channel(MESSAGES_WAITING);
-        let call = Call { host: self.host.clone(), agent, start, reader, index, answers };
-        tokio::task::spawn_blocking(move || {
-            call.answer();
-            drop((turn, alone));
+        let call = Call { host: self.host.clone(), agent, start, reader, copy, answers };
+        tokio::spawn(async move {
+            let _alone = homes.serving.alone(&call.agent).await;
+            if !call.answers.is_closed() {
+                homes.serving.rounds.run(move || call.answer()).await;
+            }
         });
         Ok(Response::new(ReceiverStream::new(responses)))
+    }
+
+    /// Needs no permission, because only a permitted reader knows the random `base`.
+    async fn confirm_copies(
+        &self,
+        request: Request<ConfirmCopiesRequest>,
+    ) -> Result<Response<ConfirmCopiesResponse>, Status> {
+        let (reader, host) = (reader_of(&request)?, self.host.clone());
+        let is_current = move |copy: &RestingCopy| {
+            let Ok(agent) = parse_agent(&copy.fleet, &copy.agent) else { return false };
+            let rest = rest_of(&host, &agent);
+            rest.is_some_and(|rest| host.homes().serving.confirm(&agent, reader, copy.base, &rest))
+        };
+        let confirm = move || request.get_ref().copies.iter().map(is_current).collect();
+        let is_current = tokio::task::spawn_blocking(confirm).await;
+        let is_current = is_current.map_err(|_| Status::unavailable("the node is stopping"))?;
+        Ok(Response::new(ConfirmCopiesResponse { is_current }))
     }
 }

@@ -20,7 +20,7 @@ use crate::{
     cgroup::{Group, GroupError, unless_missing},
 };
 
-/// Longest time to wait until all processes of a group are frozen.
+/// Longest time to wait until all processes of a group are frozen, unless the caller names one.
 const FREEZE: Duration = Duration::from_millis(50);
 /// Pause before `cgroup.events` is read again without an announcement, in milliseconds. The kernel
 /// delays an announcement that follows another one within 10 ms.
@@ -39,7 +39,7 @@ impl Group {
     /// the process waits for a disk. The group is then thawed.
     pub fn freeze(&self) -> Result<(), GroupError> {
         let mut switch = self.open_switch()?;
-        self.freeze_by(&switch).inspect_err(|_| {
+        self.freeze_by(&switch, FREEZE).inspect_err(|_| {
             // This write fails only if the group is gone.
             let _ = switch.write_all(b"0");
         })
@@ -59,13 +59,13 @@ impl Group {
 
     /// Freezes the group through its open `switch`. The caller thaws the group, also after an
     /// error.
-    fn freeze_by(&self, mut switch: &File) -> Result<(), GroupError> {
+    fn freeze_by(&self, mut switch: &File, limit: Duration) -> Result<(), GroupError> {
         let events = self.open_events()?;
         switch.write_all(b"1").map_err(self.error())?;
-        let end = Instant::now() + FREEZE;
+        let end = Instant::now() + limit;
         while !self.reread(&events, "frozen 1")? {
             if Instant::now() >= end {
-                let why = format!("a process did not freeze within {} ms", FREEZE.as_millis());
+                let why = format!("a process did not freeze within {} ms", limit.as_millis());
                 return Err(self.error()(io::Error::new(io::ErrorKind::TimedOut, why)));
             }
             let changed = &mut [PollFd::new(events.as_fd(), PollFlags::POLLPRI)];
@@ -117,12 +117,12 @@ struct Frozen {
 }
 
 impl Frozen {
-    fn new(group: &Group, thawer: &Thawer) -> Result<Self, GroupError> {
+    fn new(group: &Group, thawer: &Thawer, limit: Duration) -> Result<Self, GroupError> {
         let switch = group.open_switch()?;
         thawer.note(group);
         let frozen = Self { group: group.clone(), thawer: thawer.clone(), switch };
         // Dropping `frozen` after an error thaws the group.
-        group.freeze_by(&frozen.switch)?;
+        group.freeze_by(&frozen.switch, limit)?;
         Ok(frozen)
     }
 }
@@ -157,11 +157,36 @@ impl Freezer {
     /// # Errors
     /// When [`Group::freeze`] fails. The group is then thawed.
     pub fn freeze(&self) -> Result<(), GroupError> {
+        self.freeze_within(FREEZE)
+    }
+
+    /// Like [`Freezer::freeze`], but waits for the processes for up to `limit`.
+    ///
+    /// # Errors
+    /// When the group is missing, or a process does not freeze in time. The group is then thawed.
+    pub fn freeze_within(&self, limit: Duration) -> Result<(), GroupError> {
         let mut frozen = self.frozen();
         if frozen.is_none() {
-            *frozen = Some(Frozen::new(&self.group, &self.thawer)?);
+            *frozen = Some(Frozen::new(&self.group, &self.thawer, limit)?);
         }
         Ok(())
+    }
+
+    /// Returns the ids of all processes in the group and below it.
+    ///
+    /// # Errors
+    /// When a group that still exists cannot be read.
+    pub fn processes(&self) -> Result<Vec<u32>, GroupError> {
+        let mut ids = Vec::new();
+        let entries = WalkDir::new(self.group.path()).into_iter().filter_map(Result::ok);
+        for directory in entries.filter(|entry| entry.file_type().is_dir()) {
+            match fs::read_to_string(directory.path().join("cgroup.procs")) {
+                Ok(text) => ids.extend(text.lines().filter_map(|line| line.parse::<u32>().ok())),
+                Err(_) if !directory.path().exists() => {}
+                Err(error) => return Err(self.group.error()(error)),
+            }
+        }
+        Ok(ids)
     }
 
     /// Thaws the group if this freezer has frozen it.

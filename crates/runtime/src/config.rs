@@ -76,7 +76,7 @@ pub struct Config {
     pub log_bytes_max: u64,
     /// Log filter, e.g. `info`.
     pub log: String,
-    /// Times for which this node waits while it leads.
+    /// Times for which this node waits before it acts.
     pub timers: Timers,
     /// Where this node receives webhooks; none if it receives none.
     pub webhooks: Option<Webhooks>,

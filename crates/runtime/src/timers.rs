@@ -11,8 +11,12 @@ use crate::ConfigError;
 const MILLISECONDS: RangeInclusive<u64> = 0..=24 * 3_600 * 1_000;
 /// Range of a timer in leases: up to about a day in the default profile.
 const LEASES: RangeInclusive<u64> = 1..=15_000;
+/// Range of the pause between two updates of a copy, in milliseconds. A planned move needs a copy of
+/// at most 15 s.
+const COPY_PAUSE: RangeInclusive<u64> = 100..=10_000;
 
-/// Times for which the leader waits before it acts. The values of the node that leads count.
+/// Times for which a node waits before it acts. The values of the node that leads count, unless a
+/// field names another node.
 ///
 /// Safety depends on none of them. The times that keep an agent from running twice are in
 /// [`fleet_types::LeaseTiming`], and are equal on all nodes.
@@ -34,6 +38,9 @@ pub struct Timers {
     /// Time for which a voter must have been fenced before another node gets its vote. The default
     /// is enough for a machine to restart its daemon.
     pub voter_gone_leases: u64,
+    /// Shortest pause between two updates of a copy of a HOME, on the node that keeps the copy.
+    #[serde(deserialize_with = "amount::milliseconds")]
+    pub home_copy_pause_ms: u64,
 }
 
 impl Default for Timers {
@@ -44,6 +51,7 @@ impl Default for Timers {
             balance_calm_leases: 10,
             voter_steady_leases: 5,
             voter_gone_leases: 10,
+            home_copy_pause_ms: 5_000,
         }
     }
 }
@@ -60,6 +68,7 @@ impl Timers {
             balance_calm_leases,
             voter_steady_leases,
             voter_gone_leases,
+            home_copy_pause_ms,
         } = *self;
         let timers = [
             ("change_trial_ms", change_trial_ms, MILLISECONDS),
@@ -67,6 +76,7 @@ impl Timers {
             ("balance_calm_leases", balance_calm_leases, LEASES),
             ("voter_steady_leases", voter_steady_leases, LEASES),
             ("voter_gone_leases", voter_gone_leases, LEASES),
+            ("home_copy_pause_ms", home_copy_pause_ms, COPY_PAUSE),
         ];
         match timers.into_iter().find(|(_, value, range)| !range.contains(value)) {
             Some((key, value, range)) => Err(ConfigError::Timer { key, value, range }),

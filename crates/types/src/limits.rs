@@ -90,7 +90,7 @@ pub const HOME_AGE_MAX_S: u32 = 60;
 /// Longest such age that an owner can state, in seconds. This is a year.
 pub const HOME_AGE_S_LONGEST: u32 = 365 * 24 * 3_600;
 /// Maximum number of files, directories and links in a HOME that is copied or imported.
-pub const HOME_ENTRIES_MAX: u64 = 500_000;
+pub const HOME_ENTRIES_MAX: u64 = 1_000_000;
 /// Maximum size of an imported HOME, in bytes.
 pub const HOME_IMPORT_BYTES_MAX: u64 = 256 << 30;
 /// Maximum number of stored events. When there are more, the oldest event of the most frequent kind

@@ -52,7 +52,7 @@ impl HomeStore {
 
     /// Gives the HOME of an earlier agent of this name to the agent with `label`.
     pub fn inherit(&self, label: HomeLabel) -> Result<(), StoreError> {
-        let work = Work::start(self)?;
+        let mut work = Work::start(self)?;
         work.give(&self.home, label.uid)?;
         self.write_home_file(label, Origin::new_line(self.cluster, 0))
     }

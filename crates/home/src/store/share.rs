@@ -8,17 +8,24 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use rustix::fs::{AtFlags, Mode, OFlags, linkat, mkdirat, renameat, symlinkat};
+use rustix::fs::{AtFlags, Mode, OFlags, linkat, mkdirat, renameat, symlinkat, unlinkat};
 
 use super::work::{NEW, Work};
 use crate::{
     Skip, StoreError,
     attributes::{self, Attributes, Kind},
     error::At,
+    extended,
     tree::{Tree, split},
     unsynced::Unsynced,
-    writer::{copy_content, create_anew},
+    writer::{SUCCESSOR, copy_content, create_anew},
 };
+
+/// A file with several names, and those of them that lie in one tree.
+struct Linked {
+    about: Attributes,
+    names: Vec<Vec<u8>>,
+}
 
 impl Work {
     /// Makes a directory with the same files as `from`, without those in `skip`. The files are
@@ -64,31 +71,42 @@ impl Work {
         for (path, about) in directories {
             unsynced.add_directory(&path);
             let directory = target.directory(&path).at_inner(&path)?;
+            // A directory on which a file system is mounted cannot be opened.
+            if let Ok(original) = source.directory(&path) {
+                extended::copy(original, &directory).at_inner(&path)?;
+            }
             attributes::set(directory, about.uid, about.mode, about.modified_ns).at_inner(&path)?;
         }
         unsynced.sync(&target).at(&new)?;
         Ok(new)
     }
 
-    /// Gives all files in `directory` to `owner`, and gives each file with several names a copy of
-    /// its own, because the agent will change files in place. Returns when all of that is on disk.
+    /// Gives all files in `directory` to `owner`, and replaces each file that has a name outside
+    /// `directory` by a copy, because the agent will change files in place. Returns when all of
+    /// that is on disk.
     pub(super) fn give(&mut self, directory: &Path, owner: u32) -> Result<(), StoreError> {
         let tree = Tree::new(directory).at(directory)?;
-        let (mut directories, mut foreign, mut shared) = (BTreeMap::new(), Vec::new(), Vec::new());
+        let (mut directories, mut foreign) = (BTreeMap::new(), Vec::new());
+        let mut linked: BTreeMap<u64, Linked> = BTreeMap::new();
         tree.walk::<StoreError>(&Skip::default(), &mut |path, about| {
             if about.kind == Kind::Directory {
                 directories.insert(path.to_vec(), *about);
             }
             if about.kind == Kind::File && about.links > 1 {
-                shared.push((path.to_vec(), *about));
+                let new = || Linked { about: *about, names: Vec::new() };
+                linked.entry(about.inode).or_insert_with(new).names.push(path.to_vec());
             } else if about.uid != owner {
                 foreign.push((path.to_vec(), *about));
             }
             Ok(())
         })?;
+        let is_shared =
+            |it: &Linked| it.about.links > it.names.len() as u64 || it.about.uid != owner;
+        let shared: Vec<Linked> = linked.into_values().filter(is_shared).collect();
         self.unshare(&tree, &shared, owner)?;
         // A new file changes the time of its directory.
-        let parents: BTreeSet<&[u8]> = shared.iter().map(|(path, _)| split(path).0).collect();
+        let names = shared.iter().flat_map(|file| &file.names);
+        let parents: BTreeSet<&[u8]> = names.map(|path| split(path).0).collect();
         let parents = parents.into_iter().filter_map(|path| directories.get_key_value(path));
         let mut unsynced = Unsynced::default();
         for (path, about) in foreign.iter().map(|(path, about)| (path, about)).chain(parents) {
@@ -101,16 +119,12 @@ impl Work {
     ///
     /// Each copy must be on disk before it gets its name. All copies wait in the trash until then,
     /// because syncing many files one by one would take minutes.
-    fn unshare(
-        &mut self,
-        tree: &Tree,
-        files: &[(Vec<u8>, Attributes)],
-        owner: u32,
-    ) -> Result<(), StoreError> {
+    fn unshare(&mut self, tree: &Tree, files: &[Linked], owner: u32) -> Result<(), StoreError> {
         let waiting = self.trash.tree();
         let name_of = |index: usize| format!("successor-{index}").into_bytes();
         let mut unsynced = Unsynced::default();
-        for (index, (path, about)) in files.iter().enumerate() {
+        for (index, Linked { about, names }) in files.iter().enumerate() {
+            let Some(path) = names.first() else { continue };
             let copy = || -> io::Result<File> {
                 let file = File::from(tree.open(path, OFlags::RDONLY)?);
                 let copy = create_anew(waiting, &name_of(index))?;
@@ -121,10 +135,23 @@ impl Work {
             unsynced.add_file(copy().at_inner(path)?);
         }
         unsynced.sync(waiting).at(&self.path("trash"))?;
-        for (index, (path, _)) in files.iter().enumerate() {
-            let (parent, name) = split(path);
-            let parent = tree.directory(parent).at_inner(path)?;
-            renameat(waiting.root(), name_of(index), parent, name).at_inner(path)?;
+        for (index, file) in files.iter().enumerate() {
+            let copy = name_of(index);
+            for path in &file.names {
+                let (parent, name) = split(path);
+                let rename = || {
+                    linkat(
+                        waiting.root(),
+                        &copy[..],
+                        self.tree.root(),
+                        SUCCESSOR,
+                        AtFlags::empty(),
+                    )?;
+                    renameat(self.tree.root(), SUCCESSOR, tree.directory(parent)?, name)
+                };
+                rename().at_inner(path)?;
+            }
+            unlinkat(waiting.root(), &copy[..], AtFlags::empty()).at_inner(&copy)?;
         }
         Ok(())
     }

@@ -1,20 +1,23 @@
 //! A HOME on one node and its copy on another.
 
 use std::{
-    collections::BTreeMap,
-    fs,
+    collections::{BTreeMap, BTreeSet},
+    ffi::OsStr,
+    fs, io,
     os::unix::{
         ffi::OsStrExt,
         fs::{MetadataExt, PermissionsExt},
     },
     path::{Path, PathBuf},
+    time::{Duration, SystemTime},
 };
 
 use fleet_proto::home::{SyncEnd, SyncResponse};
 use tempfile::TempDir;
 
 use crate::{
-    Freezer, HomeLabel, HomeStore, Homes, Index, Receiver, Round, Skip, Source, SourceError,
+    Abilities, Freezer, HomeLabel, HomeStore, Homes, Index, Limits, Receiver, Round, Skip, Source,
+    SourceError, Watcher,
 };
 
 pub(super) struct Fixture {
@@ -27,23 +30,55 @@ pub(super) struct Fixture {
     pub(super) base: u64,
     pub(super) uid: u32,
     pub(super) skip: Skip,
+    pub(super) watcher: Option<Watcher>,
+    pub(super) limits: Limits,
+    pub(super) reader: Abilities,
+}
+
+/// An agent that runs, and changes files only between two rounds.
+pub(super) struct Running;
+
+impl Freezer for Running {
+    fn freeze(&self) -> io::Result<()> {
+        Ok(())
+    }
+
+    fn thaw(&self) {}
+
+    fn processes(&self) -> io::Result<Vec<u32>> {
+        Ok(Vec::new())
+    }
 }
 
 impl Fixture {
     pub(super) fn new() -> Self {
         // Syncing files to disk takes most of the time elsewhere.
-        let dir = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).unwrap();
+        Self::inside(tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).unwrap())
+    }
+
+    pub(super) fn inside(dir: TempDir) -> Self {
         let home = dir.path().join("home");
         fs::create_dir(&home).unwrap();
         fs::set_permissions(&home, fs::Permissions::from_mode(0o700)).unwrap();
         let store = Homes::new(&dir.path().join("other")).of(&"sales/alice".parse().unwrap());
         let uid = fs::metadata(&home).unwrap().uid();
         let (index, skip) = (Index::default(), Skip::default());
-        Self { _dir: dir, home, store, index, base: 0, uid, skip }
+        // A sweep would hide a change that no event has reported.
+        let limits = Limits { sweep_rounds: None, ..Limits::default() };
+        let reader = Abilities { takes_hard_links: true, takes_extended_attributes: true };
+        Self { _dir: dir, home, store, index, base: 0, uid, skip, watcher: None, limits, reader }
+    }
+
+    /// Returns a fixture that learns changes from the kernel.
+    pub(super) fn watched() -> Self {
+        Self { watcher: Some(Watcher::without_thread(usize::MAX).unwrap()), ..Self::new() }
     }
 
     pub(super) fn source(&self) -> Source<'_> {
-        Source::new(&self.home, &self.skip, self.uid)
+        let mut source = Source::new(&self.home, &self.skip, self.uid);
+        (source.watcher, source.limits) = (self.watcher.as_ref(), self.limits);
+        source.reader = self.reader;
+        source
     }
 
     pub(super) fn write(&self, path: &str, content: impl AsRef<[u8]>) {
@@ -114,7 +149,29 @@ impl Fixture {
 
     pub(super) fn assert_equal(&self) {
         assert_same(&contents(&self.home), &contents(&self.copy()));
+        assert_eq!(hard_links(&self.home), hard_links(&self.copy()));
     }
+}
+
+/// Lets the kernel's clock tick, so that the next round trusts the times of all files.
+pub(super) fn settle() {
+    // The time of the last change cannot be set, so the test has to wait.
+    let began = SystemTime::now();
+    while began.elapsed().unwrap() < Duration::from_millis(11) {
+        std::thread::yield_now();
+    }
+}
+
+/// Returns the names of each file that has several names in a directory.
+pub(super) fn hard_links(root: &Path) -> BTreeSet<Vec<Vec<u8>>> {
+    let mut names: BTreeMap<u64, Vec<Vec<u8>>> = BTreeMap::new();
+    for path in contents(root).into_keys() {
+        let about = fs::symlink_metadata(root.join(OsStr::from_bytes(&path))).unwrap();
+        if about.is_file() {
+            names.entry(about.ino()).or_default().push(path);
+        }
+    }
+    names.into_values().filter(|names| names.len() > 1).collect()
 }
 
 /// Returns the size of all data in the messages.

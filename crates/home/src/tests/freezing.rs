@@ -13,7 +13,7 @@ use std::{
 
 use fleet_proto::home::SyncResponse;
 
-use super::fixture::Fixture;
+use super::fixture::{Fixture, data_bytes};
 use crate::{Freezer, SourceError};
 
 /// Large enough to fill a message, so that it is sent before the files after it are read.
@@ -53,6 +53,10 @@ impl Freezer for Agent {
         self.must_freeze.store(false, Ordering::Relaxed);
         self.thawed.notify_all();
     }
+
+    fn processes(&self) -> io::Result<Vec<u32>> {
+        Ok(Vec::new())
+    }
 }
 
 /// Writes the same number to the first file in HOME and then to the last one.
@@ -72,7 +76,11 @@ fn is_sound(copy: &Path) -> bool {
 
 #[test]
 fn a_copy_of_a_frozen_agent_is_sound() {
-    let mut fixture = Fixture::new();
+    copy_a_busy_agent(Fixture::new());
+    copy_a_busy_agent(Fixture::watched());
+}
+
+fn copy_a_busy_agent(mut fixture: Fixture) {
     fixture.write("m", vec![1; LARGE_BYTES]);
     write_number(&fixture.home, 0, &|step| step());
     let (agent, is_done) = (Agent::default(), AtomicBool::new(false));
@@ -147,6 +155,10 @@ impl Freezer for Calls {
     fn thaw(&self) {
         self.thawed.set(self.thawed.get() + 1);
     }
+
+    fn processes(&self) -> io::Result<Vec<u32>> {
+        Ok(Vec::new())
+    }
 }
 
 #[test]
@@ -155,7 +167,7 @@ fn an_agent_is_always_thawed() {
     fixture.write("file", "1");
     let broken = Calls { is_broken: true, ..Calls::default() };
     assert!(matches!(fixture.read(Some(&broken)), Err(SourceError::Freeze(_))));
-    assert_eq!((broken.frozen.get(), broken.thawed.get()), (1, 1));
+    assert_eq!((broken.frozen.get(), broken.thawed.get()), (3, 3));
 
     let calls = Calls::default();
     let mut index = std::mem::take(&mut fixture.index);
@@ -163,6 +175,7 @@ fn an_agent_is_always_thawed() {
     source.limits.frozen = Duration::ZERO;
     let error = source.sync(&mut index, Some(&calls), &mut |_| Ok(())).unwrap_err();
     assert!(matches!(error, SourceError::TooSlow { .. }));
+    assert!(SourceError::ends_with_stop(&error.to_string()));
     assert_eq!((calls.frozen.get(), calls.thawed.get()), (1, 1));
     fixture.index = index;
 
@@ -183,5 +196,27 @@ fn an_idle_agent_is_not_frozen() {
         fixture.sync_with(Some(&calls));
     }
     assert_eq!(calls.frozen.get(), 1);
+    fixture.assert_equal();
+}
+
+#[test]
+fn a_stop_ends_only_the_failures_of_a_busy_home() {
+    let busy = [
+        SourceError::Freeze(io::Error::other("late")),
+        SourceError::TooMuchChanged { mib: 64 },
+        SourceError::EventsLost,
+    ];
+    assert!(busy.iter().all(|error| SourceError::ends_with_stop(&error.to_string())));
+    assert!(!SourceError::ends_with_stop(&SourceError::TooManyEntries { max: 1 }.to_string()));
+}
+
+#[test]
+fn a_round_that_has_sent_much_freezes_for_longer_instead_of_failing() {
+    let mut fixture = Fixture::new();
+    fixture.write("large", vec![1; 17 << 20]);
+    fixture.limits.frozen = Duration::ZERO;
+    let calls = Calls::default();
+    let (_, messages) = fixture.sync_with(Some(&calls));
+    assert_eq!((calls.frozen.get(), data_bytes(&messages)), (2, 17 << 20));
     fixture.assert_equal();
 }

@@ -2,7 +2,7 @@
 
 use std::{
     fs,
-    os::unix::fs::{MetadataExt, chown, symlink},
+    os::unix::fs::{MetadataExt, PermissionsExt, chown, symlink},
     path::Path,
 };
 
@@ -63,24 +63,36 @@ fn files_outside_home_do_not_leak() {
 
 #[test]
 #[ignore = "needs root"]
-fn files_of_others_are_left_out() {
+fn private_files_of_others_are_left_out_if_the_agent_could_have_linked_them() {
     let mut fixture = Fixture::new();
-    assert_eq!(fixture.uid, 0, "only root can make files of others");
-    for name in ["own", "root", "root-linked", "other"] {
-        fixture.write(name, name);
-    }
     let home = fixture.home.clone();
-    fs::hard_link(home.join("root-linked"), home.with_file_name("elsewhere")).unwrap();
-    chown(home.join("own"), Some(12_345), None).unwrap();
-    chown(home.join("other"), Some(12_346), None).unwrap();
+    for (name, owner, mode) in [
+        ("own", 12_345, 0o600),
+        ("root", 0, 0o600),
+        ("other", 12_346, 0o600),
+        ("linked-public", 0, 0o644),
+        ("linked-root", 0, 0o640),
+        ("linked-other", 12_346, 0o600),
+    ] {
+        fixture.write(name, name);
+        chown(home.join(name), Some(owner), None).unwrap();
+        fs::set_permissions(home.join(name), fs::Permissions::from_mode(mode)).unwrap();
+        if name.starts_with("linked") {
+            fs::hard_link(home.join(name), home.with_file_name(name)).unwrap();
+        }
+    }
     fixture.uid = 12_345;
     fixture.sync();
     let copied = contents(&fixture.copy());
-    assert_eq!(copied.keys().collect::<Vec<_>>(), [&b""[..], b"own", b"root"]);
-    for name in ["", "own", "root"] {
+    let names = ["", "linked-public", "other", "own", "root"];
+    assert_eq!(copied.keys().collect::<Vec<_>>(), names.map(str::as_bytes));
+    for name in names {
         let about = fs::metadata(fixture.copy().join(name)).unwrap();
         assert_eq!((about.uid(), about.gid()), (12_345, 12_345));
     }
+    let why = "(a private file of another user that has several names)";
+    let left_out = [format!("linked-other {why}"), format!("linked-root {why}")];
+    assert_eq!(fixture.index.left_out(), left_out);
 }
 
 /// Nests directories so deeply that no path reaches the innermost.
@@ -102,6 +114,7 @@ fn directories_that_no_path_reaches_do_no_harm() {
     fixture.write("file", "1");
     fixture.sync();
     assert_eq!(fs::read(fixture.copy().join("file")).unwrap(), b"1");
+    assert!(fixture.index.left_out()[0].ends_with("(paths of more than 4,095 bytes below it)"));
     let mut sent = Vec::new();
     Source::new(&fixture.home, &fixture.skip, fixture.uid).export(&mut sent).unwrap();
 

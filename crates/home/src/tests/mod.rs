@@ -1,5 +1,6 @@
 mod archives;
 mod descent;
+mod everything;
 mod fixture;
 mod freezing;
 mod hostile;
@@ -8,3 +9,4 @@ mod points;
 mod power_cuts;
 mod syncing;
 mod versions;
+mod watching;

@@ -8,14 +8,15 @@ use std::{
         fs::{FileExt, MetadataExt, PermissionsExt, symlink},
         net::UnixListener,
     },
+    panic::{AssertUnwindSafe, catch_unwind},
     path::PathBuf,
     time::{Duration, SystemTime},
 };
 
-use fleet_proto::home::{Change, SyncResponse, change};
+use fleet_proto::home::{Change, ExtendedAttribute, ExtendedAttributes, SyncResponse, change};
 use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 
-use super::fixture::{Fixture, assert_same, contents, data_bytes};
+use super::fixture::{Fixture, assert_same, contents, data_bytes, settle};
 use crate::{Receiver, SourceError, StoreError, journal, store::Work, tree::Tree, writer::Writer};
 
 /// Paths below HOME for random edits. Some are both files and directories at different times.
@@ -23,7 +24,7 @@ const PATHS: &[&str] =
     &["a", "a/b", "a/b/c", "a/d", "e", "e/f", "e/f/g", "e-h", "e.i", "\n", "\u{1F980}/x", "j"];
 
 /// Makes one random change in HOME.
-fn edit(fixture: &Fixture, random: &mut StdRng) {
+pub(super) fn edit(fixture: &Fixture, random: &mut StdRng) {
     let path = fixture.home.join(PATHS.choose(random).unwrap());
     let other = fixture.home.join(PATHS.choose(random).unwrap());
     let remove = |path: &PathBuf| {
@@ -122,18 +123,9 @@ fn a_copy_follows_random_edits() {
             if !is_synced {
                 fixture.sync();
             }
-            let result = std::panic::catch_unwind(|| fixture.assert_equal());
+            let result = catch_unwind(AssertUnwindSafe(|| fixture.assert_equal()));
             assert!(result.is_ok(), "seed {seed}, round {round}");
         }
-    }
-}
-
-/// Sets the time of a file's last change to the past, so that the next walk trusts it.
-fn settle() {
-    // The time of the last change cannot be set, so the test has to let the clock tick.
-    let began = SystemTime::now();
-    while began.elapsed().unwrap() < Duration::from_millis(11) {
-        std::thread::yield_now();
     }
 }
 
@@ -253,6 +245,13 @@ fn skipped_paths_and_special_files_are_not_copied() {
     let names: Vec<_> = copied.keys().map(|path| path.escape_ascii().to_string()).collect();
     assert_eq!(names, ["", "state", "state/db", "\\xff\\xfe"]);
     assert_eq!(round.entries, 3);
+    let left_out = [
+        "pipe (a socket, pipe or device)",
+        "socket (a socket, pipe or device)",
+        "logs (skipped by the runtime)",
+        "state/db-shm (skipped by the runtime)",
+    ];
+    assert_eq!(fixture.index.left_out(), left_out);
 }
 
 #[test]
@@ -354,6 +353,7 @@ fn changes_outside_the_copy_are_refused() {
         ..Change::default()
     };
     let file = change::Kind::File;
+    let attributes = vec![ExtendedAttribute { name: "security.capability".into(), value: vec![1] }];
     let wrong = [
         change("../a", file),
         change("/a", file),
@@ -364,6 +364,10 @@ fn changes_outside_the_copy_are_refused() {
         change("", change::Kind::Removed),
         change("a", change::Kind::Unspecified),
         change("a", change::Kind::Link),
+        change("a", change::Kind::HardLink),
+        Change { target: "../a".into(), ..change("a", change::Kind::HardLink) },
+        Change { target: "/a".into(), ..change("a", change::Kind::HardLink) },
+        Change { extended: Some(ExtendedAttributes { attributes }), ..change("a", file) },
     ];
     for change in wrong {
         let mut receiver = fixture.receive();

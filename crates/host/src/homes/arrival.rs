@@ -50,7 +50,7 @@ pub(crate) fn follows(assignment: &Assignment) -> bool {
 
 /// Returns the largest age of a copy with which an agent starts if its previous node does not
 /// answer; none if only the newest HOME will do.
-fn age_max(assignment: &Assignment) -> Option<Duration> {
+pub(crate) fn age_max(assignment: &Assignment) -> Option<Duration> {
     let policy = assignment.spec.as_ref().and_then(|spec| spec.home).unwrap_or_default();
     let seconds = match policy.copy_age_max_seconds {
         0 => HOME_AGE_MAX_S,

@@ -23,6 +23,8 @@ use crate::homes::table::NodeHomes;
 pub(crate) const BASE_UNKNOWN: &str = "BASE_UNKNOWN";
 /// Reason with which a node refuses a call for a HOME that the node does not have.
 pub(crate) const HOME_MISSING: &str = "HOME_MISSING";
+/// Reason with which a node reports that it has failed to read a HOME.
+pub(crate) const HOME_NOT_READ: &str = "HOME_NOT_READ";
 /// Largest size of a message, in bytes.
 pub(super) const MESSAGE_BYTES_MAX: usize = 16 << 20;
 
@@ -125,6 +127,7 @@ impl NodeHomes {
         let store = self.of(remote.agent);
         let mut receiver = store.receive(remote.uid)?;
         let base = if builds_on_last { receiver.base() } else { 0 };
+        let abilities = receiver.abilities();
         let mut requests = vec![Part::Start(SyncStart {
             fleet: remote.agent.fleet.to_string(),
             agent: remote.agent.agent.to_string(),
@@ -135,6 +138,8 @@ impl NodeHomes {
             point: remote.point.into(),
             runtime: remote.runtime.into(),
             inherits: remote.replaces_newer,
+            takes_hard_links: abilities.takes_hard_links,
+            takes_extended_attributes: abilities.takes_extended_attributes,
         })];
         if base == 0 {
             receiver.known(&mut |known: KnownFiles| -> io::Result<()> {
@@ -151,6 +156,9 @@ impl NodeHomes {
         while let Some(response) = wait(runtime, cancelled, responses.message())? {
             let response = unpack(response)?;
             is_changed |= !response.changes.is_empty();
+            if response.end.is_some() {
+                self.kept.note_left_out(remote.agent, &response.left_out);
+            }
             end = response.end.or(end);
             receiver.add(response)?;
         }

@@ -6,25 +6,37 @@ use std::{
     time::{Duration, Instant},
 };
 
+use fleet_home::SourceError;
 use fleet_proto::{
     convert::host::{agent_key, parse_agent},
+    error::reason,
+    home::SyncEnd,
     host::{HomeReport, KeptCopy},
 };
 use fleet_types::AgentId;
-use tokio::{runtime::Handle, sync::watch, time::sleep};
+use tokio::{
+    runtime::Handle,
+    sync::watch,
+    time::{sleep, timeout},
+};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::homes::{
-    copying::{CopyError, Remote},
+    copying::{CopyError, HOME_NOT_READ, Remote},
     table::NodeHomes,
 };
 
-/// Shortest pause between two updates of a copy.
-const PAUSE: Duration = Duration::from_secs(5);
-/// Pause after an update that failed.
+/// Pause after an update that failed. It doubles up to the second value while updates fail after
+/// they have read HOME, because each of them may freeze the agent.
 const RETRY: Duration = Duration::from_secs(1);
+const RETRY_MAX: Duration = Duration::from_secs(8);
 /// Pause between two checks for new earlier states.
 const POINTS_PAUSE: Duration = Duration::from_secs(600);
+
+/// Returns whether the problem of a copy ends when its agent stops.
+pub fn is_failing_until_stop(problem: &str) -> bool {
+    SourceError::ends_with_stop(problem)
+}
 
 /// A copy that this node keeps.
 struct Kept {
@@ -34,6 +46,8 @@ struct Kept {
     urgent: watch::Sender<bool>,
     /// Reason why the last update failed; empty if it succeeded.
     problem: Arc<Mutex<String>>,
+    /// Paths that the copy lacks, with the reasons.
+    left_out: Vec<String>,
     /// Ends the task that updates the copy.
     _stop: DropGuard,
 }
@@ -48,6 +62,18 @@ impl KeptCopies {
         let kept = self.0.lock().expect("no holder panics");
         kept.get(agent)
             .map_or_else(String::new, |kept| kept.problem.lock().expect("no holder panics").clone())
+    }
+
+    /// Returns the paths that the copy of an agent lacks, with the reasons.
+    pub(super) fn left_out(&self, agent: &AgentId) -> Vec<String> {
+        let kept = self.0.lock().expect("no holder panics");
+        kept.get(agent).map_or_else(Vec::new, |kept| kept.left_out.clone())
+    }
+
+    pub(super) fn note_left_out(&self, agent: &AgentId, left_out: &[String]) {
+        if let Some(kept) = self.0.lock().expect("no holder panics").get_mut(agent) {
+            kept.left_out = left_out.to_vec();
+        }
     }
 
     /// Returns whether the leader wants a copy of the agent's HOME here.
@@ -79,6 +105,18 @@ struct Keeper {
     cancelled: CancellationToken,
     urgent: watch::Receiver<bool>,
     points_updated: Option<Instant>,
+    /// Pause after the next update that fails.
+    retry: Duration,
+}
+
+/// Condition for the next update of a copy.
+#[derive(Clone, Copy)]
+enum Next {
+    After(Duration),
+    /// The agent is stopped, and its HOME differs from the response with this `base`.
+    Changed {
+        base: u64,
+    },
 }
 
 impl NodeHomes {
@@ -113,9 +151,11 @@ impl NodeHomes {
                 cancelled: cancelled.clone(),
                 urgent: urgent.subscribe(),
                 points_updated: None,
+                retry: RETRY,
             };
             tokio::spawn(keeper.run());
-            kept.insert(agent, Kept { order, urgent, problem, _stop: cancelled.drop_guard() });
+            let (left_out, _stop) = (Vec::new(), cancelled.drop_guard());
+            kept.insert(agent, Kept { order, urgent, problem, left_out, _stop });
         }
         kept.retain(|agent, _| wanted.contains(agent));
     }
@@ -129,28 +169,34 @@ impl NodeHomes {
 impl Keeper {
     async fn run(mut self) {
         let cancelled = self.cancelled.clone();
-        let mut pause = Duration::ZERO;
-        loop {
-            tokio::select! {
-                () = sleep(pause) => {}
-                () = self.pause_if_urgent() => {}
-                () = cancelled.cancelled() => return,
-            }
+        let homes = Arc::clone(&self.homes);
+        let mut next = Next::After(Duration::ZERO);
+        while cancelled.run_until_cancelled(self.wait(next)).await.is_some() {
             // Wait in turn, so that copying takes only a few threads and little of the disk.
-            let Ok(turn) = self.homes.updates.clone().acquire_owned().await else { return };
-            let update = tokio::task::spawn_blocking(move || {
-                let pause = self.update();
-                drop(turn);
-                (self, pause)
+            let update = homes.updates.run(move || {
+                let next = self.update();
+                (self, next)
             });
-            let Ok((keeper, next)) = update.await else { return };
-            (self, pause) = (keeper, next);
+            let Some(updated) = update.await else { return };
+            (self, next) = updated;
+        }
+    }
+
+    async fn wait(&mut self, next: Next) {
+        match (next, &self.order.source) {
+            (Next::Changed { base }, Some(source)) => {
+                // Earlier states are made after a round, also of a HOME that no longer changes.
+                let longest = POINTS_PAUSE.mul_f64(rand::random_range(1.0..2.0));
+                let _ = timeout(longest, self.homes.rest(source, &self.agent, base)).await;
+            }
+            (Next::Changed { .. }, None) => sleep(self.homes.pause).await,
+            (Next::After(pause), _) => timeout(pause, self.pause_if_urgent()).await.unwrap_or(()),
         }
     }
 
     /// Waits for the shortest pause once a planned move needs the copy.
     async fn pause_if_urgent(&mut self) {
-        let earliest = tokio::time::Instant::now() + PAUSE;
+        let earliest = tokio::time::Instant::now() + self.homes.pause;
         if self.urgent.wait_for(|is_urgent| *is_urgent).await.is_err() {
             // Nobody wants the copy any more, so that the keeper is cancelled.
             std::future::pending::<()>().await;
@@ -158,24 +204,32 @@ impl Keeper {
         tokio::time::sleep_until(earliest).await;
     }
 
-    /// Updates the copy, and returns the pause before the next update. This blocks.
-    fn update(&mut self) -> Duration {
-        let result = self.update_once();
-        let (pause, problem) = match result {
-            Ok(pause) => (pause.max(PAUSE).mul_f64(rand::random_range(0.9..1.0)), String::new()),
-            Err(CopyError::Cancelled) => return Duration::ZERO,
-            Err(error) => (RETRY, error.to_string()),
+    /// Updates the copy, and returns when the next update is due. This blocks.
+    fn update(&mut self) -> Next {
+        let retry = std::mem::replace(&mut self.retry, RETRY);
+        let (next, problem) = match self.update_once() {
+            Ok(end) if end.is_resting => (Next::Changed { base: end.base }, String::new()),
+            Ok(end) => {
+                let pause = Duration::from_millis(end.pause_ms).max(self.homes.pause);
+                (Next::After(pause.mul_f64(rand::random_range(0.9..1.0))), String::new())
+            }
+            Err(CopyError::Cancelled) => return Next::After(Duration::ZERO),
+            Err(error) if was_costly(&error) => {
+                self.retry = RETRY_MAX.min(retry * 2);
+                (Next::After(retry), error.to_string())
+            }
+            Err(error) => (Next::After(RETRY), error.to_string()),
         };
         let mut known = self.problem.lock().expect("no holder panics");
         if !problem.is_empty() && *known != problem {
             tracing::warn!(agent = %self.agent, why = problem, "the copy of a HOME is not updated");
         }
         *known = problem;
-        pause
+        next
     }
 
-    fn update_once(&mut self) -> Result<Duration, CopyError> {
-        let Some(source) = &self.order.source else { return Ok(PAUSE) };
+    fn update_once(&mut self) -> Result<SyncEnd, CopyError> {
+        let Some(source) = &self.order.source else { return Ok(SyncEnd::default()) };
         if *self.homes.low_disk.borrow() && self.homes.copy(&self.agent).is_none() {
             return Err(CopyError::LowDisk);
         }
@@ -192,6 +246,15 @@ impl Keeper {
             self.homes.of(&self.agent).update_points(std::time::SystemTime::now())?;
             self.points_updated = Some(Instant::now());
         }
-        Ok(Duration::from_millis(end.pause_ms))
+        Ok(end)
+    }
+}
+
+/// Returns whether an update has failed after the other node began to read HOME.
+fn was_costly(error: &CopyError) -> bool {
+    match error {
+        CopyError::Call(status) => reason(status).is_some_and(|reason| reason == HOME_NOT_READ),
+        CopyError::LowDisk => false,
+        _ => true,
     }
 }

@@ -7,21 +7,26 @@
 //! Read `table.rs` first: it knows the HOMEs and copies on this node. `copying.rs` fetches changes
 //! from another node, `keeping.rs` does so every few seconds, and `arrival.rs` does it once before
 //! an agent starts. `versions.rs` saves a HOME before a newer version of the runtime uses it.
-//! `serving.rs` answers other nodes, with the state that
-//! `served.rs` chooses. `permission.rs` says who may read. `last_synced.rs` tells when
-//! the copies were last current, and `starts.rs` which HOMEs the node should have.
-//! `purging.rs` erases the files of purged agents.
+//! `serving.rs` answers other nodes with the state that `served.rs` chooses, and `permission.rs`
+//! says who may read. `last_synced.rs` tells when the copies were last current, and `starts.rs`
+//! which HOMEs the node should have. `pacing.rs` limits freezes and pauses, `turns.rs` the number
+//! of rounds at once, and `resting.rs` spares the rounds of stopped agents. `purging.rs` erases the
+//! files of purged agents.
 
 pub(crate) mod arrival;
 pub(crate) mod copying;
 pub(crate) mod keeping;
 mod last_synced;
+pub(crate) mod pacing;
 pub mod permission;
 mod purging;
+mod resting;
 pub(crate) mod served;
 pub(crate) mod serving;
 mod starts;
 pub(crate) mod table;
+mod turns;
 mod versions;
 
+pub use keeping::is_failing_until_stop;
 pub use last_synced::last_synced;

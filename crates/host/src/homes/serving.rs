@@ -6,12 +6,15 @@ use std::{
     time::{Duration, Instant},
 };
 
-use fleet_home::Index;
+use fleet_home::{Abilities, CopyLabel, HomeLabel, Index, Watcher};
 use fleet_types::{AgentId, NodeId};
-use tokio::sync::{OwnedMutexGuard, Semaphore};
+use tokio::sync::OwnedMutexGuard;
 
-/// HOMEs that are read at the same time.
+use crate::homes::turns::Turns;
+
+/// HOMEs that are read at the same time, and long rounds besides them.
 const ROUNDS_MAX: usize = 2;
+const LONG_ROUNDS_MAX: usize = 6;
 /// Time after which an index is forgotten whose reader does not come back.
 const INDEX_KEPT: Duration = Duration::from_secs(600);
 /// Bytes that this node sends a second for copies, so that agents keep most of the network.
@@ -19,38 +22,58 @@ const BYTES_PER_SECOND: u64 = 100 << 20;
 /// Bytes of each answer that do not wait for other answers, so that small changes travel at once.
 const BYTES_AT_ONCE: u64 = 4 << 20;
 
-/// State of the copy on another node, with the number of the answer that made it so.
-struct Remembered {
-    base: u64,
-    index: Index,
-    since: Instant,
+/// State of the copy on another node.
+pub(crate) struct Remembered {
+    /// Number of the answer that made the copy so; 0 if the other node has listed its files.
+    pub(crate) base: u64,
+    pub(crate) index: Index,
+    pub(crate) abilities: Abilities,
+    /// Time at which that answer began; none if the other node has listed its files.
+    pub(crate) synced: Option<Instant>,
+    /// None unless the agent rested during that answer.
+    pub(crate) rest: Option<Rest>,
+}
+
+/// The circumstances of a resting agent. A copy stays current while they do not change.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Rest {
+    /// Value that changes with each order for the agent.
+    pub(crate) order: u64,
+    pub(crate) home: Option<HomeLabel>,
+    pub(crate) copy: Option<CopyLabel>,
 }
 
 /// State for answers to other nodes.
 pub(crate) struct Serving {
-    indexes: Mutex<BTreeMap<(AgentId, NodeId), Remembered>>,
+    /// The copies on other nodes, each with the time of its last use.
+    indexes: Mutex<BTreeMap<(AgentId, NodeId), (Remembered, Instant)>>,
+    /// None if the kernel reports no changes, so that each round walks through its HOME.
+    pub(crate) watcher: Option<Watcher>,
     /// Key with which this node checks permissions; empty until the leader has sent it.
     pub(crate) key: Mutex<Vec<u8>>,
-    pub(crate) rounds: Arc<Semaphore>,
+    pub(crate) rounds: Turns,
     /// Agents whose HOMEs are being read.
     reading: Mutex<BTreeMap<AgentId, Arc<tokio::sync::Mutex<()>>>>,
     /// Time until which earlier answers use the allowed bandwidth.
     busy_until: Mutex<Instant>,
 }
 
-impl Default for Serving {
-    fn default() -> Self {
+impl Serving {
+    /// Starts to listen for changes in HOMEs.
+    pub(crate) fn start() -> Self {
+        let watcher = Watcher::start().inspect_err(|error| {
+            tracing::warn!(%error, "inotify is not available, so copies of large HOMEs are costly");
+        });
         Self {
             indexes: Mutex::default(),
+            watcher: watcher.ok(),
             key: Mutex::default(),
-            rounds: Arc::new(Semaphore::new(ROUNDS_MAX)),
+            rounds: Turns::new(ROUNDS_MAX, LONG_ROUNDS_MAX),
             reading: Mutex::default(),
             busy_until: Mutex::new(Instant::now()),
         }
     }
-}
 
-impl Serving {
     /// Waits until nobody else reads the HOME of an agent. A reader freezes the agent for a moment,
     /// and the first of two readers would thaw the agent while the second reader still reads.
     pub(crate) async fn alone(&self, agent: &AgentId) -> OwnedMutexGuard<()> {
@@ -62,19 +85,37 @@ impl Serving {
         turn.lock_owned().await
     }
 
-    /// Returns what the copy of `reader` has since the answer `base`; none if that is forgotten.
-    pub(crate) fn take(&self, agent: &AgentId, reader: NodeId, base: u64) -> Option<Index> {
+    /// Returns what the copy of `reader` has; none if that is forgotten.
+    pub(crate) fn take(&self, agent: &AgentId, reader: NodeId) -> Option<Remembered> {
         let mut indexes = self.indexes.lock().expect("no holder panics");
-        let remembered = indexes.remove(&(agent.clone(), reader))?;
-        (remembered.base == base).then_some(remembered.index)
+        indexes.remove(&(agent.clone(), reader)).map(|(remembered, _)| remembered)
     }
 
-    /// Remembers what the copy of `reader` has since the answer `base`.
-    pub(crate) fn remember(&self, agent: &AgentId, reader: NodeId, base: u64, index: Index) {
+    /// Remembers what the copy of `reader` has. This blocks.
+    pub(crate) fn remember(&self, agent: &AgentId, reader: NodeId, remembered: Remembered) {
         let mut indexes = self.indexes.lock().expect("no holder panics");
-        indexes.retain(|_, remembered| remembered.since.elapsed() < INDEX_KEPT);
-        let remembered = Remembered { base, index, since: Instant::now() };
-        indexes.insert((agent.clone(), reader), remembered);
+        let now = Instant::now();
+        let replaced = indexes.insert((agent.clone(), reader), (remembered, now));
+        let unused: Vec<_> =
+            indexes.extract_if(.., |_, (_, used)| now >= *used + INDEX_KEPT).collect();
+        // Dropping a large index takes long, and other rounds must not wait for that.
+        drop(indexes);
+        drop((replaced, unused));
+    }
+
+    /// Returns whether the answer `base` is still current for an agent that rests in this way.
+    pub(crate) fn confirm(&self, agent: &AgentId, reader: NodeId, base: u64, rest: &Rest) -> bool {
+        let mut indexes = self.indexes.lock().expect("no holder panics");
+        let Some((known, used)) = indexes.get_mut(&(agent.clone(), reader)) else { return false };
+        // An agent that has never run here has no HOME that could change.
+        let is_current = known.base == base
+            && known.rest.as_ref() == Some(rest)
+            && (rest.home.is_none() || known.index.is_quiet());
+        if is_current {
+            *used = Instant::now();
+            known.synced = Some(*used);
+        }
+        is_current
     }
 
     /// Waits until `bytes` more may be sent for an answer that has sent `sent` bytes. This blocks.

@@ -15,13 +15,17 @@ use fleet_proto::{
     host::{HomeReport, HomeSource},
 };
 use fleet_types::{AgentId, Descent, NodeId, Owner, Standing};
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::watch;
 use tonic::{Status, transport::Channel};
 
-use crate::homes::{keeping::KeptCopies, purging::Purges, serving::Serving, starts::Starts};
+use crate::homes::{
+    keeping::KeptCopies, purging::Purges, resting::RestingCopies, serving::Serving, starts::Starts,
+    turns::Turns,
+};
 
-/// Copies that this node updates at the same time.
+/// Copies that this node updates at the same time, and long updates besides them.
 const UPDATES_MAX: usize = 4;
+const LONG_UPDATES_MAX: usize = 12;
 /// Shortest pause between two records on disk that a copy is current.
 const TOUCH_PAUSE: Duration = Duration::from_secs(30);
 /// Time for which a copy stays after the leader has called the copy superseded.
@@ -61,7 +65,10 @@ pub(crate) struct NodeHomes {
     pub(super) purges: Purges,
     pub(super) kept: KeptCopies,
     pub(crate) serving: Serving,
-    pub(super) updates: Arc<Semaphore>,
+    pub(super) resting: RestingCopies,
+    pub(super) updates: Turns,
+    /// Shortest pause between two updates of a copy.
+    pub(super) pause: Duration,
     /// True while the disk with the HOMEs is nearly full.
     pub(crate) low_disk: watch::Receiver<bool>,
 }
@@ -100,6 +107,7 @@ impl NodeHomes {
         node: NodeId,
         identity: Identity,
         low_disk: watch::Receiver<bool>,
+        pause: Duration,
     ) -> Self {
         let mut boot = DefaultHasher::new();
         (boot_id, node.0).hash(&mut boot);
@@ -115,8 +123,10 @@ impl NodeHomes {
             known: Mutex::default(),
             channels: Mutex::default(),
             kept: KeptCopies::default(),
-            serving: Serving::default(),
-            updates: Arc::new(Semaphore::new(UPDATES_MAX)),
+            serving: Serving::start(),
+            resting: RestingCopies::default(),
+            updates: Turns::new(UPDATES_MAX, LONG_UPDATES_MAX),
+            pause,
             low_disk,
         };
         for agent in homes.store.all() {
@@ -284,6 +294,7 @@ impl NodeHomes {
                     age_ms: u64::try_from(synced.elapsed().as_millis()).unwrap_or(u64::MAX),
                     bytes: label.bytes,
                     problem,
+                    left_out: self.kept.left_out(agent),
                 });
             }
         }

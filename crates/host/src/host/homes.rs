@@ -17,7 +17,11 @@ use tokio_util::sync::CancellationToken;
 
 use crate::{
     assignments::freshness::AssignError,
-    homes::{arrival::follows, table::NodeHomes},
+    homes::{
+        arrival::{age_max, follows},
+        pacing::Pacing,
+        table::NodeHomes,
+    },
     host::Host,
 };
 
@@ -80,6 +84,12 @@ impl Host {
         let group = self.agent_group(class, agent);
         let is_empty = group.is_empty().unwrap_or(true);
         (!is_empty).then(|| Freezer::new(group, self.thawer.clone()))
+    }
+
+    /// Returns the times for copies of an agent's HOME.
+    pub(crate) fn pacing(&self, agent: &AgentId) -> Pacing {
+        let state = self.state.lock().expect("no holder panics");
+        Pacing::new(state.assignments.agents.get(agent).and_then(|assigned| age_max(assigned)))
     }
 
     /// Returns the files that copies of HOMEs of a runtime lack.

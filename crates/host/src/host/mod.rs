@@ -87,6 +87,8 @@ pub struct HostOptions {
     pub starts_at_once: usize,
     /// Largest size of one agent's log, in bytes, unless its own limit says otherwise.
     pub log_bytes_max: u64,
+    /// Shortest pause between two updates of a copy of a HOME.
+    pub copy_pause: Duration,
     /// Identifies the current boot of the machine.
     pub boot_id: String,
     /// Tools for the agents of each class, in the order of [`AgentClass::ALL`].
@@ -207,7 +209,15 @@ impl Host {
         let data_dir = options.data_dir.clone();
         let boot_id = crash_histories.boot.clone();
         let open = move || {
-            NodeHomes::open(Path::new(HOMES), &data_dir, &boot_id, options.node, identity, is_low)
+            NodeHomes::open(
+                Path::new(HOMES),
+                &data_dir,
+                &boot_id,
+                options.node,
+                identity,
+                is_low,
+                options.copy_pause,
+            )
         };
         let homes = tokio::task::spawn_blocking(open).await.expect("reading labels never panics");
         let installed = versions::find(&options.runtimes);

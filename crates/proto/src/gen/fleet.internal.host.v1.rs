@@ -899,6 +899,9 @@ pub struct HomeReport {
     /// Reason why the copy is not brought up to date, in words. Empty if there is none.
     #[prost(string, tag = "8")]
     pub problem: ::prost::alloc::string::String,
+    /// Paths in HOME that the copy lacks, each with the reason in words.
+    #[prost(string, repeated, tag = "9")]
+    pub left_out: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// Uid of the agent in an earlier cluster that made this HOME or copy. `uid` is 0 then.
     #[prost(uint32, tag = "20")]
     pub foreign_uid: u32,

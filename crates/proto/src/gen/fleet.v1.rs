@@ -1218,6 +1218,10 @@ pub struct HomeCopy {
     /// Reason why the copy is not brought up to date, in words. Empty if there is none.
     #[prost(string, tag = "5")]
     pub problem: ::prost::alloc::string::String,
+    /// Paths in HOME that the copy lacks, each with the reason in words, such as "run/db.sock (a socket,
+    /// pipe or device)". After ten paths, a last entry counts the others.
+    #[prost(string, repeated, tag = "6")]
+    pub left_out: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 impl ::prost::Name for HomeCopy {
     const NAME: &'static str = "HomeCopy";

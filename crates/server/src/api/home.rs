@@ -112,6 +112,7 @@ impl Api {
             age_ms: found.age_ms,
             bytes: found.report.bytes,
             problem: found.report.problem.clone(),
+            left_out: found.report.left_out.clone(),
         };
         shown.home_copies = copies.filter(is_shown).map(copy).collect();
         shown.home_copies.sort_by_key(|copy| copy.age_ms);

@@ -71,6 +71,7 @@ impl Daemon {
             writable: self.config.writable_paths.clone(),
             starts_at_once,
             log_bytes_max: self.config.log_bytes_max,
+            copy_pause: Duration::from_millis(self.config.timers.home_copy_pause_ms),
             boot_id: boot_id(),
             classes: classes
                 .try_into()

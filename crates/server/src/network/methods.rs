@@ -123,6 +123,7 @@ const METHODS: &[Method<'static>] = &[
     // Calls between nodes. Those with much data use the API listener, because they would delay
     // consensus on the peer listener.
     row("/fleet.internal.home.v1.HomeCopyService/Sync", Nodes, CalledNode),
+    row("/fleet.internal.home.v1.HomeCopyService/ConfirmCopies", Nodes, CalledNode),
     row("/fleet.internal.host.v1.AgentHostService/Assign", Nodes, CalledNode),
     row("/fleet.internal.host.v1.AgentHostService/WatchObserved", Nodes, CalledNode),
     row("/fleet.internal.host.v1.AgentHostService/TailLogs", Nodes, CalledNode),

@@ -2,7 +2,10 @@
 
 use fleet_proto::v1::{Agent, AgentSpec, HomePolicy, ResourceLimits, home_policy::Mode};
 
-use super::{home::all_copies, ready::message};
+use super::{
+    home::{all_copies, left_out},
+    ready::message,
+};
 use crate::{
     commands::placement::home_rule,
     lookup::display_agent,
@@ -111,6 +114,7 @@ pub fn sheet(agent: &Agent) -> String {
         ("home", agent.home.clone()),
         ("home rule", rule(agent.spec.as_ref().and_then(|spec| spec.home))),
         ("home copies", all_copies(&agent.home_copies)),
+        ("not copied", left_out(&agent.home_copies)),
         ("age", age(agent.create_time.as_ref())),
     ];
     if agent.change_pending {

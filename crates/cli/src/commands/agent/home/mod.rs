@@ -147,6 +147,11 @@ pub fn all_copies(copies: &[HomeCopy]) -> String {
     shown.collect::<Vec<_>>().join("; ")
 }
 
+/// Returns the paths that the newest copy lacks, with the reasons.
+pub fn left_out(copies: &[HomeCopy]) -> String {
+    newest(copies).map_or_else(String::new, |copy| copy.left_out.join("; "))
+}
+
 /// Carries out an `agent home` command.
 pub async fn run(global: &Global, client: &Client, command: Home) -> Result<()> {
     match command {

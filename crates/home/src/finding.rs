@@ -1,0 +1,327 @@
+//! Finds the paths in a HOME that differ from the index.
+
+use std::{
+    collections::BTreeMap,
+    fs, io,
+    path::PathBuf,
+    time::{Duration, Instant},
+};
+
+use fleet_proto::home::{Change, change};
+use rustix::fs::fstat;
+
+use crate::{
+    Skip, Source, SourceError,
+    attributes::{Attributes, Kind},
+    error::At,
+    index::{Files, Name},
+    left_out::Reason,
+    marks::{Mark, Marks},
+    open_files::OpenFiles,
+    round::{LOOK_BYTES, Reading},
+    tree::{Seen, Tree, below, split},
+    watch::Watch,
+};
+
+/// Pause before a HOME is watched again that had too many directories for the kernel.
+const REFUSED_PAUSE: Duration = Duration::from_secs(600);
+
+/// Knowledge of the changes in a HOME that lasts from round to round.
+#[derive(Debug, Default)]
+pub(crate) struct Tracking {
+    /// The directory and the patterns for which the other fields hold.
+    subject: Option<Subject>,
+    /// None while every pass has to walk through HOME.
+    watch: Option<Watch>,
+    /// Time at which the kernel last refused to watch a directory.
+    refused: Option<Instant>,
+    /// Paths that may have changed since the last complete round. A failed round leaves them here.
+    unsent: Marks,
+    /// The events that the last pass has taken.
+    pub(crate) recent: Marks,
+    /// True if the agent could change files during the last complete round.
+    was_running: bool,
+    /// The last path that was compared without an event.
+    swept: Name,
+    /// Paths that the copy does not have, or whose content it does not have.
+    pub(crate) left_out: BTreeMap<Vec<u8>, Reason>,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+struct Subject {
+    /// Path without symbolic links.
+    home: PathBuf,
+    device: u64,
+    inode: u64,
+    uid: u32,
+    skip: Skip,
+}
+
+/// A path that a pass has to read.
+#[derive(Clone, Copy)]
+pub(crate) enum Changed {
+    Directory(Attributes),
+    Link(Attributes),
+    File,
+}
+
+impl Tracking {
+    /// Returns the marks for the first pass of a round.
+    pub(crate) fn start_round(
+        &mut self,
+        source: &Source<'_>,
+        tree: &Tree,
+        files: &Files,
+        is_running: bool,
+    ) -> io::Result<Marks> {
+        let (root, home) = (fstat(tree.root())?, fs::canonicalize(source.home)?);
+        let (uid, skip) = (source.uid, source.skip.clone());
+        let subject = Some(Subject { home, device: root.st_dev, inode: root.st_ino, uid, skip });
+        if self.subject != subject || source.watcher.is_none() {
+            (self.subject, self.watch) = (subject, None);
+        }
+        if self.watch.is_none() {
+            let may_watch = self.refused.is_none_or(|at| at.elapsed() >= REFUSED_PAUSE);
+            self.watch = source.watcher.filter(|_| may_watch).map(|watcher| watcher.watch());
+            self.unsent.needs_walk = true;
+        }
+        // A planned move must lose nothing, not even a change without an event.
+        self.unsent.needs_walk |= !is_running && !self.is_quiet();
+        let mut marks = self.unsent.clone();
+        if let Some(rounds) = source.limits.sweep_rounds.filter(|_| !marks.needs_walk) {
+            self.sweep(files, files.len().div_ceil(rounds.get()), &mut marks);
+        }
+        Ok(marks)
+    }
+
+    /// Marks the next `count` paths, so that a change without an event is found in the end.
+    fn sweep(&mut self, files: &Files, count: usize, marks: &mut Marks) {
+        let mut last = Name::default();
+        for path in files.after(&self.swept).chain(files.after(b"")).take(count) {
+            marks.add(path, Mark::default());
+            last = path.clone();
+        }
+        self.swept = last;
+    }
+
+    /// Notes that the copy has everything except `unsent`.
+    pub(crate) fn finish_round(&mut self, unsent: Marks, was_running: bool) {
+        (self.unsent, self.recent, self.was_running) = (unsent, Marks::default(), was_running);
+    }
+
+    pub(crate) fn is_watched(&self) -> bool {
+        self.watch.is_some()
+    }
+
+    pub(crate) fn is_quiet(&self) -> bool {
+        let is_sent = !self.was_running && self.unsent.is_empty();
+        is_sent && self.watch.as_ref().is_some_and(Watch::is_quiet)
+    }
+
+    /// Forgets what was left out in a directory.
+    fn forget_below(&mut self, path: &[u8]) {
+        let inside = self.left_out.range::<[u8], _>(below(path).bounds());
+        let inside: Vec<_> = inside.map(|(path, _)| path.clone()).collect();
+        for path in inside {
+            self.left_out.remove(&path);
+        }
+    }
+}
+
+impl Reading<'_> {
+    /// Returns the inodes of the files that the agent can change without an event.
+    pub(crate) fn open_files(&self) -> Result<BTreeMap<u64, Mark>, SourceError> {
+        let Some((agent, subject)) = self.agent.zip(self.tracking.subject.as_ref()) else {
+            return Ok(BTreeMap::new());
+        };
+        let processes = agent.processes().map_err(SourceError::Freeze)?;
+        Ok(OpenFiles::find(&subject.home, subject.device, &processes).inodes)
+    }
+
+    /// Marks all names of a file.
+    pub(crate) fn mark_names(&self, inode: u64, mark: Mark, marks: &mut Marks) {
+        self.draft.files().names_of(inode).for_each(|path| marks.add(path, mark));
+    }
+
+    /// Returns the paths that may have changed since the last pass.
+    pub(crate) fn take_marks(&mut self) -> Marks {
+        let mut marks = std::mem::take(&mut self.next);
+        let Some(watch) = &self.tracking.watch else {
+            marks.needs_walk = true;
+            return marks;
+        };
+        self.tracking.recent = watch.take();
+        self.tracking.unsent.add_events(&self.tracking.recent);
+        marks.add_events(&self.tracking.recent);
+        marks
+    }
+
+    /// Collects the paths that the pass has to read, and sends the removal of those that are gone.
+    pub(crate) fn find_changes(&mut self, marks: &Marks) -> Result<(), SourceError> {
+        if marks.needs_walk {
+            self.walk(b"")?;
+        }
+        for (path, mark) in marks.iter() {
+            if !marks.needs_walk {
+                self.examine(path, mark)?;
+            } else if mark.is_written {
+                self.examine(path, Mark::WRITTEN)?;
+            }
+        }
+        // A file with several names is sent under one of them, and the others are linked anew.
+        for inode in std::mem::take(&mut self.pass.linked) {
+            for path in self.draft.files().names_of(inode) {
+                self.pass.changed.entry(path.to_vec()).or_insert(Changed::File);
+            }
+        }
+        let files = self.draft.files();
+        let new = self.pass.changed.keys().filter(|path| files.get(path).is_none()).count();
+        let entries = files.len() + new + self.tracking.left_out.len();
+        self.source.limits.check_entries(entries.saturating_sub(1) as u64)
+    }
+
+    /// Returns whether the copy has the directory that contains `path`.
+    pub(crate) fn has_parent(&self, path: &[u8]) -> bool {
+        let parent = self.draft.files().get(split(path).0);
+        path.is_empty() || parent.is_some_and(|parent| parent.about(Kind::Directory).is_some())
+    }
+
+    /// Compares one path with the index.
+    fn examine(&mut self, path: &[u8], mark: Mark) -> Result<(), SourceError> {
+        // The walk through a new directory finds its content.
+        if !self.has_parent(path) {
+            return Ok(());
+        }
+        self.outbox.check_time()?;
+        self.pass.work += LOOK_BYTES;
+        let known = self.draft.files().get(path).and_then(|entry| entry.about(Kind::Directory));
+        let known = known.map(|about| about.inode);
+        let about = match self.tree.look(path, self.source.skip).at_inner(path)? {
+            Some(Seen::Entry(about)) => about,
+            Some(Seen::LeftOut(Reason::TooDeep)) => {
+                self.tracking.left_out.insert(split(path).0.to_vec(), Reason::TooDeep);
+                return Ok(());
+            }
+            Some(Seen::LeftOut(reason)) => return self.leave_out(path, reason),
+            Some(Seen::Opened(_)) | None => return self.remove(path),
+        };
+        if about.kind == Kind::Directory && (mark.is_replaced || known != Some(about.inode)) {
+            return self.walk(path);
+        }
+        if about.kind != Kind::Directory {
+            self.tracking.left_out.remove(path);
+        }
+        self.compare(path, &about, mark.is_written)
+    }
+
+    /// Compares a directory and everything in it with the index, and watches all directories.
+    fn walk(&mut self, directory: &[u8]) -> Result<(), SourceError> {
+        self.tracking.left_out.remove(directory);
+        self.tracking.forget_below(directory);
+        self.draft.start_walk();
+        let (tree, source, mut entries) = (self.tree, self.source, 0);
+        tree.walk_from::<SourceError>(directory, source.skip, &mut |path, seen| {
+            self.outbox.check_time()?;
+            let about = match seen {
+                Seen::Entry(about) => about,
+                Seen::LeftOut(reason) => {
+                    self.tracking.left_out.insert(path.to_vec(), reason);
+                    return source.limits.check_entries(self.tracking.left_out.len() as u64);
+                }
+                Seen::Opened(opened) => {
+                    if self.tracking.watch.as_ref().is_some_and(|it| it.add(opened, path).is_err())
+                    {
+                        (self.tracking.watch, self.tracking.refused) = (None, Some(Instant::now()));
+                    }
+                    // The directory may have changed before it was watched.
+                    let about = Attributes::new(&fstat(opened).at_inner(path)?);
+                    return self.compare(path, &about, false);
+                }
+            };
+            self.pass.work += LOOK_BYTES;
+            entries += u64::from(!path.is_empty());
+            source.limits.check_entries(entries)?;
+            self.compare(path, &about, false)
+        })?;
+        for path in self.draft.missing(directory) {
+            self.remove_entry(&path)?;
+        }
+        Ok(())
+    }
+
+    /// Compares the attributes that a path has now with the index.
+    fn compare(
+        &mut self,
+        path: &[u8],
+        about: &Attributes,
+        is_written: bool,
+    ) -> Result<(), SourceError> {
+        if let Some(reason) = self.source.refusal(about) {
+            return self.leave_out(path, reason);
+        }
+        let origin = self.draft.find(path).map(|entry| entry.origin);
+        let is_running = self.agent.is_some();
+        if !is_written && origin.flatten().is_some_and(|it| it.is_current(about, is_running)) {
+            return Ok(());
+        }
+        let is_other_kind = match origin {
+            Some(Some(origin)) => origin.about.kind != about.kind,
+            // The list of the other node has no kinds, but only a directory has content.
+            Some(None) => {
+                about.kind != Kind::Directory && self.draft.files().below(path).next().is_some()
+            }
+            None => false,
+        };
+        if is_other_kind {
+            self.remove(path)?;
+        }
+        let changed = match about.kind {
+            Kind::Directory => Changed::Directory(*about),
+            Kind::Link => Changed::Link(*about),
+            Kind::File | Kind::Other => {
+                self.note_names(Some(about));
+                self.note_names(origin.flatten().map(|origin| origin.about).as_ref());
+                Changed::File
+            }
+        };
+        self.pass.changed.insert(path.to_vec(), changed);
+        Ok(())
+    }
+
+    /// Notes that all names of a file have to be read, because one of them has changed.
+    fn note_names(&mut self, about: Option<&Attributes>) {
+        let linked = about.filter(|about| about.kind == Kind::File && about.links > 1);
+        self.pass.linked.extend(linked.map(|about| about.inode));
+    }
+
+    pub(crate) fn leave_out(&mut self, path: &[u8], reason: Reason) -> Result<(), SourceError> {
+        self.remove(path)?;
+        self.tracking.left_out.insert(path.to_vec(), reason);
+        Ok(())
+    }
+
+    /// Forgets a path that is gone, with everything below it.
+    fn remove(&mut self, path: &[u8]) -> Result<(), SourceError> {
+        self.tracking.left_out.remove(path);
+        self.tracking.forget_below(path);
+        self.remove_entry(path)
+    }
+
+    /// Removes a path from the copy, with everything below it.
+    pub(crate) fn remove_entry(&mut self, path: &[u8]) -> Result<(), SourceError> {
+        if path.is_empty() || self.draft.files().get(path).is_none() {
+            return Ok(());
+        }
+        let inside = self.draft.files().below(path).map(|(path, _)| path.clone());
+        for gone in inside.chain([path.into()]).collect::<Vec<Name>>() {
+            self.outbox.check_time()?;
+            let about = self.draft.files().get(&gone).and_then(|it| it.about(Kind::File)).copied();
+            self.note_names(about.as_ref());
+            self.hard_links.remove(&*gone);
+            self.draft.set(&gone, None);
+        }
+        self.touch_parent(path);
+        let kind = change::Kind::Removed.into();
+        self.outbox.put(Change { path: path.to_vec(), kind, ..Change::default() })
+    }
+}

@@ -1,0 +1,240 @@
+//! One round: the passes through the changes of a HOME, and the freeze.
+//!
+//! A pass has two steps. `finding.rs` finds the paths that differ from the index, and `sending.rs`
+//! reads and sends them. Passes repeat while the agent runs, until little is left. A last pass
+//! follows while the agent stands still, so that the copy shows HOME at one moment.
+//!
+//! After each step the draft of the index says what the copy has once it has applied all changes so
+//! far. The parent of each entry is an entry for a directory.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    io,
+    time::{Duration, Instant, SystemTime, UNIX_EPOCH},
+};
+
+use fleet_proto::home::Change;
+
+use crate::{
+    Freezer, Index, Round, Source, SourceError,
+    blocks::BlockReader,
+    error::At,
+    finding::{Changed, Tracking},
+    index::Draft,
+    marks::Marks,
+    outbox::Outbox,
+    tree::Tree,
+    unsynced::Unsynced,
+};
+
+/// Maximum number of passes before the agent is frozen.
+const PASSES_MAX: usize = 5;
+/// Freeze the agent once a pass had to read at most this many bytes.
+const LITTLE_BYTES: u64 = 4 << 20;
+/// Number of bytes that can be read in the time that a look at one path takes.
+pub(crate) const LOOK_BYTES: u64 = 16 << 10;
+/// Maximum number of freezes in a round.
+const FREEZES_MAX: usize = 3;
+/// A round that has sent this many bytes prefers a long freeze to sending them again.
+const MUCH_BYTES: usize = 16 << 20;
+/// Number of entries up to which a walk through HOME is short enough for a freeze.
+const FEW_ENTRIES: usize = 1_000;
+
+/// Thaws the agent when it is dropped, so that also after an error or a panic.
+struct Frozen<'a>(&'a dyn Freezer);
+
+impl<'a> Frozen<'a> {
+    fn new(freezer: &'a dyn Freezer) -> Result<Self, SourceError> {
+        let frozen = Self(freezer);
+        freezer.freeze().map_err(SourceError::Freeze)?;
+        Ok(frozen)
+    }
+}
+
+impl Drop for Frozen<'_> {
+    fn drop(&mut self) {
+        self.0.thaw();
+    }
+}
+
+/// State of one [`Source::sync`].
+pub(crate) struct Reading<'a> {
+    pub(crate) source: &'a Source<'a>,
+    pub(crate) tree: &'a Tree,
+    /// None if the agent does not run.
+    pub(crate) agent: Option<&'a dyn Freezer>,
+    pub(crate) tracking: &'a mut Tracking,
+    pub(crate) draft: Draft<'a>,
+    pub(crate) outbox: Outbox<'a>,
+    pub(crate) reader: BlockReader,
+    pub(crate) unsynced: Unsynced,
+    /// Directories in which something has changed.
+    pub(crate) directories: BTreeSet<Vec<u8>>,
+    /// Further names of files, each with the name that has the content. They are sent last.
+    pub(crate) hard_links: BTreeMap<Vec<u8>, Vec<u8>>,
+    /// Paths for the next pass, besides those that events will name.
+    pub(crate) next: Marks,
+    pub(crate) pass: Pass,
+    /// Time for which the agent stood still.
+    frozen: Duration,
+}
+
+/// State of one pass.
+#[derive(Default)]
+pub(crate) struct Pass {
+    /// Time at which the pass began, in nanoseconds since 1970.
+    pub(crate) began_ns: i64,
+    /// Paths to read.
+    pub(crate) changed: BTreeMap<Vec<u8>, Changed>,
+    /// Inodes of files with several names, of which one name has changed.
+    pub(crate) linked: BTreeSet<u64>,
+    /// Number of bytes that were read, and [`LOOK_BYTES`] for each path.
+    pub(crate) work: u64,
+}
+
+impl<'a> Reading<'a> {
+    pub(crate) fn new(
+        source: &'a Source<'a>,
+        tree: &'a Tree,
+        index: &'a mut Index,
+        agent: Option<&'a dyn Freezer>,
+        send: &'a mut dyn FnMut(Vec<Change>) -> io::Result<()>,
+    ) -> Result<Self, SourceError> {
+        let Index { files, tracking } = index;
+        let next = tracking.start_round(source, tree, files, agent.is_some()).at(source.home)?;
+        Ok(Self {
+            source,
+            tree,
+            agent,
+            tracking,
+            draft: Draft::new(files),
+            outbox: Outbox::new(send),
+            reader: BlockReader::default(),
+            unsynced: Unsynced::default(),
+            directories: BTreeSet::new(),
+            hard_links: BTreeMap::new(),
+            next,
+            pass: Pass::default(),
+            frozen: Duration::ZERO,
+        })
+    }
+
+    /// Sends all changes, waits until HOME is on disk as it was sent, and keeps the changes of the
+    /// index.
+    pub(crate) fn run(mut self) -> Result<Round, SourceError> {
+        self.pass(true)?;
+        let changed = !self.directories.is_empty();
+        if let Some(agent) = self.agent.filter(|_| changed) {
+            self.reach_one_moment(agent)?;
+        }
+        self.send_rest()?;
+        if changed {
+            // Otherwise a power cut could leave HOME behind its copy, and the next round would
+            // damage the copy.
+            std::mem::take(&mut self.unsynced).sync(self.tree).at(self.source.home)?;
+        }
+        self.draft.commit();
+        self.tracking.finish_round(std::mem::take(&mut self.next), self.agent.is_some());
+        let files = self.draft.files();
+        Ok(Round {
+            entries: files.len().saturating_sub(1) as u64,
+            bytes: files.bytes(),
+            frozen: self.frozen,
+            cpu: Duration::ZERO,
+            changed,
+            is_watched: self.tracking.is_watched(),
+        })
+    }
+
+    /// Reads and sends what differs from the index. Unless `may_walk` is true, fails if the kernel
+    /// has lost events.
+    fn pass(&mut self, may_walk: bool) -> Result<(), SourceError> {
+        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        let began_ns = i64::try_from(now.as_nanos()).unwrap_or(i64::MAX);
+        self.pass = Pass { began_ns, ..Pass::default() };
+        let open = self.open_files()?;
+        let mut marks = self.take_marks();
+        if marks.needs_walk && !may_walk {
+            return Err(SourceError::EventsLost);
+        }
+        open.iter().for_each(|(inode, mark)| self.mark_names(*inode, *mark, &mut marks));
+        self.find_changes(&marks)?;
+        self.send_changes()?;
+        // These files may change after this pass, and be closed before the next one.
+        let mut next = std::mem::take(&mut self.next);
+        open.iter().for_each(|(inode, mark)| self.mark_names(*inode, *mark, &mut next));
+        self.next = next;
+        Ok(())
+    }
+
+    /// Repeats the pass while the agent runs, for as long as each pass has much less to do.
+    fn catch_up(&mut self) -> Result<(), SourceError> {
+        for _ in 1..PASSES_MAX {
+            let before = self.pass.work;
+            if before <= LITTLE_BYTES {
+                break;
+            }
+            self.pass(true)?;
+            if self.pass.work > before / 2 {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Sends the changes up to a moment at which the agent stands still.
+    fn reach_one_moment(&mut self, agent: &dyn Freezer) -> Result<(), SourceError> {
+        let limits = self.source.limits;
+        let (mut limit, mut freezes) = (limits.frozen, 0);
+        loop {
+            self.catch_up()?;
+            freezes += 1;
+            let is_last = freezes == FREEZES_MAX;
+            let may_walk =
+                is_last || !self.tracking.is_watched() || self.draft.files().len() <= FEW_ENTRIES;
+            match self.frozen_pass(agent, limit, may_walk) {
+                Err(error) if is_last => return Err(error),
+                Err(SourceError::TooSlow { .. })
+                    if limit < limits.frozen_long && self.outbox.sent_bytes() >= MUCH_BYTES =>
+                {
+                    limit = limits.frozen_long;
+                }
+                Err(
+                    SourceError::EventsLost
+                    | SourceError::TooMuchChanged { .. }
+                    | SourceError::Freeze(_),
+                ) => {}
+                done => return done,
+            }
+            self.pass(true)?;
+        }
+    }
+
+    /// Makes a pass while the agent stands still. If the pass fails, the round goes on as if it had
+    /// not happened.
+    fn frozen_pass(
+        &mut self,
+        agent: &dyn Freezer,
+        limit: Duration,
+        may_walk: bool,
+    ) -> Result<(), SourceError> {
+        self.outbox.finish_message()?;
+        let (changes, hard_links) = (self.draft.changes(), self.hard_links.clone());
+        let next = self.next.clone();
+        self.tracking.recent = Marks::default();
+        let began = Instant::now();
+        let passed = Frozen::new(agent).and_then(|_frozen| {
+            self.outbox.hold(limit);
+            self.pass(may_walk)
+        });
+        self.frozen += began.elapsed();
+        if passed.is_ok() {
+            return self.outbox.release();
+        }
+        self.outbox.discard();
+        self.draft.undo_after(changes);
+        (self.hard_links, self.next) = (hard_links, next);
+        self.next.add_events(&self.tracking.recent);
+        passed
+    }
+}

@@ -1,0 +1,212 @@
+//! A round reads what the kernel has reported, and walks through HOME when reports are missing.
+
+use std::{
+    cell::RefCell,
+    fs, io,
+    num::NonZeroUsize,
+    panic::{AssertUnwindSafe, catch_unwind},
+    time::{Duration, SystemTime},
+};
+
+use fleet_proto::home::{SyncEnd, SyncResponse};
+use rand::{Rng, SeedableRng, rngs::StdRng};
+
+use super::{
+    fixture::{Fixture, Running, settle},
+    syncing::edit,
+};
+use crate::{Freezer, Index, SourceError, Watcher, journal, store::Work};
+
+/// An agent that does something just before each freeze.
+struct Busy<F>(RefCell<F>);
+
+impl<F: FnMut() -> io::Result<()>> Freezer for Busy<F> {
+    fn freeze(&self) -> io::Result<()> {
+        self.0.borrow_mut()()
+    }
+
+    fn thaw(&self) {}
+
+    fn processes(&self) -> io::Result<Vec<u32>> {
+        Ok(Vec::new())
+    }
+}
+
+/// Makes a round during which HOME changes. Applies its changes twice, as after a crash.
+fn sync_during_edits(fixture: &mut Fixture, random: &mut StdRng) {
+    let mut receiver = fixture.receive();
+    let mut index = std::mem::take(&mut fixture.index);
+    let mut freezes = 0;
+    let agent = Busy(RefCell::new(|| {
+        (0..random.random_range(0..6)).for_each(|_| edit(fixture, random));
+        freezes += 1;
+        if freezes < 3 && random.random() { Err(io::Error::other("late")) } else { Ok(()) }
+    }));
+    let mut send = |changes| {
+        receiver.add(SyncResponse { changes, ..SyncResponse::default() }).unwrap();
+        Ok(())
+    };
+    fixture.source().sync(&mut index, Some(&agent), &mut send).unwrap();
+    (fixture.index, fixture.base) = (index, fixture.base + 1);
+    let end = Some(SyncEnd { base: fixture.base, generation: 1, ..SyncEnd::default() });
+    receiver.add(SyncResponse { end, ..SyncResponse::default() }).unwrap();
+    let Some(journal) = receiver.journal.take() else {
+        receiver.finish().unwrap();
+        return;
+    };
+    journal.complete(&Work::start(&fixture.store).unwrap(), receiver.began).unwrap();
+    let path = fixture.copy().with_file_name(journal::COMPLETE);
+    let saved = fs::read(&path).unwrap();
+    fixture.store.recover().unwrap();
+    fs::write(&path, saved).unwrap();
+    fixture.store.recover().unwrap();
+}
+
+#[test]
+fn events_alone_keep_a_copy_equal() {
+    for seed in 0..40 {
+        let mut random = StdRng::seed_from_u64(seed);
+        let mut fixture = Fixture::watched();
+        for round in 0..40 {
+            (0..random.random_range(0..8)).for_each(|_| edit(&fixture, &mut random));
+            if round % 4 == 0 {
+                settle();
+            }
+            match random.random_range(0..10) {
+                0 => fixture.base = 0,
+                1 => {
+                    let now = SystemTime::now() + Duration::from_secs(round * 4_000);
+                    fixture.store.update_points(now).unwrap();
+                }
+                2 => {
+                    let late = Busy(RefCell::new(|| Err(io::Error::other("late"))));
+                    drop(fixture.read(Some(&late)));
+                }
+                _ => {}
+            }
+            sync_during_edits(&mut fixture, &mut random);
+            let result = catch_unwind(AssertUnwindSafe(|| fixture.assert_equal()));
+            assert!(result.is_ok(), "seed {seed}, round {round}");
+        }
+    }
+}
+
+/// Returns a fixture whose copy is current, and a function that changes a file without an event.
+fn with_hidden_write() -> (Fixture, impl Fn(&str)) {
+    let mut fixture = Fixture::watched();
+    fixture.write("dir/hidden", "old");
+    let outside = fixture.home.with_file_name("outside");
+    fs::hard_link(fixture.home.join("dir/hidden"), &outside).unwrap();
+    settle();
+    assert!(fixture.sync_with(Some(&Running)).0.is_watched);
+    (fixture, move |text| fs::write(&outside, text).unwrap())
+}
+
+fn hidden(fixture: &Fixture) -> String {
+    fs::read_to_string(fixture.copy().join("dir/hidden")).unwrap()
+}
+
+#[test]
+fn a_round_looks_only_at_reported_paths_until_the_agent_stops() {
+    let (mut fixture, write) = with_hidden_write();
+    write("new");
+    fixture.write("dir/reported", "1");
+    assert!(fixture.sync_with(Some(&Running)).0.changed);
+    assert_eq!(hidden(&fixture), "old");
+    fixture.sync();
+    fixture.assert_equal();
+}
+
+#[test]
+fn the_sweep_finds_a_change_without_an_event() {
+    let (mut fixture, write) = with_hidden_write();
+    fixture.limits.sweep_rounds = NonZeroUsize::new(3);
+    for text in ["second", "third"] {
+        write(text);
+        (0..3).for_each(|_| drop(fixture.sync_with(Some(&Running))));
+        assert_eq!(hidden(&fixture), text);
+    }
+}
+
+#[test]
+fn lost_events_cause_a_walk_outside_the_freeze() {
+    let (mut fixture, write) = with_hidden_write();
+    (0..1_001).for_each(|index| fixture.write(&format!("many/{index}"), ""));
+    fixture.sync_with(Some(&Running));
+    fixture.write("reported", "1");
+    let queued = fs::read_to_string("/proc/sys/fs/inotify/max_queued_events").unwrap();
+    let files = ["many/0", "many/1"].map(|name| fs::File::open(fixture.home.join(name)).unwrap());
+    let mut freezes = 0;
+    let agent = Busy(RefCell::new(|| {
+        freezes += 1;
+        if freezes == 1 {
+            write("new");
+            // The kernel merges equal events that follow each other.
+            for file in files.iter().cycle().take(queued.trim().parse::<usize>().unwrap() + 1) {
+                file.set_modified(SystemTime::now())?;
+            }
+        }
+        Ok(())
+    }));
+    fixture.sync_with(Some(&agent));
+    assert_eq!(freezes, 2);
+    fixture.assert_equal();
+}
+
+#[test]
+fn a_home_with_too_many_directories_is_walked() {
+    let mut fixture = Fixture::new();
+    fixture.watcher = Some(Watcher::without_thread(3).unwrap());
+    fixture.write("a/b/file", "1");
+    assert!(fixture.sync_with(Some(&Running)).0.is_watched);
+    for text in ["1", "2"] {
+        fixture.write("a/b/c/d/file", text);
+        assert!(!fixture.sync_with(Some(&Running)).0.is_watched);
+        fixture.assert_equal();
+    }
+}
+
+#[test]
+fn a_stopped_home_is_quiet_until_it_changes_or_is_replaced() {
+    let mut fixture = Fixture::watched();
+    fixture.write("dir/file", "1");
+    settle();
+    fixture.sync_with(Some(&Running));
+    assert!(!fixture.index.is_quiet());
+    fixture.sync();
+    assert!(fixture.index.is_quiet());
+    fixture.write("dir/file", "2");
+    assert!(!fixture.index.is_quiet());
+    settle();
+    fixture.sync();
+    assert!(fixture.index.is_quiet());
+
+    fs::rename(&fixture.home, fixture.home.with_file_name("left")).unwrap();
+    fixture.write("imported", "3");
+    assert!(!fixture.index.is_quiet());
+    fixture.sync_with(Some(&Running));
+    fixture.write("imported", "4");
+    fixture.sync_with(Some(&Running));
+    fixture.assert_equal();
+}
+
+#[test]
+fn two_copies_of_a_home_get_all_events() {
+    let mut fixture = Fixture::watched();
+    fixture.write("dir/file", "1");
+    settle();
+    fixture.sync_with(Some(&Running));
+    let mut second = Index::default();
+    let mut sync_second = |fixture: &Fixture| -> Result<bool, SourceError> {
+        Ok(fixture.source().sync(&mut second, Some(&Running), &mut |_| Ok(()))?.changed)
+    };
+    assert!(sync_second(&fixture).unwrap());
+    fixture.write("dir/file", "2");
+    settle();
+    fixture.sync_with(Some(&Running));
+    assert!(sync_second(&fixture).unwrap());
+    drop(second);
+    fixture.write("dir/file", "3");
+    fixture.sync_with(Some(&Running));
+    fixture.assert_equal();
+}

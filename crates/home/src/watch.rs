@@ -1,0 +1,251 @@
+//! Learns from the kernel which paths in a HOME change.
+//!
+//! Problem: a walk through 50,000 files takes a quarter of a second, and the agent would stand
+//! still for that long in every round.
+//!
+//! Choice: inotify watches each directory. fanotify needs no watches, but it reports every write to
+//! the file system, also those of the database and of the copies, and not all file systems support
+//! it. All HOMEs share one queue, because root may have only 128 of them.
+//!
+//! Guarantee: the kernel queues an event before the call that caused it returns, and a process
+//! freezes only between two calls. So [`Watch::take`] has all events of a frozen agent, or asks for
+//! a walk.
+//!
+//! Gaps: writes through a memory mapping cause no event, see `open_files.rs`. A write through a name
+//! outside the watched directories causes none either, so each round also compares a share of all
+//! files, and the first round after a stop compares all.
+
+use std::{
+    collections::{HashMap, HashSet},
+    fs, io,
+    mem::MaybeUninit,
+    os::fd::{AsRawFd, OwnedFd},
+    sync::{Arc, Mutex, MutexGuard, Weak},
+    time::Duration,
+};
+
+use rustix::{
+    event::{PollFd, PollFlags, Timespec, poll},
+    fs::inotify::{self, CreateFlags, ReadFlags, WatchFlags},
+    io::{Errno, ioctl_fionread},
+};
+
+use crate::marks::{Mark, Marks};
+
+/// Pause after the queue was emptied, so that a busy agent wakes the thread only 20 times a second.
+const BATCH_PAUSE: Duration = Duration::from_millis(50);
+/// Time after which the thread checks whether the watcher still exists.
+const IDLE: Timespec = Timespec { tv_sec: 5, tv_nsec: 0 };
+/// Size of the buffer for events, and the smallest size of an event, in bytes.
+const BUFFER_BYTES: usize = 16 << 10;
+const EVENT_BYTES_MIN: u64 = 16;
+/// File with the number of directories that all processes of a user may watch together.
+const WATCHES_MAX: &str = "/proc/sys/fs/inotify/max_user_watches";
+
+/// Events that change the names in a directory.
+const NAMES: ReadFlags = ReadFlags::CREATE
+    .union(ReadFlags::DELETE)
+    .union(ReadFlags::MOVED_FROM)
+    .union(ReadFlags::MOVED_TO);
+/// Events that end the watch of a directory, or take the directory from its path.
+const LEAVING: ReadFlags = ReadFlags::IGNORED.union(ReadFlags::MOVE_SELF);
+/// All events to report. `CLOSE_WRITE` also tells of the end of a memory mapping.
+const EVENTS: WatchFlags = WatchFlags::from_bits_retain(NAMES.bits())
+    .union(WatchFlags::MODIFY)
+    .union(WatchFlags::ATTRIB)
+    .union(WatchFlags::CLOSE_WRITE)
+    .union(WatchFlags::MOVE_SELF)
+    .union(WatchFlags::ONLYDIR);
+
+/// Receives the kernel's reports on changes in all HOMEs of a node.
+#[derive(Debug)]
+pub struct Watcher(Arc<Shared>);
+
+#[derive(Debug)]
+struct Shared {
+    queue: OwnedFd,
+    /// Maximum number of watched directories.
+    directories_max: usize,
+    state: Mutex<State>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    /// The path that each [`Watch`] has for a directory, by the kernel's number of the directory.
+    /// A HOME has two watches while two nodes copy it.
+    directories: HashMap<i32, Vec<(u64, Vec<u8>)>>,
+    homes: HashMap<u64, Watched>,
+    last_id: u64,
+}
+
+/// State of one [`Watch`].
+#[derive(Debug, Default)]
+struct Watched {
+    marks: Marks,
+    directories: HashSet<i32>,
+}
+
+impl Watcher {
+    /// Starts a thread that empties the kernel's queue for as long as the watcher is in use.
+    ///
+    /// The watcher leaves a quarter of the user's watches to other programs.
+    pub fn start() -> io::Result<Self> {
+        let allowed = fs::read_to_string(WATCHES_MAX)?;
+        let allowed: usize = allowed.trim().parse().map_err(io::Error::other)?;
+        let watcher = Self::without_thread(allowed / 4 * 3)?;
+        let shared = Arc::downgrade(&watcher.0);
+        std::thread::Builder::new().name("home-events".into()).spawn(move || listen(&shared))?;
+        Ok(watcher)
+    }
+
+    /// Returns a watcher whose queue only [`Watch::take`] empties.
+    pub(crate) fn without_thread(directories_max: usize) -> io::Result<Self> {
+        let queue = inotify::init(CreateFlags::CLOEXEC | CreateFlags::NONBLOCK)?;
+        Ok(Self(Arc::new(Shared { queue, directories_max, state: Mutex::default() })))
+    }
+
+    /// Returns a watch without directories.
+    pub(crate) fn watch(&self) -> Watch {
+        let mut state = self.0.state();
+        state.last_id += 1;
+        let id = state.last_id;
+        state.homes.insert(id, Watched::default());
+        Watch { shared: Arc::clone(&self.0), id }
+    }
+}
+
+/// Empties the queue between the rounds, because the queue holds only 16,384 events.
+fn listen(shared: &Weak<Shared>) {
+    while let Some(shared) = shared.upgrade() {
+        let queue = &mut [PollFd::new(&shared.queue, PollFlags::IN)];
+        if poll(queue, Some(&IDLE)) != Ok(0) {
+            drop(shared.current_state());
+            std::thread::sleep(BATCH_PAUSE);
+        }
+    }
+}
+
+impl Shared {
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().expect("no holder panics")
+    }
+
+    /// Returns the state after all events that the kernel has queued so far.
+    fn current_state(&self) -> MutexGuard<'_, State> {
+        let mut state = self.state();
+        if self.read_events(&mut state).is_err() {
+            state.lose_events();
+        }
+        state
+    }
+
+    fn read_events(&self, state: &mut State) -> Result<(), Errno> {
+        // Later events can wait. Otherwise a busy agent could keep this loop running.
+        let mut events_left = ioctl_fionread(&self.queue)? / EVENT_BYTES_MIN;
+        let mut buffer = [MaybeUninit::uninit(); BUFFER_BYTES];
+        let mut events = inotify::Reader::new(&self.queue, &mut buffer);
+        while events_left > 0 || !events.is_buffer_empty() {
+            let event = match events.next() {
+                Err(Errno::AGAIN) => break,
+                event => event?,
+            };
+            events_left = events_left.saturating_sub(1);
+            let name = event.file_name().map_or(&[][..], |name| name.to_bytes());
+            state.note(event.wd(), event.events(), name);
+        }
+        Ok(())
+    }
+}
+
+impl State {
+    fn lose_events(&mut self) {
+        self.homes.values_mut().for_each(|home| home.marks.needs_walk = true);
+    }
+
+    /// Marks the paths that an event is about. `name` is empty for the directory itself.
+    fn note(&mut self, directory: i32, event: ReadFlags, name: &[u8]) {
+        if event.contains(ReadFlags::QUEUE_OVERFLOW) {
+            return self.lose_events();
+        }
+        let mark = Mark {
+            is_written: event.contains(ReadFlags::MODIFY),
+            is_replaced: event.contains(ReadFlags::ISDIR) && event.intersects(NAMES),
+        };
+        let is_ended = event.contains(ReadFlags::IGNORED);
+        for (id, parent) in self.directories.get(&directory).into_iter().flatten() {
+            let Some(home) = self.homes.get_mut(id) else { continue };
+            if is_ended {
+                home.directories.remove(&directory);
+            }
+            // The parent reports any other directory that leaves.
+            home.marks.needs_walk |= parent.is_empty() && event.intersects(LEAVING);
+            if name.is_empty() || event.intersects(NAMES) {
+                home.marks.add_limited(parent, Mark::default());
+            }
+            if !name.is_empty() {
+                let slash: &[u8] = if parent.is_empty() { b"" } else { b"/" };
+                home.marks.add_limited(&[parent, slash, name].concat(), mark);
+            }
+        }
+        if is_ended {
+            self.directories.remove(&directory);
+        }
+    }
+}
+
+/// Collects the changes of one HOME for one copy, until this value is dropped.
+#[derive(Debug)]
+pub(crate) struct Watch {
+    shared: Arc<Shared>,
+    id: u64,
+}
+
+impl Watch {
+    /// Watches an open directory, or notes its new path. Call this method before the directory is
+    /// listed, so that each change is either in the list or in an event.
+    pub(crate) fn add(&self, directory: &OwnedFd, path: &[u8]) -> io::Result<()> {
+        let mut state = self.shared.state();
+        // The agent could lead a path elsewhere, but not a descriptor.
+        let open = format!("/proc/self/fd/{}", directory.as_raw_fd());
+        let number = inotify::add_watch(&self.shared.queue, open, EVENTS)?;
+        let paths = state.directories.entry(number).or_default();
+        paths.retain(|(id, _)| *id != self.id);
+        paths.push((self.id, path.to_vec()));
+        state.homes.entry(self.id).or_default().directories.insert(number);
+        if state.directories.len() > self.shared.directories_max {
+            return Err(Errno::NOSPC.into());
+        }
+        Ok(())
+    }
+
+    /// Returns the paths that have changed since the last call.
+    pub(crate) fn take(&self) -> Marks {
+        std::mem::take(&mut self.shared.current_state().homes.entry(self.id).or_default().marks)
+    }
+
+    /// Returns whether nothing has changed since the last [`Watch::take`].
+    pub(crate) fn is_quiet(&self) -> bool {
+        self.shared.current_state().homes.get(&self.id).is_some_and(|home| home.marks.is_empty())
+    }
+}
+
+impl Drop for Watch {
+    fn drop(&mut self) {
+        let home = self.shared.state().homes.remove(&self.id).unwrap_or_default();
+        for (index, number) in home.directories.into_iter().enumerate() {
+            // Each removal queues an event, and a large HOME must not fill the queue with them.
+            let mut state = if index % 1_000 == 999 {
+                self.shared.current_state()
+            } else {
+                self.shared.state()
+            };
+            let Some(paths) = state.directories.get_mut(&number) else { continue };
+            paths.retain(|(id, _)| *id != self.id);
+            if paths.is_empty() {
+                state.directories.remove(&number);
+                // This fails if the directory was deleted, which has ended the watch.
+                let _ = inotify::remove_watch(&self.shared.queue, number);
+            }
+        }
+    }
+}
