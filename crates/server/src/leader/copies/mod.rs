@@ -21,6 +21,7 @@ use fleet_core::{
     Agent, HomeMode, NodeStatus, RULES_OF_HOME_COPIES, State,
     scheduler::homes::{Homes, KnownHome},
 };
+use fleet_host::homes::is_failing_until_stop;
 use fleet_proto::{
     convert::host::{agent_key, parse_agent},
     host::{AgentKey, HomeReport, KeptCopy},
@@ -50,6 +51,9 @@ const REFRESH_MAX: Duration = Duration::from_millis(300);
 /// Largest age of a copy with which a planned move begins. The rest of the changes follows after
 /// the agent has stopped.
 const READY_MS: u64 = 15_000;
+/// Time after which a planned move no longer waits for the copy of an agent that is too busy for
+/// one. The agent stops, and its next node fetches HOME then.
+const BUSY_MAX: Duration = Duration::from_secs(10);
 /// Age from which on a copy counts as a problem.
 const BEHIND_MS: u64 = 30_000;
 /// Time after the placement of an agent for which a missing copy is no problem.
@@ -60,6 +64,21 @@ pub(crate) struct Found {
     pub(crate) node: NodeId,
     pub(crate) report: HomeReport,
     pub(crate) age_ms: u64,
+}
+
+impl Found {
+    /// Returns whether an agent may stop in order to move to the node of this report, after the move
+    /// has waited for `waited`.
+    ///
+    /// Other problems than a busy HOME, such as a full disk, would keep the stopped agent down.
+    fn allows_move(&self, generation: Generation, waited: Duration) -> bool {
+        // A round that takes longer than `READY_MS` leaves no younger copy.
+        let is_recent = self.age_ms <= READY_MS
+            || self.report.problem.is_empty() && Duration::from_millis(self.age_ms) <= waited;
+        let is_current = self.report.generation == generation.0 && is_recent;
+        let is_too_busy = waited >= BUSY_MAX && is_failing_until_stop(&self.report.problem);
+        self.report.is_copy && (is_current || is_too_busy)
+    }
 }
 
 /// Agents that would lose more than the last seconds with their nodes.
@@ -329,18 +348,17 @@ impl Copies {
     }
 
     /// Returns whether an agent can move to a node now, because that node has a current copy of its
-    /// HOME. If not, asks that node to make one.
+    /// HOME, or gets no better one while the agent runs. If not, asks that node to make one.
     pub(crate) fn is_ready(&self, agent: &Agent, to: NodeId) -> bool {
         if agent.spec.wants.home.mode() == HomeMode::Local {
             return true;
         }
         let mut inner = self.inner();
-        let is_current = |found: &Found| {
-            let report = &found.report;
-            let is_copy = report.is_copy && report.generation == agent.generation.0;
-            found.node == to && is_copy && found.age_ms <= READY_MS
-        };
-        if inner.of(&agent.id, agent.uid).iter().any(is_current) {
+        let wish = inner.wishes.get(&(agent.id.clone(), to));
+        let waited = wish.map_or(Duration::ZERO, |(first, _)| first.elapsed());
+        let is_enough =
+            |found: &Found| found.node == to && found.allows_move(agent.generation, waited);
+        if inner.of(&agent.id, agent.uid).iter().any(is_enough) {
             return true;
         }
         let now = Instant::now();
@@ -384,5 +402,25 @@ pub(super) async fn run(leader: Leader) {
             !leader.copies.inner().wishes.is_empty()
         };
         tokio::time::sleep(if has_wishes { WISH_PAUSE } else { LOOK }).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_move_waits_for_a_copy_unless_only_a_stop_can_bring_one() {
+        let allows = |generation, age_s: u64, problem: &str, waited_s| {
+            let problem = problem.into();
+            let report = HomeReport { is_copy: true, generation, problem, ..HomeReport::default() };
+            let found = Found { node: NodeId(1), report, age_ms: age_s * 1_000 };
+            found.allows_move(Generation(3), Duration::from_secs(waited_s))
+        };
+        assert!(allows(3, 5, "", 0) && !allows(2, 5, "", 0) && !allows(3, 40, "", 30));
+        assert!(allows(3, 40, "", 50), "the round began after the request");
+        let busy = "the agent would stand still for more than 250ms while HOME is read";
+        assert!(!allows(0, 0, busy, 5) && allows(0, 0, busy, 10));
+        assert!(!allows(0, 0, "the disk with the HOMEs is nearly full", 500));
     }
 }
