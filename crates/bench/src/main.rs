@@ -11,6 +11,7 @@ mod false_fences;
 mod fence;
 mod fleet;
 mod growth;
+mod homes;
 mod imbalance;
 mod leases;
 mod load;
@@ -54,6 +55,8 @@ enum What {
     Restart,
     /// Time, bandwidth and memory that a connection to an agent on another node costs
     Reach,
+    /// Freezes, processor time and age of the copies of large HOMEs and of stopped agents
+    Homes,
 }
 
 /// Measures the release binary and its alternatives
@@ -86,6 +89,9 @@ struct Args {
     /// Number of agents for restart and fence
     #[arg(long, default_value_t = 500)]
     agents: u32,
+    /// Rows of homes [default: all]
+    #[arg(long, value_delimiter = ',')]
+    homes: Vec<homes::Row>,
 }
 
 fn main() -> Result<()> {
@@ -108,6 +114,7 @@ fn main() -> Result<()> {
             What::Imbalance => imbalance::run()?,
             What::Restart => restart::run(&binary, args.agents)?,
             What::Reach => reach::run(&binary)?,
+            What::Homes => homes::run(&binary, &args.homes)?,
             What::NodeLost => {
                 node_lost::run(&binary, args.kills.saturating_sub(2).max(1), &args.profiles)?;
             }
