@@ -14,8 +14,8 @@ pub struct Skip {
 
 impl Skip {
     /// Parses patterns. A pattern is a path below HOME, such as `.openclaw/cache`, or an asterisk
-    /// with the end of a name, such as `*.log`. The pattern `*-shm` means only files that lie beside
-    /// their databases.
+    /// with the end of a name, such as `*.log`. The pattern `*-shm` means only files that lie
+    /// beside their databases.
     ///
     /// Fails with a message that names the invalid pattern.
     pub fn new(patterns: &[String]) -> Result<Self, String> {

@@ -11,9 +11,9 @@
 //! freezes only between two calls. So [`Watch::take`] has all events of a frozen agent, or asks for
 //! a walk.
 //!
-//! Gaps: writes through a memory mapping cause no event, see `open_files.rs`. A write through a name
-//! outside the watched directories causes none either, so each round also compares a share of all
-//! files, and the first round after a stop compares all.
+//! Gaps: writes through a memory mapping cause no event, see `open_files.rs`. A write through a
+//! name outside the watched directories causes none either, so each round also compares a share of
+//! all files, and the first round after a stop compares all.
 
 use std::{
     collections::{HashMap, HashSet},

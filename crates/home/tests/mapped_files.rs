@@ -27,7 +27,8 @@ impl Freezer for Running {
 
 #[test]
 fn such_changes_are_found_in_every_round() {
-    // In memory, a page stays dirty after a round has synced it, as under a program that never rests.
+    // In memory, a page stays dirty after a round has synced it, as under a program that never
+    // rests.
     let home = tempfile::tempdir_in("/dev/shm").unwrap();
     let path = home.path().join("mapped");
     fs::write(&path, vec![0; 4096]).unwrap();

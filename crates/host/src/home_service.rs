@@ -219,7 +219,7 @@ impl Call {
         let round = source.sync(&mut self.copy.index, freezer, &mut send).map_err(not_read)?;
         if source.watcher.is_some() && !round.is_watched && self.copy.synced.is_none() {
             let advice = "raise the sysctl fs.inotify.max_user_watches";
-            tracing::warn!(%agent, advice, "a HOME cannot be watched, so each round reads all of it");
+            tracing::warn!(%agent, advice, "a HOME cannot be watched, so each round walks it");
         }
         Ok(round)
     }

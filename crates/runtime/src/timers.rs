@@ -11,8 +11,8 @@ use crate::ConfigError;
 const MILLISECONDS: RangeInclusive<u64> = 0..=24 * 3_600 * 1_000;
 /// Range of a timer in leases: up to about a day in the default profile.
 const LEASES: RangeInclusive<u64> = 1..=15_000;
-/// Range of the pause between two updates of a copy, in milliseconds. A planned move needs a copy of
-/// at most 15 s.
+/// Range of the pause between two updates of a copy, in milliseconds. A planned move needs a copy
+/// of at most 15 s.
 const COPY_PAUSE: RangeInclusive<u64> = 100..=10_000;
 
 /// Times for which a node waits before it acts. The values of the node that leads count, unless a

@@ -1,7 +1,8 @@
 //! Decides how long an agent may stand still for its copy, and when the next round follows.
 //!
 //! Problem: a large file that changes all the time has to be read whole while the agent stands
-//! still. Short freezes and long pauses suit the agent, but let the copy grow too old for a failover.
+//! still. Short freezes and long pauses suit the agent, but let the copy grow too old for a
+//! failover.
 //!
 //! Choice: the freeze may take longer as the copy grows older, and pauses follow the cost of the
 //! last round only up to a part of the allowed age.
@@ -27,7 +28,8 @@ pub(crate) struct Pacing {
 }
 
 impl Pacing {
-    /// Returns the times for an agent that starts with a copy of at most this age, if it has a limit.
+    /// Returns the times for an agent that starts with a copy of at most this age, if it has a
+    /// limit.
     pub(crate) fn new(allowed_age: Option<Duration>) -> Self {
         Self { allowed_age: allowed_age.map_or(AGE_MAX, |age| age.min(AGE_MAX)) }
     }

@@ -67,8 +67,8 @@ pub(crate) struct Found {
 }
 
 impl Found {
-    /// Returns whether an agent may stop in order to move to the node of this report, after the move
-    /// has waited for `waited`.
+    /// Returns whether an agent may stop in order to move to the node of this report, after the
+    /// move has waited for `waited`.
     ///
     /// Other problems than a busy HOME, such as a full disk, would keep the stopped agent down.
     fn allows_move(&self, generation: Generation, waited: Duration) -> bool {
