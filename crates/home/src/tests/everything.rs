@@ -51,11 +51,12 @@ fn hard_links_stay_links_and_do_not_reach_the_points() {
 fn a_name_that_gets_an_equal_file_of_its_own_is_no_link_any_more() {
     for (name, forgets) in [("a", false), ("b", false), ("a", true), ("b", true)] {
         let mut fixture = Fixture::watched();
-        fixture.write("a", "same");
+        // An empty file has no blocks whose arrival would separate the names.
+        fixture.write("a", "");
         link(&fixture, "a", "b");
         fixture.sync_with(Some(&Running));
         let modified = fs::metadata(fixture.home.join(name)).unwrap().modified().unwrap();
-        fixture.write("new", "same");
+        fixture.write("new", "");
         File::open(fixture.home.join("new")).unwrap().set_modified(modified).unwrap();
         fs::rename(fixture.home.join("new"), fixture.home.join(name)).unwrap();
         fixture.base *= u64::from(!forgets);

@@ -28,7 +28,9 @@ impl Disk {
         let disk = Self { dir: tempfile::tempdir().unwrap() };
         // XFS needs at least 300 MB. The image is sparse.
         fs::File::create(disk.image()).unwrap().set_len(320 << 20).unwrap();
-        run(Command::new(format!("mkfs.{kind}")).arg("-q").arg(disk.image()));
+        // A copy that shares the blocks of its original would be on disk without a sync.
+        let options: &[&str] = if kind == "xfs" { &["-q", "-m", "reflink=0"] } else { &["-q"] };
+        run(Command::new(format!("mkfs.{kind}")).args(options).arg(disk.image()));
         fs::create_dir(disk.root()).unwrap();
         disk.mount();
         disk
