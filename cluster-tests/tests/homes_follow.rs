@@ -211,7 +211,8 @@ if not os.path.exists('one'):
     os.chmod('node-shm', 0o2750)
     os.mkfifo('pipe')
     open('mapped', 'w').write('0' * 8)
-print(os.stat('two').st_nlink, os.getxattr('two', 'user.k'), oct(os.stat('node-shm').st_mode), flush=True)
+found = os.stat('two').st_nlink, os.getxattr('two', 'user.k'), oct(os.stat('node-shm').st_mode)
+print(*found, flush=True)
 with open('mapped', 'r+b') as file:
     page = mmap.mmap(file.fileno(), 8)
 while True:

@@ -1,4 +1,4 @@
-//! The lease of a sticky agent runs out, which takes a hundred seconds even with the shortest leases.
+//! The lease of a sticky agent runs out, which takes 100 s even with the shortest leases.
 
 use cluster_tests::{Cluster, oracle};
 

@@ -1,4 +1,4 @@
-//! Deletes an agent, and orders all nodes to erase the HOMEs, copies and earlier states of its name.
+//! Deletes an agent, and orders all nodes to erase all states of the HOME of its name.
 //!
 //! The order stays in the state until each node has confirmed it, so that it also reaches a node
 //! that is down now. A later agent of the same name is not affected.

@@ -190,6 +190,19 @@ async fn end_earlier_cluster(classes: &[ClassContext]) {
     }
 }
 
+/// Reads the labels of this node's HOMEs and copies on a thread that may block.
+async fn open_homes(options: &HostOptions, low_disk: watch::Receiver<bool>) -> NodeHomes {
+    let data_dir = options.data_dir.clone();
+    let boot_id = options.boot_id.clone();
+    let identity = options.identity.clone();
+    let node = options.node;
+    let copy_pause = options.copy_pause;
+    let open = move || {
+        NodeHomes::open(Path::new(HOMES), &data_dir, &boot_id, node, identity, low_disk, copy_pause)
+    };
+    tokio::task::spawn_blocking(open).await.expect("reading labels never panics")
+}
+
 impl Host {
     /// Opens the ledger and adopts the running agents if their lease is still in force. Without a
     /// lease no agent runs, because the guard has killed them all.
@@ -201,25 +214,13 @@ impl Host {
         if assignments.term == 0 {
             end_earlier_cluster(&options.classes).await;
         }
-        let crash_histories =
-            CrashHistories { directory: options.data_dir.join("history"), boot: options.boot_id };
+        let crash_histories = CrashHistories {
+            directory: options.data_dir.join("history"),
+            boot: options.boot_id.clone(),
+        };
         crash_histories.sweep();
         let (low, low_disk) = watch::channel(false);
-        let (identity, is_low) = (options.identity, low_disk.clone());
-        let data_dir = options.data_dir.clone();
-        let boot_id = crash_histories.boot.clone();
-        let open = move || {
-            NodeHomes::open(
-                Path::new(HOMES),
-                &data_dir,
-                &boot_id,
-                options.node,
-                identity,
-                is_low,
-                options.copy_pause,
-            )
-        };
-        let homes = tokio::task::spawn_blocking(open).await.expect("reading labels never panics");
+        let homes = open_homes(&options, low_disk.clone()).await;
         let installed = versions::find(&options.runtimes);
         let shared = Arc::new(NodeState {
             context: NodeContext {

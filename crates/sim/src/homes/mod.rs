@@ -363,7 +363,7 @@ impl World {
         let line = self.rng.random();
         let machine = &mut self.machines[at];
         let writes = machine.disk.install(start, label, line);
-        // The manual states that a HOME may be lost as a whole while it is younger than a copy may be.
+        // The manual says that a HOME may be lost whole while it is younger than a copy may be.
         let whole_ms = HomePolicy::default().age_max_ms();
         let age_ms =
             self.last.last().zip(self.last.first()).map_or(0, |(last, first)| last - first);

@@ -113,8 +113,8 @@ impl Session {
         let mut role = complete.role;
         client.assign(complete).await?;
         self.leader.observed.note_answer(self.node, Ok(()));
-        // Learn of lost HOMEs before any stop is confirmed. Otherwise an agent that is leaving would
-        // fetch its HOME from a node that no longer has the HOME.
+        // Learn of lost HOMEs before any stop is confirmed. Otherwise an agent that is leaving
+        // would fetch its HOME from a node that no longer has the HOME.
         self.sync_homes(&mut client).await?;
         let watch =
             WatchObservedRequest { term: self.term, node_id: self.node.0, epoch: self.epoch.0 };
