@@ -10589,7 +10589,8 @@ pub struct HomeState {
     /// name of an earlier state, such as "hourly-1766534400".
     #[prost(string, tag = "3")]
     pub state: ::prost::alloc::string::String,
-    /// Time at which the agent had this HOME.
+    /// Time at which the agent had this HOME. For a state "left-…", the time at which the node set
+    /// the state aside. Not set for a "home" that is not current; compare `generation` instead.
     #[prost(message, optional, tag = "4")]
     pub time: ::core::option::Option<::prost_types::Timestamp>,
     /// Generation under which the agent last used this HOME.
@@ -10632,7 +10633,8 @@ impl ::prost::Name for ListHomesRequest {
 /// Response of HomeService.ListHomes.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ListHomesResponse {
-    /// The states of the HOME, the newest first.
+    /// The states of the HOME, the current state first, and then the others from new to old.
+    /// States without a time come last.
     #[prost(message, repeated, tag = "1")]
     pub states: ::prost::alloc::vec::Vec<HomeState>,
     /// Names of the nodes that did not answer. Their states are missing.

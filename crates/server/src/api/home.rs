@@ -49,11 +49,13 @@ fn refused(reason: &str, message: String, agent: &AgentId) -> Status {
 }
 
 fn shown(node: NodeId, name: &str, point: &Point, current: bool) -> HomeState {
+    // A node dates its HOME with the present time, which is true only while the agent is there.
+    let is_dated = current || point.name != "home";
     HomeState {
         node: format!("nodes/{node}"),
         node_display_name: name.into(),
         state: point.name.clone(),
-        time: Some(timestamp(Timestamp(point.at_ms))),
+        time: is_dated.then(|| timestamp(Timestamp(point.at_ms))),
         generation: point.generation,
         bytes: point.bytes,
         current,

@@ -23,8 +23,11 @@ pub async fn run(
         let request = RestoreHomeRequest { name, node, state: state_name };
         // The files may take long to arrive from another node.
         let answer = HomeServiceClient::new(client.channel()?).restore_home(request).await?;
-        let (age, from) = (age(state.time.as_ref()), &state.node_display_name);
-        let new = format!("its HOME of {age} ago, {from}/{}", state.state);
+        let when = match &state.time {
+            Some(time) => format!("{} ago", age(Some(time))),
+            None => format!("generation {}", state.generation),
+        };
+        let new = format!("its HOME of {when}, {}/{}", state.node_display_name, state.state);
         Ok((new, answer.into_inner().replaced))
     };
     replace(client, agent, wait, restore).await
