@@ -192,6 +192,23 @@ fn descendants_end_when_the_daemon_dies() {
 }
 
 #[test]
+fn a_caller_at_another_node_learns_which_node_was_lost() {
+    let mut cluster = Cluster::formed(3, "default");
+    let host = with_agent(&cluster);
+    let group = cluster.agent_group(host, "f.a");
+    let daemon = cluster.daemon_pid(host).to_string();
+    cluster.point_at(&[host % 3 + 1]);
+    let said = std::thread::scope(|scope| {
+        let caller = scope.spawn(|| exec(&cluster, &[], "sleep 7004", ""));
+        await_process(&group, "sleep 7004");
+        assert!(Command::new("kill").args(["-KILL", &daemon]).status().unwrap().success());
+        caller.join().unwrap()
+    });
+    let expected = format!("the connection to agent f/a on node n{host} broke");
+    assert!(said.code == 3 && said.err.contains(&expected), "{said:?}");
+}
+
+#[test]
 fn descendants_freeze_and_end_with_their_agent_and_its_lease() {
     let mut cluster = Cluster::formed(1, "fast");
     let group = cluster.agent_group(with_agent(&cluster), "f.a");

@@ -144,18 +144,35 @@ pub fn code(result: anyhow::Result<ExitCode>) -> ExitCode {
     say(format_args!("error: {}", describe(&error)));
     if let Some(status) = error.downcast_ref::<Status>()
         && status.code() == Code::Unavailable
-        && fleet_proto::error::reason(status).as_deref() != Some("NODE_UNREACHABLE")
+        && let Some(hint) = hint(fleet_proto::error::reason(status).as_deref())
     {
-        say(
-            "hint: check that most voters run, with `systemctl status fleet-cluster` on each of them",
-        );
+        say(format_args!("hint: {hint}"));
     }
     ExitCode::from(code_of(&error))
+}
+
+/// Returns the next step after a call that was unavailable for `reason`.
+fn hint(reason: Option<&str>) -> Option<&'static str> {
+    match reason {
+        Some("NODE_UNREACHABLE") => None,
+        Some("AGENT_AWAY" | "AGENT_MOVED") => {
+            Some("`fleet-cluster agent explain` says why the agent does not run")
+        }
+        _ => Some(
+            "check that most voters run, with `systemctl status fleet-cluster` on each of them",
+        ),
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_absent_agent_does_not_send_the_operator_to_the_voters() {
+        assert!(hint(Some("AGENT_AWAY")).unwrap().contains("agent explain"));
+        assert!(hint(None).unwrap().contains("most voters"));
+    }
 
     #[test]
     fn an_error_has_its_reason_and_a_missing_reader_is_no_error() {

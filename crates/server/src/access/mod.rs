@@ -176,6 +176,20 @@ fn lost(id: &AgentId, error: Status) -> Status {
     status(Code::Aborted, "REPLY_LOST", why, &[("subject", &id.to_string())])
 }
 
+/// Returns the error for a command whose connection broke between two nodes.
+fn command_lost(id: &AgentId, place: &Place, error: Status) -> Status {
+    // Only a broken connection has a source. Other errors are answers of the agent's node.
+    if std::error::Error::source(&error).is_none() {
+        return error;
+    }
+    let why = format!(
+        "the connection to agent {id} on node {} broke, which ends the command; the command may \
+         have done a part of its work",
+        place.node_display_name
+    );
+    Status::new(error.code(), why)
+}
+
 /// Returns whether a call failed before anything was sent, because there was no connection.
 fn never_sent(error: &Status) -> bool {
     let source = std::error::Error::source(error);
@@ -269,8 +283,9 @@ impl AccessService for Agents {
                 let part = Some(exec_request::Part::Start(start.clone()));
                 let (requests, accepted) = requests(ExecRequest { part });
                 let answers = AccessServiceClient::new(link).exec(forwarded(requests)).await?;
-                let answers = answers.into_inner().inspect(move |_| {
+                let answers = answers.into_inner().map(move |answer| {
                     let _held_by_the_stream = &closes;
+                    answer.map_err(|error| command_lost(&id, &place, error))
                 });
                 Ok(Begun::There(answers.boxed(), accepted))
             };
