@@ -6,6 +6,7 @@ use anyhow::Result;
 use clap::Parser;
 use fleet_client::Client;
 use fleet_proto::v1::{PurgeHomeRequest, home_service_client::HomeServiceClient};
+use tonic::Code;
 
 use super::{
     change::{self, Change, Named},
@@ -14,7 +15,7 @@ use super::{
 use crate::{
     args::Wait,
     client::{call, request_id, wait_for},
-    lookup::parse_agent,
+    lookup::{get_agent, parse_agent},
 };
 
 /// Arguments of `agent delete`.
@@ -34,6 +35,9 @@ pub struct Delete {
 /// Purges one agent and returns the result as a sentence.
 async fn purge(client: &Client, agent: &str, wait: Wait) -> Result<String> {
     let (_, name) = parse_agent(agent)?;
+    // A mistyped name must not look like a deleted agent.
+    let is_unknown =
+        get_agent(client, &name).await.is_err_and(|error| error.code() == Code::NotFound);
     // The same request id makes each further call a question about the first one.
     let request = PurgeHomeRequest { name, request_id: request_id() };
     let look = || async {
@@ -53,6 +57,9 @@ async fn purge(client: &Client, agent: &str, wait: Wait) -> Result<String> {
             format!("its files are erased, except on {down}, which will erase them on return")
         }
     };
+    if is_unknown {
+        return Ok(format!("there is no agent {agent} to delete; {erased}"));
+    }
     Ok(format!(
         "agent {agent} deleted; {erased}. Backups still hold its definition, but no files of its HOME"
     ))
