@@ -193,3 +193,26 @@ fn a_backup_of_the_second_version_is_restored() {
     cluster.ok(&[&create[..], &["--secret-env", "KEY=key", "--", "sleep", "infinity"]].concat());
     assert_eq!(key_of(&cluster, "kept/new"), "second");
 }
+
+#[test]
+fn data_with_lines_of_descent_and_a_purge_is_opened_whole() {
+    let stored = unpacked("data-rules-9.tar.xz");
+    let mut cluster = hosts_with(&stored);
+    (1..=3).for_each(|number| cluster.start(number));
+    cluster.wait_active(3);
+    assert_same_export(&cluster, &stored);
+    assert_eq!(note(&cluster, "kept/moved"), "memory of moved");
+
+    let homes = cluster.json(&["agent", "home", "list", "kept/deleted"]);
+    let mut states = homes["states"].as_array().unwrap().iter();
+    let unused = states.find(|state| state["state"] == "home").unwrap();
+    assert!(unused["time"].is_null(), "a HOME without an agent must not look new: {unused}");
+
+    cluster.create_sleeper("kept/deleted");
+    assert_eq!(note(&cluster, "kept/deleted"), "memory of deleted");
+    cluster.create_sleeper("kept/purged");
+    cluster.ok(&["agent", "exec", "kept/purged", "--", "test", "!", "-e", "note"]);
+
+    let typo = cluster.cli(&["agent", "delete", "kept/typo", "--purge"]);
+    assert!(typo.code == 0 && typo.err.contains("there is no agent kept/typo"), "{typo:?}");
+}
