@@ -16,10 +16,12 @@ pub fn writes() -> bool {
 /// Patterns of the parts that differ from run to run, each with its replacement.
 ///
 /// Everything else must be equal, such as names of nodes, generations, ports and counts.
-const VARYING: [(&str, &str); 9] = [
+const VARYING: [(&str, &str); 10] = [
     (r"\b[0-9a-f]{16}\b", "ID"),
     (r"\d{4}-\d\d-\d\dT[\d:]+Z", "TIME"),
     (r"\b\d+(\.\d+)? ?[sm]\b", "DURATION"),
+    // The choice of a keeper depends on how many agents existed at that moment.
+    (r"DURATION on n\d", "COPY"),
     (r"before-recovery-\d+", "before-recovery-TIME"),
     // A busy machine may hold an election at any time.
     (r"leader \d+ \(n\d\) +term \d+", "leader LEADER"),
