@@ -11,14 +11,14 @@ use std::time::Duration;
 
 use fleet_home::{Limits, Round};
 
-/// Copying one HOME may take one part in so many of a core's time, and of the agent's time.
+/// Length of the pause after a round, as a multiple of the round's processor time or freeze.
 const PAUSE_PER_COST: u32 = 50;
 /// Age to stay below, also for an agent that allows an older copy.
 const AGE_MAX: Duration = Duration::from_secs(60);
 /// Longest freeze for a copy that has a sixth of the allowed age.
 const FROZEN_AGEING: Duration = Duration::from_secs(2);
-/// The processes of an agent may take one part in so many of a freeze to come to a stop. A process
-/// that waits for the disk stops only afterwards.
+/// The longest freeze, divided by this number, is the time that an agent's processes get to stop. A
+/// process that waits for the disk stops only afterwards.
 const STOPPING_PART: u32 = 5;
 
 /// The times for the copy of one agent.

@@ -54,7 +54,7 @@ const CLIENT_RESETS_MAX: usize = 20;
 /// follower that stood still for a minute finds a thousand cancelled streams.
 const NODE_RESETS_MAX: usize = 4_096;
 /// Most bytes of one client's stream that may wait for their reader. An agent may read nothing for
-/// a while, so many streams can hold this amount at once.
+/// a while, so this amount may wait in many streams at once.
 const STREAM_OF_CLIENTS_BYTES: u32 = 128 * 1024;
 /// The same for the cluster's own nodes.
 const STREAM_OF_NODES_BYTES: u32 = 1024 * 1024;
