@@ -36,6 +36,7 @@ description = "Repeats messages"
 ports = 1
 command = ["/usr/bin/python3", "SCRIPT"]
 probe = { kind = "tcp" }
+stuck = [["error:", "my database is gone"]]
 [conversation]
 url = "ws://127.0.0.1:{port}/"
 login = [{ expect = { hello = true } }]
@@ -44,6 +45,7 @@ send = { text = "{text}", session = "{session}", to = "{to}", request = "{reques
 delta = { when = { kind = "part" }, value = "/text" }
 reply = { when = { kind = "reply" }, value = "/texts/*" }
 failed = [{ when = { kind = "refusal" }, value = "/why" }]
+passing = ["not now"]
 [conversation.list_tools]
 send = { tools = true }
 reply = { when = { kind = "tools" }, value = "/tools/*" }
@@ -69,6 +71,7 @@ def send(f, **message):
     f.flush()
 server = socket.create_server(('127.0.0.1', int(os.environ['PORT_BASE'])))
 seen = {}
+is_stuck = False
 while True:
     f = server.accept()[0].makefile('rwb')
     key = None
@@ -83,6 +86,13 @@ while True:
         if 'tools' in message: send(f, kind='tools', tools=[{'name': 'add', 'description': 'Adds'}])
         elif 'tool' in message: send(f, kind='result', result=sum(message['arguments']['numbers']))
         elif message['text'] == 'die': os._exit(1)
+        elif message['text'] == 'break': is_stuck = True; send(f, kind='reply', texts=['done'])
+        elif is_stuck:
+            print('error: my database is gone', flush=True)
+            send(f, kind='refusal', why='not now')
+        elif message['text'] == 'half':
+            send(f, kind='part', text='I ')
+            send(f, kind='refusal', why='not now')
         elif message['text'] == 'no': send(f, kind='refusal', why='I would rather not')
         else:
             said = seen.setdefault(message['session'], [])
@@ -189,6 +199,11 @@ fn agents_take_messages_and_offer_tools_as_their_runtime_defines() {
     assert_eq!(piped.out, "I heard five\nsix\n\nnobody\n");
     let refused = send(&["no"]);
     assert!(refused.code == 5 && refused.err.contains("I would rather not"), "{refused:?}");
+    let begun = send(&["half"]);
+    assert!(begun.code == 5 && begun.err.contains("AGENT_REFUSED"), "no repeat: {begun:?}");
+    assert_eq!(send(&["break"]).out, "done\n");
+    let repeated = send(&["six", "--timeout", "60s"]);
+    assert_eq!(repeated.out, "I heard six\n\nnobody\n", "after a restart: {repeated:?}");
     let lost = send(&["die"]);
     assert!(lost.code == 5 && lost.err.contains("REPLY_LOST"), "{lost:?}");
     let again = send(&["seven", "--session", "s5"]);

@@ -87,6 +87,14 @@ pub enum Event {
         /// Cause of the failure, in words.
         why: String,
     },
+    /// The agent runs, but has said that it cannot work until it is restarted.
+    Stuck {
+        /// The agent's own words.
+        why: String,
+    },
+    /// The time for the start is over, but the agent has mostly waited for a processor. The adapter
+    /// sends this event in place of [`Event::Time`].
+    Starved,
     /// The agent exceeds a limit that only a kill can enforce, such as the size of its HOME.
     OverLimit {
         /// Exceeded limit, in words.
@@ -436,6 +444,8 @@ impl Life {
             Event::ProbeFailed { why } => self.on_probe_failed(why),
             Event::LivenessOk => self.liveness_failures = 0,
             Event::LivenessFailed { why } => self.on_liveness_failed(&why, now_ms, &mut actions),
+            Event::Stuck { why } => self.on_stuck(&why, now_ms, &mut actions),
+            Event::Starved => self.on_starved(now_ms, &mut actions),
             Event::OverLimit { why } => self.on_over_limit(why, now_ms, &mut actions),
             Event::Exited(exit) => self.on_exited(exit, now_ms, &mut actions),
             Event::Emptied => self.on_emptied(now_ms, jitter, &mut actions),
@@ -577,6 +587,26 @@ impl Life {
             self.stop(next, now_ms, actions);
             let end = now_ms + self.policy.stop_timeout_ms.min(DEAF_STOP_MS);
             self.deadline_ms = Some(end);
+        }
+    }
+
+    fn on_stuck(&mut self, why: &str, now_ms: u64, actions: &mut Vec<Action>) {
+        if matches!(self.state, State::Ready | State::Unready) {
+            self.message = format!("the agent cannot work until it is restarted: {why}");
+            self.ended = true;
+            let next = self.crashed(Cure::Restart, now_ms);
+            self.stop(next, now_ms, actions);
+            self.deadline_ms = Some(now_ms + self.policy.stop_timeout_ms.min(DEAF_STOP_MS));
+        }
+    }
+
+    fn on_starved(&mut self, now_ms: u64, actions: &mut Vec<Action>) {
+        let is_over = self.deadline_ms.is_some_and(|deadline| now_ms >= deadline);
+        if self.state == State::Starting && is_over {
+            let seconds = self.policy.start_timeout_ms / 1_000;
+            self.message =
+                format!("not ready within {seconds} s, because it mostly waited for a processor");
+            self.stop(Next::Later, now_ms, actions);
         }
     }
 

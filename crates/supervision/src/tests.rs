@@ -59,6 +59,34 @@ fn an_agent_over_its_limit_is_killed_at_once_and_parked() {
 }
 
 #[test]
+fn a_stuck_agent_is_restarted() {
+    let mut life = started();
+    life.on(Event::ProbeOk, 3, 0);
+    assert_eq!(life.on(Event::Stuck { why: "no database".into() }, 4, 0), [Action::Terminate]);
+    life.on(Event::Exited(Exit::Code(0)), 5, 0);
+    assert_eq!(life.on(Event::Emptied, 6, 0), [Action::AskPermit]);
+    assert!(life.comes_again() && life.message().ends_with("no database"), "{}", life.message());
+}
+
+#[test]
+fn starts_without_processor_time_park_nobody() {
+    let mut life = started();
+    assert_eq!(life.on(Event::Starved, 3, 0), [], "the time for the start is not over");
+    for round in 1..=2 * u64::from(policy().crashes_max) {
+        let now_ms = round * 3_000;
+        assert!(life.on(Event::Starved, now_ms, 0).contains(&Action::Terminate));
+        let again = [Event::Exited(Exit::Code(0)), Event::Emptied];
+        for event in again {
+            life.on(event, now_ms, 0);
+        }
+        for event in [Event::Time, Event::Permit, Event::Launched] {
+            life.on(event, now_ms + 1_000, 0);
+        }
+        assert_eq!(life.state(), State::Starting);
+    }
+}
+
+#[test]
 fn each_end_that_leads_to_a_restart_is_reported_once() {
     let mut life = started();
     let mut ends = |events: &[Event]| {
@@ -483,6 +511,8 @@ fn event() -> impl Strategy<Value = Event> {
         Just(Event::ProbeOk),
         Just(Event::ProbeFailed { why: "no".into() }),
         Just(Event::OverLimit { why: "no".into() }),
+        Just(Event::Stuck { why: "no".into() }),
+        Just(Event::Starved),
         Just(Event::LivenessOk),
         Just(Event::LivenessFailed { why: "no".into() }),
         prop_oneof![

@@ -114,9 +114,12 @@ impl Ready {
         };
         let request = Message::text(self.exchange.send.to_string());
         self.socket.send(request.clone()).await.map_err(|error| lost(error.to_string()))?;
+        let mut has_acted = false;
         loop {
             let message = receive(&mut self.socket).await.map_err(&lost)?;
+            has_acted |= self.exchange.has_acted(&message);
             if self.exchange.is_busy(&message) {
+                has_acted = true;
                 tokio::time::sleep(BUSY_PAUSE).await;
                 let sent = self.socket.send(request.clone()).await;
                 sent.map_err(|error| lost(error.to_string()))?;
@@ -131,7 +134,12 @@ impl Ready {
             for failed in &self.exchange.failed {
                 if let Some(why) = failed.find(&message) {
                     let why: Vec<String> = why.into_iter().map(as_text).collect();
-                    let why = format!("refused: {}", why.join(" "));
+                    let why = why.join(" ");
+                    if !has_acted && self.exchange.passing.iter().any(|text| why.contains(text)) {
+                        let why = format!("takes no request for now: {why}");
+                        return Err(refused(Code::Unavailable, "AGENT_NOT_NOW", id, &why));
+                    }
+                    let why = format!("refused: {why}");
                     return Err(refused(Code::FailedPrecondition, "AGENT_REFUSED", id, &why));
                 }
             }

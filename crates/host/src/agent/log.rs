@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use fleet_supervision::State;
+use fleet_supervision::{Event, State};
 use tokio::time::Instant;
 
 use crate::{
     agent::{Task, YOUNG_MAX, update::ANSWER_POLL},
-    node::log_watch::{line_with, quote},
+    node::log_watch::{line_with, line_with_all, quote, words_in},
 };
 
 /// After a rotation, discard further overflow for this long instead of keeping it.
@@ -56,11 +56,11 @@ impl Task {
         (self.node.log_schedule.next(&self.log_watch), grown)
     }
 
-    /// Searches new text for lines that reveal another live copy of the agent's session, or the
-    /// agent's answer to a new configuration.
+    /// Searches new text for lines that reveal another live copy of the agent's session, a stuck
+    /// agent, or the agent's answer to a new configuration.
     pub(super) fn search_log(&mut self) {
         let Some(plan) = self.plan.clone() else { return };
-        if plan.double_run.is_empty() && !self.awaits_words() {
+        if plan.double_run.is_empty() && plan.stuck.is_empty() && !self.awaits_words() {
             self.log_watch.skip();
             return;
         }
@@ -70,6 +70,10 @@ impl Task {
             let (generation, node) = (self.assignment.generation, &self.node.context.node_name);
             tracing::error!(agent = %self.id, generation, %node, line, "another copy is live");
             self.double_run = line;
+        }
+        if let Some(why) = line_with_all(&new, &plan.stuck).map(words_in) {
+            tracing::warn!(agent = %self.id, why, "the agent says that it is stuck");
+            self.handle(Event::Stuck { why });
         }
     }
 }

@@ -291,7 +291,7 @@ impl Task {
                 }
                 () = tokio::time::sleep_until(next) => {
                     if due == Some(next) {
-                        Some(Event::Time)
+                        Some(self.time_event())
                     } else if report_at == Some(next) {
                         self.publish();
                         report_at = None;

@@ -3,7 +3,8 @@
 use std::{process::ExitStatus, sync::Arc, time::Duration};
 
 use fleet_process::{Child, LAUNCH_HINDERED, read_from, signal_or_code};
-use fleet_supervision::{Event, Exit};
+use fleet_runtime::clock::boot_ms;
+use fleet_supervision::{Event, Exit, State};
 use tokio::time::Instant;
 
 use crate::{
@@ -122,6 +123,15 @@ impl Task {
         }))
     }
 
+    /// Returns the event for the end of the time that the supervision table waits for.
+    pub(super) fn time_event(&self) -> Event {
+        let is_over = self.life.deadline().is_some_and(|deadline| deadline <= boot_ms());
+        let starting = self.child.as_ref().filter(|_| self.life.state() == State::Starting);
+        let waited = starting.and_then(|child| waited_for_processor(child.pid()));
+        let is_starved = waited.is_some_and(|waited| waited > self.launched_at.elapsed() / 2);
+        if is_over && is_starved { Event::Starved } else { Event::Time }
+    }
+
     /// Stores the settings for the running agent.
     fn take_plan(&mut self, plan: Arc<Plan>) {
         if plan.limits.log_bytes > 0 {
@@ -161,6 +171,12 @@ impl Task {
         (by_node && (last.is_empty() && is_young || last.contains("fleet-launch: ")))
             || blocked.into_iter().any(|text| said.contains(text))
     }
+}
+
+/// Returns how long the main thread of a process could have run but had no processor.
+fn waited_for_processor(pid: u32) -> Option<Duration> {
+    let times = std::fs::read_to_string(format!("/proc/{pid}/schedstat")).ok()?;
+    times.split(' ').nth(1)?.parse().ok().map(Duration::from_nanos)
 }
 
 /// Waits for the exit of the process. Waits forever if there is none.

@@ -142,6 +142,10 @@ impl Task {
         // Lines that the agent has logged until now are not about these settings.
         self.log_watch.grown(&self.log);
         self.search_log();
+        // These lines may have ended the agent.
+        if !self.life.probed() {
+            return;
+        }
         let (state, refusal) = (Update::Pending, String::new());
         let (definition, stage) = (latest, Stage::Giving);
         self.update = Some(Box::new(LiveUpdate { state, refusal, definition, stage }));

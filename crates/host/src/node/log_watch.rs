@@ -96,6 +96,14 @@ pub(crate) fn line_with<'a>(lines: &'a str, texts: &[String]) -> Option<&'a str>
     lines.lines().find(|line| texts.iter().any(|text| line.contains(text)))
 }
 
+/// Returns the first line that contains all texts of one of `entries`.
+pub(crate) fn line_with_all<'a>(lines: &'a str, entries: &[Vec<String>]) -> Option<&'a str> {
+    let fits = |line: &str, texts: &[String]| {
+        !texts.is_empty() && texts.iter().all(|text| line.contains(text))
+    };
+    lines.lines().find(|line| entries.iter().any(|texts| fits(line, texts)))
+}
+
 /// Returns the beginning of a text that an agent has written.
 pub(crate) fn quote(text: &str) -> String {
     text.chars().take(limits::QUOTE_CHARS_MAX).collect()

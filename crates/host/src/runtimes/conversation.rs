@@ -38,6 +38,13 @@ pub struct Exchange {
     /// Values of a message that says that the agent still works on an earlier request with the same
     /// id. The host then sends the request again every second.
     pub busy: Option<Value>,
+    /// Texts in the reason of `failed` that say that the same request may succeed later.
+    #[serde(default)]
+    pub passing: Vec<String>,
+    /// Values of messages that show, like `delta`, that the agent has begun to act on the request.
+    /// No refusal counts as passing after such a message.
+    #[serde(default)]
+    pub acted: Vec<Value>,
 }
 
 /// Finds values in the agent's messages.
@@ -64,6 +71,8 @@ impl Exchange {
             reply: part(&self.reply)?,
             failed: self.failed.iter().map(part).collect::<Result<_, _>>()?,
             busy: self.busy.as_ref().map(|busy| variables.fill_json(busy)).transpose()?,
+            passing: self.passing.clone(),
+            acted: self.acted.iter().map(|it| variables.fill_json(it)).collect::<Result<_, _>>()?,
         })
     }
 }
@@ -72,6 +81,12 @@ impl Exchange {
     /// Returns whether a message says that the agent still works on an earlier request.
     pub(crate) fn is_busy(&self, message: &Value) -> bool {
         self.busy.as_ref().is_some_and(|busy| contains(message, busy))
+    }
+
+    /// Returns whether a message shows that the agent has begun to act on the request.
+    pub(crate) fn has_acted(&self, message: &Value) -> bool {
+        let delta = self.delta.iter().map(|delta| &delta.when);
+        delta.chain(&self.acted).any(|wanted| contains(message, wanted))
     }
 }
 

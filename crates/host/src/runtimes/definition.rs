@@ -85,6 +85,10 @@ pub struct Definition {
     /// left, here or on another node.
     #[serde(default)]
     pub blocked: Vec<String>,
+    /// Lines of the log that say that the running agent needs a restart. A line must contain all
+    /// texts of one entry.
+    #[serde(default)]
+    pub stuck: Vec<Vec<String>>,
     /// Command to run after certain exit codes.
     pub repair: Option<Repair>,
     /// Command with which a newer version checks an agent's state before the agent starts with it.

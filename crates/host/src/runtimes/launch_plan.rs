@@ -105,6 +105,8 @@ pub(crate) struct Plan {
     pub(crate) double_run: Vec<String>,
     /// Texts in the log that reveal a temporary obstacle to the start.
     pub(crate) blocked: Vec<String>,
+    /// Lines of the log that say that the running agent needs a restart.
+    pub(crate) stuck: Vec<Vec<String>>,
     /// Texts in the log that say that the running agent has taken a new configuration.
     pub(crate) taken: Vec<String>,
     /// Texts in the log that say that the running agent refuses a new configuration.
@@ -236,8 +238,19 @@ impl NodeContext {
         let (taken, refused) = texts.unwrap_or_default();
         let reload = definition.reload().map(|reload| reload.filled(&variables));
         let reload = reload.transpose().map_err(fatal)?;
-        let plan =
-            Plan { home, limits, probe, liveness, double_run, blocked, taken, refused, reload };
+        let stuck = definition.stuck.clone();
+        let plan = Plan {
+            home,
+            limits,
+            probe,
+            liveness,
+            double_run,
+            blocked,
+            stuck,
+            taken,
+            refused,
+            reload,
+        };
         Ok(AgentSettings { definition, spec, variables, overlay, plan })
     }
 

@@ -3,6 +3,7 @@
 use std::{
     io::{self, IsTerminal, Write},
     path::Path,
+    sync::Mutex,
     time::Duration,
 };
 
@@ -29,6 +30,8 @@ use crate::{
 
 /// Longest message, in bytes.
 const MESSAGE_BYTES_MAX: usize = 256 * 1024;
+/// Pause before a message is sent again to an agent that has refused the message for now.
+const REFUSAL_PAUSE: Duration = Duration::from_secs(2);
 
 /// Arguments of `agent send`.
 #[derive(Args)]
@@ -75,18 +78,32 @@ fn read_text() -> Result<String> {
     Ok(Text::read(Path::new("-"), MESSAGE_BYTES_MAX)?.text)
 }
 
-/// Sends a message, once the agent can be reached.
+/// Sends a message once the agent takes it. Returns the first answer, and the further answers.
 async fn begin(
     client: &Client,
     request: &SendMessageRequest,
     args: &Send,
-) -> Result<Streaming<SendMessageResponse>> {
+) -> Result<(Option<SendMessageResponse>, Streaming<SendMessageResponse>)> {
+    let current = Mutex::new(request.clone());
     let look = || async {
-        match call!(client, AccessServiceClient::send_message, request).await {
-            Ok(answers) => Ok(Ok(answers)),
+        let request = current.lock().expect("no holder panics").clone();
+        let mut answers = match call!(client, AccessServiceClient::send_message, request).await {
+            Ok(answers) => answers,
             // The agent has not seen the message, and may be on its way to another node.
-            Err(status) if status.code() == Code::Unavailable => Ok(Err(status.message().into())),
-            Err(status) => Err(status.into()),
+            Err(status) if status.code() == Code::Unavailable => {
+                return Ok(Err(status.message().into()));
+            }
+            Err(status) => return Err(status.into()),
+        };
+        match answers.message().await {
+            Ok(first) => Ok(Ok((first, answers))),
+            Err(status) if reason(&status).as_deref() == Some("AGENT_NOT_NOW") => {
+                // The agent has not acted, but may answer the same id with the same refusal.
+                current.lock().expect("no holder panics").request_id = request_id();
+                tokio::time::sleep(REFUSAL_PAUSE).await;
+                Ok(Err(status.message().into()))
+            }
+            Err(status) => Err(lost(&args.agent, status)),
         }
     };
     let what = format!("agent {} cannot be reached", args.agent);
@@ -115,12 +132,12 @@ pub async fn send(global: &Global, client: &Client, args: Send) -> Result<()> {
     };
     let (session, to, request_id) = (args.session.clone(), args.to.clone(), request_id());
     let request = SendMessageRequest { name, text, session, to, request_id };
-    let mut answers = begin(client, &request, &args).await?;
+    let (mut next, mut answers) = begin(client, &request, &args).await?;
     // A script gets the final text only, because an agent may revise what it wrote first.
     let is_for_people = matches!(global.output, Format::Table | Format::Wide);
     let shows_parts = io::stdout().is_terminal() && is_for_people;
     let mut has_shown = false;
-    while let Some(answer) = answers.message().await.map_err(|error| lost(&args.agent, error))? {
+    while let Some(answer) = next {
         match &answer.part {
             Some(Part::Delta(text)) if shows_parts => {
                 has_shown = true;
@@ -136,6 +153,7 @@ pub async fn send(global: &Global, client: &Client, args: Send) -> Result<()> {
             }
             _ => {}
         }
+        next = answers.message().await.map_err(|error| lost(&args.agent, error))?;
     }
     bail!("agent {} ended the conversation without a reply", args.agent)
 }
