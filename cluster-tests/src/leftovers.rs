@@ -50,6 +50,16 @@ pub(crate) fn remove_namespaces(prefix: &str) {
     keeper::remove_groups(&format!("fleet-tests/{prefix}n*"));
 }
 
+/// Unmounts the disks of a cluster's hosts.
+pub(crate) fn unmount_disks(prefix: &str) {
+    let mounts = fs::read_to_string("/proc/self/mounts").unwrap_or_default();
+    let folders = mounts.lines().filter_map(|mount| mount.split(' ').nth(1));
+    let own = format!("/var/tmp/fleet-test-{prefix}-");
+    for folder in folders.filter(|folder| folder.starts_with(&own)) {
+        attempt(&format!("umount --lazy {folder}"));
+    }
+}
+
 /// Removes the clusters of tests that were killed, for example by Ctrl-C or at their time limit.
 ///
 /// The daemons of such a cluster would otherwise run on, and slow down every later test.
@@ -59,6 +69,7 @@ pub(crate) fn remove_abandoned() {
     for prefix in prefixes.iter().filter(|prefix| owner(prefix).is_some_and(has_ended)) {
         kill_processes(prefix);
         remove_namespaces(prefix);
+        unmount_disks(prefix);
         attempt(&format!("rm -rf --one-file-system /var/tmp/fleet-test-{prefix}-*"));
     }
 }

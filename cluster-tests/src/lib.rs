@@ -12,8 +12,10 @@
 
 pub mod api;
 pub mod cable;
+mod disks;
 mod keeper;
 mod leftovers;
+mod operator;
 pub mod oracle;
 mod programs;
 pub mod transcript;
@@ -29,11 +31,13 @@ use std::{
     time::{Duration, Instant},
 };
 
+pub use disks::Frozen;
 pub use keeper::{Keeper, cgroup_root};
 use nix::{
     sched::{CloneFlags, setns},
     unistd::geteuid,
 };
+pub use operator::Operator;
 pub use programs::{binary, release, use_binary};
 use serde_json::Value;
 use tempfile::TempDir;
@@ -112,15 +116,6 @@ pub struct Cluster {
     cables: Option<cable::Quality>,
     /// Lines of every host's configuration that set timers.
     timers: String,
-}
-
-/// A disk on which all writes hang, until this value is dropped.
-pub struct Frozen(PathBuf);
-
-impl Drop for Frozen {
-    fn drop(&mut self) {
-        sh(&format!("fsfreeze --unfreeze {}", self.0.display()));
-    }
 }
 
 impl Cluster {
@@ -392,6 +387,7 @@ impl Cluster {
             mount --bind $own/fleets /var/lib/fleets
             mount --bind $own/etc /etc/fleet-cluster
             mount --bind $own/secrets /run/fleet-secrets
+            [ ! -e $own/boot_id ] || mount --bind $own/boot_id /proc/sys/kernel/random/boot_id
             exec \"$@\"";
         let mut command = Command::new("nsenter");
         command
@@ -421,13 +417,7 @@ impl Cluster {
 
     /// Runs `fleet-cluster ARGS` as the operator, with `input` on its standard input.
     pub fn cli_with(&self, args: &[&str], input: &str) -> Said {
-        let mut command = Command::new("nsenter");
-        command
-            .arg(format!("--net=/run/netns/{}s", self.prefix))
-            .arg(binary())
-            .args(args)
-            .env("FLEET_CLUSTER_CONTEXT", self.context());
-        run(command, input)
+        self.operator().run(args, input)
     }
 
     /// Runs `fleet-cluster ARGS` as the operator. Returns the standard output, and fails if the
@@ -602,29 +592,6 @@ impl Cluster {
         String::from_utf8_lossy(&command.output().unwrap().stdout).into_owned()
     }
 
-    /// Mounts a separate disk at a directory of a host, so that [`Cluster::freeze_disk`] can block
-    /// writes to it. Call this before the host starts.
-    pub fn own_disk(&self, number: u32, folder: &str) {
-        let (path, image) = (self.folder(number, folder), self.dir.path().join("disk"));
-        let (path, image) = (path.display(), image.display());
-        sh(&format!(
-            "truncate -s 512M {image} && mkfs.ext4 -q {image} && mount -o loop {image} {path}"
-        ));
-    }
-
-    /// Blocks all writes to a directory's separate disk until the returned value is dropped.
-    #[must_use]
-    pub fn freeze_disk(&self, number: u32, folder: &str) -> Frozen {
-        let path = self.folder(number, folder);
-        sh(&format!("fsfreeze --freeze {}", path.display()));
-        Frozen(path)
-    }
-
-    /// Unmounts a directory's separate disk once no process uses it.
-    pub fn remove_disk(&self, number: u32, folder: &str) {
-        sh(&format!("umount --lazy {}", self.folder(number, folder).display()));
-    }
-
     /// Starts a program on a host.
     pub fn spawn_on(&self, number: u32, program: &str, args: &[&str]) -> Child {
         Self::spawn_in(&self.hosts[number as usize - 1].netns, program, args)
@@ -775,5 +742,6 @@ impl Drop for Cluster {
             host.guards.clear();
         }
         leftovers::remove_namespaces(&self.prefix);
+        leftovers::unmount_disks(&self.prefix);
     }
 }

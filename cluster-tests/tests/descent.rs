@@ -29,7 +29,7 @@ fn hosts_with(cluster: &Cluster, text: &str) -> Vec<u32> {
 }
 
 /// Writes a memory into the HOME, and waits for its copy. Returns the agent's host and the keeper.
-fn remember(cluster: &Cluster, agent: &str, memory: &str) -> (u32, u32) {
+pub(crate) fn remember(cluster: &Cluster, agent: &str, memory: &str) -> (u32, u32) {
     cluster.ok(&["agent", "exec", agent, "--", "sh", "-c", &format!("echo {memory} > memory")]);
     let host = host_of(&cluster.agent(agent));
     let has_copy = |other: &u32| {
@@ -42,7 +42,7 @@ fn remember(cluster: &Cluster, agent: &str, memory: &str) -> (u32, u32) {
 }
 
 /// Returns the memory in the HOME, once the agent runs.
-fn memory(cluster: &Cluster, agent: &str) -> String {
+pub(crate) fn memory(cluster: &Cluster, agent: &str) -> String {
     until(60, "an answer of the agent", || {
         let read = ["agent", "exec", agent, "--", "sh", "-c", "cat memory || true"];
         let said = cluster.cli(&read);
@@ -62,7 +62,7 @@ fn empty(folder: &Path) {
     assert!(find.arg(folder).args(["-mindepth", "1", "-delete"]).status().unwrap().success());
 }
 
-fn power_on(cluster: &mut Cluster, host: u32) {
+pub(crate) fn power_on(cluster: &mut Cluster, host: u32) {
     cluster.mend(host);
     cluster.start(host);
 }
@@ -271,4 +271,66 @@ fn a_purge_reaches_a_node_that_returns_later_and_spares_the_next_agent() {
     assert_eq!(hosts_with(&cluster, "customer-two").len(), 2);
     cluster.ok(&["agent", "delete", "f/a", "--purge"]);
     assert_eq!(hosts_with(&cluster, "customer-two"), [0; 0]);
+}
+
+/// Returns the earlier states of `f/a` on a host.
+fn earlier_states(cluster: &Cluster, host: u32) -> Vec<String> {
+    let states = cluster.ok(&["agent", "home", "list", "f/a"]);
+    let own = states.lines().filter(|line| line.starts_with(&format!("n{host} ")));
+    let names = own.filter_map(|line| line.split_whitespace().nth(1));
+    names.filter(|name| name.contains('-')).map(str::to_owned).collect()
+}
+
+#[test]
+fn earlier_states_follow_the_copy_and_a_removal_names_those_that_would_be_lost() {
+    let cluster = Cluster::hosts(3).timers("home_copy_pause_ms = 300").form(3, "fast");
+    cluster.ok(&["placement", "set", "--rebalance", "false"]);
+    cluster.ok(&["fleet", "create", "f"]);
+    create(&cluster, "f/a", &[]);
+    let (host, keeper) = remember(&cluster, "f/a", "linked");
+    let other = 6 - host - keeper;
+    // The keeper saves its copy before an import replaces the copy, and only there is that state.
+    let empty = cluster.shared().join("import");
+    fs::create_dir(&empty).unwrap();
+    fs::write(empty.join("memory"), "imported").unwrap();
+    cluster.ok(&["agent", "home", "import", "f/a", empty.to_str().unwrap()]);
+    remember(&cluster, "f/a", "later");
+    let saved = earlier_states(&cluster, keeper);
+    assert!(["left-", "hourly-"].iter().all(|kind| saved.concat().contains(kind)), "{saved:?}");
+    let node = format!("n{keeper}");
+    let would_lose = || cluster.ok(&["node", "remove", &node, "--dry-run"]);
+    until(30, "a warning of the lost states", || (would_lose() == "f/a\n").then_some(()));
+
+    cluster.ok(&["node", "drain", &node]);
+    assert_eq!(would_lose(), "");
+    let moved = earlier_states(&cluster, other);
+    assert!(moved.len() >= saved.len(), "{moved:?} lacks some of {saved:?}");
+    let left = moved.iter().find(|name| name.starts_with("left-")).unwrap();
+    cluster.ok(&["agent", "home", "restore", "f/a", &format!("n{other}/{left}")]);
+    assert_eq!(memory(&cluster, "f/a"), "linked");
+}
+
+#[test]
+fn a_power_cut_of_all_nodes_loses_nothing_that_a_copy_had() {
+    let mut cluster =
+        Cluster::hosts(3).timers("home_copy_pause_ms = 300").on_disks().form(3, "fast");
+    cluster.ok(&["fleet", "create", "f"]);
+    let agents = ["f/a", "f/b", "f/c"];
+    for agent in agents {
+        create(&cluster, agent, &["--home", "exact"]);
+    }
+    for agent in agents {
+        remember(&cluster, agent, &agent[2..]);
+    }
+    cluster.ok(&["fleet", "create", "acknowledged"]);
+    let unsynced = cluster.folder(1, "data").join("unsynced");
+    fs::write(&unsynced, "in memory").unwrap();
+    cluster.cut_power(&[1, 2, 3]);
+    assert_ne!(fs::read_to_string(unsynced).unwrap_or_default(), "in memory", "no real power cut");
+    (1..=3).for_each(|host| power_on(&mut cluster, host));
+
+    for agent in agents {
+        assert_eq!(memory(&cluster, agent), agent[2..]);
+    }
+    cluster.ok(&["fleet", "get", "acknowledged"]);
 }

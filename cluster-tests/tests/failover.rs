@@ -173,7 +173,6 @@ fn disk_hangs(folder: &str) {
     never_twice(&cluster);
     cluster.wait_active(3);
     never_twice(&cluster);
-    cluster.remove_disk(3, folder);
 }
 
 #[test]

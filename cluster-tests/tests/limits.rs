@@ -247,5 +247,4 @@ fn an_agent_that_fills_the_shared_disk_is_parked_before_the_disk_is_full() {
         said.then_some(())
     });
     unhurt(&cluster);
-    cluster.remove_disk(1, "fleets");
 }

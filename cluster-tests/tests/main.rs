@@ -35,6 +35,7 @@ mod recovery;
 mod rolling;
 mod runtimes;
 mod secrets;
+mod shutdown;
 mod stored_data;
 mod tutorial;
 mod versions;

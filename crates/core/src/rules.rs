@@ -48,6 +48,8 @@ pub const RULES_OF_BACKUPS: u32 = 8;
 /// First version that can read [`Operation::ReportVersions`](crate::Operation::ReportVersions),
 /// nodes with several versions of a runtime, and agents with a version.
 pub const RULES_OF_VERSIONS: u32 = 8;
+/// First version that can read [`Operation::ShutDownNode`](crate::Operation::ShutDownNode).
+pub const RULES_OF_SHUTDOWN: u32 = 9;
 /// First version in which a new agent inherits the HOME of a deleted agent from any node, and in
 /// which a fence says until when its agents may have run. It can also read
 /// [`Operation::ReportHomesLost`](crate::Operation::ReportHomesLost) and purges.

@@ -101,6 +101,7 @@ pub use receiver::Receiver;
 pub use skip::Skip;
 pub use source::{Abilities, Freezer, Limits, Round, Source, SourceError};
 pub use store::{
-    CopyLabel, HomeLabel, HomeStore, Homes, Imported, OpenState, Origin, StoreError, VERSION_FILE,
+    CopyLabel, HomeLabel, HomeStore, Homes, Imported, OpenState, Origin, PointReceiver, StoreError,
+    VERSION_FILE, is_same_state, retained,
 };
 pub use watch::Watcher;

@@ -65,9 +65,7 @@ impl Receiver {
 
     /// Returns the kinds of changes that this node can apply, for `SyncStart`.
     pub fn abilities(&self) -> Abilities {
-        let takes_extended_attributes =
-            fs::File::open(self.store.path("")).is_ok_and(extended::is_supported);
-        Abilities { takes_hard_links: true, takes_extended_attributes }
+        abilities(&self.store)
     }
 
     /// Passes a list of everything that the copy has to `send`, in messages of about 1 MiB at most.
@@ -159,8 +157,15 @@ fn create_copy(mut work: Work, uid: u32) -> Result<(Work, Writer), StoreError> {
     Ok((work, writer))
 }
 
+/// Returns the kinds of changes that the disk of `store` can take.
+pub(crate) fn abilities(store: &HomeStore) -> Abilities {
+    let takes_extended_attributes =
+        fs::File::open(store.path("")).is_ok_and(extended::is_supported);
+    Abilities { takes_hard_links: true, takes_extended_attributes }
+}
+
 /// Lists everything in `directory`.
-fn list(
+pub(crate) fn list(
     directory: &Path,
     send: &mut dyn FnMut(KnownFiles) -> io::Result<()>,
 ) -> Result<(), StoreError> {

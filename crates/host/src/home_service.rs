@@ -131,7 +131,8 @@ impl Call {
             tracing::debug!(agent = %self.agent, reader = self.reader.0, %status, "a HOME is not copied");
         });
         // A failed round leaves the index as it was, so that the next one need not read everything.
-        if self.copy.base != 0 {
+        // The index of an earlier state would replace that of the caller's copy.
+        if self.copy.base != 0 && self.start.point.is_empty() {
             self.host.homes().serving.remember(&self.agent, self.reader, self.copy);
         }
         // This fails if the caller has gone, who then calls again.

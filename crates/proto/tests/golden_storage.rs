@@ -259,6 +259,7 @@ fn records() -> Vec<core::Record> {
             address: address(),
             role: core::Role::Worker,
             may_vote: true,
+            is_shut_down: false,
             storage: "s".into(),
             token: Some("0123456789ab".parse().unwrap()),
             status: core::NodeStatus::Fenced,
@@ -761,6 +762,15 @@ fn operations_of_rules_9() -> Vec<Op> {
             reach: AgentClass::Strict,
             homes: core::HomePlan::default(),
             left: Timestamp(6),
+        }),
+        Op::ShutDownNode(core::commands::ShutDownNode {
+            node,
+            epoch,
+            agents: vec![core::Eviction {
+                agent: agent(),
+                generation: Generation(3),
+                to: Some(NodeId(7)),
+            }],
         }),
     ]
 }

@@ -357,6 +357,18 @@ async fn remove(client: &Client, node: &str, validate_only: bool) -> Result<()> 
         ),
     }
     removed.homes.iter().for_each(|name| println!("{}", display_agent(name)));
+    match removed.earlier_state_count {
+        None if validate_only => {
+            eprintln!("{node} has not told the present leader which earlier states of HOMEs it has")
+        }
+        None | Some(0) => {}
+        Some(count) => eprintln!(
+            "only {node} has some earlier states of the HOMEs of {count} agents; drain a node before \
+             you remove it, or keep its /var/lib/fleets:"
+        ),
+    }
+    let others = removed.earlier_states.iter().filter(|name| !removed.homes.contains(name));
+    others.for_each(|name| println!("{}", display_agent(name)));
     Ok(())
 }
 

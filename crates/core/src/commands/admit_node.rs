@@ -89,6 +89,7 @@ impl Apply for AdmitNode {
             epoch: Epoch(0),
             hold: None,
             drain: None,
+            is_shut_down: false,
             report: None,
             joined: at,
             revision,

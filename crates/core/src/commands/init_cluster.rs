@@ -71,6 +71,7 @@ impl Apply for InitCluster {
             epoch: Epoch(0),
             hold: None,
             drain: None,
+            is_shut_down: false,
             report: None,
             joined: at,
             revision,

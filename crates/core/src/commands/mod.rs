@@ -49,6 +49,7 @@ pub(crate) mod set_placement_policy;
 pub(crate) mod set_role;
 pub(crate) mod set_schedulable;
 pub(crate) mod set_secret;
+pub(crate) mod shut_down_node;
 pub(crate) mod steer_change;
 
 pub use accept_home::AcceptHome;
@@ -97,6 +98,7 @@ pub use set_placement_policy::SetPlacementPolicy;
 pub use set_role::SetRole;
 pub use set_schedulable::SetSchedulable;
 pub use set_secret::SetSecret;
+pub use shut_down_node::ShutDownNode;
 pub use steer_change::{ChangeStep, SteerChange};
 
 /// The operations. Each has a file of its own in this folder.
@@ -181,6 +183,8 @@ pub enum Operation {
     ReportHomesLost(ReportHomesLost),
     /// Deletes an agent, and orders all nodes to erase its files.
     PurgeHome(PurgeHome),
+    /// Closes a node whose machine shuts down.
+    ShutDownNode(ShutDownNode),
     /// Records that a node has erased the files of purged agents.
     ConfirmPurged(ConfirmPurged),
 }
@@ -233,6 +237,7 @@ impl Operation {
             Self::ReportVersions(op) => op,
             Self::ReportHomesLost(op) => op,
             Self::PurgeHome(op) => op,
+            Self::ShutDownNode(op) => op,
             Self::ConfirmPurged(op) => op,
         }
     }

@@ -61,6 +61,7 @@ impl Apply for RegisterNode {
         }
         node.epoch = kept.unwrap_or(node.epoch.next());
         node.status = NodeStatus::Active;
+        node.is_shut_down = false;
         node.report = Some(self.report.clone());
         node.revision = revision;
         let epoch = node.epoch;

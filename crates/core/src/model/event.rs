@@ -41,6 +41,8 @@ pub enum Cause {
     PortsTaken,
     /// The drain has reached its deadline.
     DrainOverdue,
+    /// The machine of the node shuts down.
+    Shutdown,
 }
 
 /// Reason why a node gets or loses its vote. The leader decides for all reasons but the first.

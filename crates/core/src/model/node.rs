@@ -164,6 +164,8 @@ pub struct Node {
     pub hold: Option<Hold>,
     /// Pace of its drain, while it is drained with one.
     pub drain: Option<Drain>,
+    /// Set from the beginning of an orderly shutdown until the node registers again.
+    pub is_shut_down: bool,
     /// Its last report; none before it registered.
     pub report: Option<NodeReport>,
     /// Time of its admission.
@@ -181,5 +183,5 @@ impl Node {
 
 /// Returns whether the node accepts new agents: it has a lease and is open.
 pub fn accepts_agents(node: &Node) -> bool {
-    node.status == NodeStatus::Active && node.schedulable == Schedulable::Open
+    node.status == NodeStatus::Active && node.schedulable == Schedulable::Open && !node.is_shut_down
 }

@@ -116,6 +116,8 @@ fn obstacles(state: &State, agent: &Agent, node: &Node) -> Vec<Obstacle> {
     }
     if node.schedulable != Schedulable::Open {
         all.push(Obstacle::NotOpen(node.schedulable));
+    } else if node.is_shut_down && node.status == NodeStatus::Active {
+        all.push(Obstacle::NotOpen(Schedulable::Draining));
     }
     // A node that never registered has not reported anything to compare.
     let Some(room) = state.room(node.id) else { return all };

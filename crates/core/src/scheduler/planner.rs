@@ -155,6 +155,11 @@ impl<'a> Planner<'a> {
         Self { keep: Some(Some(agent.clone())), ..Self::without(state, node) }
     }
 
+    /// Like [`Planner::beside_moves`], but the planner does not choose `node`.
+    pub(crate) fn beside_moves_from(state: &'a State, node: NodeId) -> Self {
+        Self { without: Some(node), ..Self::beside_moves(state) }
+    }
+
     /// Returns a planner that does not choose `node`.
     pub(crate) fn without(state: &'a State, node: NodeId) -> Self {
         Self { without: Some(node), ..Self::new(state) }

@@ -80,6 +80,7 @@ fn joined(new: &NewVoter, how: &Circumstances) -> Node {
         epoch: Epoch(leap(how)),
         hold: None,
         drain: None,
+        is_shut_down: false,
         report: None,
         joined: how.at,
         revision: how.revision,

@@ -341,3 +341,32 @@ fn an_empty_node_does_not_get_all_agents_of_a_lost_node() {
     let agents: Vec<_> = nodes.iter().map(|node| state.placed_on(*node).len()).collect();
     assert_eq!(agents, [0, 35, 35, 20]);
 }
+
+#[test]
+fn a_node_that_shuts_down_hands_over_to_keepers_and_opens_when_it_registers() {
+    let size = Size { ports: 100, memory_gib: 64, rack: 0, version: 1 };
+    let (mut state, nodes) = cluster(&[size, size, size]);
+    let classes = [AgentClass::Strict, AgentClass::Sticky, AgentClass::Pinned];
+    for (index, class) in (2_000..).zip(classes) {
+        let spec = AgentSpec { class, ..asking(PLAIN) };
+        let name = class.to_string();
+        create(&mut state, index, fleet(0), &name, Some(nodes[0]), spec, Admission::Unchecked)
+            .unwrap();
+    }
+    let agents = scheduler::shutdown::hand_over(&state, nodes[0], |_| Some(nodes[2]));
+    let moves: Vec<_> = agents.iter().map(|it| (it.agent.agent.as_str(), it.to)).collect();
+    assert_eq!(moves, [("strict", Some(nodes[2])), ("sticky", Some(nodes[2]))]);
+
+    let epoch = state.nodes()[&nodes[0]].epoch;
+    let shutdown = commands::ShutDownNode { node: nodes[0], epoch, agents };
+    apply(&mut state, 9_000, &command(Operation::ShutDownNode(shutdown))).unwrap();
+    assert!(!accepts_agents(&state.nodes()[&nodes[0]]));
+    assert_eq!(state.on_the_move().count(), 2);
+    assert_eq!(scheduler::shutdown::hand_over(&state, nodes[0], |_| None), []);
+
+    let node = &state.nodes()[&nodes[0]];
+    let (storage, report) = (node.storage.clone(), node.report.clone().unwrap());
+    let register = RegisterNode { node: nodes[0], storage, held: None, report };
+    apply(&mut state, 9_001, &command(Operation::RegisterNode(register))).unwrap();
+    assert!(accepts_agents(&state.nodes()[&nodes[0]]));
+}

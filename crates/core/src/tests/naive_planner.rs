@@ -21,6 +21,7 @@ pub(crate) fn naive_without(
         .nodes()
         .values()
         .filter(|node| node.status == NodeStatus::Active && node.schedulable == Schedulable::Open)
+        .filter(|node| !node.is_shut_down)
         .filter(|node| placing::obstacle(state, node, fleet, spec).is_none())
         .map(|node| node.id)
         .filter(|node| Some(*node) != lost)

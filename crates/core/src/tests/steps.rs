@@ -57,6 +57,7 @@ pub(super) enum Step {
     AcceptHome { agent: usize },
     AwaitHome { agent: usize },
     LoseHome { agent: usize },
+    ShutDown { agent: usize },
     Purge { agent: usize },
     Purged { purge: usize },
     PlaceWithHome { agent: usize, source: usize },
@@ -112,6 +113,7 @@ pub(super) fn step() -> impl Strategy<Value = Step> {
         1 => any::<usize>().prop_map(|agent| Step::AcceptHome { agent }),
         1 => any::<usize>().prop_map(|agent| Step::AwaitHome { agent }),
         1 => any::<usize>().prop_map(|agent| Step::LoseHome { agent }),
+        1 => any::<usize>().prop_map(|agent| Step::ShutDown { agent }),
         1 => any::<usize>().prop_map(|agent| Step::Purge { agent }),
         2 => any::<usize>().prop_map(|purge| Step::Purged { purge }),
         1 => (any::<usize>(), any::<usize>())
@@ -414,6 +416,12 @@ pub(super) fn propose(state: &State, number: usize, step: &Step) -> Option<Comma
                 LostHome { agent: agent.id.clone(), generation: agent.generation, left: NOW };
             let epoch = state.nodes()[&node].epoch;
             Operation::ReportHomesLost(ReportHomesLost { node, epoch, agents: vec![lost] })
+        }
+        Step::ShutDown { agent: n } => {
+            let node = state.agent(&agent(n)?)?.placement.as_ref()?.node;
+            let agents = scheduler::shutdown::hand_over(state, node, |_| None);
+            let epoch = state.nodes()[&node].epoch;
+            Operation::ShutDownNode(commands::ShutDownNode { node, epoch, agents })
         }
         Step::Purge { agent: n } => Operation::PurgeHome(PurgeHome { agent: agent(n)? }),
         Step::Purged { purge } => {

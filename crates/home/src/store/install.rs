@@ -11,7 +11,7 @@ use std::{
 use super::{
     CopyLabel, HomeLabel, HomeStore, Imported, Origin, StoreError,
     labels::PointLabel,
-    points::LEFT,
+    retention::LEFT,
     to_ms, unless_missing,
     work::{NEW, Work},
 };
@@ -38,7 +38,7 @@ impl HomeStore {
             left = self
                 .points()
                 .into_iter()
-                .find(|point| point.name.starts_with(LEFT) && point.at_ms >= synced);
+                .find(|point| point.name.starts_with(LEFT.prefix) && point.at_ms >= synced);
             self.path("copy")
         } else {
             let mut points = self.points().into_iter();
@@ -145,7 +145,7 @@ impl Work {
     /// Makes a point with the same files as the copy, because a state that does not follow from the
     /// copy is about to replace the copy.
     pub(crate) fn save_copy(&mut self, copy: &CopyLabel) -> Result<(), StoreError> {
-        self.make_point(LEFT, copy, SystemTime::now())
+        self.make_point(LEFT.prefix, copy, SystemTime::now())
     }
 
     /// Makes a point of a HOME that the agent has left on this node. If the HOME is newer than the

@@ -2,12 +2,15 @@
 //!
 //! This file says where each of them lies. `work.rs` lets one operation at a time change the files,
 //! `install.rs` replaces a HOME, `points.rs` keeps earlier states, and `versions.rs` those from
-//! before an upgrade. `erase.rs` erases the states of purged agents.
+//! before an upgrade. `retention.rs` says how many points stay, and `moving.rs` receives the points
+//! of another node. `erase.rs` erases the states of purged agents.
 
 mod erase;
 mod install;
 mod labels;
+mod moving;
 mod points;
+mod retention;
 mod share;
 mod versions;
 mod work;
@@ -26,6 +29,8 @@ use self::labels::HomeFile;
 pub(crate) use self::{install::Basis, work::Work};
 pub use self::{
     labels::{CopyLabel, HomeLabel, Origin},
+    moving::PointReceiver,
+    retention::{is_same_state, retained},
     versions::VERSION_FILE,
 };
 use crate::{
@@ -232,12 +237,16 @@ impl HomeStore {
         let lock = self.lock_shared()?;
         let point = self.points().into_iter().find(|point| point.name == state);
         let point = point.ok_or_else(|| StoreError::NoState { state: state.into() })?;
-        let path = match state {
+        Ok(OpenState { path: self.state_path(state), point, _lock: lock })
+    }
+
+    /// Returns the directory of `home`, of `copy` or of the point with this name.
+    fn state_path(&self, state: &str) -> PathBuf {
+        match state {
             "home" => self.home.clone(),
             "copy" => self.path("copy"),
             _ => self.path("points").join(state),
-        };
-        Ok(OpenState { path, point, _lock: lock })
+        }
     }
 
     /// Applies changes of the copy that a crash has interrupted.

@@ -11,28 +11,15 @@ use fleet_proto::host::Point;
 use super::{
     HomeStore, StoreError,
     labels::{self, PointLabel},
+    retention::{DAILY, HOURLY, LEFT, LEFT_TIME, Series},
     to_ms,
     work::Work,
 };
 use crate::{CopyLabel, Skip, error::At};
 
-/// A series of points that are made from the copy.
-struct Series {
-    prefix: &'static str,
-    period: Duration,
-    /// Number of points to keep.
-    count: usize,
-}
-
-const SERIES: [Series; 2] = [
-    Series { prefix: "hourly-", period: Duration::from_secs(3600), count: 24 },
-    Series { prefix: "daily-", period: Duration::from_secs(24 * 3600), count: 7 },
-];
-/// Prefix of points that have a HOME which an agent has left.
-pub(super) const LEFT: &str = "left-";
-/// Time for which to keep such a point, and the number of them to keep.
-const LEFT_TIME: Duration = Duration::from_secs(7 * 24 * 3600);
-const LEFT_COUNT: usize = 10;
+/// The points that are made from the copy, each kind with its period.
+const PERIODS: [(Series, Duration); 2] =
+    [(HOURLY, Duration::from_secs(3600)), (DAILY, Duration::from_secs(24 * 3600))];
 /// Maximum size and number of files of a copy of which points are made.
 const BYTES_MAX: u64 = 1 << 30;
 const ENTRIES_MAX: u64 = 100_000;
@@ -57,11 +44,18 @@ impl HomeStore {
         points
     }
 
-    /// Lists the points, without the HOME and the copy.
-    fn made_points(&self) -> Vec<Point> {
+    /// Returns the names of the points, in order. This reads no label.
+    pub fn point_names(&self) -> Vec<String> {
         let entries = fs::read_dir(self.path("points")).into_iter().flatten().flatten();
         let names = entries.filter_map(|entry| entry.file_name().into_string().ok());
-        let points = names.filter(|name| !name.ends_with(".json")).filter_map(|name| {
+        let mut names: Vec<String> = names.filter(|name| !name.contains('.')).collect();
+        names.sort();
+        names
+    }
+
+    /// Lists the points in the order of their names, without the HOME and the copy.
+    pub fn made_points(&self) -> Vec<Point> {
+        let points = self.point_names().into_iter().filter_map(|name| {
             let PointLabel { uid, generation, at_ms, bytes, .. } = self.point_label(&name)?;
             Some(Point { name, at_ms, generation, bytes, uid })
         });
@@ -83,12 +77,12 @@ impl HomeStore {
         let mut work = Work::start(self)?;
         let copy = self.copy_label();
         let copy = copy.filter(|copy| copy.bytes <= BYTES_MAX && copy.entries <= ENTRIES_MAX);
-        for series in SERIES {
+        for (series, period) in PERIODS {
             let made = work.series(series.prefix);
             if let Some(copy) = &copy
                 && made.last().is_none_or(|(at, name)| {
                     let time = now.duration_since(*at).unwrap_or(Duration::MAX);
-                    time >= series.period && !work.has_state(name, copy)
+                    time >= period && !work.has_state(name, copy)
                 })
             {
                 work.make_point(series.prefix, copy, now)?;
@@ -99,7 +93,7 @@ impl HomeStore {
         if self.copy_label().is_some() || self.home_label().is_some() {
             work.delete_old_left(now)?;
         }
-        work.keep_newest(LEFT, LEFT_COUNT)?;
+        work.keep_newest(LEFT.prefix, LEFT.count)?;
         let trash = self.path("trash");
         Ok(work.trash.empty().at(&trash)?)
     }
@@ -114,7 +108,7 @@ impl HomeStore {
         work.delete_old_left(SystemTime::now())?;
         work.discard(&self.path("copy"))?;
         work.recover()?;
-        for series in SERIES {
+        for (series, _) in PERIODS {
             work.keep_newest(series.prefix, 0)?;
         }
         let trash = self.path("trash");
@@ -143,7 +137,7 @@ impl Work {
 
     /// Deletes the points of replaced HOMEs that are too old at `now`.
     fn delete_old_left(&mut self, now: SystemTime) -> Result<(), StoreError> {
-        for (at, name) in self.series(LEFT) {
+        for (at, name) in self.series(LEFT.prefix) {
             if now.duration_since(at).is_ok_and(|age| age > LEFT_TIME) {
                 self.delete_point(&name)?;
             }
@@ -175,7 +169,7 @@ impl Work {
         directory: &std::path::Path,
         label: &PointLabel,
     ) -> Result<String, StoreError> {
-        self.add_point(LEFT, directory, label, SystemTime::now())
+        self.add_point(LEFT.prefix, directory, label, SystemTime::now())
     }
 
     /// Renames `directory` to a point with a free name.

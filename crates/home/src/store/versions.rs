@@ -17,16 +17,13 @@ use fleet_types::ExactVersion;
 use rustix::fs::OFlags;
 
 use super::{
-    HomeLabel, HomeStore, StoreError, labels::PointLabel, to_ms, unless_missing, work::Work,
+    HomeLabel, HomeStore, StoreError, labels::PointLabel, retention::UPGRADE, to_ms,
+    unless_missing, work::Work,
 };
 use crate::{Skip, attributes, error::At, tree::Tree};
 
 /// File in a HOME with the version of the runtime that used the HOME last.
 pub const VERSION_FILE: &str = ".fleet-version";
-/// Prefix of points that were made before a newer version used the HOME.
-const UPGRADE: &str = "upgrade-";
-/// Number of such points to keep.
-const UPGRADE_COUNT: usize = 5;
 /// File with the name of the point that is becoming the HOME.
 const RESTORING: &str = "restoring";
 /// Most bytes to read of a file with a version. The agent may have changed the file.
@@ -78,9 +75,9 @@ impl HomeStore {
         // A start that fails is tried again, and makes the same point each time.
         let points = self.path("points");
         let version = self.version();
-        work.delete_series(UPGRADE, |name| version_in(&points.join(name)) == version)?;
-        let name = work.add_point(UPGRADE, &new, &label, now)?;
-        work.keep_newest(UPGRADE, UPGRADE_COUNT)?;
+        work.delete_series(UPGRADE.prefix, |name| version_in(&points.join(name)) == version)?;
+        let name = work.add_point(UPGRADE.prefix, &new, &label, now)?;
+        work.keep_newest(UPGRADE.prefix, UPGRADE.count)?;
         Ok(name)
     }
 

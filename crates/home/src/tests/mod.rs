@@ -5,6 +5,7 @@ mod fixture;
 mod freezing;
 mod hostile;
 mod installing;
+mod moving;
 mod points;
 mod power_cuts;
 mod syncing;

@@ -5,7 +5,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use fleet_home::StoreError;
+use fleet_home::{Abilities, StoreError};
 use fleet_proto::home::{
     KnownFiles, SyncEnd, SyncRequest, SyncResponse, SyncStart,
     home_copy_service_client::HomeCopyServiceClient, sync_request::Part,
@@ -67,6 +67,25 @@ pub(crate) struct Remote<'a> {
     pub(crate) replaces_newer: bool,
 }
 
+impl Remote<'_> {
+    /// Returns the first message of a call that builds on the response `base`.
+    pub(super) fn start(&self, base: u64, abilities: Abilities) -> SyncStart {
+        SyncStart {
+            fleet: self.agent.fleet.to_string(),
+            agent: self.agent.agent.to_string(),
+            uid: self.uid,
+            generation: self.source.generation,
+            permission: self.source.permission.clone(),
+            base,
+            point: self.point.into(),
+            runtime: self.runtime.into(),
+            inherits: self.replaces_newer,
+            takes_hard_links: abilities.takes_hard_links,
+            takes_extended_attributes: abilities.takes_extended_attributes,
+        }
+    }
+}
+
 /// Waits for `call` on the async runtime, unless the copy is cancelled.
 fn wait<T>(
     runtime: &Handle,
@@ -114,6 +133,26 @@ impl NodeHomes {
         }
     }
 
+    /// Sends `requests` to the other node, and passes each response to `take`. This blocks.
+    pub(super) fn sync(
+        &self,
+        runtime: &Handle,
+        cancelled: &CancellationToken,
+        remote: &Remote<'_>,
+        requests: Vec<Part>,
+        mut take: impl FnMut(SyncResponse) -> Result<(), CopyError>,
+    ) -> Result<(), CopyError> {
+        let requests = requests.into_iter().map(|part| SyncRequest { part: Some(part) });
+        let mut client = HomeCopyServiceClient::new(self.channel(remote.source)?)
+            .max_decoding_message_size(MESSAGE_BYTES_MAX);
+        let call = client.sync(tokio_stream::iter(requests));
+        let mut responses = wait(runtime, cancelled, call)?.into_inner();
+        while let Some(response) = wait(runtime, cancelled, responses.message())? {
+            take(unpack(response)?)?;
+        }
+        Ok(())
+    }
+
     /// Like [`NodeHomes::update`]. `builds_on_last` says whether the other node may remember its
     /// last response.
     fn update_from(
@@ -127,41 +166,22 @@ impl NodeHomes {
         let store = self.of(remote.agent);
         let mut receiver = store.receive(remote.uid)?;
         let base = if builds_on_last { receiver.base() } else { 0 };
-        let abilities = receiver.abilities();
-        let mut requests = vec![Part::Start(SyncStart {
-            fleet: remote.agent.fleet.to_string(),
-            agent: remote.agent.agent.to_string(),
-            uid: remote.uid,
-            generation: remote.source.generation,
-            permission: remote.source.permission.clone(),
-            base,
-            point: remote.point.into(),
-            runtime: remote.runtime.into(),
-            inherits: remote.replaces_newer,
-            takes_hard_links: abilities.takes_hard_links,
-            takes_extended_attributes: abilities.takes_extended_attributes,
-        })];
+        let mut requests = vec![Part::Start(remote.start(base, receiver.abilities()))];
         if base == 0 {
             receiver.known(&mut |known: KnownFiles| -> io::Result<()> {
                 requests.push(Part::Known(known));
                 Ok(())
             })?;
         }
-        let requests = requests.into_iter().map(|part| SyncRequest { part: Some(part) });
-        let mut client = HomeCopyServiceClient::new(self.channel(remote.source)?)
-            .max_decoding_message_size(MESSAGE_BYTES_MAX);
-        let call = client.sync(tokio_stream::iter(requests));
-        let mut responses = wait(runtime, cancelled, call)?.into_inner();
         let (mut is_changed, mut end) = (false, None);
-        while let Some(response) = wait(runtime, cancelled, responses.message())? {
-            let response = unpack(response)?;
+        self.sync(runtime, cancelled, remote, requests, |response| {
             is_changed |= !response.changes.is_empty();
             if response.end.is_some() {
                 self.kept.note_left_out(remote.agent, &response.left_out);
             }
             end = response.end.or(end);
-            receiver.add(response)?;
-        }
+            Ok(receiver.add(response)?)
+        })?;
         let end = end.ok_or(CopyError::Short)?;
         let own = self.home_label(remote.agent).filter(|own| own.uid == remote.uid);
         if !remote.replaces_newer && own.is_some_and(|own| own.generation >= end.generation) {

@@ -11,7 +11,7 @@ use fleet_proto::{
     convert::host::{agent_key, parse_agent},
     error::reason,
     home::SyncEnd,
-    host::{HomeReport, KeptCopy},
+    host::{EarlierStates, HomeReport, KeptCopy},
 };
 use fleet_types::AgentId;
 use tokio::{
@@ -33,6 +33,11 @@ const RETRY_MAX: Duration = Duration::from_secs(8);
 /// Pause between two checks for new earlier states.
 const POINTS_PAUSE: Duration = Duration::from_secs(600);
 
+/// Time after which a keeper fetches no further earlier state before the next update of its copy.
+const FETCHING_MAX: Duration = Duration::from_secs(2);
+/// Pause after an earlier state could not be fetched.
+const FETCHING_RETRY: Duration = Duration::from_secs(15);
+
 /// Returns whether the problem of a copy ends when its agent stops.
 pub fn is_failing_until_stop(problem: &str) -> bool {
     SourceError::ends_with_stop(problem)
@@ -40,10 +45,12 @@ pub fn is_failing_until_stop(problem: &str) -> bool {
 
 /// A copy that this node keeps.
 struct Kept {
-    /// The leader's order, without its urgency.
+    /// The leader's order, without its urgency and its earlier states.
     order: KeptCopy,
     /// True while a planned move waits for the copy.
     urgent: watch::Sender<bool>,
+    /// Earlier states that only other nodes have.
+    lacking: watch::Sender<Vec<EarlierStates>>,
     /// Reason why the last update failed; empty if it succeeded.
     problem: Arc<Mutex<String>>,
     /// Paths that the copy lacks, with the reasons.
@@ -104,6 +111,9 @@ struct Keeper {
     problem: Arc<Mutex<String>>,
     cancelled: CancellationToken,
     urgent: watch::Receiver<bool>,
+    lacking: watch::Receiver<Vec<EarlierStates>>,
+    /// Time at which the last earlier state could not be fetched.
+    fetching_failed: Option<Instant>,
     points_updated: Option<Instant>,
     /// Pause after the next update that fails.
     retry: Duration,
@@ -131,6 +141,7 @@ impl NodeHomes {
         let mut wanted = BTreeSet::new();
         for mut order in orders {
             let is_urgent = std::mem::take(&mut order.is_urgent);
+            let lacking = std::mem::take(&mut order.lacking);
             let key = order.agent.clone().unwrap_or_default();
             let Ok(agent) = parse_agent(&key.fleet, &key.agent) else { continue };
             if is_here(&agent) {
@@ -139,10 +150,14 @@ impl NodeHomes {
             wanted.insert(agent.clone());
             if let Some(kept) = kept.get(&agent).filter(|kept| kept.order == order) {
                 kept.urgent.send_replace(is_urgent);
+                if *kept.lacking.borrow() != lacking {
+                    kept.lacking.send_replace(lacking);
+                }
                 continue;
             }
             let (problem, cancelled) = (Arc::default(), CancellationToken::new());
             let urgent = watch::Sender::new(is_urgent);
+            let lacking = watch::Sender::new(lacking);
             let keeper = Keeper {
                 homes: self.clone(),
                 agent: agent.clone(),
@@ -150,12 +165,14 @@ impl NodeHomes {
                 problem: Arc::clone(&problem),
                 cancelled: cancelled.clone(),
                 urgent: urgent.subscribe(),
+                lacking: lacking.subscribe(),
+                fetching_failed: None,
                 points_updated: None,
                 retry: RETRY,
             };
             tokio::spawn(keeper.run());
             let (left_out, _stop) = (Vec::new(), cancelled.drop_guard());
-            kept.insert(agent, Kept { order, urgent, problem, left_out, _stop });
+            kept.insert(agent, Kept { order, urgent, lacking, problem, left_out, _stop });
         }
         kept.retain(|agent, _| wanted.contains(agent));
     }
@@ -187,7 +204,10 @@ impl Keeper {
             (Next::Changed { base }, Some(source)) => {
                 // Earlier states are made after a round, also of a HOME that no longer changes.
                 let longest = POINTS_PAUSE.mul_f64(rand::random_range(1.0..2.0));
-                let _ = timeout(longest, self.homes.rest(source, &self.agent, base)).await;
+                tokio::select! {
+                    _ = timeout(longest, self.homes.rest(source, &self.agent, base)) => {}
+                    Ok(_) = self.lacking.wait_for(|lacking| !lacking.is_empty()) => {}
+                }
             }
             (Next::Changed { .. }, None) => sleep(self.homes.pause).await,
             (Next::After(pause), _) => timeout(pause, self.pause_if_urgent()).await.unwrap_or(()),
@@ -208,7 +228,9 @@ impl Keeper {
     fn update(&mut self) -> Next {
         let retry = std::mem::replace(&mut self.retry, RETRY);
         let (next, problem) = match self.update_once() {
-            Ok(end) if end.is_resting => (Next::Changed { base: end.base }, String::new()),
+            Ok(end) if end.is_resting && self.lacking.borrow().is_empty() => {
+                (Next::Changed { base: end.base }, String::new())
+            }
             Ok(end) => {
                 let pause = Duration::from_millis(end.pause_ms).max(self.homes.pause);
                 (Next::After(pause.mul_f64(rand::random_range(0.9..1.0))), String::new())
@@ -242,11 +264,50 @@ impl Keeper {
             replaces_newer: false,
         };
         let end = self.homes.update(&Handle::current(), &self.cancelled, &remote)?;
-        if self.points_updated.is_none_or(|at| at.elapsed() >= POINTS_PAUSE) {
+        // New points wait for the fetched ones, because those may be recent enough.
+        let is_complete = self.fetch_lacking();
+        if is_complete && self.points_updated.is_none_or(|at| at.elapsed() >= POINTS_PAUSE) {
             self.homes.of(&self.agent).update_points(std::time::SystemTime::now())?;
+            self.homes.reread(&self.agent);
             self.points_updated = Some(Instant::now());
         }
         Ok(end)
+    }
+
+    /// Fetches earlier states from other nodes. Returns false if more of them follow after the next
+    /// update of the copy. This blocks.
+    fn fetch_lacking(&mut self) -> bool {
+        let has_failed = self.fetching_failed.is_some_and(|at| at.elapsed() < FETCHING_RETRY);
+        if has_failed || *self.homes.low_disk.borrow() {
+            return true;
+        }
+        let began = Instant::now();
+        let lacking = self.lacking.borrow().clone();
+        for EarlierStates { source, points } in &lacking {
+            let Some(source) = source else { continue };
+            for point in points {
+                if began.elapsed() >= FETCHING_MAX {
+                    return false;
+                }
+                let remote = Remote {
+                    agent: &self.agent,
+                    uid: self.order.uid,
+                    runtime: &self.order.runtime,
+                    source,
+                    point: &point.name,
+                    replaces_newer: false,
+                };
+                match self.homes.fetch_point(&Handle::current(), &self.cancelled, &remote, point) {
+                    Ok(()) => {}
+                    Err(CopyError::Cancelled) => return false,
+                    Err(error) => {
+                        tracing::warn!(agent = %self.agent, state = point.name, %error, "an earlier state of a HOME is not fetched");
+                        self.fetching_failed = Some(Instant::now());
+                    }
+                }
+            }
+        }
+        true
     }
 }
 

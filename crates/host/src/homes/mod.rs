@@ -11,10 +11,11 @@
 //! says who may read. `last_synced.rs` tells when the copies were last current, and `starts.rs`
 //! which HOMEs the node should have. `pacing.rs` limits freezes and pauses, `turns.rs` the number
 //! of rounds at once, and `resting.rs` spares the rounds of stopped agents. `purging.rs` erases the
-//! files of purged agents.
+//! files of purged agents. `histories.rs` fetches the earlier states that other nodes have.
 
 pub(crate) mod arrival;
 pub(crate) mod copying;
+mod histories;
 pub(crate) mod keeping;
 mod last_synced;
 pub(crate) mod pacing;
@@ -28,5 +29,6 @@ pub(crate) mod table;
 mod turns;
 mod versions;
 
+pub use fleet_home::{is_same_state, retained};
 pub use keeping::is_failing_until_stop;
 pub use last_synced::last_synced;

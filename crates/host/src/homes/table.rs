@@ -19,8 +19,8 @@ use tokio::sync::watch;
 use tonic::{Status, transport::Channel};
 
 use crate::homes::{
-    keeping::KeptCopies, purging::Purges, resting::RestingCopies, serving::Serving, starts::Starts,
-    turns::Turns,
+    histories::KnownHistories, keeping::KeptCopies, purging::Purges, resting::RestingCopies,
+    serving::Serving, starts::Starts, turns::Turns,
 };
 
 /// Copies that this node updates at the same time, and long updates besides them.
@@ -62,6 +62,7 @@ pub(crate) struct NodeHomes {
     /// Agents whose HOMEs an operator is replacing.
     replacing: Mutex<BTreeSet<AgentId>>,
     pub(crate) starts: Starts,
+    pub(crate) histories: KnownHistories,
     pub(super) purges: Purges,
     pub(super) kept: KeptCopies,
     pub(crate) serving: Serving,
@@ -116,6 +117,7 @@ impl NodeHomes {
             boot: boot.finish(),
             superseded: Mutex::default(),
             replacing: Mutex::default(),
+            histories: KnownHistories::default(),
             purges: Purges::default(),
             starts: Starts::new(data_dir.join("starts")),
             node,
@@ -177,6 +179,7 @@ impl NodeHomes {
     /// Reads the labels of an agent's files again after a change.
     pub(crate) fn reread(&self, agent: &AgentId) {
         let store = self.of(agent);
+        self.histories.reread(agent, &store);
         // Take the lock first. Otherwise a slow thread could replace newer labels by older ones.
         let mut known = self.known.lock().expect("no holder panics");
         let copy = store.copy_label();

@@ -40,6 +40,7 @@ impl NodeHomes {
                     format!("its HOME cannot be saved before the upgrade: {error}"),
                 )
             })?;
+            self.reread(agent);
             tracing::info!(%agent, %used, %version, saved, "its HOME is saved before a newer version uses it");
             return Ok(true);
         }

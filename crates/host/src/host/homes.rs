@@ -66,7 +66,8 @@ impl Host {
         let superseded = request.superseded.iter();
         homes
             .note_superseded(superseded.filter_map(|key| parse_agent(&key.fleet, &key.agent).ok()));
-        Ok(SyncHomesResponse { homes: homes.reports(), missing, purged })
+        let histories = homes.histories.report(request.histories_version);
+        Ok(SyncHomesResponse { homes: homes.reports(), missing, purged, histories })
     }
 
     /// Returns a value if the agent rests: it does not run here, and this host does not start it

@@ -118,6 +118,8 @@ struct State {
     assignments: Assignments,
     ledger: Ledger,
     agents: BTreeMap<AgentId, AgentTask>,
+    /// True once the machine shuts down, so that no agent may start.
+    is_shutting_down: bool,
     /// Tasks by class.
     tasks: [JoinSet<()>; AgentClass::ALL.len()],
 }
@@ -134,6 +136,14 @@ impl State {
             })?;
         }
         Ok(self.assignments.apply(change)?)
+    }
+
+    /// Returns an assignment as the agent's task must follow it.
+    fn in_force(&self, assignment: &Arc<Assignment>) -> Arc<Assignment> {
+        if self.is_shutting_down {
+            return Arc::new(Assignment { run: false, ..Assignment::clone(assignment) });
+        }
+        Arc::clone(assignment)
     }
 
     /// Returns the assignments of agents without a running task, because it could not be created or
@@ -245,7 +255,8 @@ impl Host {
             secrets: SecretFiles::open(Path::new(SECRETS)),
         });
         let (agents, tasks) = (BTreeMap::new(), Default::default());
-        let state = State { epoch: Epoch(0), assignments, ledger, agents, tasks };
+        let state =
+            State { epoch: Epoch(0), assignments, ledger, agents, is_shutting_down: false, tasks };
         let host = Self {
             shared,
             disk: options.disk,
@@ -466,7 +477,7 @@ impl Host {
                 first_error.get_or_insert(error);
             }
         }
-        let resting = request.put.iter().filter(|it| !it.run);
+        let resting = request.put.iter().filter(|it| !it.run || state.is_shutting_down);
         resting.for_each(|assignment| self.bring_home(assignment));
         for tasks in &mut state.tasks {
             while tasks.try_join_next().is_some() {}
@@ -508,6 +519,7 @@ impl Host {
 
     /// Passes an assignment to the agent's task, which this creates if there is none.
     fn pass_on(&self, state: &mut State, assignment: Arc<Assignment>) -> Result<(), AssignError> {
+        let assignment = state.in_force(&assignment);
         let id = parse_agent(&assignment.fleet, &assignment.agent)?;
         // An assignment for an earlier agent with the same name does not concern the current one.
         if state.agents.get(&id).is_some_and(|running| running.identity > identity(&assignment)) {

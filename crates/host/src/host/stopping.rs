@@ -1,6 +1,6 @@
 //! Stops agents: when a lease has ended, when the daemon ends, or all at once.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use fleet_proto::host::Assignment;
 use fleet_types::{AgentClass, AgentId, Epoch};
@@ -10,6 +10,9 @@ use crate::{
     agent::Order,
     host::{AgentTask, Host, class_of},
 };
+
+/// Pause between two checks whether all agents have ended for a shutdown.
+const STOPPED_POLL: Duration = Duration::from_millis(20);
 
 impl Host {
     /// Ends the tasks of all agents that the end of the node's lease has killed, and waits for
@@ -61,7 +64,7 @@ impl Host {
         };
         let missing = state.assignments.agents.iter().filter(missing);
         let missing: Vec<_> =
-            missing.map(|(id, assigned)| (id.clone(), assigned.clone())).collect();
+            missing.map(|(id, assigned)| (id.clone(), state.in_force(assigned))).collect();
         for (id, assigned) in missing {
             self.start_task(&mut state, id, assigned, None);
         }
@@ -85,6 +88,37 @@ impl Host {
             }
         });
         join_all(ended).await;
+    }
+
+    /// Stops all agents for good and waits for them, while the host goes on to follow the leader.
+    ///
+    /// The leader can therefore move each agent as soon as the agent has ended.
+    pub async fn stop_for_shutdown(&self) {
+        {
+            let mut state = self.state.lock().expect("no holder panics");
+            state.is_shutting_down = true;
+            // The previous node of an agent that has just arrived may shut down, too.
+            let arrived = state.assignments.agents.values().filter(|it| it.home_source.is_some());
+            arrived.for_each(|assignment| self.bring_home(assignment));
+        }
+        let mut ordered = BTreeSet::new();
+        while self.order_stops(&mut ordered) {
+            tokio::time::sleep(STOPPED_POLL).await;
+        }
+    }
+
+    /// Orders the tasks that are not in `ordered` to stop. Returns whether an agent may still run.
+    fn order_stops(&self, ordered: &mut BTreeSet<AgentId>) -> bool {
+        let mut state = self.state.lock().expect("no holder panics");
+        let mut may_run = false;
+        for (id, task) in state.agents.iter_mut().filter(|(_, task)| !task.orders.is_closed()) {
+            // A full queue takes the order at the next call.
+            if !ordered.contains(id) && task.orders.try_send(Order::Detach).is_ok() {
+                ordered.insert(id.clone());
+            }
+            may_run |= !self.shared.observed.is_gone(id, task.revision);
+        }
+        may_run
     }
 
     /// Stops all agents and waits for them. Each agent has the stop timeout of its runtime.

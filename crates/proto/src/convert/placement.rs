@@ -303,6 +303,7 @@ pub fn cause(cause: Cause) -> &'static str {
         Cause::PortsTaken => {
             "something else listens on its ports, and its node has no others, or takes no agents"
         }
+        Cause::Shutdown => "the machine of its node shuts down",
         Cause::DrainOverdue => "its node is drained, and the deadline for that has passed",
     }
 }
@@ -351,7 +352,7 @@ fn about_home(state: &State, event: &fleet_core::Event) -> (&'static str, String
         }
         EventKind::HomeLost => {
             let node = event.node.map_or_else(String::new, |node| node_name(state, node));
-            ("HOME_LOST", format!("{node} no longer has its HOME, so it looks for a copy"))
+            ("HOME_LOST", format!("{node} lacks its HOME, so it looks for a copy"))
         }
         _ => ("HOME_ACCEPTED", "an operator lets it start with any copy of its HOME".into()),
     }

@@ -33,6 +33,49 @@ impl ::prost::Name for TakeOfficeResponse {
         "/fleet.internal.host.v1.TakeOfficeResponse".into()
     }
 }
+/// Request for ShutdownService.ShutDown.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ShutDownRequest {
+    /// Epoch of the calling node.
+    #[prost(uint64, tag = "1")]
+    pub epoch: u64,
+    /// Time since the last agent of the node ended, in milliseconds. Absent while agents stop.
+    #[prost(uint64, optional, tag = "2")]
+    pub stopped_ms: ::core::option::Option<u64>,
+    /// True once the node needs its lease no longer.
+    #[prost(bool, tag = "3")]
+    pub is_finished: bool,
+}
+impl ::prost::Name for ShutDownRequest {
+    const NAME: &'static str = "ShutDownRequest";
+    const PACKAGE: &'static str = "fleet.internal.host.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.host.v1.ShutDownRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.host.v1.ShutDownRequest".into()
+    }
+}
+/// Response of ShutdownService.ShutDown.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ShutDownResponse {
+    /// Number of HOMEs whose last changes other nodes have yet to fetch. 0 without `stopped_ms`.
+    #[prost(uint32, tag = "1")]
+    pub homes_awaited: u32,
+    /// Number of nodes that shut down and still need their leases.
+    #[prost(uint32, tag = "2")]
+    pub nodes_awaited: u32,
+}
+impl ::prost::Name for ShutDownResponse {
+    const NAME: &'static str = "ShutDownResponse";
+    const PACKAGE: &'static str = "fleet.internal.host.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.host.v1.ShutDownResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.host.v1.ShutDownResponse".into()
+    }
+}
 /// Request for RouteService.FindAgent.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct FindAgentRequest {
@@ -762,6 +805,9 @@ pub struct SyncHomesRequest {
     /// Names whose files the host must erase.
     #[prost(message, repeated, tag = "21")]
     pub purges: ::prost::alloc::vec::Vec<Purge>,
+    /// `version` of the last report on earlier states that the caller has; 0 for none.
+    #[prost(uint64, tag = "50")]
+    pub histories_version: u64,
 }
 impl ::prost::Name for SyncHomesRequest {
     const NAME: &'static str = "SyncHomesRequest";
@@ -774,7 +820,7 @@ impl ::prost::Name for SyncHomesRequest {
     }
 }
 /// A copy that a host should keep.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct KeptCopy {
     /// Name of the agent.
     #[prost(message, optional, tag = "1")]
@@ -792,6 +838,9 @@ pub struct KeptCopy {
     /// HOME takes long.
     #[prost(bool, tag = "5")]
     pub is_urgent: bool,
+    /// Earlier states that the host lacks, and should fetch once it has the copy.
+    #[prost(message, repeated, tag = "50")]
+    pub lacking: ::prost::alloc::vec::Vec<EarlierStates>,
 }
 impl ::prost::Name for KeptCopy {
     const NAME: &'static str = "KeptCopy";
@@ -815,6 +864,9 @@ pub struct SyncHomesResponse {
     /// The purges of the request that the host has completed.
     #[prost(message, repeated, tag = "21")]
     pub purged: ::prost::alloc::vec::Vec<Purge>,
+    /// The earlier states on the node. Absent if the caller knows them.
+    #[prost(message, optional, tag = "50")]
+    pub histories: ::core::option::Option<Histories>,
 }
 impl ::prost::Name for SyncHomesResponse {
     const NAME: &'static str = "SyncHomesResponse";
@@ -824,6 +876,66 @@ impl ::prost::Name for SyncHomesResponse {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "/fleet.internal.host.v1.SyncHomesResponse".into()
+    }
+}
+/// Earlier states of a HOME on another node.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct EarlierStates {
+    /// The node.
+    #[prost(message, optional, tag = "1")]
+    pub source: ::core::option::Option<HomeSource>,
+    /// The states.
+    #[prost(message, repeated, tag = "2")]
+    pub points: ::prost::alloc::vec::Vec<Point>,
+}
+impl ::prost::Name for EarlierStates {
+    const NAME: &'static str = "EarlierStates";
+    const PACKAGE: &'static str = "fleet.internal.host.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.host.v1.EarlierStates".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.host.v1.EarlierStates".into()
+    }
+}
+/// All earlier states of HOMEs on a node.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Histories {
+    /// Number that changes whenever the states change. Never 0.
+    #[prost(uint64, tag = "1")]
+    pub version: u64,
+    /// The states, by the names of their agents.
+    #[prost(message, repeated, tag = "2")]
+    pub agents: ::prost::alloc::vec::Vec<History>,
+}
+impl ::prost::Name for Histories {
+    const NAME: &'static str = "Histories";
+    const PACKAGE: &'static str = "fleet.internal.host.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.host.v1.Histories".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.host.v1.Histories".into()
+    }
+}
+/// The earlier states of one HOME on a node.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct History {
+    /// Name of the agent.
+    #[prost(message, optional, tag = "1")]
+    pub agent: ::core::option::Option<AgentKey>,
+    /// The states, without the HOME and the copy.
+    #[prost(message, repeated, tag = "2")]
+    pub points: ::prost::alloc::vec::Vec<Point>,
+}
+impl ::prost::Name for History {
+    const NAME: &'static str = "History";
+    const PACKAGE: &'static str = "fleet.internal.host.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.host.v1.History".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.host.v1.History".into()
     }
 }
 /// An order to erase the HOME, the copy and the earlier states of a name.
@@ -2489,6 +2601,315 @@ pub mod registration_service_server {
     /// Generated gRPC service name
     pub const SERVICE_NAME: &str = "fleet.internal.host.v1.RegistrationService";
     impl<T> tonic::server::NamedService for RegistrationServiceServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
+    }
+}
+/// Generated client implementations.
+pub mod shutdown_service_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// Runs on every voter, on the listener of the public API; only nodes may call it.
+    #[derive(Debug, Clone)]
+    pub struct ShutdownServiceClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl ShutdownServiceClient<tonic::transport::Channel> {
+        /// Attempt to create a new client by connecting to a given endpoint.
+        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
+        where
+            D: TryInto<tonic::transport::Endpoint>,
+            D::Error: Into<StdError>,
+        {
+            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
+            Ok(Self::new(conn))
+        }
+    }
+    impl<T> ShutdownServiceClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> ShutdownServiceClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            ShutdownServiceClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// Tells the leader that the caller's machine shuts down, so that the leader moves its agents.
+        ///
+        /// The caller repeats the call until it need not wait any longer. Only the leader answers.
+        pub async fn shut_down(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ShutDownRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ShutDownResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.internal.host.v1.ShutdownService/ShutDown",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("fleet.internal.host.v1.ShutdownService", "ShutDown"),
+                );
+            self.inner.unary(req, path, codec).await
+        }
+    }
+}
+/// Generated server implementations.
+pub mod shutdown_service_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with ShutdownServiceServer.
+    #[async_trait]
+    pub trait ShutdownService: std::marker::Send + std::marker::Sync + 'static {
+        /// Tells the leader that the caller's machine shuts down, so that the leader moves its agents.
+        ///
+        /// The caller repeats the call until it need not wait any longer. Only the leader answers.
+        async fn shut_down(
+            &self,
+            request: tonic::Request<super::ShutDownRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ShutDownResponse>,
+            tonic::Status,
+        >;
+    }
+    /// Runs on every voter, on the listener of the public API; only nodes may call it.
+    #[derive(Debug)]
+    pub struct ShutdownServiceServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> ShutdownServiceServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>> for ShutdownServiceServer<T>
+    where
+        T: ShutdownService,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/fleet.internal.host.v1.ShutdownService/ShutDown" => {
+                    #[allow(non_camel_case_types)]
+                    struct ShutDownSvc<T: ShutdownService>(pub Arc<T>);
+                    impl<
+                        T: ShutdownService,
+                    > tonic::server::UnaryService<super::ShutDownRequest>
+                    for ShutDownSvc<T> {
+                        type Response = super::ShutDownResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ShutDownRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as ShutdownService>::shut_down(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ShutDownSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
+            }
+        }
+    }
+    impl<T> Clone for ShutdownServiceServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "fleet.internal.host.v1.ShutdownService";
+    impl<T> tonic::server::NamedService for ShutdownServiceServer<T> {
         const NAME: &'static str = SERVICE_NAME;
     }
 }

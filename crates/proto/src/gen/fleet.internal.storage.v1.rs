@@ -521,6 +521,9 @@ pub struct NodeRecord {
     /// True if the leader may give the node a vote by itself.
     #[prost(bool, tag = "15")]
     pub may_vote: bool,
+    /// True from the beginning of an orderly shutdown until the node registers again.
+    #[prost(bool, tag = "50")]
+    pub is_shut_down: bool,
 }
 impl ::prost::Name for NodeRecord {
     const NAME: &'static str = "NodeRecord";
@@ -1300,7 +1303,7 @@ pub mod event_record {
         /// The agent was asked to leave its node.
         ///
         /// The value is the reason: 1 operator, 2 drain, 3 rebalance, 4 node unfit for strict agents, 5
-        /// ports taken by another program, 6 drain past its deadline.
+        /// ports taken by another program, 6 drain past its deadline, 7 shutdown of the machine.
         #[prost(uint32, tag = "12")]
         AgentEvicted(u32),
         /// The agent stays on its node after all.
@@ -1671,7 +1674,7 @@ pub struct Command {
     /// The change to apply.
     #[prost(
         oneof = "command::Operation",
-        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 49"
+        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 50, 49"
     )]
     pub operation: ::core::option::Option<command::Operation>,
 }
@@ -1797,6 +1800,9 @@ pub mod command {
         /// Deletes an agent, and orders all nodes to erase its files.
         #[prost(message, tag = "48")]
         PurgeHome(super::AgentRef),
+        /// Closes a node whose machine shuts down.
+        #[prost(message, tag = "50")]
+        ShutDownNode(super::ShutDownNode),
         /// Records that a node has erased the files of purged agents.
         #[prost(message, tag = "49")]
         ConfirmPurged(super::ConfirmPurged),
@@ -2860,6 +2866,29 @@ impl ::prost::Name for LostHome {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "/fleet.internal.storage.v1.LostHome".into()
+    }
+}
+/// Closes a node whose machine shuts down.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ShutDownNode {
+    /// Number of the node.
+    #[prost(uint64, tag = "1")]
+    pub node: u64,
+    /// Epoch of the node.
+    #[prost(uint64, tag = "2")]
+    pub epoch: u64,
+    /// Agents that move to other nodes.
+    #[prost(message, repeated, tag = "3")]
+    pub agents: ::prost::alloc::vec::Vec<Eviction>,
+}
+impl ::prost::Name for ShutDownNode {
+    const NAME: &'static str = "ShutDownNode";
+    const PACKAGE: &'static str = "fleet.internal.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.storage.v1.ShutDownNode".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.storage.v1.ShutDownNode".into()
     }
 }
 /// Records that a node has erased the files of purged agents.

@@ -7084,7 +7084,8 @@ pub struct Drain {
     /// Number of these agents that are leaving now.
     #[prost(uint32, tag = "4")]
     pub agents_leaving: u32,
-    /// Number of agents that have left the node, while their new nodes still fetch the HOMEs from it.
+    /// Number of HOMEs that other nodes still fetch from the node: those of agents that have left, and
+    /// those whose earlier states move to a new keeper.
     ///
     /// The drain is complete when this number and `agents_left` are 0.
     #[prost(uint32, tag = "5")]
@@ -7338,6 +7339,14 @@ pub struct RemoveNodeResponse {
     /// Number of all such agents.
     #[prost(uint64, tag = "2")]
     pub home_count: u64,
+    /// Resource names of the agents with earlier states of their HOMEs that no other node has. At
+    /// most 1,000. A drain before the removal moves these states to other nodes.
+    #[prost(string, repeated, tag = "3")]
+    pub earlier_states: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Number of all such agents. Absent if the node has not reported its earlier states to the
+    /// present leader, and when the request is repeated.
+    #[prost(uint64, optional, tag = "4")]
+    pub earlier_state_count: ::core::option::Option<u64>,
 }
 impl ::prost::Name for RemoveNodeResponse {
     const NAME: &'static str = "RemoveNodeResponse";

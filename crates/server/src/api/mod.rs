@@ -25,6 +25,7 @@ mod paging;
 mod problems;
 mod remedies;
 mod secret;
+pub(crate) mod shutdown;
 mod token;
 
 use std::sync::{
@@ -35,7 +36,7 @@ use std::sync::{
 use fleet_client::Identity;
 use fleet_core::{Operation, Outcome, Request as Idempotency, State};
 use fleet_host::runtimes::Runtimes;
-use fleet_proto::{resource, v1};
+use fleet_proto::{host::shutdown_service_server::ShutdownServiceServer, resource, v1};
 use fleet_raft::{Node, ReadError};
 use fleet_types::limits;
 use prost::Name;
@@ -63,6 +64,8 @@ pub struct Api {
     pub observed: Arc<Observed>,
     /// The HOMEs and copies that the hosts have.
     pub copies: Arc<Copies>,
+    /// The nodes whose orderly shutdown is complete.
+    pub finished_nodes: shutdown::FinishedNodes,
     /// The runtime definitions, for the sizes of port blocks and for reserved settings.
     pub runtimes: Runtimes,
     /// The certificate authority, which signs the certificates of joining nodes.
@@ -159,6 +162,7 @@ pub fn add_services(routes: &mut RoutesBuilder, api: &Arc<Api>) {
             );
         )+};
     }
+    routes.add_service(ShutdownServiceServer::from_arc(api.clone()));
     // Anybody may call this service, so its messages must be small.
     add!(64 << 10; join_service_server::JoinServiceServer);
     // Accept large calls here, so that a call for too many agents is refused with the number of

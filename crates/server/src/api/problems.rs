@@ -256,7 +256,8 @@ fn fenced(state: &State, node: &Node, name: &str) -> Problem {
             "start its machine and daemon; or cut its power, then `fleet-cluster node confirm-dead` the node",
         ),
     };
-    problem("NODE_FENCED", format!("{name} is out of reach and was fenced; {what}"), action)
+    let why = if node.is_shut_down { "was shut down" } else { "is out of reach" };
+    problem("NODE_FENCED", format!("{name} {why} and was fenced; {what}"), action)
 }
 
 /// Describes an agent that reports another live copy of its session, and where the two copies may

@@ -8,7 +8,7 @@
 //! 4. Bind the listeners.
 //! 5. Register with the leader, and renew the lease.
 //! 6. Wait for a signal, a failure or a change of the node's role.
-//! 7. Hand leadership over, and stop the agents if the configuration says so.
+//! 7. Hand the agents over if they must stop (`shutdown.rs`), and then leadership.
 //!
 //! # Long-running tasks
 //!
@@ -25,6 +25,7 @@ mod listeners;
 mod reflection;
 pub mod restore;
 pub mod setup;
+mod shutdown;
 mod voter;
 
 use std::{net::IpAddr, path::Path, sync::Arc, time::Duration};
@@ -388,8 +389,8 @@ impl Daemon {
         }
     }
 
-    /// Hands leadership over and stops the agents, if the configuration says so. The lease is
-    /// renewed until this function drops `epoch`.
+    /// Hands the agents over if they must stop, and then leadership. The lease is renewed until this
+    /// function drops `epoch`.
     async fn end(
         &self,
         voter: Option<&VoterServices>,
@@ -398,15 +399,22 @@ impl Daemon {
         epoch: watch::Sender<Epoch>,
     ) {
         tracing::info!(?ended, "stopping the daemon");
+        let on_shutdown = match self.config.on_shutdown {
+            OnShutdown::Keep if ended == Ended::Stopped && system_stops() => OnShutdown::Stop,
+            configured => configured,
+        };
+        if ended == Ended::Stopped && on_shutdown == OnShutdown::Stop {
+            shutdown::hand_over(&self.identity, host, voter.is_some()).await;
+        }
         if let Some(voter) = voter {
             voter.raft.transfer_leadership(HANDOVER_TIMEOUT).await;
         }
-        match self.config.on_shutdown {
+        match on_shutdown {
             // The next start ends the agents, because the node has forgotten their assignments.
             _ if ended == Ended::Recovered => {}
             _ if ended == Ended::RoleChanged => tracing::info!("the agents keep running"),
-            OnShutdown::Keep if !system_stops() => tracing::info!("the agents keep running"),
-            OnShutdown::Keep | OnShutdown::Stop => host.stop_all().await,
+            OnShutdown::Keep => tracing::info!("the agents keep running"),
+            OnShutdown::Stop => host.stop_all().await,
             OnShutdown::Kill => {
                 epoch.send_replace(Epoch(0));
                 host.kill_all().await;

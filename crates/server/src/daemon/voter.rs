@@ -13,7 +13,7 @@ use fleet_raft::{LogLimits, Node, RaftConfig};
 
 use super::Daemon;
 use crate::{
-    api::Api,
+    api::{Api, shutdown::FinishedNodes},
     leader::{Copies, Leader, Observed},
     lease::table::Leases,
     proposer::Proposer,
@@ -76,6 +76,7 @@ impl Daemon {
             secrets,
             identity: self.identity.clone(),
             unreached: self.unreached.subscribe(),
+            finished_nodes: FinishedNodes::default(),
             settled: AtomicU64::new(0),
         });
         Ok(VoterServices { raft, proposer, api })

@@ -137,6 +137,7 @@ const METHODS: &[Method<'static>] = &[
     row("/fleet.internal.host.v1.RegistrationService/TakeOffice", Nodes, CalledNode),
     row("/fleet.internal.host.v1.RegistrationService/Meet", NodesEvenIfRemoved, CalledNode),
     row("/fleet.internal.host.v1.RouteService/FindAgent", Nodes, CalledNode),
+    row("/fleet.internal.host.v1.ShutdownService/ShutDown", Nodes, CalledNode),
     row("/fleet.internal.lease.v1.LeaseService/Renew", Nodes, CalledNode),
     row("/fleet.internal.raft.v1.RaftService/AppendEntries", Nodes, CalledNode),
     row("/fleet.internal.raft.v1.RaftService/RequestVote", Nodes, CalledNode),

@@ -121,6 +121,7 @@ fn put_operation(operation: &core::Operation) -> wire::command::Operation {
             awaited: put_awaited(&o.homes),
             left_ms: o.left.0,
         }),
+        Op::ShutDownNode(o) => Wire::ShutDownNode(homes::put_shutdown(o)),
         Op::PurgeHome(o) => Wire::PurgeHome(put_agent_ref(&o.agent)),
         Op::ConfirmPurged(o) => Wire::ConfirmPurged(homes::put_purged(o)),
         Op::ReportHomesLost(o) => Wire::ReportHomesLost(homes::put_lost(o)),
@@ -281,24 +282,31 @@ fn get_report_parked(o: wire::ReportParked) -> Result<core::ReportParked> {
     Ok(core::ReportParked { node: NodeId(o.node), epoch: Epoch(o.epoch), agents })
 }
 
-fn put_evict_agents(o: &core::EvictAgents) -> wire::EvictAgents {
-    let eviction = |e: &core::Eviction| wire::Eviction {
+pub(super) fn put_eviction(e: &core::Eviction) -> wire::Eviction {
+    wire::Eviction {
         agent: Some(put_agent_ref(&e.agent)),
         generation: e.generation.0,
         to: e.to.map_or(0, |node| node.0),
-    };
-    wire::EvictAgents { agents: o.agents.iter().map(eviction).collect(), cause: put_cause(o.cause) }
+    }
+}
+
+pub(super) fn get_eviction(e: wire::Eviction) -> Result<core::Eviction> {
+    Ok(core::Eviction {
+        agent: get_agent_ref(need("agent", e.agent)?)?,
+        generation: Generation(e.generation),
+        to: some_node(e.to),
+    })
+}
+
+fn put_evict_agents(o: &core::EvictAgents) -> wire::EvictAgents {
+    wire::EvictAgents {
+        agents: o.agents.iter().map(put_eviction).collect(),
+        cause: put_cause(o.cause),
+    }
 }
 
 fn get_evict_agents(o: wire::EvictAgents) -> Result<core::EvictAgents> {
-    let eviction = |e: wire::Eviction| {
-        Ok(core::Eviction {
-            agent: get_agent_ref(need("agent", e.agent)?)?,
-            generation: Generation(e.generation),
-            to: some_node(e.to),
-        })
-    };
-    let agents = o.agents.into_iter().map(eviction).collect::<Result<_>>()?;
+    let agents = o.agents.into_iter().map(get_eviction).collect::<Result<_>>()?;
     Ok(core::EvictAgents { agents, cause: get_cause(o.cause)? })
 }
 
@@ -621,6 +629,7 @@ fn get_operation(operation: wire::command::Operation) -> Result<core::Operation>
             epoch: Epoch(o.epoch),
             line: o.line,
         }),
+        Wire::ShutDownNode(o) => Op::ShutDownNode(homes::get_shutdown(o)?),
         Wire::PurgeHome(o) => Op::PurgeHome(core::PurgeHome { agent: get_agent_ref(o)? }),
         Wire::ConfirmPurged(o) => Op::ConfirmPurged(homes::get_purged(o)?),
         Wire::ReportHomesLost(o) => Op::ReportHomesLost(homes::get_lost(o)?),

@@ -1,11 +1,11 @@
-//! Conversions of the commands and records about lost and purged HOMEs.
+//! Conversions of the commands and records about HOMEs that are lost, purged or handed over.
 
-use fleet_core as core;
+use fleet_core::{self as core, commands::ShutDownNode};
 use fleet_types::{AgentId, Epoch, Generation, NodeId, Revision, Timestamp};
 
 use super::{
     Result,
-    commands::{get_agent_ref, put_agent_ref},
+    commands::{get_agent_ref, get_eviction, put_agent_ref, put_eviction},
     need, parse,
 };
 use crate::storage as wire;
@@ -73,4 +73,14 @@ pub(super) fn put_predecessor(last: core::model::Predecessor) -> wire::Predecess
 
 pub(super) fn get_predecessor(last: wire::Predecessor) -> core::model::Predecessor {
     core::model::Predecessor { uid: last.uid, generation: Generation(last.generation) }
+}
+
+pub(super) fn put_shutdown(shutdown: &ShutDownNode) -> wire::ShutDownNode {
+    let agents = shutdown.agents.iter().map(put_eviction).collect();
+    wire::ShutDownNode { node: shutdown.node.0, epoch: shutdown.epoch.0, agents }
+}
+
+pub(super) fn get_shutdown(shutdown: wire::ShutDownNode) -> Result<ShutDownNode> {
+    let agents = shutdown.agents.into_iter().map(get_eviction).collect::<Result<_>>()?;
+    Ok(ShutDownNode { node: NodeId(shutdown.node), epoch: Epoch(shutdown.epoch), agents })
 }

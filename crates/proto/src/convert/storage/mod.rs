@@ -103,7 +103,7 @@ coded!(put_home_mode, get_home_mode, core::HomeMode, "mode of HOME",
 coded!(put_cause, get_cause, core::Cause, "cause",
     1 => core::Cause::Operator, 2 => core::Cause::Drain, 3 => core::Cause::Rebalance,
     4 => core::Cause::UnfitNode, 5 => core::Cause::PortsTaken,
-    6 => core::Cause::DrainOverdue);
+    6 => core::Cause::DrainOverdue, 7 => core::Cause::Shutdown);
 coded!(put_role_cause, get_role_cause, core::RoleCause, "role cause",
     1 => core::RoleCause::Operator, 2 => core::RoleCause::VoterGone, 3 => core::RoleCause::Gone,
     4 => core::RoleCause::TooFew, 5 => core::RoleCause::TooMany, 6 => core::RoleCause::Spread);

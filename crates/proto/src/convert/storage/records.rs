@@ -314,6 +314,7 @@ fn put_node(n: &core::Node) -> wire::NodeRecord {
         }),
         drain: n.drain.map(put_drain),
         may_vote: n.may_vote,
+        is_shut_down: n.is_shut_down,
         joined_ms: n.joined.0,
         revision: n.revision.0,
     }
@@ -338,6 +339,7 @@ fn get_node(n: wire::NodeRecord) -> Result<core::Node> {
         }),
         drain: n.drain.map(get_drain),
         may_vote: n.may_vote,
+        is_shut_down: n.is_shut_down,
         joined: Timestamp(n.joined_ms),
         revision: Revision(n.revision),
     })

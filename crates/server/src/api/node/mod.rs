@@ -61,7 +61,9 @@ impl Api {
         let votes = self.raft.status().voters.contains(&id);
         let mut shown = convert::node(state, node, self.leases.age_ms(id), votes);
         if let Some(drain) = &mut shown.drain {
-            drain.homes_left = convert::count(self.copies.count_fetching(state, id));
+            drain.homes_left = convert::count(
+                self.copies.count_fetching(state, id) + self.copies.count_following(state, id),
+            );
         }
         Some(shown)
     }
@@ -229,14 +231,24 @@ impl NodeService for Api {
             return Ok(Response::new(RemoveNodeResponse::default()));
         }
         let node = self.node_id("name", &request.name).await?;
-        let homes = self.read(|state| homes_only_on(state, node)).await?;
+        let lost =
+            |state: &State| (homes_only_on(state, node), self.copies.states_only_on(state, node));
+        let (homes, states) = self.read(lost).await?;
+        let earlier_state_count = states.as_ref().map(|states| states.len() as u64);
+        let states = states.iter().flatten().take(HOMES_NAMED_MAX);
+        let earlier_states = states.map(resource::agent).collect();
         let home_count = homes.len() as u64;
         let homes = homes.iter().take(HOMES_NAMED_MAX).map(resource::agent).collect();
         if !request.validate_only {
             let operation = Operation::RemoveNode(RemoveNode { node });
             self.change(&request.request_id, &request, operation).await?;
         }
-        Ok(Response::new(RemoveNodeResponse { homes, home_count }))
+        Ok(Response::new(RemoveNodeResponse {
+            homes,
+            home_count,
+            earlier_states,
+            earlier_state_count,
+        }))
     }
 
     async fn plan_node_loss(

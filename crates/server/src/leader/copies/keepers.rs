@@ -37,6 +37,7 @@ pub(super) fn source(state: &State, agent: &Agent) -> Option<NodeId> {
 struct Choice<'a> {
     state: &'a State,
     secret: &'a [u8],
+    known: &'a Inner,
     orders: BTreeMap<NodeId, Vec<KeptCopy>>,
 }
 
@@ -48,6 +49,7 @@ impl Choice<'_> {
             source: home_source(self.state, self.secret, agent, source, keeper),
             runtime: agent.spec.runtime.to_string(),
             is_urgent: false,
+            lacking: self.known.lacking(self.state, self.secret, agent, keeper),
         };
         self.orders.entry(keeper).or_default().push(copy);
     }
@@ -76,7 +78,7 @@ impl Choice<'_> {
 }
 
 /// Returns whether the disk with a node's HOMEs is nearly full.
-fn is_full(node: &Node) -> bool {
+pub(super) fn is_full(node: &Node) -> bool {
     node.report.iter().flat_map(|report| &report.degraded).any(|why| why == LOW_DISK)
 }
 
@@ -142,6 +144,7 @@ impl Inner {
     /// that make copies for planned moves.
     pub(super) fn choose(&mut self, state: &State, secret: &[u8]) -> BTreeSet<NodeId> {
         self.wishes.retain(|_, (_, last)| last.elapsed() < WISH_MAX);
+        self.histories.retain(|node, _| state.nodes().contains_key(node));
         let is_heard = |node: &Node| {
             self.hosts.contains_key(&node.id)
                 || self.awaited.get(&node.id).is_some_and(|it| it.elapsed() >= REPORT_MAX)
@@ -155,7 +158,7 @@ impl Inner {
             }
             return BTreeSet::new();
         }
-        let mut choice = Choice { state, secret, orders: BTreeMap::new() };
+        let mut choice = Choice { state, secret, known: self, orders: BTreeMap::new() };
         let mut missing: BTreeMap<NodeId, Vec<&Agent>> = BTreeMap::new();
         let mut kept: BTreeMap<AgentId, NodeId> = BTreeMap::new();
         let known = self.all_keepers();
@@ -197,7 +200,11 @@ impl Inner {
                 choice.order(*to, agent, source);
             }
             let copies = choice.orders.entry(*to).or_default().iter_mut();
-            copies.filter(|copy| copy.agent == key).for_each(|copy| copy.is_urgent = true);
+            for copy in copies.filter(|copy| copy.agent == key) {
+                // The move waits for the copy alone.
+                copy.lacking.clear();
+                copy.is_urgent = true;
+            }
         }
         let nodes: BTreeSet<NodeId> =
             self.orders.keys().chain(choice.orders.keys()).copied().collect();

@@ -7,8 +7,11 @@
 //! All of this is in memory only. A new leader asks the hosts what they have, so that no log entry
 //! is needed while copies are updated.
 //!
-//! This file stores the reports of the hosts. `keepers.rs` chooses the nodes that keep copies.
+//! This file stores the reports of the hosts. `keepers.rs` chooses the nodes that keep copies,
+//! `histories.rs` lets earlier states follow them, and `handover.rs` tells whether a node may go.
 
+mod handover;
+mod histories;
 mod keepers;
 
 use std::{
@@ -31,7 +34,10 @@ use fleet_types::{AgentId, Generation, NodeId, Owner, Timestamp};
 use tokio::sync::{Notify, watch};
 
 pub(crate) use self::keepers::home_source;
-use self::keepers::{is_up, source};
+use self::{
+    histories::NodeHistories,
+    keepers::{is_up, source},
+};
 use super::Leader;
 
 /// Pause between two looks for agents without a copy.
@@ -99,6 +105,7 @@ struct Reported {
 #[derive(Default)]
 struct Inner {
     hosts: BTreeMap<NodeId, Reported>,
+    histories: BTreeMap<NodeId, NodeHistories>,
     /// Hosts that have not reported, with the time of the first look.
     awaited: BTreeMap<NodeId, Instant>,
     /// Copies that each node is to keep.
@@ -124,6 +131,13 @@ impl Default for Copies {
 }
 
 impl Inner {
+    /// Lets the leader call a host at once, if the leader has a session with the host.
+    fn call(&self, node: NodeId) {
+        if let Some(call) = self.calls.get(&node) {
+            call.notify_one();
+        }
+    }
+
     /// Returns the reports on an agent's files, with their present ages.
     fn of(&self, agent: &AgentId, uid: u32) -> Vec<Found> {
         self.of_name(agent).filter(|found| found.report.uid == uid).collect()
@@ -284,11 +298,7 @@ impl Copies {
             (waits && !inner.has_arrived(agent)).then_some(placement.node)
         });
         // Ask the new nodes for new reports, because somebody waits for them.
-        let fetching = fetching.inspect(|node| {
-            if let Some(call) = inner.calls.get(node) {
-                call.notify_one();
-            }
-        });
+        let fetching = fetching.inspect(|node| inner.call(*node));
         fetching.count()
     }
 

@@ -148,7 +148,7 @@ impl Session {
                 let lost = LostHome { agent: agent.id.clone(), generation, left };
                 (is_news && agent.uid == home.uid).then_some(lost)
             });
-            news.collect()
+            news.chain(self.leader.copies.stranded(state, self.node)).collect()
         });
         for agents in news.chunks(limits::EVICTIONS_MAX) {
             let report =

@@ -195,6 +195,7 @@ impl Session {
             copies: orders,
             superseded,
             purges,
+            histories_version: copies.histories_version(self.node),
         };
         let response = match client.sync_homes(request).await {
             Ok(response) => response.into_inner(),
@@ -202,6 +203,9 @@ impl Session {
             Err(status) if status.code() == Code::Unimplemented => SyncHomesResponse::default(),
             Err(status) => return Err(status),
         };
+        if let Some(histories) = response.histories {
+            copies.report_histories(self.node, histories);
+        }
         self.leader.copies.report(self.node, response.homes);
         self.report_homes_lost(&response.missing).await;
         self.confirm_purged(&response.purged).await;

@@ -83,6 +83,12 @@ pub fn find<'a>(
             bail!("{typed} is the HOME that the agent has now; choose another state")
         }
         [state] => Ok(state),
+        // An earlier state that has followed the copy is the same on both nodes.
+        [state, others @ ..]
+            if state.time.is_some() && others.iter().all(|other| other.time == state.time) =>
+        {
+            Ok(state)
+        }
         [] => {
             let at = node.map(|node| format!(" on node {node}")).unwrap_or_default();
             let silent = silent(&all.silent_nodes).map(|it| format!(" ({it})")).unwrap_or_default();

@@ -3,11 +3,16 @@
 //! The agents record when they execute. The records show whether two copies of an agent ever
 //! executed at the same time. A seed determines the faults and their times, but not how the machine
 //! reacts to them.
+//!
+//! With `--homes`, the faults aim at the agents' files instead; see `homes.rs`.
 #![allow(
     clippy::print_stderr,
     clippy::print_stdout,
     reason = "the verdict goes to standard output"
 )]
+
+mod homes;
+mod losses;
 
 use std::{
     collections::BTreeMap,
@@ -17,7 +22,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use clap::{Parser, ValueEnum};
 use cluster_tests::{Cluster, oracle, until};
 use nix::{
@@ -44,6 +49,12 @@ struct Args {
     /// Duration of the faults, in minutes
     #[arg(long, default_value_t = 10)]
     minutes: u64,
+    /// Number of faults, in place of a duration
+    #[arg(long, conflicts_with = "minutes")]
+    faults: Option<u32>,
+    /// Cut the power, empty disks and create agents again, and check the HOME at every start
+    #[arg(long)]
+    homes: bool,
     /// Seed that determines the faults and their times [default: random]
     #[arg(long)]
     seed: Option<u64>,
@@ -91,6 +102,14 @@ enum Fault {
     Silence,
     Starve,
     SetClock,
+    /// The host loses everything that it has not written to its disks.
+    CutPower,
+    /// Like `CutPower`, on all hosts at once.
+    CutAllPower,
+    /// Like `CutPower`, and the host returns with a new disk for HOMEs.
+    EmptyDisk,
+    /// The operator deletes an agent and creates it again.
+    CreateAgain,
 }
 
 const FAULTS: [Fault; 11] = [
@@ -147,9 +166,21 @@ fn begin(cluster: &mut Cluster, fault: Fault, host: u32, other: u32) -> Result<V
         Fault::Part => cluster.part(host, other),
         Fault::Silence => cluster.silence(host, other),
         Fault::SetClock => set_clock(SET)?,
+        Fault::CutPower => cluster.cut_power(&[host]),
+        Fault::CutAllPower => cluster.cut_power(&Vec::from_iter(1..=HOSTS)),
+        Fault::EmptyDisk => {
+            cluster.cut_power(&[host]);
+            cluster.replace_disk(host, "fleets");
+        }
+        Fault::CreateAgain => homes::ask_to_create_again(),
         Fault::Starve => return (0..40).map(|_| spinner()).collect(),
     }
     Ok(Vec::new())
+}
+
+fn power_on(cluster: &mut Cluster, host: u32) {
+    cluster.mend(host);
+    cluster.start(host);
 }
 
 fn end(cluster: &mut Cluster, mut going: Going) -> Result<()> {
@@ -162,15 +193,13 @@ fn end(cluster: &mut Cluster, mut going: Going) -> Result<()> {
             cluster.signal(host, "CONT");
             cluster.signal_guards(host, "CONT");
         }
-        Fault::PowerOff => {
-            cluster.mend(host);
-            cluster.start(host);
-        }
+        Fault::PowerOff | Fault::CutPower | Fault::EmptyDisk => power_on(cluster, host),
+        Fault::CutAllPower => (1..=HOSTS).for_each(|host| power_on(cluster, host)),
         Fault::Cut => cluster.mend(host),
         Fault::Part => cluster.unpart(host, other),
         Fault::Silence => cluster.unsilence(host, other),
         Fault::SetClock => set_clock(-SET)?,
-        Fault::KillGuard | Fault::ReplaceGuard | Fault::Starve => {}
+        Fault::KillGuard | Fault::ReplaceGuard | Fault::Starve | Fault::CreateAgain => {}
     }
     for spinner in &mut going.spinners {
         spinner.kill()?;
@@ -179,33 +208,54 @@ fn end(cluster: &mut Cluster, mut going: Going) -> Result<()> {
     Ok(())
 }
 
-/// Begins and ends random faults until `end_of_faults`. Returns how often each fault occurred.
+/// Returns whether a fault may begin on `host` beside the active faults.
+///
+/// At most two faults are active, and at most one per host. The wall clock is never set twice,
+/// because all hosts share it.
+fn may_begin(fault: Fault, host: u32, going: &[Going]) -> bool {
+    let allows = |active: &Going| {
+        let is_twice = fault == Fault::SetClock && active.fault == fault;
+        let is_everywhere = [fault, active.fault].contains(&Fault::CutAllPower);
+        !is_twice && !is_everywhere && active.host != host && active.other != host
+    };
+    going.len() < 2 && going.iter().all(allows)
+}
+
+/// Begins and ends random `faults` for as long as `args` say. Returns how often each fault
+/// occurred.
 fn torment(
     cluster: &mut Cluster,
     rng: &mut ChaCha8Rng,
-    w: Duration,
-    end_of_faults: Instant,
+    faults: &[Fault],
+    args: &Args,
 ) -> Result<BTreeMap<Fault, u32>> {
     let (mut counts, mut going, started) = (BTreeMap::new(), Vec::<Going>::new(), Instant::now());
+    let (_, w) = args.profile.of_cluster();
+    let is_over = |counts: &BTreeMap<Fault, u32>| match args.faults {
+        Some(faults) => counts.values().sum::<u32>() >= faults,
+        None => started.elapsed() >= Duration::from_secs(60 * args.minutes),
+    };
     let mut next = started;
-    while Instant::now() < end_of_faults || !going.is_empty() {
+    let mut emptied = started;
+    while !is_over(&counts) || !going.is_empty() {
         thread::sleep(STEP);
         let now = Instant::now();
         while let Some(over) = going.iter().position(|going| going.until <= now) {
             end(cluster, going.swap_remove(over))?;
         }
-        if now < next || now >= end_of_faults {
+        if now < next || is_over(&counts) {
             continue;
         }
-        let fault = *FAULTS.choose(rng).expect("there are faults");
+        let fault = *faults.choose(rng).expect("there are faults");
         let (host, apart) = (rng.random_range(1..=HOSTS), rng.random_range(1..HOSTS));
         let other = (host + apart - 1) % HOSTS + 1;
         let lasts = w.mul_f64(rng.random_range(0.05..2.5));
-        next = now + w.mul_f64(rng.random_range(0.1..1.5));
-        let twice = fault == Fault::SetClock && going.iter().any(|g| g.fault == fault);
-        // At most two faults are active, and at most one per host. The wall clock is never set
-        // twice, because all hosts share it.
-        if !twice && going.len() < 2 && going.iter().all(|g| g.host != host && g.other != host) {
+        let is_early = fault == Fault::EmptyDisk && now < emptied + homes::EMPTYING_PAUSE;
+        if !is_early && may_begin(fault, host, &going) {
+            next = now + w.mul_f64(rng.random_range(0.1..1.5));
+            if fault == Fault::EmptyDisk {
+                emptied = now;
+            }
             eprintln!(
                 "{:7.2} s  {fault:?} on host {host} for {:.2} s",
                 started.elapsed().as_secs_f64(),
@@ -219,14 +269,22 @@ fn torment(
     Ok(counts)
 }
 
+fn print_counts(counts: &BTreeMap<Fault, u32>) {
+    println!("\n| fault | times |\n|---|---|");
+    counts.iter().for_each(|(fault, times)| println!("| {fault:?} | {times} |"));
+}
+
 fn main() -> Result<()> {
     let args = Args::parse();
     cluster_tests::use_binary(&std::env::current_exe()?.with_file_name("fleet-cluster"));
     let seed = args.seed.unwrap_or_else(rand::random);
     println!("seed {seed}");
     let mut rng = ChaCha8Rng::seed_from_u64(seed);
-    let mutant = args.mutant.map(|mutant| &*mutant.leak());
-    let (profile, w) = args.profile.of_cluster();
+    let mutant = args.mutant.clone().map(|mutant| &*mutant.leak());
+    if args.homes {
+        return homes::run(&args, &mut rng, mutant).with_context(|| format!("seed {seed}"));
+    }
+    let (profile, _) = args.profile.of_cluster();
     let mut cluster = Cluster::hosts(HOSTS).plant(mutant).form(HOSTS, profile);
     cluster.ok(&["fleet", "create", "f"]);
     let stamping = cluster.stamping();
@@ -237,8 +295,7 @@ fn main() -> Result<()> {
         cluster
             .ok(&create.into_iter().chain(stamping.each_ref().map(|s| &**s)).collect::<Vec<_>>());
     }
-    let end_of_faults = Instant::now() + Duration::from_secs(60 * args.minutes);
-    let counts = torment(&mut cluster, &mut rng, w, end_of_faults)?;
+    let counts = torment(&mut cluster, &mut rng, &FAULTS, &args)?;
     let stamps = cluster.stamps();
     let overlaps = oracle::overlaps(&oracle::runs(&stamps));
     ensure!(overlaps.is_empty(), "two copies at once: {}; seed {seed}", overlaps[0]);
@@ -259,8 +316,7 @@ fn main() -> Result<()> {
     let overlaps = oracle::overlaps(&runs);
     let homes = fs::read_to_string(stamps.with_extension("homes"))?;
     let broken = homes.matches(" broken ").count();
-    println!("\n| fault | times |\n|---|---|");
-    counts.iter().for_each(|(fault, times)| println!("| {fault:?} | {times} |"));
+    print_counts(&counts);
     println!(
         "\n{takeovers} placements elsewhere, {} processes, {} overlaps, {broken} broken HOMEs of {}",
         runs.len(),

@@ -1,0 +1,114 @@
+//! Disks of hosts that can hang, lose their power or be replaced.
+//!
+//! Each disk is a file system in an image. A power cut loses the page cache of that file system,
+//! which the death of all processes does not.
+
+use std::{fs, path::PathBuf, process::Command};
+
+use crate::{Cluster, sh, until};
+
+/// The directories of a host that lie on disks.
+const FOLDERS: [&str; 2] = ["data", "fleets"];
+
+/// A disk on which all writes hang, until this value is dropped.
+pub struct Frozen(PathBuf);
+
+impl Drop for Frozen {
+    fn drop(&mut self) {
+        sh(&format!("fsfreeze --unfreeze {}", self.0.display()));
+    }
+}
+
+/// The disk at one directory of a host.
+struct Disk {
+    folder: PathBuf,
+    image: PathBuf,
+    /// Name of the file system.
+    kind: &'static str,
+}
+
+impl Disk {
+    fn format(&self) {
+        let Self { image, kind, .. } = self;
+        let image = image.display();
+        sh(&format!("rm -f {image} && truncate -s 512M {image} && mkfs.{kind} -q {image}"));
+    }
+
+    fn mount(&self) {
+        sh(&format!("mount -o loop {} {}", self.image.display(), self.folder.display()));
+    }
+
+    fn unmount(&self) {
+        // Other hosts have the mount in their namespaces, and only its removed directory ends that.
+        let folder = self.folder.display();
+        sh(&format!("umount --lazy {folder} && rmdir {folder} && mkdir {folder}"));
+        until(30, "the release of a disk", || {
+            let devices = Command::new("losetup").arg("--associated").arg(&self.image).output();
+            devices.unwrap().stdout.is_empty().then_some(())
+        });
+    }
+}
+
+impl Cluster {
+    fn disk(&self, number: u32, folder: &str) -> Disk {
+        let folder = self.folder(number, folder);
+        let kind = if number.is_multiple_of(2) { "xfs" } else { "ext4" };
+        Disk { image: folder.with_extension("image"), folder, kind }
+    }
+
+    /// Mounts a separate disk at a directory of a host. Call this before the host starts.
+    ///
+    /// Hosts with even numbers get XFS, and the others ext4.
+    pub fn own_disk(&self, number: u32, folder: &str) {
+        let disk = self.disk(number, folder);
+        disk.format();
+        disk.mount();
+    }
+
+    /// Gives every host separate disks for its data and for its HOMEs. Call this before anything
+    /// starts.
+    #[must_use]
+    pub fn on_disks(self) -> Self {
+        for host in &self.hosts {
+            FOLDERS.iter().for_each(|folder| self.own_disk(host.number, folder));
+        }
+        self
+    }
+
+    /// Like [`Cluster::power_off`], but the hosts also lose all writes that are not on their disks
+    /// yet, and come back with a new boot id. This needs [`Cluster::on_disks`].
+    pub fn cut_power(&mut self, numbers: &[u32]) {
+        numbers.iter().for_each(|number| self.cut(*number));
+        let mut disks = Vec::new();
+        for number in numbers {
+            self.power_off(*number);
+            for disk in FOLDERS.map(|folder| self.disk(*number, folder)) {
+                // The call would otherwise shut down the file system of this machine.
+                sh(&format!("mountpoint -q {}", disk.folder.display()));
+                // Without `-f`, the file system writes nothing more. ext4 knows the call, too.
+                sh(&format!("xfs_io -x -c shutdown {}", disk.folder.display()));
+                disks.push(disk);
+            }
+            let boot_id = fs::read("/proc/sys/kernel/random/uuid").unwrap();
+            fs::write(self.folder(*number, "boot_id"), boot_id).unwrap();
+        }
+        for disk in disks {
+            disk.unmount();
+            disk.mount();
+        }
+    }
+
+    /// Replaces the separate disk at a directory by an empty one. The host must be off.
+    pub fn replace_disk(&self, number: u32, folder: &str) {
+        self.disk(number, folder).unmount();
+        self.own_disk(number, folder);
+    }
+
+    /// Blocks all writes to a directory's separate disk until the returned value is dropped.
+    #[must_use]
+    pub fn freeze_disk(&self, number: u32, folder: &str) -> Frozen {
+        let path = self.folder(number, folder);
+        sh(&format!("fsfreeze --freeze {}", path.display()));
+        Frozen(path)
+    }
+}

@@ -1,0 +1,87 @@
+//! Lists the earlier states on this node for the leader, and fetches those of other nodes.
+
+use std::{collections::BTreeMap, sync::Mutex};
+
+use fleet_home::HomeStore;
+use fleet_proto::{
+    convert::host::agent_key,
+    home::{KnownFiles, SyncStart, sync_request::Part},
+    host::{Histories, History, Point},
+};
+use fleet_types::AgentId;
+use tokio::runtime::Handle;
+use tokio_util::sync::CancellationToken;
+
+use crate::homes::{
+    copying::{CopyError, Remote},
+    table::NodeHomes,
+};
+
+/// The earlier states on this node.
+pub(crate) struct KnownHistories(Mutex<Known>);
+
+struct Known {
+    /// Number that changes with `states`. A restarted daemon begins at a random number, so that the
+    /// leader notices the difference.
+    version: u64,
+    /// The states of each agent, in the order of their names.
+    states: BTreeMap<AgentId, Vec<Point>>,
+}
+
+impl Default for KnownHistories {
+    fn default() -> Self {
+        let version = rand::random_range(1..u64::MAX / 2);
+        Self(Mutex::new(Known { version, states: BTreeMap::new() }))
+    }
+}
+
+impl KnownHistories {
+    /// Reads the earlier states of an agent again, if their names have changed. This blocks.
+    pub(super) fn reread(&self, agent: &AgentId, store: &HomeStore) {
+        let mut known = self.0.lock().expect("no holder panics");
+        let before = known.states.get(agent).into_iter().flatten().map(|point| &point.name);
+        if before.eq(&store.point_names()) {
+            return;
+        }
+        known.version += 1;
+        match store.made_points() {
+            points if points.is_empty() => known.states.remove(agent),
+            points => known.states.insert(agent.clone(), points),
+        };
+    }
+
+    /// Returns all earlier states, unless the leader knows them under the number `reported`.
+    pub(crate) fn report(&self, reported: u64) -> Option<Histories> {
+        let known = self.0.lock().expect("no holder panics");
+        let history = |(agent, points): (&AgentId, &Vec<Point>)| History {
+            agent: Some(agent_key(agent)),
+            points: points.clone(),
+        };
+        let agents = known.states.iter().map(history);
+        (known.version != reported)
+            .then(|| Histories { version: known.version, agents: agents.collect() })
+    }
+}
+
+impl NodeHomes {
+    /// Fetches the earlier state `point` of another node, unless this node has it. This blocks.
+    pub(super) fn fetch_point(
+        &self,
+        runtime: &Handle,
+        cancelled: &CancellationToken,
+        remote: &Remote<'_>,
+        point: &Point,
+    ) -> Result<(), CopyError> {
+        let Some(mut receiver) = self.of(remote.agent).receive_point(point)? else { return Ok(()) };
+        let start: SyncStart = remote.start(0, receiver.abilities());
+        let mut requests = vec![Part::Start(start)];
+        receiver.known(&mut |known: KnownFiles| {
+            requests.push(Part::Known(known));
+            Ok(())
+        })?;
+        self.sync(runtime, cancelled, remote, requests, |response| Ok(receiver.add(&response)?))?;
+        receiver.finish()?;
+        self.reread(remote.agent);
+        Ok(())
+    }
+}
