@@ -1,6 +1,11 @@
 //! Receives the changes of a copy.
 
-use std::{collections::HashSet, fs, io, path::Path, time::SystemTime};
+use std::{
+    collections::HashSet,
+    fs, io,
+    path::{Path, PathBuf},
+    time::SystemTime,
+};
 
 use fleet_proto::home::{KnownFile, KnownFiles, SyncEnd, SyncResponse};
 use fleet_types::Descent;
@@ -27,7 +32,8 @@ const NUMBERS_BYTES: usize = 32;
 /// Receives the changes that make a copy equal to its HOME.
 ///
 /// A complete copy changes only in [`Receiver::finish`]: a receiver that is dropped earlier changes
-/// nothing. The first copy is written at once, but has no label before it is complete.
+/// nothing. The first copy is written at once, but has no label before it is complete. The
+/// copy of an earlier agent of the name stays until then, because the present agent may need it.
 pub struct Receiver {
     store: HomeStore,
     uid: u32,
@@ -37,6 +43,10 @@ pub struct Receiver {
     basis: Option<Basis>,
     /// Writes the first copy. Other operations wait.
     first: Option<(Work, Writer)>,
+    /// Holds the copy of an earlier agent until the first message. Other operations wait.
+    inheriting: Option<Work>,
+    /// Directory of a first copy that replaces the copy of an earlier agent.
+    successor: Option<PathBuf>,
     /// Changes of the basis.
     pub(crate) journal: Option<Journal>,
     end: Option<SyncEnd>,
@@ -48,13 +58,29 @@ impl Receiver {
         store.complete_copy()?;
         let mut basis = store.basis(uid);
         let mut first = None;
+        let mut inheriting = None;
         if basis.is_none() {
             let work = Work::start(store)?;
             // Another operation may have made a copy meanwhile.
             basis = store.basis(uid);
-            first = if basis.is_none() { Some(create_copy(work, uid)?) } else { None };
+            match (&basis, store.copy_label()) {
+                (Some(_), _) => {}
+                (None, Some(_)) => inheriting = Some(work),
+                (None, None) => first = Some(create_copy(work, uid)?),
+            }
         }
-        Ok(Self { store: store.clone(), uid, began, basis, first, journal: None, end: None })
+        let store = store.clone();
+        Ok(Self {
+            store,
+            uid,
+            began,
+            basis,
+            first,
+            inheriting,
+            successor: None,
+            journal: None,
+            end: None,
+        })
     }
 
     /// Returns the `base` of the copy for `SyncStart`; 0 if there is none, so that the caller has
@@ -94,6 +120,12 @@ impl Receiver {
     pub fn add(&mut self, message: SyncResponse) -> Result<(), StoreError> {
         message.changes.iter().try_for_each(writer::check)?;
         self.end = message.end;
+        if let Some(mut work) = self.inheriting.take() {
+            let successor = work.link(&work.path("copy"), &Skip::default())?;
+            let writer = Writer::new(Tree::new(&successor).at(&successor)?, self.uid);
+            self.first = Some((work, writer));
+            self.successor = Some(successor);
+        }
         if let Some((work, writer)) = &mut self.first {
             return message.changes.iter().try_for_each(|change| writer.apply(work, change));
         }
@@ -112,8 +144,12 @@ impl Receiver {
         let label = label_after(&self.store, end, self.uid, self.began);
         let descent = Descent { line: end.line, continues: end.continues };
         let mut work = match self.first.take() {
-            Some((work, writer)) => {
+            Some((mut work, writer)) => {
                 writer.sync()?;
+                if let Some(successor) = &self.successor {
+                    work.leave_copy()?;
+                    work.rename(successor, &work.path("copy"))?;
+                }
                 work
             }
             None => {
@@ -149,8 +185,8 @@ impl Receiver {
 }
 
 /// Opens the first copy, or what an interrupted receiver has left of it.
-fn create_copy(mut work: Work, uid: u32) -> Result<(Work, Writer), StoreError> {
-    work.leave_copy()?;
+fn create_copy(work: Work, uid: u32) -> Result<(Work, Writer), StoreError> {
+    work.delete("copy.json")?;
     let copy = work.path("copy");
     fs::create_dir_all(&copy).at(&copy)?;
     let writer = Writer::new(Tree::new(&copy).at(&copy)?, uid);

@@ -185,6 +185,7 @@ fn records() -> Vec<core::Record> {
         evidence: core::Evidence::LeaseExpired { waited_ms: 6_701 },
         placed: Timestamp(9),
         home: Some(NodeId(4)),
+        expects_home: false,
         home_lost: Timestamp(0),
     };
     let placed = core::Agent {

@@ -11,7 +11,8 @@
 //! # Guarantees
 //! - A copy follows only its own line, or a line that began with the last state of its own line.
 //!   The keeper saves the copy before any other state replaces the copy.
-//! - A host never starts an agent with an empty HOME under a generation that has run there.
+//! - A host never starts an agent with an empty HOME under a generation that has run there, or
+//!   for which the leader has chosen a state there.
 //!
 //! Example: a copy is of line 7. The agent moves, and the new node begins line 9 with the last
 //! state of line 7, so the copy follows. An import begins line 4, so the keeper saves the copy
@@ -101,6 +102,13 @@ impl Start {
             None => Self::Empty,
         }
     }
+
+    /// Returns the start of an agent that the leader has placed for a state on this very node, if
+    /// `is_expected`. That state may be gone by the time of the start.
+    #[must_use]
+    pub fn expecting(self, is_expected: bool) -> Self {
+        if is_expected && self == Self::Empty { Self::Lost } else { self }
+    }
 }
 
 #[cfg(test)]
@@ -126,6 +134,7 @@ mod tests {
         assert_eq!(Start::with(state(0, 9), state(40, 1), 1, false), Start::Copy);
         assert_eq!(Start::with(None, None, 1, false), Start::Empty);
         assert_eq!(Start::with(None, None, 1, true), Start::Lost);
+        assert_eq!(Start::with(None, None, 2, false).expecting(true), Start::Lost);
         assert_eq!(Start::with(state(50, 1), state(50, 2), 3, true), Start::Lost);
     }
 }

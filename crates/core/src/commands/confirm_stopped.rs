@@ -51,7 +51,8 @@ impl Apply for ConfirmStopped {
         let now = context.now();
         let home_lost = Some(placement.home_lost).filter(|left| *left != Timestamp(0));
         // The newest HOME is still where the agent was to fetch it.
-        let unfetched = placement.home.filter(|_| self.has_not_arrived);
+        let source = placement.home.or(placement.expects_home.then_some(self.node));
+        let unfetched = source.filter(|_| self.has_not_arrived);
         let former = agent.former;
         let evidence = unfetched.map_or(Evidence::ConfirmedEmpty, |_| placement.evidence.clone());
         state.unplace(&self.agent, evidence, now);

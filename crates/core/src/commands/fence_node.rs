@@ -116,7 +116,7 @@ impl Apply for FenceNode {
             }
         }
         for (id, source) in &self.homes.sources {
-            state.note_home_source(id, *source, now);
+            state.note_chosen_home(rules, id, *source, now);
         }
         Ok(Outcome::Done(revision))
     }

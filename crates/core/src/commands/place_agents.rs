@@ -37,7 +37,7 @@ impl Apply for PlaceAgents {
             }
             state.place(id, Some(*node), now);
             if let Some(source) = self.homes.sources.get(id) {
-                state.note_home_source(id, *source, now);
+                state.note_chosen_home(context.rules, id, *source, now);
             }
         }
         for (id, reason) in &self.homes.waiting {

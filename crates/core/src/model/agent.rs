@@ -154,6 +154,9 @@ pub struct Placement {
     pub placed: Timestamp,
     /// Another node, from which the host fetches the agent's HOME before the first start.
     pub home: Option<NodeId>,
+    /// Set when the leader has chosen a HOME or copy on the node itself, so that the host must not
+    /// start the agent with an empty HOME.
+    pub expects_home: bool,
     /// Set when the node has lost the agent's HOME: the time until which the agent may have run in
     /// that HOME. Otherwise 0.
     pub home_lost: Timestamp,
@@ -177,6 +180,7 @@ impl Placement {
             evidence,
             placed,
             home,
+            expects_home: false,
             home_lost,
         }
     }

@@ -6,7 +6,8 @@
 use fleet_types::{AgentId, Generation, NodeId, Timestamp};
 
 use crate::{
-    model::{EventKind, HomeSource, PendingReason},
+    model::{Agent, EventKind, HomeSource, PendingReason},
+    rules::RULES_OF_DESCENT,
     state::{Moment, State},
 };
 
@@ -25,6 +26,26 @@ impl State {
             let (copy, behind_ms) = (source.node, source.behind_ms);
             let what = EventKind::HomeCopyUsed { copy, former, behind_ms };
             self.record_event(now, Some(node), Some(id.clone()), what);
+        }
+    }
+
+    /// Like [`State::note_home_source`], for a state that its node has reported to the leader.
+    pub(crate) fn note_chosen_home(
+        &mut self,
+        rules: u32,
+        id: &AgentId,
+        source: HomeSource,
+        now: Moment,
+    ) {
+        self.note_home_source(id, source, now);
+        let is_own =
+            |agent: &Agent| agent.placement.as_ref().is_some_and(|it| it.node == source.node);
+        if rules < RULES_OF_DESCENT || !self.agent(id).is_some_and(is_own) {
+            return;
+        }
+        if let Some(placement) = self.tables.agents.get_mut(id).and_then(|it| it.placement.as_mut())
+        {
+            placement.expects_home = true;
         }
     }
 

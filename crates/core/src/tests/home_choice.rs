@@ -86,6 +86,7 @@ fn after_a_loss_the_agent_goes_to_its_newest_copy() {
     let own = KnownHome { is_copy: false, ..copy(nodes[0], 1, 0) };
     lose(&mut state, &homes(vec![own, copy(nodes[1], 1, 9_000), copy(nodes[2], 1, 3_000)]));
     assert_eq!(placed(&state), Some((nodes[2], None)));
+    assert!(state.agent(&id()).unwrap().placement.as_ref().unwrap().expects_home);
     let what = EventKind::HomeCopyUsed { copy: nodes[2], former: nodes[0], behind_ms: 3_000 };
     assert!(state.events().values().any(|event| event.what == what));
 }

@@ -31,7 +31,7 @@ impl Work {
     /// Makes a directory with the same files as `from`, without those in `skip`. The files are
     /// shared: who changes one must replace it. Returns the path of the directory, which a crash
     /// deletes.
-    pub(super) fn link(&mut self, from: &Path, skip: &Skip) -> Result<PathBuf, StoreError> {
+    pub(crate) fn link(&mut self, from: &Path, skip: &Skip) -> Result<PathBuf, StoreError> {
         let new = self.path(NEW);
         self.discard(&new)?;
         fs::create_dir(&new).at(&new)?;

@@ -6,7 +6,7 @@ use std::{
 };
 
 use super::fixture::Fixture;
-use crate::{HomeLabel, HomeStore, Homes};
+use crate::{HomeLabel, HomeStore, Homes, store::Work};
 
 /// Writes `text` into the HOME, and updates the copy as from a HOME of this line.
 fn sync(fixture: &mut Fixture, text: &str, line: u64, continues: u64) {
@@ -47,8 +47,8 @@ fn a_copy_is_saved_before_a_state_of_another_line_replaces_it() {
 fn age_does_not_delete_the_last_state() {
     let mut fixture = Fixture::new();
     sync(&mut fixture, "last", 7, 0);
-    // The first copy for a new agent sets the old copy aside, and never completes.
-    drop(fixture.store.receive(fixture.uid + 1).unwrap());
+    // A crash between two renames leaves the saved copy alone.
+    Work::start(&fixture.store).unwrap().leave_copy().unwrap();
     let next_year = SystemTime::now() + Duration::from_secs(365 * 24 * 3_600);
     fixture.store.update_points(next_year).unwrap();
     assert_eq!(saved(&fixture.store), ["last"]);

@@ -7,7 +7,7 @@ use std::{
 };
 
 use super::fixture::{Fixture, assert_same, contents, data_bytes};
-use crate::{HomeLabel, StoreError};
+use crate::StoreError;
 
 #[test]
 fn an_installed_copy_is_the_home() {
@@ -121,15 +121,33 @@ fn points_do_not_change_with_the_home_or_the_copy() {
 }
 
 #[test]
-fn a_copy_of_an_earlier_agent_is_saved_before_a_new_copy_begins() {
+fn a_copy_of_an_earlier_agent_stays_until_the_new_copy_is_complete() {
     let mut fixture = Fixture::new();
     fixture.write("file", "1");
     fixture.sync();
-    let other = HomeLabel { uid: fixture.uid + 1, generation: 1 };
-    drop(fixture.store.receive(other.uid).unwrap());
-    assert_eq!(fixture.store.copy_label(), None);
-    let point = fixture.store.points().pop().unwrap();
-    assert_eq!((point.uid, point.name.starts_with("left-")), (fixture.uid, true));
+    // Only root could write files for another uid, so the label gets the other uid.
+    let label = fixture.copy().with_file_name("copy.json");
+    let uid = |uid: u32| format!("\"uid\":{uid}");
+    let earlier =
+        fs::read_to_string(&label).unwrap().replace(&uid(fixture.uid), &uid(fixture.uid + 1));
+    fs::write(label, earlier).unwrap();
+    fixture.write("file", "2");
+
+    let mut receiver = fixture.receive();
+    receiver.add(fixture.read(None).unwrap().1.remove(0)).unwrap();
+    drop(receiver);
+    assert_eq!(fixture.store.copy_label().unwrap().uid, fixture.uid + 1);
+    assert_eq!(fs::read(fixture.copy().join("file")).unwrap(), b"1");
+
+    fixture.sync();
+    fixture.assert_equal();
+    assert_eq!(fixture.store.copy_label().unwrap().uid, fixture.uid);
+    let point = fixture.store.made_points().pop().unwrap();
+    assert_eq!((point.uid, point.name.starts_with("left-")), (fixture.uid + 1, true));
+    assert_eq!(
+        fs::read(fixture.store.open(&point.name).unwrap().path().join("file")).unwrap(),
+        b"1"
+    );
 }
 
 #[test]

@@ -104,7 +104,7 @@ impl NodeHomes {
         let copy = copy.filter(|copy| follows(assignment) || copy.owner == Owner::Present);
         let start = match source {
             Some(_) => Start::Copy,
-            None => Start::with(home, copy, generation, has_run),
+            None => Start::with(home, copy, generation, has_run).expecting(assignment.expects_home),
         };
         let is_inherited = home.is_some_and(|home| home.owner != Owner::Present);
         let prepared = match start {
@@ -121,7 +121,7 @@ impl NodeHomes {
     pub(crate) fn is_awaited(&self, agent: &AgentId, assignment: &Assignment) -> bool {
         let label = Some(HomeLabel { uid: assignment.uid, generation: assignment.generation });
         // The last check reads a file, but only in the moments after a move.
-        assignment.home_source.is_some()
+        (assignment.home_source.is_some() || assignment.expects_home)
             && self.home_label(agent) != label
             && self.starts.last(agent) != label
     }

@@ -5,7 +5,8 @@
 
 use std::{
     collections::BTreeMap,
-    fs, io,
+    fs,
+    io::{self, Write},
     path::PathBuf,
     sync::Mutex,
     time::{Duration, SystemTime},
@@ -39,15 +40,17 @@ impl Starts {
 
     /// Notes that an agent has a HOME with this label. This blocks.
     ///
-    /// The note is not synced, so that starts stay cheap. If a power cut loses the note together
-    /// with the HOME, the keeper still saves its copy before the new HOME replaces the copy.
+    /// The note is on disk before the agent starts, because a power cut may also end the disk of the
+    /// HOMEs. The agent would then start from an older state, and nobody would notice.
     pub(super) fn note(&self, agent: &AgentId, label: HomeLabel) -> io::Result<()> {
         self.missing.lock().expect("no holder panics").remove(agent);
         if self.last(agent) == Some(label) {
             return Ok(());
         }
         fs::create_dir_all(self.directory.join(agent.fleet.as_str()))?;
-        fs::write(self.path(agent), serde_json::to_vec(&label)?)
+        let mut note = fs::File::create(self.path(agent))?;
+        note.write_all(&serde_json::to_vec(&label)?)?;
+        note.sync_all()
     }
 
     /// Notes that the HOME with this label is missing. Keeps an earlier `idle_since`.

@@ -107,7 +107,8 @@ impl Host {
         let label = HomeLabel { uid: assignment.uid, generation: assignment.generation };
         let has_state = self.homes().standings(&id, label.uid).iter().any(Option::is_some);
         let is_prepared = self.homes().home_label(&id) == Some(label);
-        if is_prepared || !has_state && assignment.home_source.is_none() {
+        let is_expected = assignment.home_source.is_some() || assignment.expects_home;
+        if is_prepared || !has_state && !is_expected {
             return;
         }
         let host = self.clone();

@@ -58,6 +58,7 @@ pub fn assignment(
         spec: Some(spec),
         token,
         revision: agent.revision.0,
+        expects_home: placement.expects_home,
         home_source,
         secrets: None,
         definition: agent.rolled.0,

@@ -168,6 +168,10 @@ pub struct Assignment {
     /// agents with a lower uid, so that the agent does not inherit them.
     #[prost(uint32, tag = "20")]
     pub purged_below_uid: u32,
+    /// True if the leader has chosen a HOME or copy on the host's node. The host reports a missing
+    /// HOME then, and does not start the agent with an empty one.
+    #[prost(bool, tag = "50")]
+    pub expects_home: bool,
 }
 impl ::prost::Name for Assignment {
     const NAME: &'static str = "Assignment";

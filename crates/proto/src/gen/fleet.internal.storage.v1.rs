@@ -998,6 +998,9 @@ pub struct PlacementRecord {
     /// with what it has.
     #[prost(uint64, tag = "12")]
     pub home_node: u64,
+    /// True if the leader has chosen a HOME or copy on the node itself.
+    #[prost(bool, tag = "50")]
+    pub expects_home: bool,
     /// Set when the node has lost the agent's HOME: the time until which the agent may have run in that
     /// HOME, in milliseconds since 1970. Otherwise 0.
     #[prost(uint64, tag = "13")]

@@ -344,7 +344,8 @@ impl World {
         let has_run = self.machines[at].started == Some(label);
         let has_run = has_run && self.mistake != Some(Mistake::MissingIsNew);
         let [home, copy] = self.machines[at].disk.standings(agent.uid);
-        let mut start = Start::with(home, copy, agent.generation.0, has_run);
+        let is_expected = agent.placement.as_ref().is_some_and(|placement| placement.expects_home);
+        let mut start = Start::with(home, copy, agent.generation.0, has_run).expecting(is_expected);
         let source = agent.placement.as_ref().and_then(|placement| placement.home);
         let source = self.machines.iter().find(|machine| Some(machine.id) == source);
         if let Some(source) = source.filter(|_| self.machines[at].started != Some(label)) {

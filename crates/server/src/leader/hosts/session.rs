@@ -280,7 +280,8 @@ impl Session {
         agent.placement.as_ref().is_some_and(|placement| {
             let stopping = placement.evicting || agent.lifecycle == Lifecycle::Deleting;
             // The host of a stopped agent fetches its HOME after a move.
-            let is_needed = agent.desired == Desired::Running || placement.home.is_some();
+            let has_moved = placement.home.is_some() || placement.expects_home;
+            let is_needed = agent.desired == Desired::Running || has_moved;
             placement.node == self.node && (is_needed || stopping)
         })
     }
