@@ -61,7 +61,7 @@ open(sys.argv[4], 'w').write(f'{answer.status} {headers} {answer.read()}')
 
 /// Creates a cluster whose first node receives webhooks, and an agent with public paths.
 fn with_agent(hosts: u32) -> (Cluster, PathBuf) {
-    let cluster = Cluster::hosts(hosts);
+    let cluster = Cluster::hosts(hosts).timers("certificate_pause_ms = 100");
     let shared = cluster.shared();
     let made =
         rcgen::generate_simple_self_signed(["example.com".to_owned()]).expect("a certificate");
@@ -155,4 +155,58 @@ fn strangers_learn_nothing_about_agents() {
     cluster.ok(&["agent", "update", "f/hook", "--remove-public-path", "/in/*"]);
     assert_eq!(cluster.agent("f/hook")["starts"], starts, "a closed path needs no restart");
     assert_eq!(ask("/a/f/hook/in/x", "2"), unknown);
+}
+
+/// Opens 2,300 connections, of which 600 stop in the middle of a request. Then sends a good request,
+/// and ends with 0 if its answer is 200.
+const IDLE: &str = r#"
+import http.client, resource, socket, ssl, sys
+resource.setrlimit(resource.RLIMIT_NOFILE, (4096, 4096))
+context, address, idle = ssl._create_unverified_context(), ('127.0.0.1', 8443), []
+for number in range(600):
+    idle.append(context.wrap_socket(socket.create_connection(address)))
+    head = b'POST /a/f/nobody/x HTTP/1.1\r\nHost: a\r\nContent-Length: 262144\r\n\r\n'
+    idle[-1].sendall(head + b'x' * (262_000 if number % 2 else 0))
+idle += [socket.create_connection(address) for _ in range(1700)]
+to = http.client.HTTPSConnection(*address, context=context, timeout=30)
+to.request('POST', '/a/f/hook/in/x', b'x' * 200_000)
+sys.exit(to.getresponse().status != 200)
+"#;
+
+#[test]
+fn the_entry_survives_idle_callers_and_reports_its_certificate() {
+    let (mut cluster, _) = with_agent(1);
+    assert!(cluster.spawn_on(1, "python3", &["-c", IDLE]).wait().unwrap().success());
+
+    let shared = cluster.shared();
+    let write = |from_year: i32, to_year: i32| {
+        let mut params = rcgen::CertificateParams::new(["example.com".to_owned()]).unwrap();
+        params.not_before = rcgen::date_time_ymd(from_year, 1, 1);
+        params.not_after = rcgen::date_time_ymd(to_year, 1, 1);
+        let key = rcgen::KeyPair::generate().unwrap();
+        fs::write(shared.join("key.pem"), key.serialize_pem()).unwrap();
+        fs::write(shared.join("certificate.pem"), params.self_signed(&key).unwrap().pem()).unwrap();
+    };
+    let await_problem = |cluster: &Cluster, words: &str, reason: &str| {
+        until(20, words, || {
+            let said = cluster.cli(&["status"]);
+            (said.code == 6 && said.out.contains(words) && said.out.contains(reason)).then_some(())
+        });
+    };
+    fs::remove_file(shared.join("certificate.pem")).unwrap();
+    await_problem(&cluster, "files are unusable", "WEBHOOK_CERTIFICATE_ENDS");
+    let checked = cluster.on(1, &["run", "--check-config"], "");
+    assert!(checked.code != 0 && checked.err.contains("certificate.pem"), "{checked:?}");
+    cluster.end(1, "TERM");
+    cluster.start(1);
+    await_problem(&cluster, "no webhooks are received: cannot use", "WEBHOOKS_DOWN");
+    write(2000, 2001);
+    await_problem(&cluster, "the certificate expired on", "WEBHOOKS_DOWN");
+    write(2000, 2999);
+    until(20, "no problem", || (!cluster.cli(&["status"]).out.contains("WEBHOOK")).then_some(()));
+    cluster.wait_ready_anywhere("f/hook", 30);
+    let answer = shared.join("answer");
+    let args = ["-c", ONE, "127.0.0.1:8443", "/a/f/hook/in/x", "2", answer.to_str().unwrap()];
+    assert!(cluster.spawn_on(1, "python3", &args).wait().unwrap().success());
+    assert!(fs::read_to_string(answer).unwrap().starts_with("200 "));
 }

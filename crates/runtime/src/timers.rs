@@ -41,6 +41,9 @@ pub struct Timers {
     /// Shortest pause between two updates of a copy of a HOME, on the node that keeps the copy.
     #[serde(deserialize_with = "amount::milliseconds")]
     pub home_copy_pause_ms: u64,
+    /// Pause between two readings of the certificate for webhooks, on the node that has the entry.
+    #[serde(deserialize_with = "amount::milliseconds")]
+    pub certificate_pause_ms: u64,
 }
 
 impl Default for Timers {
@@ -52,6 +55,7 @@ impl Default for Timers {
             voter_steady_leases: 5,
             voter_gone_leases: 10,
             home_copy_pause_ms: 5_000,
+            certificate_pause_ms: 10_000,
         }
     }
 }
@@ -69,6 +73,7 @@ impl Timers {
             voter_steady_leases,
             voter_gone_leases,
             home_copy_pause_ms,
+            certificate_pause_ms,
         } = *self;
         let timers = [
             ("change_trial_ms", change_trial_ms, MILLISECONDS),
@@ -77,6 +82,7 @@ impl Timers {
             ("voter_steady_leases", voter_steady_leases, LEASES),
             ("voter_gone_leases", voter_gone_leases, LEASES),
             ("home_copy_pause_ms", home_copy_pause_ms, COPY_PAUSE),
+            ("certificate_pause_ms", certificate_pause_ms, 100..=*MILLISECONDS.end()),
         ];
         match timers.into_iter().find(|(_, value, range)| !range.contains(value)) {
             Some((key, value, range)) => Err(ConfigError::Timer { key, value, range }),

@@ -40,7 +40,7 @@ const CLEAR: &str = "\x1b[H\x1b[J";
 const HINTS: [&str; 1] = ["NODE_DEGRADED"];
 
 /// All reasons that this release knows. A newer server may have more.
-const REASONS: [&str; 25] = [
+const REASONS: &[&str] = &[
     "NODE_FENCED",
     "NODE_JOINING",
     "NODE_DRAINING",
@@ -56,6 +56,8 @@ const REASONS: [&str; 25] = [
     "NODES_AWAITED",
     "MOVES_PAUSED",
     "CERTIFICATES_END",
+    "WEBHOOKS_DOWN",
+    "WEBHOOK_CERTIFICATE_ENDS",
     "BACKUP_OLD",
     "AGENT_PENDING",
     "AGENT_UNKNOWN",
@@ -164,7 +166,7 @@ async fn watch(global: &Global, client: &Client) -> Result<ExitCode> {
     let mut answer = cluster_status(client).await;
     loop {
         if clears {
-            print!("{CLEAR}");
+            std::print!("{CLEAR}");
         }
         match &answer {
             Ok(answer) => {

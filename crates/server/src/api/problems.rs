@@ -19,7 +19,7 @@ use super::remedies::remedy;
 use crate::{
     leader::{Observed, copies::Lagging},
     lease::machines::Instability,
-    membership::node_session::LOW_DISK,
+    membership::node_session::{LOW_DISK, WEBHOOK_CERTIFICATE_ENDS, WEBHOOKS_DOWN},
 };
 
 fn problem(reason: &str, message: String, action: &str) -> Problem {
@@ -234,6 +234,10 @@ fn nodes(state: &State, found: &mut Vec<Problem>) {
             found.push(problem("NODE_UNFIT", message, &remedy(why)));
         }
         for why in &report.degraded {
+            if let Some(problem) = of_webhooks(&name, why) {
+                found.push(problem);
+                continue;
+            }
             // A nearly full disk has its own reason, because it is temporary. Operators who accept
             // a node's lasting problems still want to hear of the disk.
             let reason = if why == LOW_DISK { "NODE_DISK_LOW" } else { "NODE_DEGRADED" };
@@ -241,6 +245,16 @@ fn nodes(state: &State, found: &mut Vec<Problem>) {
             found.push(problem(reason, message, &remedy(why)));
         }
     }
+}
+
+/// Returns the problem for something that a node lacks, if that concerns its entry for webhooks.
+fn of_webhooks(node: &str, why: &str) -> Option<Problem> {
+    let reasons =
+        [(WEBHOOKS_DOWN, "WEBHOOKS_DOWN"), (WEBHOOK_CERTIFICATE_ENDS, "WEBHOOK_CERTIFICATE_ENDS")];
+    let (_, reason) = reasons.into_iter().find(|(start, _)| why.starts_with(start))?;
+    let action = "renew the files or free the address that [webhooks] names in config.toml there; the \
+                  node notices that within seconds";
+    Some(problem(reason, format!("{node}: {why}"), action))
 }
 
 fn fenced(state: &State, node: &Node, name: &str) -> Problem {

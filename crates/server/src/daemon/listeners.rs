@@ -210,20 +210,16 @@ impl Daemon {
 
     /// Receives webhooks, if the configuration says where.
     ///
-    /// Returns why the node cannot receive them. Its agents run nevertheless.
-    pub(super) async fn receive_webhooks(&self, agents: Agents) -> Option<String> {
-        let settings = self.config.webhooks.as_ref()?;
-        match webhooks::Listener::bind(settings).await {
-            Ok(listener) => {
-                tracing::info!(address = %settings.address, "this node receives webhooks");
-                tokio::spawn(listener.serve(agents, self.stop.clone()));
-                None
-            }
-            Err(error) => Some(format!(
-                "no webhooks are received: {error:#}; mend [webhooks] in config.toml, then restart \
-                 fleet-cluster"
-            )),
-        }
+    /// Returns a view of the entry's problem. The node's agents run nevertheless.
+    pub(super) async fn receive_webhooks(
+        &self,
+        agents: Agents,
+    ) -> tokio::sync::watch::Receiver<Option<String>> {
+        let Some(settings) = self.config.webhooks.clone() else {
+            return tokio::sync::watch::channel(None).1;
+        };
+        let pause = std::time::Duration::from_millis(self.config.timers.certificate_pause_ms);
+        webhooks::receive(settings, agents, pause, self.stop.clone()).await
     }
 
     fn spawn(

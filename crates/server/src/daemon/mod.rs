@@ -198,13 +198,12 @@ impl Daemon {
         let host = self.host(runtimes, &guards).await?;
 
         let reached = self.listen(voter, &host, leases).await?;
-        let no_webhooks = self.receive_webhooks(reached).await;
+        let webhooks = self.receive_webhooks(reached).await;
         self.watch_own_address();
         let reserved = self.config.data_dir.join("reserved-ports");
         let restricted = egress::restrict(&leased, &self.config.blocked_addresses);
         let degraded = lacking().into_iter().chain(host.degraded());
         let degraded = degraded.chain(restricted).chain(reserve(range, &reserved));
-        let degraded = degraded.chain(no_webhooks);
         let degraded: Vec<String> = degraded.collect();
         for why in &degraded {
             tracing::warn!(why, "this node is degraded");
@@ -215,7 +214,7 @@ impl Daemon {
         }
         let recovery = watch::Sender::new(self.me.recovery);
         let mut recovered = recovery.subscribe();
-        let (ready, session, epoch) = self.hold_lease(&host, guards, about, recovery)?;
+        let (ready, session, epoch) = self.hold_lease(&host, guards, about, webhooks, recovery)?;
         tokio::spawn(egress::keep_refusing());
         let remembering = self.remember_members(&host);
         let later = async {
@@ -293,6 +292,7 @@ impl Daemon {
         host: &Host,
         guards: Vec<Guard>,
         about: RegisterRequest,
+        webhooks: watch::Receiver<Option<String>>,
         recovery: watch::Sender<u32>,
     ) -> Result<(watch::Receiver<bool>, tokio::task::AbortHandle, watch::Sender<Epoch>)> {
         let (epoch, epochs) = watch::channel(Epoch(0));
@@ -321,6 +321,7 @@ impl Daemon {
             guard,
             disk: host.disk().clone(),
             about,
+            webhooks,
             epoch: epoch.clone(),
             refused: refusals,
             ready,

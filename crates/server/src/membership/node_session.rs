@@ -34,6 +34,9 @@ const REMOVED: &str = "this node was removed from its cluster: stop its daemon; 
 /// Entry in the node's list of things that it lacks, for as long as the disk is nearly full.
 pub(crate) const LOW_DISK: &str =
     "little is left on the disk of HOMEs: an agent that goes on filling it is parked";
+/// Beginnings of the entries in that list for an entry for webhooks that does not work, or will not.
+pub(crate) const WEBHOOKS_DOWN: &str = "no webhooks are received";
+pub(crate) const WEBHOOK_CERTIFICATE_ENDS: &str = "the certificate for webhooks ends";
 /// Longest time to wait for the answer of one member.
 const PATIENCE: Duration = Duration::from_secs(5);
 
@@ -49,6 +52,8 @@ pub struct Session {
     pub disk: DiskProbe,
     /// The node's description of itself, without the things that it lacks only at times.
     pub about: RegisterRequest,
+    /// Problem of the node's entry for webhooks, in words.
+    pub webhooks: watch::Receiver<Option<String>>,
     /// Announces the epoch to renew; 0 for none.
     pub epoch: watch::Sender<Epoch>,
     /// Receives epochs whose lease the leader refuses to renew.
@@ -75,6 +80,7 @@ impl Session {
                 guard: &self.guard,
                 disk: &self.disk,
                 about: &self.about,
+                webhooks: &self.webhooks,
                 epoch: &self.epoch,
                 ready: &self.ready,
                 recovery: &self.recovery,
@@ -100,6 +106,7 @@ impl Session {
 struct Lacking {
     guard: watch::Receiver<Lacks>,
     low_disk: watch::Receiver<bool>,
+    webhooks: watch::Receiver<Option<String>>,
 }
 
 impl Lacking {
@@ -108,7 +115,8 @@ impl Lacking {
     fn now(&mut self) -> (Vec<String>, Option<String>) {
         let Lacks { degraded, unfit } = self.guard.borrow_and_update().clone();
         let low = self.low_disk.borrow_and_update().then(|| LOW_DISK.to_owned());
-        (degraded.into_iter().chain(low).collect(), unfit)
+        let webhooks = self.webhooks.borrow_and_update().clone();
+        (degraded.into_iter().chain(low).chain(webhooks).collect(), unfit)
     }
 
     /// Returns once the things that the node lacks may have changed.
@@ -116,6 +124,7 @@ impl Lacking {
         tokio::select! {
             Ok(()) = self.guard.changed() => {}
             Ok(()) = self.low_disk.changed() => {}
+            Ok(()) = self.webhooks.changed() => {}
             else => std::future::pending().await,
         }
     }
@@ -128,6 +137,7 @@ struct Life<'a> {
     guard: &'a Guard,
     disk: &'a DiskProbe,
     about: &'a RegisterRequest,
+    webhooks: &'a watch::Receiver<Option<String>>,
     epoch: &'a watch::Sender<Epoch>,
     ready: &'a watch::Sender<bool>,
     recovery: &'a watch::Sender<u32>,
@@ -137,7 +147,11 @@ impl Life<'_> {
     /// Registers the node. Returns when the lease is over, or when the epoch `held` is.
     async fn live(&self, held: Epoch, lease: &mut watch::Receiver<Option<Lease>>) {
         let mut while_held = lease.clone();
-        let mut lacking = Lacking { guard: self.guard.lacks(), low_disk: self.host.low_disk() };
+        let mut lacking = Lacking {
+            guard: self.guard.lacks(),
+            low_disk: self.host.low_disk(),
+            webhooks: self.webhooks.clone(),
+        };
         if held.0 == 0 {
             self.disk.works().await;
         }

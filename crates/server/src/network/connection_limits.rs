@@ -44,7 +44,7 @@ pub(crate) struct LimitedConnection {
 ///
 /// All loopback addresses count as one machine. So do the IPv6 addresses of a /64 network, because
 /// a single machine may use all of them.
-fn machine(address: IpAddr) -> IpAddr {
+pub(crate) fn machine(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         own if own.is_loopback() => Ipv4Addr::LOCALHOST.into(),
         IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),

@@ -1,13 +1,12 @@
 //! The certificate of the entry for webhooks, which is renewed every few weeks.
 
 use std::{
-    fs,
-    path::{Path, PathBuf},
+    path::Path,
     sync::{Arc, RwLock},
-    time::{Duration, SystemTime},
 };
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
+use fleet_runtime::{Webhooks, clock};
 use tokio_rustls::{
     TlsAcceptor,
     rustls::{
@@ -19,15 +18,17 @@ use tokio_rustls::{
     },
 };
 
-/// Pause between two looks at the files.
-const PAUSE: Duration = Duration::from_secs(10);
+use crate::membership::node_session::{WEBHOOK_CERTIFICATE_ENDS, WEBHOOKS_DOWN};
 
-/// A certificate with its key, and the files that both come from.
-#[derive(Debug)]
+const DAY_S: i64 = 24 * 3_600;
+/// Time before the end of a certificate from which on `status` warns, in seconds. A certificate for
+/// a few days is renewed later, so the warning begins at most a quarter of its life before the end.
+const WARNING_S: i64 = 14 * DAY_S;
+
+/// The certificate with its key that callers get; none until the files could be used.
+#[derive(Debug, Default)]
 pub(super) struct Certificate {
-    certificate: PathBuf,
-    key: PathBuf,
-    current: RwLock<Arc<CertifiedKey>>,
+    current: RwLock<Option<Arc<CertifiedKey>>>,
 }
 
 fn read(certificate: &Path, key: &Path) -> Result<Arc<CertifiedKey>> {
@@ -42,22 +43,68 @@ fn read(certificate: &Path, key: &Path) -> Result<Arc<CertifiedKey>> {
     Ok(Arc::new(certified.with_context(both)?))
 }
 
+/// Checks the dates of a certificate. Returns the date of its end if that end is near.
+fn check_dates(certified: &CertifiedKey, path: &Path) -> Result<Option<String>> {
+    let path = path.display();
+    let parsed = x509_parser::parse_x509_certificate(certified.end_entity_cert()?);
+    let (_, parsed) = parsed.with_context(|| format!("cannot use {path}"))?;
+    let (begins, ends) = (parsed.validity().not_before, parsed.validity().not_after);
+    let now = i64::try_from(clock::now().0 / 1_000)?;
+    ensure!(now <= ends.timestamp(), "the certificate expired on {ends}: {path}");
+    ensure!(now >= begins.timestamp(), "the certificate is valid only from {begins}: {path}");
+    let warning = WARNING_S.min((ends.timestamp() - begins.timestamp()) / 4);
+    Ok((ends.timestamp() - now < warning).then(|| format!("on {ends}: {path}")))
+}
+
+/// Checks that the files of the settings hold a certificate that is valid now, and its key.
+///
+/// # Errors
+/// The message names the file and its fault.
+pub(crate) fn check(settings: &Webhooks) -> Result<()> {
+    let certified = read(&settings.certificate, &settings.key)?;
+    check_dates(&certified, &settings.certificate).map(drop)
+}
+
 impl Certificate {
-    /// Reads a certificate and its key.
-    pub(super) fn read(certificate: &Path, key: &Path) -> Result<Self> {
-        let current = RwLock::new(read(certificate, key)?);
-        Ok(Self { certificate: certificate.to_owned(), key: key.to_owned(), current })
+    pub(super) fn is_present(&self) -> bool {
+        self.current.read().expect("no holder panics").is_some()
     }
 
-    fn changed(&self) -> [Option<SystemTime>; 2] {
-        let changed = |path: &Path| fs::metadata(path).and_then(|about| about.modified()).ok();
-        [changed(&self.certificate), changed(&self.key)]
+    /// Reads the files again, and returns the problem that remains, in words.
+    ///
+    /// A valid certificate stays while the files cannot be used, because a renewal may write the
+    /// certificate and the key at different times.
+    pub(super) fn renew(&self, settings: &Webhooks) -> Option<String> {
+        let path = &settings.certificate;
+        let found = read(path, &settings.key);
+        let mut current = self.current.write().expect("no holder panics");
+        let fault = match found {
+            Ok(found) => {
+                let fault = check_dates(&found, path).err();
+                // Some callers accept an expired certificate, which is therefore better than none.
+                if fault.is_none() || current.is_none() {
+                    *current = Some(found);
+                }
+                fault
+            }
+            Err(error) => Some(error),
+        };
+        match (current.as_ref().map(|current| check_dates(current, path)), fault) {
+            (Some(Ok(ends)), None) => ends.map(|ends| format!("{WEBHOOK_CERTIFICATE_ENDS} {ends}")),
+            (Some(Ok(_)), Some(fault)) => Some(format!(
+                "{WEBHOOK_CERTIFICATE_ENDS} with the next restart, because its files are unusable: {fault:#}"
+            )),
+            (_, Some(fault)) | (Some(Err(fault)), None) => {
+                Some(format!("{WEBHOOKS_DOWN}: {fault:#}"))
+            }
+            (None, None) => None,
+        }
     }
 }
 
 impl ResolvesServerCert for Certificate {
     fn resolve(&self, _: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        Some(self.current.read().expect("no holder panics").clone())
+        self.current.read().expect("no holder panics").clone()
     }
 }
 
@@ -71,25 +118,30 @@ pub(super) fn acceptor(certificate: Arc<Certificate>) -> Result<TlsAcceptor> {
     Ok(TlsAcceptor::from(Arc::new(server)))
 }
 
-/// Reads the files again whenever they change. The old certificate stays while the new one cannot
-/// be used.
-pub(super) async fn read_again(certificate: Arc<Certificate>) {
-    let mut known = certificate.changed();
-    loop {
-        tokio::time::sleep(PAUSE).await;
-        let changed = certificate.changed();
-        if changed == known {
-            continue;
-        }
-        known = changed;
-        match read(&certificate.certificate, &certificate.key) {
-            Ok(new) => {
-                *certificate.current.write().expect("no holder panics") = new;
-                tracing::info!("webhooks are received with a new certificate");
-            }
-            Err(error) => {
-                tracing::warn!("webhooks are still received with the old certificate: {error:#}");
-            }
+#[cfg(test)]
+mod tests {
+    use std::{fs, time::Duration};
+
+    use super::*;
+
+    #[test]
+    fn a_near_end_is_a_problem() {
+        let folder = tempfile::tempdir().unwrap();
+        let (certificate, key) = (folder.path().join("certificate"), folder.path().join("key"));
+        let settings = Webhooks { address: ([127, 0, 0, 1], 0).into(), certificate, key };
+        let problem = |days_past: u64, days_left: u64| {
+            let now = rcgen::date_time_ymd(1970, 1, 1) + Duration::from_millis(clock::now().0);
+            let mut params = rcgen::CertificateParams::default();
+            params.not_before = now - Duration::from_hours(24 * days_past);
+            params.not_after = now + Duration::from_hours(24 * days_left);
+            let key = rcgen::KeyPair::generate().unwrap();
+            fs::write(&settings.key, key.serialize_pem()).unwrap();
+            fs::write(&settings.certificate, params.self_signed(&key).unwrap().pem()).unwrap();
+            Certificate::default().renew(&settings)
+        };
+        assert_eq!((problem(60, 30), problem(3, 3)), (None, None));
+        for (days_past, days_left) in [(80, 10), (5, 1)] {
+            assert!(problem(days_past, days_left).unwrap().starts_with(WEBHOOK_CERTIFICATE_ENDS));
         }
     }
 }

@@ -10,7 +10,11 @@
 //!   same answer, so that callers cannot tell these cases apart. For an agent that waits for a
 //!   node, the answer is 503 for every path, which reveals that the agent exists.
 
-use std::{collections::BTreeMap, sync::Mutex, time::Duration};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
 
 use fleet_types::AgentId;
 use http::{
@@ -23,14 +27,14 @@ use hyper::{
     client::conn::http1,
 };
 use hyper_util::rt::TokioIo;
-use tokio::{
-    sync::{Semaphore, SemaphorePermit},
-    time::{Instant, timeout},
-};
+use tokio::time::{Instant, timeout};
 use tokio_util::bytes::BytesMut;
 use tonic::{Code, Status};
 
-use super::headers::clean;
+use super::{
+    callers::{Caller, Exchange},
+    headers::clean,
+};
 use crate::access::{Agents, Connection};
 
 /// Beginning of the paths of all agents.
@@ -39,8 +43,6 @@ const PREFIX: &str = "/a/";
 const WAITING_BYTES_MAX: usize = 256 * 1024;
 /// Most requests that may wait at the same time, in total and for one agent.
 const WAITING_MAX: [usize; 2] = [256, 64];
-/// Most bytes of small requests that this node holds at the same time.
-const HELD_BYTES_MAX: usize = 64 << 20;
 /// Longest time for which a request waits for an agent.
 const WAIT_MAX: Duration = Duration::from_secs(10);
 /// Longest time for one attempt to reach an agent.
@@ -63,8 +65,6 @@ type Body = UnsyncBoxBody<Bytes, Error>;
 pub(super) struct Entry {
     agents: Agents,
     waiting: Mutex<BTreeMap<AgentId, usize>>,
-    /// Free bytes for small requests.
-    room: Semaphore,
 }
 
 /// A request that waits for its agent. Dropping this value frees its place.
@@ -122,7 +122,7 @@ fn is_too_long(error: &(dyn std::error::Error + 'static)) -> bool {
 impl Entry {
     /// Passes requests on to `agents`.
     pub(super) fn new(agents: Agents) -> Self {
-        Self { agents, waiting: Mutex::default(), room: Semaphore::new(HELD_BYTES_MAX) }
+        Self { agents, waiting: Mutex::default() }
     }
 
     /// Lets a request wait for its agent, unless too many wait already.
@@ -138,7 +138,11 @@ impl Entry {
     }
 
     /// Reads a small body into memory, or returns the answer to a caller that does not send it.
-    async fn read(&self, mut body: Incoming, length: usize) -> Result<Bytes, Response<Body>> {
+    async fn read(
+        caller: &Caller,
+        mut body: Incoming,
+        length: usize,
+    ) -> Result<Bytes, Response<Body>> {
         let whole = async {
             // Copy the parts. Each of them may occupy much more memory than it has bytes.
             let mut whole = BytesMut::new();
@@ -147,6 +151,9 @@ impl Entry {
                     return Err(said(StatusCode::BAD_REQUEST, "the request is incomplete\n"));
                 };
                 whole.extend_from_slice(part.data_ref().map_or(&[], |data| data));
+                if !caller.hold(whole.len()) {
+                    return Err(away());
+                }
                 if whole.len() > length {
                     return Err(said(StatusCode::BAD_REQUEST, "the request has another length\n"));
                 }
@@ -187,7 +194,22 @@ impl Entry {
     }
 
     /// Answers a request.
-    pub(super) async fn answer(&self, request: Request<Incoming>) -> Response<Body> {
+    pub(super) async fn answer(
+        &self,
+        request: Request<Incoming>,
+        caller: Arc<Caller>,
+    ) -> Response<Body> {
+        let exchange = Exchange(caller);
+        let response = self.respond(request, &exchange.0).await;
+        // The exchange lasts as long as the body of the answer.
+        let keep = move |frame| {
+            let _kept = &exchange;
+            frame
+        };
+        response.map(|body| body.map_frame(keep).boxed_unsync())
+    }
+
+    async fn respond(&self, request: Request<Incoming>, caller: &Arc<Caller>) -> Response<Body> {
         let whole = request.uri().path().to_owned();
         let Some((id, path)) = addressee(&whole) else { return nothing_here() };
         let stated = length(&request);
@@ -200,21 +222,17 @@ impl Entry {
             None => !request.headers().contains_key(http::header::TRANSFER_ENCODING),
         };
         let (mut head, body) = request.into_parts();
-        let mut held: Option<SemaphorePermit<'_>> = None;
         let body: Body = if is_small {
             let length = stated.unwrap_or(0);
-            let Ok(room) = self.room.try_acquire_many(u32::try_from(length).unwrap_or(u32::MAX))
-            else {
-                return away();
-            };
-            held = Some(room);
             // Take the whole body first, so that a slow caller occupies no connection of the agent.
-            match self.read(body, length).await {
+            let read = Self::read(caller, body, length).await;
+            caller.note(read.is_ok());
+            match read {
                 Ok(body) => Full::new(body).map_err(|never| match never {}).boxed_unsync(),
                 Err(refusal) => return refusal,
             }
         } else {
-            Limited::new(body, BODY_BYTES_MAX).boxed_unsync()
+            streamed(body, caller.clone())
         };
         let connection = match self.open(&id, path, is_small).await {
             Ok(connection) => connection,
@@ -232,7 +250,8 @@ impl Entry {
         clean(&mut head.headers);
         let passed = timeout(ANSWERING_MAX, pass(connection, Request::from_parts(head, body)));
         let passed = passed.await;
-        drop(held);
+        caller.hold(0);
+        caller.note(true);
         match passed {
             Ok(Ok(response)) => response,
             Ok(Err(error)) if is_too_long(&error) => {
@@ -248,6 +267,17 @@ impl Entry {
             }
         }
     }
+}
+
+/// Returns a large body, which passes on to the agent while the caller sends it.
+fn streamed(mut body: Incoming, caller: Arc<Caller>) -> Body {
+    use hyper::body::Body as _;
+    let frames = futures::stream::poll_fn(move |context| {
+        let frame = std::task::ready!(std::pin::Pin::new(&mut body).poll_frame(context));
+        caller.note(frame.is_none() || body.is_end_stream());
+        std::task::Poll::Ready(frame)
+    });
+    Limited::new(http_body_util::StreamBody::new(frames), BODY_BYTES_MAX).boxed_unsync()
 }
 
 /// Sends a request over a new connection to the agent, and returns the answer.

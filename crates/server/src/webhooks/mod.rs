@@ -9,10 +9,12 @@
 //! request, because each service signs its requests in its own way.
 //!
 //! Read `entry.rs` first: it answers a request. `headers.rs` removes headers that must not pass.
-//! `certificate.rs` reads the certificate, and reads it again after each renewal.
+//! `certificate.rs` reads the certificate, and reads it again after each renewal. `callers.rs`
+//! decides which connections make room for others.
 //!
-//! This folder may import `network` and `access`.
+//! This folder may import `network`, `membership` and `access`.
 
+mod callers;
 mod certificate;
 mod entry;
 mod headers;
@@ -26,19 +28,22 @@ use anyhow::{Context, Result};
 use fleet_runtime::Webhooks;
 use hyper::{server::conn::http1, service::service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::{
+    net::{TcpListener, TcpStream},
+    sync::watch,
+};
 use tokio_io_timeout::TimeoutStream;
 use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 
-use self::{certificate::Certificate, entry::Entry};
-use crate::{
-    access::Agents,
-    network::connection_limits::{SlotLimits, Slots},
+pub(crate) use self::certificate::check;
+use self::{
+    callers::{Caller, Callers},
+    certificate::Certificate,
+    entry::Entry,
 };
+use crate::{access::Agents, membership::node_session::WEBHOOKS_DOWN};
 
-/// Most connections of callers. Some services send from a single machine, and so does a proxy.
-const CALLERS_MAX: SlotLimits = SlotLimits { total: 2_048, per_machine: 1_024 };
 /// Longest time for a caller to open a connection, and then to send the headers of a request.
 const OPENING_MAX: Duration = Duration::from_secs(10);
 /// Longest time for which a caller may take nothing of an answer.
@@ -48,39 +53,72 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// Shortest pause between two log lines about too many connections.
 const LOG_PAUSE: Duration = Duration::from_secs(60);
 
-/// A bound entry.
-pub(crate) struct Listener {
-    socket: TcpListener,
-    tls: TlsAcceptor,
+/// Receives webhooks until `stop`, and returns a view of the entry's problem, in words.
+///
+/// The entry keeps trying while its certificate or its address cannot be used.
+pub(crate) async fn receive(
+    settings: Webhooks,
+    agents: Agents,
+    pause: Duration,
+    stop: CancellationToken,
+) -> watch::Receiver<Option<String>> {
+    let (problem, view) = watch::channel(None);
+    let mut entry =
+        Listener { settings, agents, certificate: Arc::default(), is_bound: false, stop, problem };
+    // The first attempt precedes the node's registration, so that a registered node has its entry.
+    entry.tend().await;
+    tokio::spawn(async move {
+        while entry.stop.run_until_cancelled(tokio::time::sleep(pause)).await.is_some() {
+            entry.tend().await;
+        }
+    });
+    view
+}
+
+/// The entry of this node.
+struct Listener {
+    settings: Webhooks,
+    agents: Agents,
     certificate: Arc<Certificate>,
+    is_bound: bool,
+    stop: CancellationToken,
+    problem: watch::Sender<Option<String>>,
 }
 
 impl Listener {
-    /// Reads the certificate, and binds the address.
-    ///
-    /// # Errors
-    /// When a file cannot be used, or when the address is taken or not of this machine.
-    pub(crate) async fn bind(settings: &Webhooks) -> Result<Self> {
-        let certificate = Arc::new(Certificate::read(&settings.certificate, &settings.key)?);
-        let socket = TcpListener::bind(settings.address).await;
-        let socket = socket.with_context(|| format!("cannot bind {}", settings.address))?;
-        Ok(Self { socket, tls: certificate::acceptor(certificate.clone())?, certificate })
+    /// Reads the certificate again, binds the address if that is still to do, and reports the result.
+    async fn tend(&mut self) {
+        let mut problem = self.certificate.renew(&self.settings);
+        if !self.is_bound
+            && self.certificate.is_present()
+            && let Err(error) = self.bind().await
+        {
+            problem = Some(format!("{WEBHOOKS_DOWN}: {error:#}"));
+        }
+        if *self.problem.borrow() != problem {
+            match &problem {
+                Some(problem) => tracing::warn!("{problem}"),
+                None => tracing::info!("the entry for webhooks works again"),
+            }
+            self.problem.send_replace(problem);
+        }
     }
 
-    /// Answers callers until `stop`.
-    pub(crate) async fn serve(self, agents: Agents, stop: CancellationToken) {
-        let renewing = certificate::read_again(self.certificate);
-        let serving = accept(self.socket, self.tls, Arc::new(Entry::new(agents)));
-        tokio::select! {
-            () = renewing => {}
-            () = serving => {}
-            () = stop.cancelled() => {}
-        }
+    async fn bind(&mut self) -> Result<()> {
+        let address = self.settings.address;
+        let socket =
+            TcpListener::bind(address).await.with_context(|| format!("cannot bind {address}"))?;
+        let tls = certificate::acceptor(self.certificate.clone())?;
+        let serving = accept(socket, tls, Arc::new(Entry::new(self.agents.clone())));
+        tokio::spawn(self.stop.clone().run_until_cancelled_owned(serving));
+        tracing::info!(%address, "this node receives webhooks");
+        self.is_bound = true;
+        Ok(())
     }
 }
 
 async fn accept(socket: TcpListener, tls: TlsAcceptor, entry: Arc<Entry>) {
-    let (slots, mut logged) = (Slots::default(), None::<Instant>);
+    let (callers, mut logged) = (Callers::default(), None::<Instant>);
     loop {
         let (stream, from) = match socket.accept().await {
             Ok(accepted) => accepted,
@@ -91,7 +129,7 @@ async fn accept(socket: TcpListener, tls: TlsAcceptor, entry: Arc<Entry>) {
                 continue;
             }
         };
-        let Some(slot) = slots.take(from.ip(), CALLERS_MAX) else {
+        let Some(caller) = callers.admit(from.ip()) else {
             if logged.is_none_or(|at| at.elapsed() > LOG_PAUSE) {
                 logged = Some(Instant::now());
                 tracing::warn!(%from, "refused a webhook, because too many callers are connected");
@@ -100,23 +138,29 @@ async fn accept(socket: TcpListener, tls: TlsAcceptor, entry: Arc<Entry>) {
         };
         let (tls, entry) = (tls.clone(), entry.clone());
         tokio::spawn(async move {
-            if let Err(error) = converse(stream, tls, entry).await {
+            let close = caller.close.clone();
+            let talk = converse(stream, tls, entry, Arc::new(caller));
+            if let Some(Err(error)) = close.run_until_cancelled(talk).await {
                 tracing::debug!(%from, "a webhook's connection ended: {error:#}");
             }
-            drop(slot);
         });
     }
 }
 
 /// Answers the requests of one connection.
-async fn converse(stream: TcpStream, tls: TlsAcceptor, entry: Arc<Entry>) -> Result<()> {
+async fn converse(
+    stream: TcpStream,
+    tls: TlsAcceptor,
+    entry: Arc<Entry>,
+    caller: Arc<Caller>,
+) -> Result<()> {
     stream.set_nodelay(true)?;
     let mut stream = TimeoutStream::new(stream);
     stream.set_write_timeout(Some(SILENCE_MAX));
     let stream = tokio::time::timeout(OPENING_MAX, tls.accept(Box::pin(stream))).await??;
     let answer = service_fn(move |request| {
-        let entry = entry.clone();
-        async move { Ok::<_, std::convert::Infallible>(entry.answer(request).await) }
+        let (entry, caller) = (entry.clone(), caller.clone());
+        async move { Ok::<_, std::convert::Infallible>(entry.answer(request, caller).await) }
     });
     let mut server = http1::Builder::new();
     server.timer(TokioTimer::new()).header_read_timeout(OPENING_MAX).max_buf_size(64 * 1024);
