@@ -10,6 +10,7 @@ pub mod amount;
 mod build;
 mod config;
 mod decode;
+pub mod dotenv;
 mod error;
 pub mod json;
 mod node;

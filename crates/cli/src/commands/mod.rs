@@ -19,6 +19,8 @@ pub mod rebalance;
 pub mod recover;
 pub mod restore;
 pub mod secret;
+mod secret_import;
+mod secret_value;
 pub mod set_address;
 pub mod setup;
 pub mod status;

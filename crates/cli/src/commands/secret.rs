@@ -1,12 +1,11 @@
 //! The `secret` commands.
 
 use std::{
-    io::{IsTerminal, Write, stdin, stdout},
-    path::Path,
+    io::{Write, stdin, stdout},
     process::ExitCode,
 };
 
-use anyhow::{Result, bail, ensure};
+use anyhow::{Result, bail};
 use clap::Subcommand;
 use fleet_client::Client;
 use fleet_proto::{
@@ -16,8 +15,7 @@ use fleet_proto::{
         secret_service_client::SecretServiceClient,
     },
 };
-use fleet_text::Text;
-use fleet_types::{FleetName, SecretName, limits::SECRET_BYTES_MAX};
+use fleet_types::{FleetName, SecretName};
 use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
 use tonic::{Code, Status};
 
@@ -27,6 +25,8 @@ use crate::{
     commands::{
         change::follow::{Follow, until_done},
         plain_secret::{self, MoveSecret},
+        secret_import::{self, ImportSecrets},
+        secret_value,
     },
     lookup::{list_nodes, list_secrets},
     output::{age, columns, print},
@@ -40,18 +40,27 @@ pub enum Secret {
     /// One agent of the fleet gets a new value first. When this agent is well, the others follow.
     ///
     /// The value comes from standard input, so that it is in no list of processes and in no history
-    /// of a shell. From a terminal, the command asks for the value. The line break at the end does
-    /// not belong to the value.
+    /// of a shell. From a terminal, the command asks for the value. A single line loses its line
+    /// break, and a value of several lines stays as it is.
     ///
     /// Example: `fleet-cluster secret set shop/openai < key.txt`
     Set {
         /// The secret; its fleet need not exist yet
         #[arg(value_name = "FLEET/NAME")]
         secret: String,
+        /// Keep every byte, also a byte order mark and the line break after a single line
+        #[arg(long)]
+        exact: bool,
         /// Waiting for the agents.
         #[command(flatten)]
         follow: Follow,
     },
+    /// Store each variable of a .env file as a secret
+    ///
+    /// `OPENAI_API_KEY` becomes the secret `openai-api-key`.
+    ///
+    /// Example: `fleet-cluster secret import shop .env`
+    Import(ImportSecrets),
     /// Take a value that a configuration has in plain text over into a secret
     ///
     /// The configuration then refers to the secret, as OpenClaw understands it. `plan` names such
@@ -106,26 +115,6 @@ pub fn ask(question: &str) -> Result<String> {
     Ok(line)
 }
 
-/// Returns a text without the line break at its end.
-fn without_line_break(mut text: String) -> String {
-    if text.ends_with('\n') {
-        text.pop();
-    }
-    text
-}
-
-/// Reads the value of a secret from standard input.
-fn read_value(secret: &str) -> Result<String> {
-    let text = if stdin().is_terminal() {
-        ask(&format!("Value of {secret}: "))?
-    } else {
-        Text::read(Path::new("-"), SECRET_BYTES_MAX + 1)?.text
-    };
-    let value = without_line_break(text);
-    ensure!(!value.is_empty(), "the value is empty: write it to standard input, like `< key.txt`");
-    Ok(value)
-}
-
 /// Returns a connection to the voters only.
 ///
 /// TLS ends at the node that receives a call, and a worker must not see the value of a secret.
@@ -140,7 +129,7 @@ fn stored(stored: &v1::Secret) -> String {
     let (name, version) = (display(&stored.name), stored.version);
     if stored.agents == 0 {
         return format!(
-            "{name} is stored. Agents get it once their fleet names it: `fleet create --secret`, or \
+            "{name} is stored. Agents get it once they or their fleet name it: `--secret`, or \
              `secrets` in a manifest"
         );
     }
@@ -193,9 +182,9 @@ pub async fn name_missing(client: &Client, fleet: &str, names: &[String]) -> Res
 pub async fn run(global: &Global, command: Secret) -> Result<ExitCode> {
     let client = client(global)?;
     match command {
-        Secret::Set { secret, follow } => {
+        Secret::Set { secret, exact, follow } => {
             let name = parse(&secret)?;
-            let (value, request_id) = (read_value(&secret)?, request_id());
+            let (value, request_id) = (secret_value::read(&secret, exact)?, request_id());
             let voters = voters(global, &client).await?;
             let request = SetSecretRequest { name, value, request_id };
             let answer = call!(voters, SecretServiceClient::set_secret, request).await?;
@@ -206,6 +195,7 @@ pub async fn run(global: &Global, command: Secret) -> Result<ExitCode> {
                 until_done(&client, &[fleet], follow).await?;
             }
         }
+        Secret::Import(args) => secret_import::run(global, &client, args).await?,
         Secret::Move(args) => plain_secret::run(global, &client, args).await?,
         Secret::List { fleet } => {
             let all = list_secrets(&client, fleet.as_deref()).await?;
@@ -224,13 +214,6 @@ pub async fn run(global: &Global, command: Secret) -> Result<ExitCode> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn one_line_break_at_the_end_does_not_belong_to_a_value() {
-        for (typed, value) in [("a\n", "a"), ("a", "a"), ("a\nb\n\n", "a\nb\n"), ("\n", "")] {
-            assert_eq!(without_line_break(typed.into()), value, "{typed:?}");
-        }
-    }
 
     #[test]
     fn secrets_have_the_names_of_their_fleets() {
