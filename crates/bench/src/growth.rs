@@ -75,8 +75,16 @@ impl Grown {
         for fleet in [fleet(), other_fleet()] {
             let (config, labels, wants) = (config.clone(), labels.clone(), wants.clone());
             let (ports, priority) = (0, 0);
-            let made =
-                CreateFleet { fleet, config, labels, wants, ports, priority, secrets: Vec::new() };
+            let made = CreateFleet {
+                shared: fleet_core::model::Shared::default(),
+                fleet,
+                config,
+                labels,
+                wants,
+                ports,
+                priority,
+                secrets: Vec::new(),
+            };
             grown.apply(Operation::CreateFleet(made))?;
         }
         Ok(grown)

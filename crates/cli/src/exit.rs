@@ -129,7 +129,7 @@ pub fn describe(error: &anyhow::Error) -> String {
 /// Prints a line to standard error. Ignores a failure, so that a daemon whose log is gone still
 /// ends with the right code.
 fn say(line: impl std::fmt::Display) {
-    let _ = writeln!(stderr(), "{line}");
+    let _ = writeln!(stderr(), "{}", crate::output::escape::visible(&line.to_string()));
 }
 
 /// Prints the error of a command, if there is one, and returns the exit code.

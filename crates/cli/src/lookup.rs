@@ -1,5 +1,7 @@
 //! Names of agents and nodes, and read calls that several commands share.
 
+use std::collections::BTreeMap;
+
 use anyhow::{Result, bail};
 use fleet_client::Client;
 use fleet_proto::v1::{
@@ -43,6 +45,15 @@ pub async fn get_agent(client: &Client, name: &str) -> Result<GetAgentResponse, 
 
 /// Returns all agents, or the agents of one fleet.
 pub async fn list_agents(client: &Client, fleet: Option<&str>) -> Result<ListAgentsResponse> {
+    list_labelled_agents(client, fleet, BTreeMap::new()).await
+}
+
+/// Returns the agents that have all these labels, in all fleets or in one.
+pub async fn list_labelled_agents(
+    client: &Client,
+    fleet: Option<&str>,
+    labels: BTreeMap<String, String>,
+) -> Result<ListAgentsResponse> {
     let parent = format!("fleets/{}", fleet.unwrap_or("-"));
     let mut all = ListAgentsResponse::default();
     loop {
@@ -50,6 +61,7 @@ pub async fn list_agents(client: &Client, fleet: Option<&str>) -> Result<ListAge
         let request = ListAgentsRequest {
             parent: parent.clone(),
             page_token,
+            labels: labels.clone(),
             ..ListAgentsRequest::default()
         };
         let page = call!(client, AgentServiceClient::list_agents, request).await?;

@@ -10,6 +10,23 @@
     reason = "printing is what a command line is for"
 )]
 
+// These macros replace the standard ones in all modules below, so that no command can forget the
+// filter for escape codes. Code that steers the terminal on purpose calls `std::print!`.
+macro_rules! print {
+    ($($text:tt)+) => { std::print!("{}", $crate::output::escape::visible(&format!($($text)+))) };
+}
+macro_rules! println {
+    () => { std::println!() };
+    ($($text:tt)+) => { std::println!("{}", $crate::output::escape::visible(&format!($($text)+))) };
+}
+macro_rules! eprint {
+    ($($text:tt)+) => { std::eprint!("{}", $crate::output::escape::visible(&format!($($text)+))) };
+}
+macro_rules! eprintln {
+    () => { std::eprintln!() };
+    ($($text:tt)+) => { std::eprintln!("{}", $crate::output::escape::visible(&format!($($text)+))) };
+}
+
 mod args;
 mod client;
 mod command_line;

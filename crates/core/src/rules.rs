@@ -54,6 +54,12 @@ pub const RULES_OF_SHUTDOWN: u32 = 9;
 /// which a fence says until when its agents may have run. It can also read
 /// [`Operation::ReportHomesLost`](crate::Operation::ReportHomesLost) and purges.
 pub const RULES_OF_DESCENT: u32 = 9;
+/// First version that can read [`Operation::StoreBundles`](crate::Operation::StoreBundles), and
+/// fleets and agents that refer to bundles.
+pub const RULES_OF_BUNDLES: u32 = 9;
+/// First version in which an agent can name secrets of its own, and in which the limit for the
+/// secrets of a fleet counts only their values.
+pub const RULES_OF_AGENT_SECRETS: u32 = 9;
 
 /// Returns the version that content needs: `rules` if the content `is_used`, and otherwise the
 /// version of the first release.

@@ -56,6 +56,45 @@ fn report() -> core::NodeReport {
     }
 }
 
+fn bundle() -> core::model::Bundle {
+    let (path, content) = ("workspace/SOUL.md".into(), b"Be kind.".to_vec());
+    core::model::Bundle {
+        fleet: "shop".parse().unwrap(),
+        digest: "0f".into(),
+        files: [core::model::BundleFile { path, content, once: true, executable: true }].into(),
+        environment: [("TZ".into(), "UTC".into())].into(),
+        stored: Timestamp(17),
+    }
+}
+
+/// Returns commands that store bundles or refer to them, and one with an agent's own secret.
+fn operations_with_bundles() -> Vec<Op> {
+    let shared = core::model::Shared { files: "0f".into(), environment: "1e".into() };
+    let specs = [
+        core::AgentSpec { files: "2d".into(), ..spec() },
+        core::AgentSpec { shared: shared.clone(), ..spec() },
+        core::AgentSpec { secrets: secrets().into(), ..spec() },
+    ];
+    let create_agent = |spec| {
+        let name = "support".parse().unwrap();
+        let draft = core::AgentDraft { name, spec, desired: core::Desired::Running, node: None };
+        let (fleet, admission) = (agent().fleet, core::Admission::SurviveLoss);
+        Op::CreateAgents(core::CreateAgents { fleet, agents: vec![draft], admission })
+    };
+    let create_fleet = Op::CreateFleet(core::CreateFleet {
+        fleet: agent().fleet,
+        config: String::new(),
+        labels: labels(),
+        wants: wants(),
+        ports: 0,
+        priority: 0,
+        secrets: Vec::new(),
+        shared,
+    });
+    let store = Op::StoreBundles(core::commands::StoreBundles { bundles: vec![bundle()] });
+    specs.map(create_agent).into_iter().chain([create_fleet, store]).collect()
+}
+
 fn spec() -> core::AgentSpec {
     core::AgentSpec {
         runtime: "exec".parse().unwrap(),
@@ -63,6 +102,9 @@ fn spec() -> core::AgentSpec {
         command: vec!["/bin/sleep".into(), "1".into()],
         environment: Box::new([("A".to_owned(), "b".to_owned())]),
         secret_environment: Box::default(),
+        secrets: Box::default(),
+        files: String::new(),
+        shared: core::model::Shared::default(),
         public_paths: Box::default(),
         ports: 16,
         labels: labels(),
@@ -273,6 +315,7 @@ fn records() -> Vec<core::Record> {
             revision: Revision(6),
         })),
         core::Record::Fleet(Box::new(core::Fleet {
+            shared: core::model::Shared::default(),
             name: "shop".parse().unwrap(),
             config: "{}".into(),
             labels: labels(),
@@ -289,6 +332,7 @@ fn records() -> Vec<core::Record> {
                 state: core::ChangeState::Stopped,
                 why: "exit code 1".into(),
                 before: core::FleetDefinition {
+                    shared: core::model::Shared::default(),
                     config_revision: Revision(0),
                     labels: labels(),
                     wants: wants(),
@@ -329,6 +373,7 @@ fn records() -> Vec<core::Record> {
             nodes: [NodeId(5), NodeId(6)].into(),
             revision: Revision(12),
         }),
+        core::Record::Bundle(bundle()),
         core::Record::Secret(core::Secret {
             fleet: "shop".parse().unwrap(),
             name: "openai".parse().unwrap(),
@@ -404,6 +449,7 @@ fn operations() -> Vec<Op> {
         }),
         Op::RemoveNode(core::RemoveNode { node }),
         Op::CreateFleet(core::CreateFleet {
+            shared: core::model::Shared::default(),
             fleet: fleet.clone(),
             config: "{}".into(),
             labels: labels(),
@@ -445,6 +491,7 @@ fn operations() -> Vec<Op> {
         Op::DeleteAgents(core::DeleteAgents { agents: vec![agent(), agent()] }),
         Op::CreateAll(core::CreateAll {
             fleets: vec![core::CreateFleet {
+                shared: core::model::Shared::default(),
                 fleet: "shop".parse().unwrap(),
                 config: "{}".into(),
                 labels: labels(),
@@ -467,6 +514,7 @@ fn operations() -> Vec<Op> {
         Op::PlaceAgents(core::PlaceAgents { moves: vec![(agent(), node)], homes: homes() }),
         Op::AcceptHome(core::AcceptHome { agent: agent() }),
         Op::ChangeFleet(core::ChangeFleet {
+            shared: core::model::Shared::default(),
             fleet: "shop".parse().unwrap(),
             config: "{}".into(),
             labels: labels(),
@@ -608,7 +656,8 @@ fn stored_bytes_stay_what_they_are() {
         assert_eq!(decode_record(&bytes).unwrap(), record);
         lines.push(format!("record {}", hex(&bytes)));
     }
-    for (number, operation) in operations().into_iter().chain(operations_of_rules_9()).enumerate() {
+    let all = operations().into_iter().chain(operations_of_rules_9()).enumerate();
+    for (number, operation) in all.chain(operations_with_bundles().into_iter().enumerate()) {
         let request =
             (number % 2 == 0).then(|| core::Request { id: "key".parse().unwrap(), fingerprint: 1 });
         // Older commands keep the version of their golden bytes.
@@ -679,6 +728,7 @@ fn every_kind_and_every_command_has_golden_bytes() {
     assert_every_choice(&records().into_iter().map(record).collect::<Vec<_>>());
     let command = |operation| stored_command(&pool, operation);
     let operations = operations().into_iter().chain(operations_of_rules_9());
+    let operations = operations.chain(operations_with_bundles());
     assert_every_choice(&operations.map(command).collect::<Vec<_>>());
 }
 
@@ -720,6 +770,7 @@ fn stored_keys_stay_what_they_are_and_each_kind_has_its_own_letter() {
         "e00000000000000000003",
         "hshop/support",
         "sshop/openai",
+        "ushop/0f",
         "pshop/support",
     ];
     assert_eq!(stored, expected);
@@ -802,6 +853,7 @@ fn operations_with_one_new_field() -> Vec<Op> {
     };
     let create_fleet = |(wants, secrets)| {
         Op::CreateFleet(core::CreateFleet {
+            shared: core::model::Shared::default(),
             fleet: agent().fleet,
             config: String::new(),
             labels: labels(),
@@ -825,6 +877,7 @@ fn a_command_needs_newer_rules_exactly_if_a_release_cannot_read_it() {
             .into_iter()
             .chain(operations_with_one_new_field())
             .chain(operations_of_rules_9())
+            .chain(operations_with_bundles())
         {
             let read = Value::Message(stored_command(&pool, operation.clone()));
             let is_refused = operation.min_rules() > *rules;

@@ -195,6 +195,15 @@ fn the_page_of_limits_has_the_numbers_of_the_code() {
         row("configuration of a fleet or an agent", &[CONFIG_BYTES_MAX]),
         row("command of an agent", &[COMMAND_WORDS_MAX, COMMAND_WORD_BYTES_MAX]),
         row("environment of an agent", &[COMMAND_WORDS_MAX, COMMAND_WORD_BYTES_MAX]),
+        row(
+            "files of a fleet and its agents",
+            &[FLEET_FILES_MAX, FLEET_FILES_BYTES_MAX, FILE_PATH_BYTES_MAX],
+        ),
+        row("files of all fleets", &[BUNDLES_BYTES_MAX]),
+        row(
+            "agents in the manifests of one command",
+            &[MANIFEST_AGENTS_MAX, MANIFEST_AGENTS_BYTES_MAX],
+        ),
         row("ports of an agent", &[PORT_BLOCK_MAX]),
         row("priority of an agent", &[*PRIORITIES.start(), *PRIORITIES.end()]),
         row("agents that one call creates, plans or changes", &[AGENTS_PER_PLAN_MAX]),

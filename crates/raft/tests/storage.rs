@@ -98,8 +98,16 @@ async fn propose(node: &Node, operation: Operation) {
 async fn create_fleet(node: &Node, name: &str) {
     let fleet = name.parse().unwrap();
     let (config, labels, wants) = (String::new(), Labels::default(), Wants::default());
-    let create =
-        CreateFleet { fleet, config, labels, wants, ports: 0, priority: 0, secrets: Vec::new() };
+    let create = CreateFleet {
+        shared: fleet_core::model::Shared::default(),
+        fleet,
+        config,
+        labels,
+        wants,
+        ports: 0,
+        priority: 0,
+        secrets: Vec::new(),
+    };
     propose(node, Operation::CreateFleet(create)).await;
 }
 

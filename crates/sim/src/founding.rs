@@ -29,6 +29,7 @@ pub(crate) fn found(machines: u64) -> Vec<Operation> {
             storage: "s1".into(),
         }),
         Operation::CreateFleet(CreateFleet {
+            shared: fleet_core::model::Shared::default(),
             fleet: "f".parse().expect("a fleet name"),
             config: String::new(),
             labels: Labels::default(),

@@ -26,6 +26,21 @@ pub const CONFIG_BYTES_MAX: usize = 64 * 1024;
 pub const COMMAND_WORDS_MAX: usize = 64;
 /// Maximum length of a word of a command or of the value of an environment variable, in bytes.
 pub const COMMAND_WORD_BYTES_MAX: usize = 4096;
+/// Maximum size of the contents of all files that a fleet and its agents state, in bytes. Equal
+/// sets of files count once.
+pub const FLEET_FILES_BYTES_MAX: usize = 1 << 20;
+/// Maximum number of these files.
+pub const FLEET_FILES_MAX: usize = 4_096;
+/// Maximum length of the path of such a file, in bytes.
+pub const FILE_PATH_BYTES_MAX: usize = 255;
+/// Maximum size of the files and shared variables of all fleets, in bytes. Every voter holds them
+/// in memory.
+pub const BUNDLES_BYTES_MAX: usize = 256 << 20;
+/// Maximum number of agents in the manifests of one command, which holds them all in memory.
+pub const MANIFEST_AGENTS_MAX: usize = 100_000;
+/// Maximum size of the definitions of these agents, in bytes. An entry with a `count` counts once
+/// for each agent.
+pub const MANIFEST_AGENTS_BYTES_MAX: usize = 128 << 20;
 /// Maximum size of a manifest, in bytes.
 pub const MANIFEST_BYTES_MAX: usize = 64 << 20;
 /// Maximum size of any other file that a user writes, in bytes: an agent's configuration with its
@@ -98,7 +113,7 @@ pub const HOME_IMPORT_BYTES_MAX: u64 = 256 << 30;
 pub const EVENTS_MAX: usize = 100_000;
 /// Maximum size of the value of a secret, in bytes.
 pub const SECRET_BYTES_MAX: usize = 16 * 1024;
-/// Maximum size of all encrypted values of one fleet, in bytes. Each agent of the fleet may get all
+/// Maximum size of all values of the secrets of one fleet, in bytes. Each agent of the fleet may get all
 /// of them, and [`ASSIGNMENT_BYTES_MAX`] must be enough for a node's agents.
 pub const FLEET_SECRETS_BYTES_MAX: usize = 128 * 1024;
 /// Maximum number of secrets that the agents of one fleet get.

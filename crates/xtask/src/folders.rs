@@ -68,7 +68,7 @@ const ORDER: &[(&str, &[&str])] = &[
     ),
     (
         "cli",
-        &["keys", "exit", "args", "output", "client", "mock", "lookup", "commands", "command_line"],
+        &["keys", "args", "output", "exit", "client", "mock", "lookup", "commands", "command_line"],
     ),
     (
         "raft",

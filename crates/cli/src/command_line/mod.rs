@@ -297,12 +297,12 @@ mod tests {
 
     #[test]
     fn values_arrive_by_each_name() {
-        let Ok(Command::Agent(Agent::Logs { agent, lines, follow })) =
+        let Ok(Command::Agent(Agent::Logs(logs))) =
             read("logs -f demo/a1 --tail 7").map(|args| args.command)
         else {
             panic!("logs are read otherwise");
         };
-        assert_eq!((agent.as_str(), lines, follow), ("demo/a1", 7, true));
+        assert_eq!((logs.agent.as_str(), logs.lines, logs.follow), ("demo/a1", Some(7), true));
         let Ok(Command::Agent(Agent::Stop(Named { agents, wait }))) =
             read("stop demo/a1 demo/a2 --no-wait").map(|args| args.command)
         else {

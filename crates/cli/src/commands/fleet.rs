@@ -49,6 +49,11 @@ pub struct Definition {
     /// Secret that the agents of the fleet get, see `secret set`; may be repeated
     #[arg(long = "secret", value_name = "NAME")]
     secrets: Vec<String>,
+    /// Environment variable for all agents of the fleet; may be repeated
+    ///
+    /// An agent's own variable of the same name wins. A change restarts the agents.
+    #[arg(short, long = "env", value_parser = pair, value_name = "KEY=VALUE")]
+    environment: Vec<(String, String)>,
 }
 
 impl Definition {
@@ -59,6 +64,7 @@ impl Definition {
         mask.set("ports", &mut fleet.ports, self.ports);
         mask.set("priority", &mut fleet.priority, self.priority);
         mask.add("secrets", &mut fleet.secrets, self.secrets);
+        mask.extend("environment", &mut fleet.environment, unique("--env", self.environment)?);
         self.wants.write(fleet.into(), mask)
     }
 }
@@ -80,6 +86,9 @@ pub struct UpdateFleet {
     /// Let agents start without this secret; may be repeated
     #[arg(long, value_name = "NAME")]
     remove_secret: Vec<String>,
+    /// Remove this environment variable of the fleet; may be repeated
+    #[arg(long, value_name = "KEY")]
+    remove_env: Vec<String>,
     /// Give all agents of the fleet this version of their runtime, like 2026.9.6
     ///
     /// The HOME of each agent is saved first. An agent that does not become ready gets its previous
@@ -178,6 +187,9 @@ fn sheet(fleet: &v1::Fleet) -> String {
         ("ports", number(fleet.ports.into())),
         ("priority", number(fleet.priority.into())),
         ("secrets", fleet.secrets.join(", ")),
+        // Only the names, because the values may be secrets.
+        ("environment", fleet.environment.keys().cloned().collect::<Vec<_>>().join(" ")),
+        ("files", output::files(fleet.files.as_ref())),
         ("config", masked::yaml(&fleet.config_json)),
     ];
     output::sheet(&lines)
@@ -199,6 +211,7 @@ pub(super) async fn update(global: &Global, client: &Client, args: UpdateFleet) 
     mask.remove("labels", &mut fleet.labels, &args.remove_label);
     mask.remove("node_labels", &mut fleet.node_labels, &args.remove_node_label);
     mask.drop("secrets", &mut fleet.secrets, &args.remove_secret);
+    mask.remove("environment", &mut fleet.environment, &args.remove_env);
     args.definition.write(&mut fleet, &mut mask)?;
     if let Some(version) = &args.version {
         name_missing(client, &name, &fleet.secrets).await?;

@@ -69,7 +69,8 @@ fn argument(argument: &Arg) -> String {
 /// command are listed only if `global` asks for them.
 fn arguments(command: &Command, global: bool) -> String {
     let shown = command.get_arguments().filter(|it| {
-        let is_help = matches!(it.get_id().as_str(), "help" | "version");
+        let is_help =
+            matches!(it.get_id().as_str(), "help" | "version") && !it.get_action().takes_values();
         !it.is_hide_set() && !is_help && (it.get_help_heading() == Some(GLOBAL)) == global
     });
     shown.map(argument).collect()

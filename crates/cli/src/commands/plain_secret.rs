@@ -158,7 +158,9 @@ async fn changed_agent(
     forget_ignored_environment(&mut agent);
     let spec = agent.spec.unwrap_or_default();
     let (config_json, value) = with_reference(&spec.config_json, key, secret)?;
-    let spec = Some(AgentSpec { config_json, ..spec });
+    // Only this agent had the value, so its neighbours do not get the secret.
+    let secrets = [spec.secrets, vec![secret.to_owned()]].concat();
+    let spec = Some(AgentSpec { config_json, secrets, ..spec });
     Ok((Agent { name: agent.name, etag: agent.etag, spec, ..Agent::default() }, value))
 }
 
@@ -181,10 +183,10 @@ pub async fn run(global: &Global, client: &Client, args: MoveSecret) -> Result<(
         None => {
             let (config, value) = with_reference(&fleet.config_json, &key, name)?;
             fleet.config_json = config;
+            fleet.secrets.push(name.to_owned());
             (Vec::new(), value)
         }
     };
-    fleet.secrets.push(name.to_owned());
     let voters = voters(global, client).await?;
     let set = SetSecretRequest { name: resource, value, request_id: request_id() };
     call!(voters, SecretServiceClient::set_secret, set).await?;
@@ -197,7 +199,7 @@ pub async fn run(global: &Global, client: &Client, args: MoveSecret) -> Result<(
     let answer = call!(client, ChangeServiceClient::update_fleet_and_agents, request).await?;
     effect::lines(&answer.effects).iter().for_each(|line| eprintln!("{line}"));
     println!(
-        "{key} refers to secret {secret} now. Write the reference into your manifest, too:\n  \
+        "{key} refers to secret {secret} now. Add {name} to `secrets` in your manifest, and write the reference there:\n  \
          {{source: file, provider: fleet, id: /{name}}}\n\
          The old value stays in logs, snapshots and \
          HOMEs: replace it at its provider, and store the new one with `fleet-cluster secret set \

@@ -244,6 +244,7 @@ impl FleetService for Cluster {
 
     unused! {
         create_fleet CreateFleetRequest CreateFleetResponse
+        get_files GetFilesRequest GetFilesResponse
         list_fleets ListFleetsRequest ListFleetsResponse
         delete_fleet DeleteFleetRequest DeleteFleetResponse
     }

@@ -1,5 +1,6 @@
 //! Prints results as tables, JSON or YAML.
 
+pub mod escape;
 pub mod file;
 pub mod masked;
 pub mod yaml;
@@ -54,7 +55,8 @@ pub fn columns(header: &[&str], rows: impl IntoIterator<Item = Vec<String>>) -> 
     table.load_preset(presets::NOTHING).set_content_arrangement(ContentArrangement::Disabled);
     table.set_header(header);
     for row in rows {
-        table.add_row(row);
+        // Filter here already, so that the columns are as wide as the printed texts.
+        table.add_row(row.iter().map(|cell| escape::visible(cell)));
     }
     let padding = |column: &mut comfy_table::Column| {
         column.set_padding((0, 2));
@@ -150,6 +152,11 @@ pub fn last(name: &str) -> &str {
 pub fn labels(labels: &BTreeMap<String, String>) -> String {
     let pairs: Vec<String> = labels.iter().map(|(key, value)| format!("{key}={value}")).collect();
     pairs.join(" ")
+}
+
+/// Identifies the files of a fleet or an agent, and says how to see them.
+pub fn files(set: Option<&fleet_proto::v1::FileSet>) -> String {
+    set.map(|set| format!("set {:.8}; `export` shows them", set.digest)).unwrap_or_default()
 }
 
 /// Most names that a message lists.

@@ -14,7 +14,8 @@ use fleet_types::{
 use crate::{
     commands::{Apply, Context, Outcome, create_agents, create_fleet},
     model::{
-        Agent, AgentSpec, Change, ChangeState, FieldCost, Fleet, FleetDefinition, Lifecycle, Wants,
+        Agent, AgentSpec, Change, ChangeState, FieldCost, Fleet, FleetDefinition, Lifecycle,
+        Shared, Wants,
     },
     rejection::Rejection,
     rules::{RULES_OF_CHANGES, RULES_OF_JOINED_CHANGES, RULES_OF_SECRET_CHANGES, needed_if},
@@ -49,6 +50,8 @@ pub struct ChangeFleet {
     pub priority: i32,
     /// Secrets that the agents get, sorted by name.
     pub secrets: Vec<SecretName>,
+    /// Files and variables that the fleet gives all its agents.
+    pub shared: Shared,
     /// New definitions of agents. All other agents keep theirs.
     pub agents: Vec<ChangedAgent>,
     /// Largest number of agents that may be down at the same time; 0 for a tenth of the fleet.
@@ -92,6 +95,7 @@ pub(crate) fn definition(fleet: &Fleet) -> FleetDefinition {
         ports: fleet.ports,
         priority: fleet.priority,
         secrets: fleet.secrets.clone(),
+        shared: fleet.shared.clone(),
     }
 }
 
@@ -184,7 +188,7 @@ impl Apply for ChangeFleet {
         let is_joined = self.known.is_some() || self.agents_only;
         let of_fleet = [needed_if(is_joined, RULES_OF_JOINED_CHANGES), self.wants.min_rules()];
         let of_agents = self.agents.iter().map(|agent| agent.spec.min_rules());
-        of_agents.chain(of_fleet).fold(RULES_OF_CHANGES, u32::max)
+        of_agents.chain(of_fleet).chain([self.shared.min_rules()]).fold(RULES_OF_CHANGES, u32::max)
     }
 
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
@@ -203,11 +207,12 @@ impl Apply for ChangeFleet {
             fleet.wants = self.wants.clone();
             (fleet.ports, fleet.priority) = (self.ports, self.priority);
             fleet.secrets = self.secrets.clone();
+            fleet.shared = self.shared.clone();
         }
         for ChangedAgent { name, spec, .. } in &self.agents {
             let id = AgentId { fleet: self.fleet.clone(), agent: name.clone() };
             let Some(mut agent) = state.agent(&id).cloned() else { continue };
-            let mut spec = spec.clone();
+            let mut spec = AgentSpec { shared: fleet.shared.clone(), ..spec.clone() };
             keep_version(state, &agent, &mut spec);
             if **wanted(&agent) == spec {
                 continue;
@@ -216,6 +221,7 @@ impl Apply for ChangeFleet {
             agent.stated = revision;
             state.put_agent(agent);
         }
+        state.share_with_agents(&fleet, revision);
         begin(rules, state, &mut fleet, revision, at, self.at_once, before);
         state.put_fleet(fleet);
         Ok(Outcome::Done(revision))

@@ -65,13 +65,14 @@ pub(crate) fn make(
 ) -> Result<(), Rejection> {
     let Context { rules, at, revision } = context;
     let mut cluster = state.cluster().ok_or(Rejection::NoCluster)?.clone();
+    let shared = state.fleets().get(fleet).map(|fleet| fleet.shared.clone()).unwrap_or_default();
     for draft in drafts {
         let id = AgentId { fleet: fleet.clone(), agent: draft.name.clone() };
         let home = state.take_home(&id);
         let home_follows = draft.spec.wants.home.mode() != HomeMode::Local;
         let agent = Agent {
             id,
-            spec: Arc::new(draft.spec.clone()),
+            spec: Arc::new(AgentSpec { shared: shared.clone(), ..draft.spec.clone() }),
             desired: draft.desired,
             lifecycle: Lifecycle::Live,
             restarts: 0,

@@ -9,7 +9,7 @@ use fleet_types::{
 
 use crate::{
     commands::{Apply, Context, Outcome},
-    model::{Fleet, Wants},
+    model::{Fleet, Shared, Wants},
     rejection::Rejection,
     rules::{RULES_OF_SECRETS, needed_if},
     state::State,
@@ -32,12 +32,14 @@ pub struct CreateFleet {
     pub priority: i32,
     /// Secrets that its agents get, sorted by name.
     pub secrets: Vec<SecretName>,
+    /// Files and variables that the fleet gives all its agents.
+    pub shared: Shared,
 }
 
 impl Apply for CreateFleet {
     fn min_rules(&self) -> u32 {
         let of_secrets = needed_if(!self.secrets.is_empty(), RULES_OF_SECRETS);
-        of_secrets.max(self.wants.min_rules())
+        of_secrets.max(self.wants.min_rules()).max(self.shared.min_rules())
     }
 
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
@@ -87,6 +89,7 @@ pub(crate) fn make(state: &mut State, revision: Revision, at: Timestamp, op: &Cr
         old_secrets: BTreeMap::new(),
         change: None,
         secrets: op.secrets.clone(),
+        shared: op.shared.clone(),
         created: at,
         revision,
     });

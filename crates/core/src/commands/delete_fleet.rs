@@ -29,6 +29,7 @@ impl Apply for DeleteFleet {
             return Err(Rejection::FleetNotEmpty(self.fleet.clone()));
         }
         state.remove_fleet(&self.fleet);
+        state.remove_bundles(&self.fleet);
         Ok(Outcome::Done(context.revision))
     }
 }

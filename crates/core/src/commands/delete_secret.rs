@@ -28,7 +28,7 @@ impl Apply for DeleteSecret {
         if state.secret(&fleet, &name).is_none() {
             return Err(Rejection::SecretUnknown { fleet, name });
         }
-        if state.fleets().get(&fleet).is_some_and(|of| of.secrets.contains(&name)) {
+        if state.fleets().get(&fleet).is_some_and(|of| state.is_secret_named(of, &name)) {
             return Err(Rejection::SecretInUse { fleet, name });
         }
         state.remove_secret(&fleet, &name);

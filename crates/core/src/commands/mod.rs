@@ -51,6 +51,7 @@ pub(crate) mod set_schedulable;
 pub(crate) mod set_secret;
 pub(crate) mod shut_down_node;
 pub(crate) mod steer_change;
+pub(crate) mod store_bundles;
 
 pub use accept_home::AcceptHome;
 pub use admission::Admission;
@@ -100,6 +101,7 @@ pub use set_schedulable::SetSchedulable;
 pub use set_secret::SetSecret;
 pub use shut_down_node::ShutDownNode;
 pub use steer_change::{ChangeStep, SteerChange};
+pub use store_bundles::StoreBundles;
 
 /// The operations. Each has a file of its own in this folder.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -173,6 +175,8 @@ pub enum Operation {
     SetSecret(SetSecret),
     /// Deletes a secret.
     DeleteSecret(DeleteSecret),
+    /// Stores files and variables, to which a following command refers.
+    StoreBundles(StoreBundles),
     /// Records that a backup was stored.
     NoteBackup(NoteBackup),
     /// Changes the address of a node.
@@ -232,6 +236,7 @@ impl Operation {
             Self::SteerChange(op) => op,
             Self::SetSecret(op) => op,
             Self::DeleteSecret(op) => op,
+            Self::StoreBundles(op) => op,
             Self::NoteBackup(op) => op,
             Self::SetNodeAddress(op) => op,
             Self::ReportVersions(op) => op,

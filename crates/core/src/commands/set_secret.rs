@@ -19,9 +19,12 @@ use crate::{
     },
     model::{ChangeState, Fleet, Secret, SecretValue},
     rejection::Rejection,
-    rules::{RULES_OF_SECRET_CHANGES, RULES_OF_SECRETS},
+    rules::{RULES_OF_AGENT_SECRETS, RULES_OF_SECRET_CHANGES, RULES_OF_SECRETS},
     state::State,
 };
+
+/// Number of bytes that the encryption adds to a value.
+const TAG_BYTES: usize = 16;
 
 /// Stores a new value of a secret.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -72,12 +75,14 @@ impl Apply for SetSecret {
             return Err(Rejection::LimitReached { what: "secrets", limit: SECRETS_MAX });
         }
         let others = state.fleet_secrets(&fleet).filter(|secret| secret.name != name);
-        let bytes: usize = others.map(|secret| secret.sealed.len()).sum();
-        if bytes + self.sealed.len() > FLEET_SECRETS_BYTES_MAX {
+        let added = if rules >= RULES_OF_AGENT_SECRETS { TAG_BYTES } else { 0 };
+        let values = others.map(|secret| &secret.sealed).chain([&self.sealed]);
+        let bytes: usize = values.map(|sealed| sealed.len().saturating_sub(added)).sum();
+        if bytes > FLEET_SECRETS_BYTES_MAX {
             let (what, limit) = ("bytes of secrets in a fleet", FLEET_SECRETS_BYTES_MAX);
             return Err(Rejection::LimitReached { what, limit });
         }
-        let of = state.fleets().get(&fleet).filter(|of| of.secrets.contains(&name)).cloned();
+        let of = state.fleets().get(&fleet).filter(|of| state.is_secret_named(of, &name)).cloned();
         let of = of.filter(|_| rules >= RULES_OF_SECRET_CHANGES);
         let known = state.secret(&fleet, &name);
         let earlier = of.as_ref().map_or_else(Vec::new, |of| self::earlier(state, of, known));

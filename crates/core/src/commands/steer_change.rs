@@ -136,7 +136,9 @@ fn forget_configs(state: &State, fleet: &mut Fleet, change: &Change) {
 
 /// Lets the earlier values of secrets hold again, also for settings that the fleet gets later.
 fn withdraw_secrets(state: &mut State, fleet: &Fleet, change: &Change, revision: Revision) {
-    for name in &fleet.secrets {
+    let names = state.fleet_secrets(&fleet.name).map(|secret| secret.name.clone());
+    let names: Vec<_> = names.filter(|name| state.is_secret_named(fleet, name)).collect();
+    for name in &names {
         let Some(secret) = state.secret(&fleet.name, name) else { continue };
         let Some(value) = secret.value_at(change.before.config_revision) else { continue };
         if value.version != secret.version_at(revision) {
@@ -172,6 +174,7 @@ fn undo(
     (fleet.labels, fleet.wants) = (before.labels.clone(), before.wants.clone());
     (fleet.ports, fleet.priority) = (before.ports, before.priority);
     fleet.secrets = before.secrets.clone();
+    fleet.shared = before.shared.clone();
     withdraw_secrets(state, fleet, change, now.revision);
     let agents: Vec<Agent> = state.fleet_agents(&fleet.name).cloned().collect();
     for mut agent in agents {
@@ -183,6 +186,7 @@ fn undo(
             state.put_agent(agent);
         }
     }
+    state.share_with_agents(fleet, now.revision);
     Box::new(Change {
         since: now.revision,
         begun: now.at,

@@ -8,8 +8,11 @@ use fleet_types::{
 };
 
 use crate::{
-    model::Wants,
-    rules::{RULES_OF_PUBLIC_PATHS, RULES_OF_SECRET_ENVIRONMENT, needed_if},
+    model::{Shared, Wants},
+    rules::{
+        RULES_OF_AGENT_SECRETS, RULES_OF_BUNDLES, RULES_OF_PUBLIC_PATHS,
+        RULES_OF_SECRET_ENVIRONMENT, needed_if,
+    },
 };
 
 /// Specification of an agent, as its owner stated it.
@@ -27,6 +30,12 @@ pub struct AgentSpec {
     pub environment: Box<[(String, String)]>,
     /// Environment variables that get the values of secrets of the fleet, each name once.
     pub secret_environment: Box<[(String, SecretName)]>,
+    /// Secrets that the agent gets in addition to those of its fleet, sorted by name.
+    pub secrets: Box<[SecretName]>,
+    /// Digest of the bundle with the agent's own files; empty for none.
+    pub files: String,
+    /// Files and variables that the agent has from its fleet. Commands copy them from the fleet.
+    pub shared: Shared,
     /// Paths for requests from outside the cluster, each once, with the number of the port that
     /// answers.
     pub public_paths: Box<[(String, u16)]>,
@@ -56,6 +65,9 @@ impl AgentSpec {
             command: Vec::new(),
             environment: Box::default(),
             secret_environment: Box::default(),
+            secrets: Box::default(),
+            files: String::new(),
+            shared: Shared::default(),
             public_paths: Box::default(),
             ports,
             labels: Labels::default(),
@@ -75,6 +87,9 @@ impl AgentSpec {
             command: _,
             environment: _,
             secret_environment,
+            secrets,
+            files,
+            shared,
             public_paths,
             ports: _,
             labels: _,
@@ -86,6 +101,9 @@ impl AgentSpec {
         wants
             .min_rules()
             .max(needed_if(!secret_environment.is_empty(), RULES_OF_SECRET_ENVIRONMENT))
+            .max(needed_if(!secrets.is_empty(), RULES_OF_AGENT_SECRETS))
+            .max(needed_if(!files.is_empty(), RULES_OF_BUNDLES))
+            .max(shared.min_rules())
             .max(needed_if(!public_paths.is_empty(), RULES_OF_PUBLIC_PATHS))
     }
 }

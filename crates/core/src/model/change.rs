@@ -4,7 +4,7 @@ use alloc::{string::String, vec::Vec};
 
 use fleet_types::{Labels, Revision, SecretName, Timestamp};
 
-use crate::model::Wants;
+use crate::model::{Shared, Wants};
 
 /// State of a change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,6 +45,8 @@ pub struct FleetDefinition {
     pub priority: i32,
     /// Secrets that the agents get, sorted by name.
     pub secrets: Vec<SecretName>,
+    /// Files and variables that the fleet gives all its agents.
+    pub shared: Shared,
 }
 
 /// The latest change of a fleet.

@@ -7,7 +7,7 @@ use fleet_types::{
 };
 
 use crate::{
-    model::{Change, HomePolicy},
+    model::{AgentSpec, Change, HomePolicy, Shared},
     rules::{RULES_OF_HOME_COPIES, RULES_OF_VERSIONS, needed_if},
 };
 
@@ -37,6 +37,8 @@ pub struct Fleet {
     pub change: Option<Box<Change>>,
     /// Secrets that its agents get, sorted by name. A secret need not exist.
     pub secrets: Vec<SecretName>,
+    /// Files and variables that the fleet gives all its agents.
+    pub shared: Shared,
     /// Time of its creation.
     pub created: Timestamp,
     /// Revision of its last change.
@@ -48,6 +50,14 @@ impl Fleet {
     pub fn secrets_at(&self, settings: Revision) -> &[SecretName] {
         let old = self.old_secrets.get(&settings).filter(|_| settings != self.config_revision);
         old.unwrap_or(&self.secrets)
+    }
+}
+
+impl AgentSpec {
+    /// Returns the names of all secrets that the agent gets, if its fleet names `of_fleet`.
+    pub fn all_secrets(&self, of_fleet: &[SecretName]) -> Vec<SecretName> {
+        let own = self.secrets.iter().filter(|name| !of_fleet.contains(name));
+        of_fleet.iter().chain(own).cloned().collect()
     }
 }
 

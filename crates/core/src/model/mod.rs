@@ -5,6 +5,7 @@
 //! May import: `rules`.
 
 mod agent;
+mod bundle;
 mod change;
 mod cluster;
 mod event;
@@ -19,6 +20,7 @@ mod token;
 pub use agent::{
     Agent, AgentSpec, Desired, Evidence, Home, Lifecycle, PendingReason, Placement, Predecessor,
 };
+pub use bundle::{Bundle, BundleFile, Shared};
 pub use change::{Change, ChangeState, Cost, FleetDefinition};
 pub use cluster::{Cluster, MovePolicy, MoveRule, PlacementPolicy, Recovery};
 pub(crate) use event::EventGroup;
@@ -34,7 +36,7 @@ pub use secret::{Secret, SecretValue};
 pub(crate) use spec_fields::FieldCost;
 pub use token::JoinToken;
 
-use alloc::boxed::Box;
+use alloc::{boxed::Box, string::String};
 use fleet_types::{AgentId, FleetName, NodeId, RequestId, SecretName, TokenId};
 
 /// Identifies a record.
@@ -60,6 +62,8 @@ pub enum Key {
     Home(AgentId),
     /// A secret, by its fleet and its name.
     Secret(FleetName, SecretName),
+    /// A bundle, by its fleet and its digest.
+    Bundle(FleetName, String),
     /// An order to erase the files of a name.
     Purge(AgentId),
 }
@@ -90,6 +94,8 @@ pub enum Record {
     Home(Home),
     /// A secret.
     Secret(Secret),
+    /// Files or variables that agents get.
+    Bundle(Bundle),
     /// An order to erase the files of a name.
     Purge(Purge),
 }
@@ -107,6 +113,7 @@ impl Record {
             Self::Quarantine(quarantine) => Key::Quarantine(quarantine.node, quarantine.block.base),
             Self::Event(event) => Key::Event(event.serial),
             Self::Purge(purge) => Key::Purge(purge.agent.clone()),
+            Self::Bundle(bundle) => Key::Bundle(bundle.fleet.clone(), bundle.digest.clone()),
             Self::Home(home) => Key::Home(home.agent.clone()),
             Self::Secret(secret) => Key::Secret(secret.fleet.clone(), secret.name.clone()),
         }

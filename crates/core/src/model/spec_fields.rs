@@ -34,6 +34,9 @@ impl AgentSpec {
             command,
             environment,
             secret_environment,
+            secrets,
+            files,
+            shared,
             public_paths,
             ports,
             labels,
@@ -59,6 +62,10 @@ impl AgentSpec {
             ("command", Restart, *command != new.command),
             ("environment", Restart, *environment != new.environment),
             ("secret_environment", Restart, *secret_environment != new.secret_environment),
+            ("secrets", Reload, *secrets != new.secrets),
+            ("files", Restart, *files != new.files),
+            ("fleet.files", Restart, shared.files != new.shared.files),
+            ("fleet.environment", Restart, shared.environment != new.shared.environment),
             ("public_paths", Free, *public_paths != new.public_paths),
             ("limits", Restart, *limits != new.limits),
             ("labels", Free, *labels != new.labels),
@@ -90,7 +97,7 @@ mod tests {
 
     #[test]
     fn each_field_differs_alone_and_has_its_cost() {
-        let edits: [(&str, FieldCost, Edit); 18] = [
+        let edits: [(&str, FieldCost, Edit); 22] = [
             ("runtime", Fixed, |it| it.runtime = "other".parse().unwrap()),
             ("class", Fixed, |it| it.class = AgentClass::Pinned),
             ("ports", Fixed, |it| it.ports = 2),
@@ -100,6 +107,10 @@ mod tests {
             ("secret_environment", Restart, |it| {
                 it.secret_environment = [("A".into(), "b".parse().unwrap())].into();
             }),
+            ("secrets", Reload, |it| it.secrets = ["b".parse().unwrap()].into()),
+            ("files", Restart, |it| it.files = "1".into()),
+            ("fleet.files", Restart, |it| it.shared.files = "1".into()),
+            ("fleet.environment", Restart, |it| it.shared.environment = "1".into()),
             ("public_paths", Free, |it| it.public_paths = [("/in".into(), 0)].into()),
             ("limits", Restart, |it| it.limits.processes = 9),
             ("labels", Free, |it| it.labels = labels()),

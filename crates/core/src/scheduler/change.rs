@@ -100,7 +100,11 @@ fn has_difference(old: &AgentSpec, new: &AgentSpec, cost: FieldCost) -> bool {
 
 /// Returns the fields that differ between two specifications, as paths of an update mask.
 pub fn changed_fields(old: &AgentSpec, new: &AgentSpec) -> Vec<String> {
-    old.differences(new).map(|(name, _)| format!("spec.{name}")).collect()
+    let path = |name: &str| match name.starts_with("fleet.") {
+        true => name.into(),
+        false => format!("spec.{name}"),
+    };
+    old.differences(new).map(|(name, _)| path(name)).collect()
 }
 
 /// Returns whether an agent shows if its new definition is good. Other definitions, such as new

@@ -176,6 +176,7 @@ pub fn recovered(before: &State, how: &Circumstances) -> State {
             | Record::Request(_)
             | Record::Quarantine(_)
             | Record::Event(_)
+            | Record::Bundle(_)
             | Record::Home(_)
             | Record::Secret(_) => records.push(record),
         }

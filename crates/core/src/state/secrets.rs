@@ -7,7 +7,10 @@ use alloc::collections::BTreeMap;
 
 use fleet_types::{FleetName, Revision, SecretName};
 
-use crate::{model::Secret, state::State};
+use crate::{
+    model::{Agent, Fleet, Secret},
+    state::State,
+};
 
 impl State {
     /// Returns the secrets by fleet and name.
@@ -40,6 +43,22 @@ impl State {
             self.secret(fleet, name).map_or(0, |secret| secret.version_at(settings))
         };
         names.iter().map(|name| (name.clone(), version(name))).collect()
+    }
+
+    /// Returns the agents that name a secret as their own, now or after their next change.
+    pub fn agents_naming<'a>(
+        &'a self,
+        fleet: &'a FleetName,
+        name: &'a SecretName,
+    ) -> impl Iterator<Item = &'a Agent> {
+        self.fleet_agents(fleet).filter(move |agent| {
+            agent.asked.iter().chain([&agent.spec]).any(|spec| spec.secrets.contains(name))
+        })
+    }
+
+    /// Returns whether a fleet or one of its agents names a secret.
+    pub fn is_secret_named(&self, fleet: &Fleet, name: &SecretName) -> bool {
+        fleet.secrets.contains(name) || self.agents_naming(&fleet.name, name).next().is_some()
     }
 
     pub(crate) fn put_secret(&mut self, secret: Secret) {

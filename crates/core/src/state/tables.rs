@@ -3,14 +3,14 @@
 //! Every function here names every kind, without `..` and without a catch-all arm, so that the
 //! compiler shows each place that a new kind needs.
 
-use alloc::{boxed::Box, collections::BTreeSet, vec::Vec};
+use alloc::{boxed::Box, collections::BTreeSet, string::String, vec::Vec};
 
 use fleet_types::{AgentId, FleetName, NodeId, RequestId, SecretName, TokenId};
 
 use crate::{
     model::{
-        Agent, Cluster, Event, Fleet, Home, JoinToken, Key, Node, Purge, Quarantine, Record,
-        RequestRecord, Secret,
+        Agent, Bundle, Cluster, Event, Fleet, Home, JoinToken, Key, Node, Purge, Quarantine,
+        Record, RequestRecord, Secret,
     },
     state::table::Table,
 };
@@ -28,6 +28,7 @@ pub(super) struct Tables {
     pub(super) quarantine: Table<(NodeId, u16), Quarantine>,
     pub(super) events: Table<u64, Box<Event>>,
     pub(super) homes: Table<AgentId, Home>,
+    pub(super) bundles: Table<(FleetName, String), Bundle>,
     pub(super) secrets: Table<(FleetName, SecretName), Secret>,
     pub(super) purges: Table<AgentId, Purge>,
 }
@@ -44,6 +45,7 @@ impl Tables {
         let mut quarantine = Vec::new();
         let mut events = Vec::new();
         let mut homes = Vec::new();
+        let mut bundles = Vec::new();
         let mut secrets = Vec::new();
         let mut purges = Vec::new();
         for record in records {
@@ -57,6 +59,7 @@ impl Tables {
                 Record::Quarantine(it) => quarantine.push(((it.node, it.block.base), it)),
                 Record::Event(it) => events.push((it.serial, it)),
                 Record::Home(it) => homes.push((it.agent.clone(), it)),
+                Record::Bundle(it) => bundles.push(((it.fleet.clone(), it.digest.clone()), it)),
                 Record::Secret(it) => secrets.push(((it.fleet.clone(), it.name.clone()), it)),
                 Record::Purge(it) => purges.push((it.agent.clone(), it)),
             }
@@ -71,6 +74,7 @@ impl Tables {
             quarantine: Table::restore(quarantine),
             events: Table::restore(events),
             homes: Table::restore(homes),
+            bundles: Table::restore(bundles),
             secrets: Table::restore(secrets),
             purges: Table::restore(purges),
         }
@@ -88,6 +92,7 @@ impl Tables {
             quarantine,
             events: _,
             homes,
+            bundles,
             secrets,
             purges,
         } = self;
@@ -100,6 +105,7 @@ impl Tables {
             .chain(requests.values().cloned().map(Record::Request))
             .chain(quarantine.values().cloned().map(Record::Quarantine))
             .chain(homes.values().cloned().map(Record::Home))
+            .chain(bundles.values().cloned().map(Record::Bundle))
             .chain(secrets.values().cloned().map(Record::Secret))
             .chain(purges.values().cloned().map(Record::Purge))
     }
@@ -119,6 +125,9 @@ impl Tables {
             Key::Event(serial) => self.events.get(serial).cloned().map(Record::Event),
             Key::Home(agent) => self.homes.get(agent).cloned().map(Record::Home),
             Key::Purge(agent) => self.purges.get(agent).cloned().map(Record::Purge),
+            Key::Bundle(fleet, digest) => {
+                self.bundles.get(&(fleet.clone(), digest.clone())).cloned().map(Record::Bundle)
+            }
             Key::Secret(fleet, name) => {
                 self.secrets.get(&(fleet.clone(), name.clone())).cloned().map(Record::Secret)
             }
@@ -137,6 +146,7 @@ impl Tables {
             quarantine,
             events,
             homes,
+            bundles,
             secrets,
             purges,
         } = self;
@@ -150,6 +160,7 @@ impl Tables {
         keys.extend(quarantine.take_changed().map(|(node, base)| Key::Quarantine(node, base)));
         keys.extend(events.take_changed().map(Key::Event));
         keys.extend(homes.take_changed().map(Key::Home));
+        keys.extend(bundles.take_changed().map(|(fleet, digest)| Key::Bundle(fleet, digest)));
         keys.extend(secrets.take_changed().map(|(fleet, name)| Key::Secret(fleet, name)));
         keys.extend(purges.take_changed().map(Key::Purge));
         keys.into_iter().collect()

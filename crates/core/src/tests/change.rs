@@ -17,6 +17,7 @@ fn with_fleet() -> State {
     let (mut state, nodes) = with_nodes(3);
     let (config, labels, wants) = (String::new(), Default::default(), Wants::default());
     let make = CreateFleet {
+        shared: crate::model::Shared::default(),
         fleet: fleet(0),
         config,
         labels,
@@ -40,6 +41,7 @@ fn change(config: &str, agents: Vec<ChangedAgent>) -> Operation {
     let (config, labels, wants) = (config.to_owned(), Default::default(), Wants::default());
     let (ports, priority, at_once) = (0, 0, 0);
     Operation::ChangeFleet(ChangeFleet {
+        shared: crate::model::Shared::default(),
         fleet: fleet(0),
         config,
         labels,

@@ -54,6 +54,7 @@ pub(crate) fn cluster(sizes: &[Size]) -> (State, Vec<NodeId>) {
     for name in 0..2 {
         let (config, labels, wants) = (String::new(), Labels::default(), Wants::default());
         let make = CreateFleet {
+            shared: crate::model::Shared::default(),
             fleet: fleet(name),
             config,
             labels,

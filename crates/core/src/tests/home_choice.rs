@@ -25,6 +25,7 @@ fn with_agent(home: HomePolicy) -> (State, Vec<NodeId>) {
     let (mut state, nodes) = with_nodes(3);
     let (config, labels, wants) = (String::new(), Default::default(), Wants::default());
     let make = CreateFleet {
+        shared: crate::model::Shared::default(),
         fleet: fleet(0),
         config,
         labels,

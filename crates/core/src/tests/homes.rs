@@ -77,6 +77,7 @@ fn a_recreated_fleet_in_another_order_finds_its_homes() {
         state = State::restore(state.records());
         let (config, labels, wants) = (String::new(), Labels::default(), Wants::default());
         let anew = CreateFleet {
+            shared: crate::model::Shared::default(),
             fleet: name,
             config,
             labels,

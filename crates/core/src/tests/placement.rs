@@ -525,6 +525,7 @@ fn anti_affinity_holds_for_many_fleets_on_a_node() {
     for name in 2..6 {
         let (config, labels, wants) = (String::new(), Labels::default(), Wants::default());
         let make = CreateFleet {
+            shared: crate::model::Shared::default(),
             fleet: fleet(name),
             config,
             labels,

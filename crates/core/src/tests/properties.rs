@@ -272,6 +272,7 @@ fn with_agents(state: &mut State, agents: &[(AgentSpec, Option<NodeId>)]) -> Vec
     let fleet: FleetName = fleet(0);
     let (config, labels, wants) = (String::new(), Labels::default(), Wants::default());
     let make = CreateFleet {
+        shared: crate::model::Shared::default(),
         fleet: fleet.clone(),
         config,
         labels,

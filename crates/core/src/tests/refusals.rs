@@ -256,6 +256,7 @@ fn fleets_and_agents_are_created_together_or_not_at_all() {
         node: Some(nodes[0]),
     };
     let new = |name| CreateFleet {
+        shared: crate::model::Shared::default(),
         fleet: fleet(name),
         config: String::new(),
         labels: Labels::default(),

@@ -62,6 +62,7 @@ fn a_value_is_stored_under_the_next_number_only() {
 /// Creates a fleet that names the secret `key`.
 fn make_fleet(state: &mut State) -> FleetName {
     let make = CreateFleet {
+        shared: crate::model::Shared::default(),
         fleet: fleet(0),
         config: String::new(),
         labels: Labels::default(),

@@ -63,6 +63,7 @@ pub(super) enum Step {
     PlaceWithHome { agent: usize, source: usize },
     Secret { fleet: usize, name: u8, stale: bool },
     DeleteSecret { secret: usize },
+    Bundle { fleet: u8, content: u8 },
     Change { fleet: usize, config: u8, secrets: u8, agents: usize },
     Roll { fleet: usize, fails: bool },
     Steer { fleet: usize, step: u8 },
@@ -120,6 +121,7 @@ pub(super) fn step() -> impl Strategy<Value = Step> {
             .prop_map(|(agent, source)| Step::PlaceWithHome { agent, source }),
         3 => (any::<usize>(), 0_u8..2, prop::bool::weighted(0.2))
             .prop_map(|(fleet, name, stale)| Step::Secret { fleet, name, stale }),
+        1 => (0_u8..3, 0_u8..3).prop_map(|(fleet, content)| Step::Bundle { fleet, content }),
         1 => any::<usize>().prop_map(|secret| Step::DeleteSecret { secret }),
         4 => (any::<usize>(), 0_u8..3, 0_u8..3, 0_usize..4)
             .prop_map(|(fleet, config, secrets, agents)| {
@@ -138,6 +140,7 @@ pub(super) fn pick<T: Clone>(items: impl Iterator<Item = T>, number: usize) -> O
 
 fn plain_fleet(name: u8) -> CreateFleet {
     CreateFleet {
+        shared: crate::model::Shared::default(),
         fleet: fleet(name),
         config: String::new(),
         labels: Labels::default(),
@@ -169,6 +172,10 @@ fn change_of_agents(state: &State, fleet: &Fleet, count: usize, number: usize) -
         ports: fleet.ports,
         priority: fleet.priority,
         secrets: fleet.secrets.clone(),
+        shared: crate::model::Shared {
+            files: ["", "1"][number / 7 % 2].into(),
+            ..fleet.shared.clone()
+        },
         agents: state.fleet_agents(&fleet.name).take(count).map(changed).collect(),
         at_once: 5,
         known: number.is_multiple_of(3).then(|| latest_change(fleet)),
@@ -454,6 +461,16 @@ pub(super) fn propose(state: &State, number: usize, step: &Step) -> Option<Comma
             let version = if stale { present } else { present + 1 };
             let sealed = number.to_le_bytes().to_vec();
             Operation::SetSecret(SetSecret { fleet, name, version, salt: vec![5], sealed })
+        }
+        Step::Bundle { fleet: name, content } => {
+            let bundle = crate::model::Bundle {
+                fleet: fleet(name),
+                digest: format!("{content}"),
+                files: [].into(),
+                environment: [("A".into(), format!("{content}"))].into(),
+                stored: Timestamp(0),
+            };
+            Operation::StoreBundles(crate::commands::StoreBundles { bundles: vec![bundle] })
         }
         Step::DeleteSecret { secret } => {
             let (fleet, name) = pick(state.secrets().keys(), secret)?.clone();

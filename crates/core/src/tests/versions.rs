@@ -106,6 +106,7 @@ fn change(state: &mut State, index: u64, spec: AgentSpec) -> Result<Outcome, Rej
     let agents = vec![ChangedAgent { name: "a".parse().unwrap(), stated: None, spec }];
     let of = state.fleets()[&fleet(0)].clone();
     let change = ChangeFleet {
+        shared: crate::model::Shared::default(),
         fleet: fleet(0),
         config: of.config,
         labels: of.labels,

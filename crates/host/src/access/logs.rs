@@ -11,7 +11,7 @@ use tokio::runtime::Handle;
 use tonic::{Request, Response, Status};
 
 use super::Answers;
-use crate::host::Host;
+use crate::{host::Host, node::log_times::bytes_since};
 
 /// Most lines with which the output of a log can start.
 const LINES_MAX: u32 = 10_000;
@@ -26,6 +26,23 @@ pub(crate) async fn blocking<T: Send + 'static>(
 ) -> Result<T, Status> {
     let done = runtime.spawn_blocking(act).await;
     done.map_err(|_| Status::unavailable("the node is stopping"))
+}
+
+/// Returns the last lines of a log without those before `since_ms`, and the position after them.
+fn tail_since(
+    log: &fleet_process::LogFile,
+    lines: usize,
+    since_ms: u64,
+) -> std::io::Result<(Vec<u8>, u64)> {
+    let (mut data, position) = log.tail(lines)?;
+    if since_ms > 0 {
+        let recent = usize::try_from(bytes_since(log.path(), since_ms / 1_000));
+        let start = data.len().saturating_sub(recent.unwrap_or(usize::MAX));
+        // Begin with a whole line.
+        let line = data[..start].iter().rposition(|byte| *byte == b'\n').map_or(0, |end| end + 1);
+        data.drain(..if start == data.len() { start } else { line });
+    }
+    Ok((data, position))
 }
 
 /// The logs of the agents on a node.
@@ -50,7 +67,8 @@ impl Logs {
         let path = log.path().to_owned();
         let failed = |e: std::io::Error| Status::unavailable(format!("reading the log: {e}"));
         let lines = usize::try_from(lines).unwrap_or(0);
-        let read = blocking(&self.runtime, move || log.tail(lines)).await?;
+        let read =
+            blocking(&self.runtime, move || tail_since(&log, lines, request.since_ms)).await?;
         let (data, position) = read.map_err(failed)?;
         let first = stream::iter([Ok(TailLogsResponse { data })]);
         if !request.follow {

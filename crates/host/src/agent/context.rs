@@ -19,8 +19,8 @@ use crate::{
     homes::table::NodeHomes,
     lease::guard::Guard,
     node::{
-        crash_history::CrashHistories, home_usage::DiskGrowth, log_watch::PollSchedule,
-        secret_files::SecretFiles, start_queue::StartQueue,
+        crash_history::CrashHistories, file_sets::FileSets, home_usage::DiskGrowth,
+        log_watch::PollSchedule, secret_files::SecretFiles, start_queue::StartQueue,
     },
     runtimes::{
         launch_plan::{NodeContext, Refusal},
@@ -79,6 +79,8 @@ pub(crate) struct NodeState {
     pub(crate) homes: Arc<NodeHomes>,
     /// Files with the agents' secrets.
     pub(crate) secrets: SecretFiles,
+    /// Files that owners state for the HOMEs of agents.
+    pub(crate) file_sets: FileSets,
 }
 
 impl NodeState {

@@ -36,6 +36,7 @@ impl Task {
         let grown = self.log_watch.grown(&self.log);
         if grown {
             self.search_log();
+            self.note_log_time();
             // Keeping the overflow of a flood every second would slow down the whole node. The last
             // output of an ended process is always kept.
             let floods = self.child.is_some()
@@ -43,6 +44,7 @@ impl Task {
             match self.log.cap(!floods) {
                 Ok(Some(length)) => {
                     self.log_watch.cut(length);
+                    self.note_log_time();
                     self.log_cut_at =
                         self.log_cut_at.filter(|_| floods).or_else(|| Some(Instant::now()));
                     return (Instant::now() + OVERFLOW_POLL, true);
@@ -74,6 +76,14 @@ impl Task {
         if let Some(why) = line_with_all(&new, &plan.stuck).map(words_in) {
             tracing::warn!(agent = %self.id, why, "the agent says that it is stuck");
             self.handle(Event::Stuck { why });
+        }
+    }
+}
+
+impl Task {
+    fn note_log_time(&self) {
+        if let Err(error) = crate::node::log_times::note(self.log.path()) {
+            tracing::debug!(agent = %self.id, %error, "cannot note when the log grew");
         }
     }
 }

@@ -18,7 +18,7 @@ use crate::{
         start_key::StartKey,
     },
     lease::egress::keep_from_metadata,
-    node::log_watch::last_words,
+    node::{home_files, log_watch::last_words},
     runtimes::launch_plan::{Plan, Prepared, Refusal, block},
 };
 
@@ -150,6 +150,29 @@ fn secret_environment(
     names.map(value).collect()
 }
 
+/// Writes the files that the owner states into the agent's HOME.
+fn give_files(
+    node: &NodeState,
+    assignment: &Assignment,
+    home: &std::path::Path,
+) -> Result<(), Refusal> {
+    use std::io::ErrorKind::{QuotaExceeded, ReadOnlyFilesystem, StorageFull};
+    let files = node.file_sets.read(&assignment.file_sets);
+    let files = files.map_err(|e| Refusal::new(Fault::Node, format!("reading its files: {e}")))?;
+    home_files::write(home, assignment.uid, &files).map_err(|error| match error.kind() {
+        StorageFull | QuotaExceeded | ReadOnlyFilesystem => {
+            Refusal::new(Fault::Node, format!("cannot write its file {error}"))
+        }
+        _ => {
+            let why = format!(
+                "cannot write its file {error}; state another path, or leave the file out of `files` \
+                 until `agent exec` has removed the obstacle"
+            );
+            Refusal::new(Fault::Lasting, why)
+        }
+    })
+}
+
 /// Prepares an agent and starts its process.
 pub(crate) async fn launch(
     node: Arc<NodeState>,
@@ -192,13 +215,12 @@ pub(crate) async fn launch(
         let mut prepared = state.context.prepare(&id, &assignment, &installed)?;
         prepared.launch.environment.extend(secret_environment(&state, &assignment)?);
         prepared.preflight = prepared.preflight.filter(|_| needs_check);
+        give_files(&state, &assignment, &prepared.plan.home)?;
         state.homes.note_start(&id, &assignment)?;
         let block = block(&assignment);
-        let holders = holders(block).map_err(|e| Refusal {
-            why: format!("looking who listens on its ports: {e}"),
-            fault: Fault::Node,
-            ports_taken: None,
-        })?;
+        let unknown =
+            |e| Refusal::new(Fault::Node, format!("looking who listens on its ports: {e}"));
+        let holders = holders(block).map_err(unknown)?;
         match holders.first() {
             Some(holder) => Err(Refusal {
                 why: holder.to_string(),

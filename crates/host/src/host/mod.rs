@@ -51,9 +51,9 @@ use crate::{
     },
     homes::table::NodeHomes,
     node::{
-        crash_history::CrashHistories, disk::DiskProbe, home_usage::DiskGrowth, log_cleanup,
-        log_watch::PollSchedule, port_watcher::PortWatcher, secret_files::SecretFiles,
-        start_queue::StartQueue,
+        crash_history::CrashHistories, disk::DiskProbe, file_sets::FileSets,
+        home_usage::DiskGrowth, log_cleanup, log_watch::PollSchedule, port_watcher::PortWatcher,
+        secret_files::SecretFiles, start_queue::StartQueue,
     },
     runtimes::{
         launch_plan::{NodeContext, disown},
@@ -253,6 +253,7 @@ impl Host {
             logs: options.data_dir.join("logs"),
             homes: Arc::new(homes),
             secrets: SecretFiles::open(Path::new(SECRETS)),
+            file_sets: FileSets { directory: options.data_dir.join("host/files") },
         });
         let (agents, tasks) = (BTreeMap::new(), Default::default());
         let state =
@@ -460,7 +461,12 @@ impl Host {
         self.note_cluster(&request);
         self.port_watcher.update(&request);
         let secrets = take_secrets(&mut request);
+        self.shared.file_sets.store(&request.file_sets)?;
         state.record(&request, &self.disk)?;
+        if request.complete || !request.file_sets.is_empty() {
+            let sets = state.assignments.agents.values().flat_map(|it| &it.file_sets);
+            self.shared.file_sets.keep_only(&sets.map(String::as_str).collect());
+        }
         // The files must be there before the tasks start the agents.
         secrets.iter().for_each(|(uid, values)| self.shared.secrets.store(*uid, values));
         self.remove_leaving(&mut state);

@@ -60,7 +60,8 @@ fn entries(directory: &Path) -> impl Iterator<Item = PathBuf> + use<> {
 /// Returns the agent that a log file belongs to; none for other files.
 fn agent(fleet: &Path, log: &Path) -> Option<AgentId> {
     let name = log.file_name()?.to_str()?;
-    let agent = name.strip_suffix(".log").or_else(|| name.strip_suffix(".log.1"))?;
+    let agent =
+        [".log", ".log.1", ".log.times"].into_iter().find_map(|end| name.strip_suffix(end))?;
     format!("{}/{agent}", fleet.file_name()?.to_str()?).parse().ok()
 }
 

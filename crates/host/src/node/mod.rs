@@ -9,11 +9,16 @@
 //! - `log_watch.rs` searches the logs of agents, and `log_cleanup.rs` removes old ones.
 //! - `crash_history.rs` remembers crashes when the daemon restarts.
 //! - `secret_files.rs` writes the secrets of agents.
+//! - `file_sets.rs` keeps the files that owners state, and `home_files.rs` writes them into HOMEs.
+//! - `log_times.rs` notes when logs grew.
 
 pub(crate) mod crash_history;
 pub mod disk;
+pub(crate) mod file_sets;
+pub(crate) mod home_files;
 pub(crate) mod home_usage;
 pub(crate) mod log_cleanup;
+pub(crate) mod log_times;
 pub(crate) mod log_watch;
 pub(crate) mod port_watcher;
 pub mod reserved_ports;

@@ -105,6 +105,8 @@ pub struct Definition {
     /// Rules for copies of agents' HOMEs.
     #[serde(default)]
     pub home: HomeTable,
+    /// Rules by which `agent import` makes an agent from the files of a machine without a cluster.
+    pub import: Option<super::import::ImportTable>,
 }
 
 impl Definition {

@@ -11,6 +11,7 @@
 pub mod config_merge;
 pub mod conversation;
 pub mod definition;
+pub mod import;
 pub(crate) mod launch_plan;
 pub mod own_place;
 pub mod registry;

@@ -9,13 +9,14 @@ use fleet_types::{
     AgentClass, ExactVersion, Labels, NodeId, PortBlock, PortRange, ResourceLimits, RuntimeName,
     SecretName, Timestamp,
     limits::{
-        COMMAND_WORD_BYTES_MAX, COMMAND_WORDS_MAX, CONFIG_BYTES_MAX, PORT_BLOCK_MAX, PRIORITIES,
+        COMMAND_WORD_BYTES_MAX, COMMAND_WORDS_MAX, CONFIG_BYTES_MAX, FLEET_SECRETS_MAX,
+        PORT_BLOCK_MAX, PRIORITIES,
     },
 };
 use tonic::Status;
 
 use super::{
-    config_text,
+    config_text, files,
     placement::{self, Stated},
 };
 use crate::{error::invalid_field, resource, v1};
@@ -155,6 +156,7 @@ pub fn count(length: usize) -> u32 {
 
 /// Returns a fleet as an API message.
 pub fn fleet(state: &core::State, fleet: &core::Fleet) -> v1::Fleet {
+    let shared = state.bundle(&fleet.name, &fleet.shared.environment);
     v1::Fleet {
         name: resource::fleet(&fleet.name),
         config_json: fleet.config.clone(),
@@ -171,6 +173,8 @@ pub fn fleet(state: &core::State, fleet: &core::Fleet) -> v1::Fleet {
         ports: fleet.ports.into(),
         priority: fleet.priority,
         secrets: fleet.secrets.iter().map(ToString::to_string).collect(),
+        files: files::reference(&fleet.shared.files),
+        environment: shared.iter().flat_map(|bundle| &bundle.environment).cloned().collect(),
         etag: core::latest_change(fleet).0.to_string(),
     }
 }
@@ -341,6 +345,8 @@ pub fn agent_spec(spec: &core::AgentSpec) -> v1::AgentSpec {
         spread_by: spec.wants.spread_by.clone().unwrap_or_default(),
         home: placement::home_policy(spec.wants.home),
         secret_environment: secret_environment(spec),
+        secrets: spec.secrets.iter().map(ToString::to_string).collect(),
+        files: files::reference(&spec.files),
         public_paths: public_paths(spec),
         version: exact_version(spec),
     }
@@ -548,15 +554,7 @@ pub fn parse_agent_spec(
         stated => stated,
     };
     check_words("agent.spec.command", spec.command.iter())?;
-    check_words("agent.spec.environment", spec.environment.values())?;
-    for key in spec.environment.keys().chain(spec.secret_environment.keys()) {
-        if key.is_empty() || key.len() > 128 || key.contains(['=', '\0']) {
-            let why = format!(
-                "{key:?} is no name of a variable: use 1 to 128 bytes, without '=' and without NUL"
-            );
-            return Err(invalid_field("ENVIRONMENT_INVALID", "agent.spec.environment", key, why));
-        }
-    }
+    check_variables("agent.spec.environment", &spec.environment)?;
     let limits = limits(spec.limits);
     limits.check().map_err(|e| {
         invalid_field("LIMITS_INVALID", "agent.spec.limits", &e.value.to_string(), e)
@@ -578,6 +576,9 @@ pub fn parse_agent_spec(
         command: spec.command,
         environment: spec.environment.into_iter().collect(),
         secret_environment,
+        secrets: parse_own_secrets(&spec.secrets)?,
+        files: files::digest_of(spec.files.as_ref()).into(),
+        shared: core::model::Shared::default(),
         public_paths,
         ports,
         labels: parse_labels("agent.spec.labels", spec.labels)?,
@@ -588,10 +589,52 @@ pub fn parse_agent_spec(
     })
 }
 
+/// Checks the number, the names and the values of environment variables.
+///
+/// # Errors
+/// Returns `INVALID_ARGUMENT` with the variable's name. The value stays out, because it may be
+/// secret.
+pub fn check_variables(field: &str, variables: &BTreeMap<String, String>) -> Result<(), Status> {
+    for (name, value) in variables {
+        let why = if name.is_empty() || name.len() > 128 || name.contains(['=', '\0']) {
+            let name: String = name.chars().take(128).collect();
+            format!(
+                "{name:?} is no name of a variable: use 1 to 128 bytes, without '=' and without NUL"
+            )
+        } else if value.len() > COMMAND_WORD_BYTES_MAX {
+            format!(
+                "{name} has {} bytes, and at most {COMMAND_WORD_BYTES_MAX} are possible: put long texts into `files`",
+                value.len()
+            )
+        } else if value.contains('\0') {
+            format!("{name} holds a NUL, which no variable can hold")
+        } else {
+            continue;
+        };
+        return Err(invalid_field("ENVIRONMENT_INVALID", field, name, why));
+    }
+    check_words(field, variables.values())
+}
+
+/// Reads the names of the secrets that only this agent gets, and sorts them.
+fn parse_own_secrets(names: &[String]) -> Result<Box<[SecretName]>, Status> {
+    let field = "agent.spec.secrets";
+    let parse =
+        |name: &String| name.parse().map_err(|e| invalid_field("INVALID_NAME", field, name, e));
+    let mut parsed = names.iter().map(parse).collect::<Result<Vec<SecretName>, Status>>()?;
+    parsed.sort();
+    parsed.dedup();
+    if parsed.len() > FLEET_SECRETS_MAX {
+        let why = format!("an agent names at most {FLEET_SECRETS_MAX} secrets");
+        return Err(invalid_field("LIMIT_REACHED", field, &parsed.len().to_string(), why));
+    }
+    Ok(parsed.into())
+}
+
 /// Reads the environment variables that get the values of secrets.
 fn parse_secret_environment(spec: &v1::AgentSpec) -> Result<Box<[(String, SecretName)]>, Status> {
     let field = "agent.spec.secret_environment";
-    check_words(field, spec.secret_environment.values())?;
+    check_variables(field, &spec.secret_environment)?;
     let parse = |(variable, name): (&String, &String)| {
         if spec.environment.contains_key(variable) {
             let why = "is in `environment`, too: leave it out there";
@@ -680,6 +723,8 @@ mod tests {
             command: vec!["true".into()],
             environment: pair(),
             secret_environment: BTreeMap::from([("S".into(), "key".into())]),
+            secrets: vec!["key".into()],
+            files: files::reference("1"),
             public_paths: BTreeMap::from([("/in".into(), 1)]),
             ports: 2,
             labels: pair(),

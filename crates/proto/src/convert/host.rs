@@ -46,6 +46,7 @@ pub fn assignment(
     let live = agent.lifecycle == core::Lifecycle::Live && !placement.evicting;
     let mut spec = super::api::agent_spec(&agent.spec);
     spec.config_json = config;
+    let file_sets = [&agent.spec.shared.files, &agent.spec.files].into_iter();
     Some(host::Assignment {
         purged_below_uid: 0,
         fleet: agent.id.fleet.to_string(),
@@ -61,6 +62,7 @@ pub fn assignment(
         expects_home: placement.expects_home,
         home_source,
         secrets: None,
+        file_sets: file_sets.filter(|digest| !digest.is_empty()).cloned().collect(),
         definition: agent.rolled.0,
     })
 }

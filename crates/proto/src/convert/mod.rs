@@ -5,6 +5,7 @@
 
 pub mod api;
 mod config_text;
+pub mod files;
 pub mod host;
 pub mod placement;
 pub mod storage;

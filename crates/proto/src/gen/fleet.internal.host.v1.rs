@@ -172,6 +172,9 @@ pub struct Assignment {
     /// HOME then, and does not start the agent with an empty one.
     #[prost(bool, tag = "50")]
     pub expects_home: bool,
+    /// Digests of the file sets that the agent gets. A later set wins over an earlier one.
+    #[prost(string, repeated, tag = "80")]
+    pub file_sets: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 impl ::prost::Name for Assignment {
     const NAME: &'static str = "Assignment";
@@ -310,6 +313,9 @@ pub struct AssignRequest {
     /// The host refuses the calls of removed nodes.
     #[prost(message, optional, tag = "13")]
     pub nodes: ::core::option::Option<Nodes>,
+    /// Contents of the file sets that `put` names, unless an earlier assignment of the host names them.
+    #[prost(message, repeated, tag = "80")]
+    pub file_sets: ::prost::alloc::vec::Vec<super::super::super::v1::FileSet>,
 }
 impl ::prost::Name for AssignRequest {
     const NAME: &'static str = "AssignRequest";
@@ -607,6 +613,9 @@ pub struct TailLogsRequest {
     /// If true, the stream stays open and sends new text.
     #[prost(bool, tag = "3")]
     pub follow: bool,
+    /// Earliest time of the existing lines to send, in milliseconds since 1970. 0 for any time.
+    #[prost(uint64, tag = "80")]
+    pub since_ms: u64,
 }
 impl ::prost::Name for TailLogsRequest {
     const NAME: &'static str = "TailLogsRequest";

@@ -179,7 +179,7 @@ impl ::prost::Name for SnapshotMeta {
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Record {
     /// The kind of record, with its content.
-    #[prost(oneof = "record::Kind", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11")]
+    #[prost(oneof = "record::Kind", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 80")]
     pub kind: ::core::option::Option<record::Kind>,
 }
 /// Nested message and enum types in `Record`.
@@ -220,6 +220,9 @@ pub mod record {
         /// An order to erase the files of a name.
         #[prost(message, tag = "11")]
         Purge(super::PurgeRecord),
+        /// Files or variables that agents get.
+        #[prost(message, tag = "80")]
+        Bundle(super::BundleRecord),
     }
 }
 impl ::prost::Name for Record {
@@ -600,6 +603,9 @@ pub struct FleetRecord {
     /// Names of the secrets that the fleet's agents get.
     #[prost(string, repeated, tag = "20")]
     pub secrets: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Files and variables that the fleet gives all its agents.
+    #[prost(message, optional, tag = "80")]
+    pub shared: ::core::option::Option<Shared>,
 }
 impl ::prost::Name for FleetRecord {
     const NAME: &'static str = "FleetRecord";
@@ -693,6 +699,9 @@ pub struct FleetDefinition {
     /// Names of the secrets that the fleet's agents get.
     #[prost(string, repeated, tag = "20")]
     pub secrets: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Files and variables that the fleet gives all its agents.
+    #[prost(message, optional, tag = "80")]
+    pub shared: ::core::option::Option<Shared>,
 }
 impl ::prost::Name for FleetDefinition {
     const NAME: &'static str = "FleetDefinition";
@@ -867,6 +876,15 @@ pub struct AgentSpec {
         ::prost::alloc::string::String,
         u32,
     >,
+    /// Files and variables that the fleet gives all its agents.
+    #[prost(message, optional, tag = "80")]
+    pub shared: ::core::option::Option<Shared>,
+    /// Digest of the bundle with the agent's own files. Empty if there is none.
+    #[prost(string, tag = "81")]
+    pub files: ::prost::alloc::string::String,
+    /// Names of the secrets that the agent gets in addition to those of its fleet.
+    #[prost(string, repeated, tag = "82")]
+    pub secrets: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 impl ::prost::Name for AgentSpec {
     const NAME: &'static str = "AgentSpec";
@@ -1640,6 +1658,84 @@ impl ::prost::Name for Predecessor {
         "/fleet.internal.storage.v1.Predecessor".into()
     }
 }
+/// Digests of the bundles that a fleet gives all its agents.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Shared {
+    /// Bundle with files. Empty if there is none.
+    #[prost(string, tag = "1")]
+    pub files: ::prost::alloc::string::String,
+    /// Bundle with environment variables. Empty if there is none.
+    #[prost(string, tag = "2")]
+    pub environment: ::prost::alloc::string::String,
+}
+impl ::prost::Name for Shared {
+    const NAME: &'static str = "Shared";
+    const PACKAGE: &'static str = "fleet.internal.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.storage.v1.Shared".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.storage.v1.Shared".into()
+    }
+}
+/// Files or environment variables, stored once for all agents of a fleet.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct BundleRecord {
+    /// Name of the fleet.
+    #[prost(string, tag = "1")]
+    pub fleet: ::prost::alloc::string::String,
+    /// Digest of the content.
+    #[prost(string, tag = "2")]
+    pub digest: ::prost::alloc::string::String,
+    /// The files, sorted by path.
+    #[prost(message, repeated, tag = "3")]
+    pub files: ::prost::alloc::vec::Vec<BundleFile>,
+    /// The variables.
+    #[prost(btree_map = "string, string", tag = "4")]
+    pub environment: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
+    /// Time at which the bundle was last stored, in milliseconds since 1970.
+    #[prost(uint64, tag = "5")]
+    pub stored_ms: u64,
+}
+impl ::prost::Name for BundleRecord {
+    const NAME: &'static str = "BundleRecord";
+    const PACKAGE: &'static str = "fleet.internal.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.storage.v1.BundleRecord".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.storage.v1.BundleRecord".into()
+    }
+}
+/// A file for the HOME of an agent.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BundleFile {
+    /// Path below HOME.
+    #[prost(string, tag = "1")]
+    pub path: ::prost::alloc::string::String,
+    /// Content of the file.
+    #[prost(bytes = "vec", tag = "2")]
+    pub content: ::prost::alloc::vec::Vec<u8>,
+    /// True if the file belongs to the agent after its first writing.
+    #[prost(bool, tag = "3")]
+    pub once: bool,
+    /// True if the agent may execute the file.
+    #[prost(bool, tag = "4")]
+    pub executable: bool,
+}
+impl ::prost::Name for BundleFile {
+    const NAME: &'static str = "BundleFile";
+    const PACKAGE: &'static str = "fleet.internal.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.storage.v1.BundleFile".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.storage.v1.BundleFile".into()
+    }
+}
 /// The commands of one log entry. Nodes apply them in order.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Batch {
@@ -1677,7 +1773,7 @@ pub struct Command {
     /// The change to apply.
     #[prost(
         oneof = "command::Operation",
-        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 50, 49"
+        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 50, 49, 80"
     )]
     pub operation: ::core::option::Option<command::Operation>,
 }
@@ -1809,6 +1905,9 @@ pub mod command {
         /// Records that a node has erased the files of purged agents.
         #[prost(message, tag = "49")]
         ConfirmPurged(super::ConfirmPurged),
+        /// Stores files and variables, to which a following command refers.
+        #[prost(message, tag = "80")]
+        StoreBundles(super::StoreBundles),
     }
 }
 impl ::prost::Name for Command {
@@ -2149,6 +2248,9 @@ pub struct CreateFleet {
     /// Names of the secrets that the fleet's agents get.
     #[prost(string, repeated, tag = "20")]
     pub secrets: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Files and variables that the fleet gives all its agents.
+    #[prost(message, optional, tag = "80")]
+    pub shared: ::core::option::Option<Shared>,
 }
 impl ::prost::Name for CreateFleet {
     const NAME: &'static str = "CreateFleet";
@@ -2935,5 +3037,22 @@ impl ::prost::Name for PurgedName {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "/fleet.internal.storage.v1.PurgedName".into()
+    }
+}
+/// Stores files and variables, and forgets those that nothing refers to.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct StoreBundles {
+    /// The bundles. `stored_ms` has no meaning here.
+    #[prost(message, repeated, tag = "1")]
+    pub bundles: ::prost::alloc::vec::Vec<BundleRecord>,
+}
+impl ::prost::Name for StoreBundles {
+    const NAME: &'static str = "StoreBundles";
+    const PACKAGE: &'static str = "fleet.internal.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.storage.v1.StoreBundles".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.storage.v1.StoreBundles".into()
     }
 }

@@ -184,6 +184,18 @@ pub struct Fleet {
     /// of the fleet, of its secrets or of its agents. Output only for FleetService.
     #[prost(string, tag = "21")]
     pub etag: ::prost::alloc::string::String,
+    /// Files that every agent of the fleet gets in its HOME. A change restarts the agents.
+    #[prost(message, optional, tag = "80")]
+    pub files: ::core::option::Option<FileSet>,
+    /// Environment variables for every agent of the fleet: at most 64, with values of at most 4096
+    /// bytes each.
+    ///
+    /// An agent's own variable of the same name wins. A change restarts the agents.
+    #[prost(btree_map = "string, string", tag = "81")]
+    pub environment: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
 }
 impl ::prost::Name for Fleet {
     const NAME: &'static str = "Fleet";
@@ -426,6 +438,98 @@ impl ::prost::Name for DeleteFleetResponse {
         "/fleet.v1.DeleteFleetResponse".into()
     }
 }
+/// Files that the node writes into an agent's HOME before each start.
+///
+/// A fleet and its agents together have at most 4096 files with 1 MiB of content. Equal sets count
+/// once, because the cluster stores each set once.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct FileSet {
+    /// Identifies the files. Responses have only this field, except for FleetService.GetFiles.
+    ///
+    /// A request may state `digest` without `files`, if the fleet has this set already, or if another
+    /// part of the request states the files for the same fleet. With `files`, the server ignores it.
+    #[prost(string, tag = "1")]
+    pub digest: ::prost::alloc::string::String,
+    /// The files, each path once.
+    #[prost(message, repeated, tag = "2")]
+    pub files: ::prost::alloc::vec::Vec<File>,
+}
+impl ::prost::Name for FileSet {
+    const NAME: &'static str = "FileSet";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.FileSet".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.FileSet".into()
+    }
+}
+/// A file in an agent's HOME.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct File {
+    /// Path below HOME, such as "workspace/SOUL.md": at most 255 bytes, without "." and "..".
+    ///
+    /// The agent does not start while a symbolic link stands in place of a directory of this path.
+    #[prost(string, tag = "1")]
+    pub path: ::prost::alloc::string::String,
+    /// Content of the file.
+    #[prost(bytes = "vec", tag = "2")]
+    pub content: ::prost::alloc::vec::Vec<u8>,
+    /// If true, the node writes the file only if the HOME never had it, and leaves it to the agent
+    /// afterwards. Otherwise the node restores this content before each start. Default: false.
+    #[prost(bool, tag = "3")]
+    pub once: bool,
+    /// If true, the agent may execute the file. Default: false.
+    #[prost(bool, tag = "4")]
+    pub executable: bool,
+}
+impl ::prost::Name for File {
+    const NAME: &'static str = "File";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.File".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.File".into()
+    }
+}
+/// Request for FleetService.GetFiles.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GetFilesRequest {
+    /// Resource name of the fleet: "fleets/{fleet}". Required.
+    #[prost(string, tag = "1")]
+    pub fleet: ::prost::alloc::string::String,
+    /// `digest` of the files of the fleet or of one of its agents. Required.
+    #[prost(string, tag = "2")]
+    pub digest: ::prost::alloc::string::String,
+}
+impl ::prost::Name for GetFilesRequest {
+    const NAME: &'static str = "GetFilesRequest";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.GetFilesRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.GetFilesRequest".into()
+    }
+}
+/// Response of FleetService.GetFiles.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct GetFilesResponse {
+    /// The files, sorted by path.
+    #[prost(message, optional, tag = "1")]
+    pub files: ::core::option::Option<FileSet>,
+}
+impl ::prost::Name for GetFilesResponse {
+    const NAME: &'static str = "GetFilesResponse";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.GetFilesResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.GetFilesResponse".into()
+    }
+}
 /// Generated client implementations.
 pub mod fleet_service_client {
     #![allow(
@@ -621,6 +725,31 @@ pub mod fleet_service_client {
                 .insert(GrpcMethod::new("fleet.v1.FleetService", "DeleteFleet"));
             self.inner.unary(req, path, codec).await
         }
+        /// Returns the files that a fleet or one of its agents states, with their contents.
+        pub async fn get_files(
+            &mut self,
+            request: impl tonic::IntoRequest<super::GetFilesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::GetFilesResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.v1.FleetService/GetFiles",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("fleet.v1.FleetService", "GetFiles"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -666,6 +795,14 @@ pub mod fleet_service_server {
             request: tonic::Request<super::DeleteFleetRequest>,
         ) -> std::result::Result<
             tonic::Response<super::DeleteFleetResponse>,
+            tonic::Status,
+        >;
+        /// Returns the files that a fleet or one of its agents states, with their contents.
+        async fn get_files(
+            &self,
+            request: tonic::Request<super::GetFilesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::GetFilesResponse>,
             tonic::Status,
         >;
     }
@@ -914,6 +1051,51 @@ pub mod fleet_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = DeleteFleetSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.v1.FleetService/GetFiles" => {
+                    #[allow(non_camel_case_types)]
+                    struct GetFilesSvc<T: FleetService>(pub Arc<T>);
+                    impl<
+                        T: FleetService,
+                    > tonic::server::UnaryService<super::GetFilesRequest>
+                    for GetFilesSvc<T> {
+                        type Response = super::GetFilesResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::GetFilesRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as FleetService>::get_files(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = GetFilesSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
@@ -1318,7 +1500,7 @@ pub struct AgentSpec {
     /// Additional environment variables whose values are secrets of the fleet: names of secrets by
     /// variable.
     ///
-    /// The fleet must name each of these secrets. A new value of the secret restarts the agent.
+    /// The fleet or the agent must name each of these in `secrets`. A new value restarts the agent.
     #[prost(btree_map = "string, string", tag = "16")]
     pub secret_environment: ::prost::alloc::collections::BTreeMap<
         ::prost::alloc::string::String,
@@ -1342,6 +1524,16 @@ pub struct AgentSpec {
         ::prost::alloc::string::String,
         u32,
     >,
+    /// Files that the agent gets in its HOME. They win over files of the fleet with the same paths.
+    ///
+    /// A change restarts the agent.
+    #[prost(message, optional, tag = "80")]
+    pub files: ::core::option::Option<FileSet>,
+    /// Names of secrets that this agent gets in addition to those of its fleet, at most 64.
+    ///
+    /// Other agents of the fleet do not get these secrets, unless they name them, too.
+    #[prost(string, repeated, tag = "81")]
+    pub secrets: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// Nested message and enum types in `AgentSpec`.
 pub mod agent_spec {
@@ -2110,6 +2302,12 @@ pub struct TailAgentLogsRequest {
     /// Call again to read the text that the agent writes on its next node. Default: false.
     #[prost(bool, tag = "3")]
     pub follow: bool,
+    /// Earliest time of the existing lines to send. Absent for any time.
+    ///
+    /// The node notes the growth of a log every one or two seconds, so the first lines can be that much
+    /// older. The notes on old parts of a long log are coarser.
+    #[prost(message, optional, tag = "80")]
+    pub since_time: ::core::option::Option<::prost_types::Timestamp>,
 }
 impl ::prost::Name for TailAgentLogsRequest {
     const NAME: &'static str = "TailAgentLogsRequest";
@@ -9517,6 +9715,7 @@ pub struct Problem {
     /// NODE_COPIED, NODE_RESTLESS, NODE_UNFIT, NODE_DEGRADED, NODE_DISK_LOW, NO_SPARE_VOTER,
     /// NODES_AWAITED, BACKUP_OLD, CERTIFICATES_END, MOVES_PAUSED, CHANGE_STOPPED, HOME_BEHIND,
     /// HOME_UNKEPT, AGENT_PENDING, AGENT_UNREADY, AGENT_UNKNOWN, AGENT_CRASH_LOOPING,
+    /// WEBHOOKS_DOWN, WEBHOOK_CERTIFICATE_ENDS,
     /// AGENT_RUNS_TWICE or AGENTS_UNWELL, which sums up many agents. Later releases may add codes.
     #[prost(string, tag = "1")]
     pub reason: ::prost::alloc::string::String,
@@ -10852,6 +11051,67 @@ impl ::prost::Name for PurgeHomeResponse {
         "/fleet.v1.PurgeHomeResponse".into()
     }
 }
+/// Request for HomeService.GetImportRules.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GetImportRulesRequest {
+    /// Name of the runtime, such as "openclaw". Required.
+    #[prost(string, tag = "1")]
+    pub runtime: ::prost::alloc::string::String,
+}
+impl ::prost::Name for GetImportRulesRequest {
+    const NAME: &'static str = "GetImportRulesRequest";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.GetImportRulesRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.GetImportRulesRequest".into()
+    }
+}
+/// Response of HomeService.GetImportRules.
+///
+/// Paths are relative to `directory`. In paths and in dotted keys, "\*" stands for any name, and at the
+/// end of a name for any ending.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GetImportRulesResponse {
+    /// Directory below HOME in which the runtime keeps its state, such as ".openclaw".
+    #[prost(string, tag = "1")]
+    pub directory: ::prost::alloc::string::String,
+    /// Path of the configuration file, by which a caller recognises that directory.
+    #[prost(string, tag = "2")]
+    pub config_file: ::prost::alloc::string::String,
+    /// Dotted keys that an agent does not take over, because they concern the previous machine.
+    #[prost(string, repeated, tag = "3")]
+    pub dropped_keys: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Values for keys that the configuration lacks: a JSON object. "{home}" stands for the new HOME.
+    ///
+    /// The key "\*" stands for each present entry, whose name replaces "{name}". A value below that key
+    /// is a directory, and applies only if the directory exists.
+    #[prost(string, tag = "4")]
+    pub defaults_json: ::prost::alloc::string::String,
+    /// Dotted keys whose values are directories that the agent needs.
+    #[prost(string, repeated, tag = "5")]
+    pub directory_keys: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Paths that an agent does not take over.
+    #[prost(string, repeated, tag = "6")]
+    pub left_out: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Paths of files that hold keys in plain text.
+    #[prost(string, repeated, tag = "7")]
+    pub key_files: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Paths of files that exist while the runtime runs, and after it was killed.
+    #[prost(string, repeated, tag = "8")]
+    pub lock_files: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+impl ::prost::Name for GetImportRulesResponse {
+    const NAME: &'static str = "GetImportRulesResponse";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.GetImportRulesResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.GetImportRulesResponse".into()
+    }
+}
 /// Generated client implementations.
 pub mod home_service_client {
     #![allow(
@@ -11080,6 +11340,31 @@ pub mod home_service_client {
                 .insert(GrpcMethod::new("fleet.v1.HomeService", "ImportHome"));
             self.inner.client_streaming(req, path, codec).await
         }
+        /// Returns how the files of a runtime from a machine without a cluster become an agent.
+        pub async fn get_import_rules(
+            &mut self,
+            request: impl tonic::IntoRequest<super::GetImportRulesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::GetImportRulesResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.v1.HomeService/GetImportRules",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("fleet.v1.HomeService", "GetImportRules"));
+            self.inner.unary(req, path, codec).await
+        }
         /// Deletes an agent, and erases its HOME, the copies and the earlier states on all nodes.
         ///
         /// The agent may have been deleted before. A node that is down erases its files when it returns.
@@ -11172,6 +11457,14 @@ pub mod home_service_server {
             request: tonic::Request<tonic::Streaming<super::ImportHomeRequest>>,
         ) -> std::result::Result<
             tonic::Response<super::ImportHomeResponse>,
+            tonic::Status,
+        >;
+        /// Returns how the files of a runtime from a machine without a cluster become an agent.
+        async fn get_import_rules(
+            &self,
+            request: tonic::Request<super::GetImportRulesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::GetImportRulesResponse>,
             tonic::Status,
         >;
         /// Deletes an agent, and erases its HOME, the copies and the earlier states on all nodes.
@@ -11490,6 +11783,51 @@ pub mod home_service_server {
                                 max_encoding_message_size,
                             );
                         let res = grpc.client_streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.v1.HomeService/GetImportRules" => {
+                    #[allow(non_camel_case_types)]
+                    struct GetImportRulesSvc<T: HomeService>(pub Arc<T>);
+                    impl<
+                        T: HomeService,
+                    > tonic::server::UnaryService<super::GetImportRulesRequest>
+                    for GetImportRulesSvc<T> {
+                        type Response = super::GetImportRulesResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::GetImportRulesRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as HomeService>::get_import_rules(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = GetImportRulesSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)

@@ -25,7 +25,7 @@ use fleet_types::{AgentId, FleetName, Revision, RuntimeName};
 use prost::Name;
 use tonic::{Request, Response, Status};
 
-use super::{Api, agent::check_version, fleet::FleetDefaults};
+use super::{Api, agent::check_version, files::of_agents, fleet::FleetDefaults};
 use crate::{
     leader::{FleetSettings, LiveSettings},
     proposer::voter_too_old,
@@ -148,7 +148,8 @@ impl Api {
             agents.find_map(|agent| {
                 let wanted = agent.asked.as_ref().unwrap_or(&agent.spec);
                 let mut used = wanted.secret_environment.iter();
-                let (variable, secret) = used.find(|(_, name)| !op.secrets.contains(name))?;
+                let (variable, secret) =
+                    used.find(|(_, name)| !wanted.all_secrets(&op.secrets).contains(name))?;
                 Some((agent.id.clone(), variable.clone(), secret.clone()))
             })
         });
@@ -178,8 +179,8 @@ impl Api {
     /// Changes a fleet and its agents, and returns the effects.
     async fn update(
         &self,
-        fleet: v1::Fleet,
-        agents: Vec<Agent>,
+        mut fleet: v1::Fleet,
+        mut agents: Vec<Agent>,
         content: &impl Name,
         options: Options<'_>,
     ) -> Result<Effects, Status> {
@@ -192,6 +193,7 @@ impl Api {
             return Ok(self.raft.read(|state| repeated(state, &name)));
         }
         let known = parse_etag("fleet.etag", &fleet.etag)?;
+        let bundles = self.receive_files(&name, Some(&mut fleet), of_agents(&mut agents))?;
         let (definition, defaults) = self.creation(name.clone(), fleet)?;
         let agents = self.parse_changed(&name, &defaults, agents)?;
         let joins = self.raft.rules() >= RULES_OF_JOINED_CHANGES;
@@ -204,6 +206,7 @@ impl Api {
             ports: definition.ports,
             priority: definition.priority,
             secrets: definition.secrets,
+            shared: definition.shared,
             agents,
             at_once: u16::try_from(at_once).map_err(|_| {
                 let why = "use at most 65535";
@@ -227,6 +230,7 @@ impl Api {
         }
         let is_empty = effects.agents.is_empty() && effects.fleet_fields.is_empty();
         if !options.validate_only && !is_empty {
+            self.store_bundles(bundles).await?;
             self.change(options.request_id, content, operation).await?;
         }
         Ok(effects)
@@ -369,6 +373,8 @@ fn effects(
         ("ports", fleet.ports != op.ports),
         ("priority", fleet.priority != op.priority),
         ("secrets", fleet.secrets != op.secrets),
+        ("files", fleet.shared.files != op.shared.files),
+        ("environment", fleet.shared.environment != op.shared.environment),
     ];
     let fleet_fields = fields.into_iter().filter(|(_, differs)| *differs);
     let revision = Revision(u64::MAX);
@@ -379,6 +385,7 @@ fn effects(
         let changed = op.agents.iter().find(|changed| changed.name == agent.id.agent);
         let wanted = agent.asked.as_ref().unwrap_or(&agent.spec);
         let new = changed.map_or(wanted.as_ref(), |changed| &changed.spec);
+        let new = &AgentSpec { shared: op.shared.clone(), ..new.clone() };
         let mut fields = scheduler::changed_fields(wanted, new);
         if fleet.config != op.config {
             fields.push("fleet.config_json".into());

@@ -2,18 +2,20 @@
 
 use std::ops::Bound;
 
-use fleet_core::{CreateFleet, DeleteFleet, Operation, Rejection, State, Wants, check_wants};
+use fleet_core::{
+    CreateFleet, DeleteFleet, Operation, Rejection, State, Wants, check_wants, model::Shared,
+};
 use fleet_proto::{
     convert::{
-        api as convert,
+        api as convert, files,
         placement::{self, Stated},
     },
     error::{from_rejection, invalid_field},
     resource,
     v1::{
         CreateFleetRequest, CreateFleetResponse, DeleteFleetRequest, DeleteFleetResponse, Fleet,
-        GetFleetRequest, GetFleetResponse, ListFleetsRequest, ListFleetsResponse,
-        fleet_service_server::FleetService,
+        GetFilesRequest, GetFilesResponse, GetFleetRequest, GetFleetResponse, ListFleetsRequest,
+        ListFleetsResponse, fleet_service_server::FleetService,
     },
 };
 use fleet_types::{FleetName, Labels, SecretName};
@@ -30,16 +32,24 @@ pub(super) struct FleetDefaults {
     pub(super) ports: u16,
     pub(super) priority: i32,
     pub(super) secrets: Vec<SecretName>,
+    pub(super) shared: Shared,
 }
 
 impl FleetDefaults {
     /// Reads the defaults of a fleet that is to be created.
-    fn parse(fleet: Fleet) -> Result<(Self, Labels), Status> {
+    fn parse(name: &FleetName, fleet: Fleet) -> Result<(Self, Labels), Status> {
         let labels = convert::parse_labels("fleet.labels", fleet.labels.clone())?;
         convert::check_priority("fleet.priority", fleet.priority)?;
         let wants = placement::parse_wants("fleet", &Stated::from(&fleet))?;
         check_wants(&wants).map_err(|rejection| from_rejection(&rejection))?;
+        convert::check_variables("fleet.environment", &fleet.environment)?;
+        let environment = files::environment_bundle(name, &fleet.environment);
+        let shared = Shared {
+            files: files::digest_of(fleet.files.as_ref()).into(),
+            environment: environment.map(|bundle| bundle.digest).unwrap_or_default(),
+        };
         let defaults = Self {
+            shared,
             wants,
             ports: convert::parse_ports("fleet.ports", fleet.ports)?,
             priority: fleet.priority,
@@ -54,16 +64,26 @@ impl FleetDefaults {
         let fleet = state.fleets().get(name)?;
         let (config, wants) = (fleet.config.clone(), fleet.wants.clone());
         let secrets = fleet.secrets.clone();
-        Some(Self { config, wants, ports: fleet.ports, priority: fleet.priority, secrets })
+        Some(Self {
+            config,
+            wants,
+            ports: fleet.ports,
+            priority: fleet.priority,
+            secrets,
+            shared: fleet.shared.clone(),
+        })
     }
 }
 
 /// Reads a fleet that is to be created. Returns the command that creates the fleet, and the
 /// defaults for its agents.
 fn parse(name: FleetName, fleet: Fleet) -> Result<(CreateFleet, FleetDefaults), Status> {
-    let (defaults, labels) = FleetDefaults::parse(fleet)?;
-    let FleetDefaults { config, wants, ports, priority, secrets } = defaults.clone();
-    Ok((CreateFleet { fleet: name, config, labels, wants, ports, priority, secrets }, defaults))
+    let (defaults, labels) = FleetDefaults::parse(&name, fleet)?;
+    let FleetDefaults { config, wants, ports, priority, secrets, shared } = defaults.clone();
+    Ok((
+        CreateFleet { fleet: name, config, labels, wants, ports, priority, secrets, shared },
+        defaults,
+    ))
 }
 
 impl Api {
@@ -74,6 +94,7 @@ impl Api {
         name: FleetName,
         fleet: Fleet,
     ) -> Result<(CreateFleet, FleetDefaults), Status> {
+        self.check_shared_environment(&fleet.environment)?;
         let (create, defaults) = parse(name, fleet)?;
         if !create.secrets.is_empty() {
             self.check_secret_rules()?;
@@ -102,8 +123,10 @@ impl FleetService for Api {
         let id = &request.fleet_id;
         let name: FleetName =
             id.parse().map_err(|e| invalid_field("INVALID_NAME", "fleet_id", id, e))?;
-        let fleet = request.fleet.clone().unwrap_or_default();
+        let mut fleet = request.fleet.clone().unwrap_or_default();
+        let bundles = self.receive_files(&name, Some(&mut fleet), Vec::new())?;
         let (create, _) = self.creation(name.clone(), fleet)?;
+        self.store_bundles(bundles).await?;
         let operation = Operation::CreateFleet(create);
         self.change(&request.request_id, &request, operation).await?;
         Ok(Response::new(CreateFleetResponse { fleet: Some(self.fleet(name).await?) }))
@@ -115,6 +138,14 @@ impl FleetService for Api {
     ) -> Result<Response<GetFleetResponse>, Status> {
         let name = resource::parse_fleet("name", &request.into_inner().name)?;
         Ok(Response::new(GetFleetResponse { fleet: Some(self.fleet(name).await?) }))
+    }
+
+    async fn get_files(
+        &self,
+        request: Request<GetFilesRequest>,
+    ) -> Result<Response<GetFilesResponse>, Status> {
+        let files = Some(self.stored_files(request.into_inner()).await?);
+        Ok(Response::new(GetFilesResponse { files }))
     }
 
     async fn list_fleets(

@@ -247,6 +247,22 @@ impl HomeService for Api {
         Ok(Response::new(AcceptHomeResponse { consequence }))
     }
 
+    async fn get_import_rules(
+        &self,
+        request: Request<v1::GetImportRulesRequest>,
+    ) -> Result<Response<v1::GetImportRulesResponse>, Status> {
+        let runtime = request.into_inner().runtime;
+        let definition = runtime.parse().ok().and_then(|name| self.runtimes.get(&name));
+        let rules = definition.and_then(|definition| definition.import_rules());
+        rules.map(Response::new).ok_or_else(|| {
+            let why = format!(
+                "no runtime {runtime:.60} has rules for an import: create the agent, and use \
+                 `agent home import`"
+            );
+            fleet_proto::error::invalid_field("RUNTIME_UNKNOWN", "runtime", &runtime, why)
+        })
+    }
+
     async fn purge_home(
         &self,
         request: Request<PurgeHomeRequest>,

@@ -17,6 +17,7 @@ mod backup;
 mod change;
 mod cluster;
 mod event;
+mod files;
 mod fleet;
 mod home;
 mod join;

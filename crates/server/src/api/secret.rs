@@ -29,7 +29,10 @@ use crate::{
 fn show(state: &State, secret: &Secret) -> v1::Secret {
     let fleet = state.fleets().get(&secret.fleet);
     let is_named = fleet.is_some_and(|fleet| fleet.secrets.contains(&secret.name));
-    let agents = if is_named { state.fleet_agents(&secret.fleet).count() } else { 0 };
+    let agents = match is_named {
+        true => state.fleet_agents(&secret.fleet).count(),
+        false => state.agents_naming(&secret.fleet, &secret.name).count(),
+    };
     v1::Secret {
         name: resource::secret(&secret.fleet, &secret.name),
         version: secret.version,

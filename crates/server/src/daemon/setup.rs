@@ -59,7 +59,7 @@ pub enum SetupError {
     )]
     Name(NodeName),
     /// An address is not usable.
-    #[error("{what}: {source}")]
+    #[error("{what}")]
     Address {
         /// The purpose of the address.
         what: &'static str,

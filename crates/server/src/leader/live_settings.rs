@@ -47,7 +47,7 @@ impl LiveSettings<'_> {
     ) -> bool {
         let Some(fleet) = state.fleets().get(&agent.id.fleet) else { return false };
         self.is_known_to_all(state, agent)
-            && self.takes_secrets(state, fleet, agent, settings)
+            && self.takes_secrets(state, fleet, agent, new, settings)
             && self.takes_config(state, fleet, agent, [settings.config, &new.config])
     }
 
@@ -62,11 +62,13 @@ impl LiveSettings<'_> {
         state: &State,
         fleet: &Fleet,
         agent: &Agent,
+        spec: &AgentSpec,
         new: FleetSettings<'_>,
     ) -> bool {
-        let old = fleet.secrets_at(agent.base);
+        let old = agent.spec.all_secrets(fleet.secrets_at(agent.base));
+        let names = spec.all_secrets(new.secrets);
         let versions = |names, at| state.secret_versions(&fleet.name, names, at);
-        let (before, after) = (versions(old, agent.base), versions(new.secrets, new.revision));
+        let (before, after) = (versions(&old, agent.base), versions(&names, new.revision));
         if before == after {
             return true;
         }

@@ -54,6 +54,7 @@ async fn register(proposer: &Proposer, rules: u32) {
 
 fn create_fleet(name: &str, mode: Option<HomeMode>) -> Operation {
     Operation::CreateFleet(CreateFleet {
+        shared: fleet_core::model::Shared::default(),
         fleet: name.parse().unwrap(),
         config: String::new(),
         labels: Labels::default(),

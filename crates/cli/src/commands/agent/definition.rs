@@ -18,7 +18,10 @@ pub struct Definition {
     /// Environment variable; may be repeated
     #[arg(short, long = "env", value_parser = pair, value_name = "KEY=VALUE")]
     pub environment: Vec<(String, String)>,
-    /// Environment variable with the value of a secret of the fleet; may be repeated
+    /// Secret that this agent gets and its neighbours do not, see `secret set`; may be repeated
+    #[arg(long = "secret", value_name = "NAME")]
+    pub secrets: Vec<String>,
+    /// Environment variable with the value of a secret of the agent or its fleet; may be repeated
     ///
     /// A new value of the secret restarts the agent.
     #[arg(long = "secret-env", value_parser = pair, value_name = "KEY=SECRET")]
@@ -94,6 +97,7 @@ impl Definition {
         mask.extend("environment", &mut spec.environment, unique("--env", self.environment)?);
         let secrets = unique("--secret-env", self.secret_environment)?;
         mask.extend("secret_environment", &mut spec.secret_environment, secrets);
+        mask.add("secrets", &mut spec.secrets, self.secrets);
         let public = self.public_paths.into_iter().collect();
         mask.extend("public_paths", &mut spec.public_paths, public);
         mask.extend("labels", &mut spec.labels, unique("--label", self.labels)?);

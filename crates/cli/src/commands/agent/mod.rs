@@ -17,7 +17,7 @@ mod several;
 mod sheet;
 pub mod update;
 
-use std::process::ExitCode;
+use std::{collections::BTreeMap, process::ExitCode};
 
 use anyhow::Result;
 use clap::Subcommand;
@@ -31,10 +31,10 @@ pub use change::Named;
 pub use create::{CreateAgent, home_left_behind};
 
 use crate::{
-    args::{Global, Wait},
+    args::{Global, Wait, pair, unique},
     client::{call, client},
     commands::events::{self, Latest},
-    lookup::{display_agent, get_agent, get_fleet, list_agents, parse_agent},
+    lookup::{display_agent, get_agent, get_fleet, list_labelled_agents, parse_agent},
     output::{age, columns, print, short},
 };
 use change::Change;
@@ -66,6 +66,9 @@ pub enum Agent {
         /// The fleet as an option, because users of other tools type it.
         #[arg(long = "fleet", value_name = "FLEET", hide = true)]
         named: Option<String>,
+        /// List only agents with this label; may be repeated, or name several with commas
+        #[arg(short, long = "label", alias = "selector", value_parser = pair, value_delimiter = ',', value_name = "KEY=VALUE")]
+        labels: Vec<(String, String)>,
         /// Has no effect, because the list has all agents anyway. Users of other tools type it.
         #[arg(short, long, short_alias = 'A', alias = "all-namespaces", hide = true)]
         all: bool,
@@ -154,17 +157,7 @@ pub enum Agent {
     Home(Home),
     /// Show the output of an agent
     #[command(alias = "log")]
-    Logs {
-        /// Name of the agent, like demo/a1
-        #[arg(value_name = "FLEET/AGENT")]
-        agent: String,
-        /// Keep running and show new output
-        #[arg(short, long)]
-        follow: bool,
-        /// Number of lines to show, the last ones
-        #[arg(short = 'n', long, alias = "tail", default_value_t = 100, value_name = "COUNT")]
-        lines: u32,
-    },
+    Logs(logs::Logs),
 }
 
 fn table(agents: &[v1::Agent], wide: bool) -> String {
@@ -226,16 +219,25 @@ async fn explain(global: &Global, client: &Client, agent: &str) -> Result<()> {
 }
 
 /// Lists all agents, the agents of a fleet, or one agent, depending on the name in `of`.
-async fn show_list(global: &Global, client: &Client, of: Option<&str>) -> Result<()> {
+async fn show_list(
+    global: &Global,
+    client: &Client,
+    of: Option<&str>,
+    labels: BTreeMap<String, String>,
+) -> Result<()> {
     let all = match of {
         Some(agent) if agent.contains('/') => {
             let answer = get_agent(client, &parse_agent(agent)?.1).await?;
-            let agents = answer.agent.into_iter().collect();
+            let has_labels = |agent: &v1::Agent| {
+                let own = |key| agent.spec.as_ref()?.labels.get(key);
+                labels.iter().all(|(key, value)| own(key) == Some(value))
+            };
+            let agents = answer.agent.into_iter().filter(has_labels).collect();
             ListAgentsResponse { agents, ..ListAgentsResponse::default() }
         }
-        of => list_agents(client, of).await?,
+        of => list_labelled_agents(client, of, labels).await?,
     };
-    if let Some(name) = of.filter(|_| all.agents.is_empty()) {
+    if let Some(name) = of.filter(|of| all.agents.is_empty() && !of.contains('/')) {
         // Fails if the fleet does not exist, because an empty table would hide that.
         get_fleet(client, name).await?;
     }
@@ -248,8 +250,9 @@ pub async fn run(global: &Global, command: Agent) -> Result<ExitCode> {
     match command {
         Agent::Create(args) => create::run(global, &client, *args).await?,
         Agent::Update(args) => update::run(global, &client, *args).await?,
-        Agent::List { fleet, named, .. } => {
-            show_list(global, &client, fleet.or(named).as_deref()).await?;
+        Agent::List { fleet, named, labels, .. } => {
+            show_list(global, &client, fleet.or(named).as_deref(), unique("--label", labels)?)
+                .await?;
         }
         Agent::Get { agent } => {
             let (_, name) = parse_agent(&agent)?;
@@ -275,7 +278,7 @@ pub async fn run(global: &Global, command: Agent) -> Result<ExitCode> {
         Agent::Stop(named) => return change::all(&client, &named, Change::Stop).await,
         Agent::Restart(named) => return change::all(&client, &named, Change::Restart).await,
         Agent::Delete(args) => return delete::run(&client, &args).await,
-        Agent::Logs { agent, follow, lines } => logs::show(&client, &agent, follow, lines).await?,
+        Agent::Logs(args) => logs::show(&client, args).await?,
     }
     Ok(ExitCode::SUCCESS)
 }

@@ -141,7 +141,7 @@ pub async fn send(global: &Global, client: &Client, args: Send) -> Result<()> {
         match &answer.part {
             Some(Part::Delta(text)) if shows_parts => {
                 has_shown = true;
-                io::stdout().write_all(text.as_bytes())?;
+                print!("{text}");
                 io::stdout().flush()?;
             }
             Some(Part::Reply(_)) if has_shown => {

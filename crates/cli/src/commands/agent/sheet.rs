@@ -54,6 +54,8 @@ fn stated(spec: &AgentSpec) -> Vec<(&'static str, String)> {
         command,
         environment,
         secret_environment,
+        secrets,
+        files,
         public_paths,
         labels: own_labels,
         node_labels,
@@ -80,6 +82,8 @@ fn stated(spec: &AgentSpec) -> Vec<(&'static str, String)> {
         // Only the names, because the values may be secrets.
         ("environment", variables.join(" ")),
         ("secrets", labels(secret_environment)),
+        ("own secrets", secrets.join(", ")),
+        ("files", output::files(files.as_ref())),
         ("public paths", public.join(" ")),
         ("labels", labels(own_labels)),
         ("only on", labels(node_labels)),

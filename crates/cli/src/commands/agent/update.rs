@@ -35,6 +35,9 @@ pub struct UpdateAgent {
     /// Remove this environment variable; may be repeated
     #[arg(long, value_name = "KEY")]
     pub remove_env: Vec<String>,
+    /// Take this secret of its own from the agent; may be repeated
+    #[arg(long, value_name = "NAME")]
+    pub remove_secret: Vec<String>,
     /// Close this path to callers outside the cluster; may be repeated
     #[arg(long, value_name = "PATH")]
     pub remove_public_path: Vec<String>,
@@ -60,6 +63,7 @@ fn request(args: UpdateAgent, mut agent: v1::Agent) -> Result<UpdateAgentRequest
     let (secret, plain): (Vec<String>, _) = args.remove_env.into_iter().partition(is_secret);
     mask.remove("secret_environment", &mut spec.secret_environment, &secret);
     mask.remove("environment", &mut spec.environment, &plain);
+    mask.drop("secrets", &mut spec.secrets, &args.remove_secret);
     mask.remove("public_paths", &mut spec.public_paths, &args.remove_public_path);
     mask.remove("labels", &mut spec.labels, &args.remove_label);
     mask.remove("node_labels", &mut spec.node_labels, &args.remove_node_label);

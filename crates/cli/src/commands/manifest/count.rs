@@ -3,14 +3,13 @@
 use std::collections::BTreeMap;
 
 use fleet_text::{Document, Fault, TextError};
-use fleet_types::limits::AGENTS_PER_PLAN_MAX;
 
 use super::file::AgentEntry;
 
 /// Replaces each entry with a `count` by its agents, named `NAME-1`, `NAME-2` and so on.
 ///
 /// # Errors
-/// When the count is too large, or another entry has the name of one of the agents.
+/// When another entry has the name of one of the agents.
 pub(super) fn expand(
     document: &Document,
     fleet: &str,
@@ -23,10 +22,6 @@ pub(super) fn expand(
             let line = document.root.line_of(&["fleets", fleet, "agents", &name]);
             document.fault(Fault::new(why).at_line(line.unwrap_or_default()))
         };
-        if usize::try_from(count).is_ok_and(|count| count > AGENTS_PER_PLAN_MAX) {
-            let most = AGENTS_PER_PLAN_MAX;
-            return Err(fault(format!("count of {fleet}/{name} is {count}: use at most {most}")));
-        }
         let Some(mut entry) = agents.remove(&name) else { continue };
         entry.count = None;
         for number in 1..=count {

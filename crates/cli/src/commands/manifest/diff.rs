@@ -4,11 +4,16 @@
 
 use std::collections::BTreeMap;
 
-use anyhow::Result;
+use anyhow::{Context as _, Result};
 use fleet_client::Client;
 use fleet_proto::v1::{self, Agent, AgentSpec, Fleet, agent::DesiredState, change::State};
 
-use super::{Stated, file::same_text, update::Update};
+use super::{
+    Stated,
+    file::same_text,
+    sets::{Sets, check_known},
+    update::Update,
+};
 use crate::{
     commands::change::{follow::latest, forget_ignored_environment},
     lookup::{display_agent, find_fleet, list_agents},
@@ -55,6 +60,8 @@ pub struct Compared {
     pub change: Option<v1::Change>,
     /// Changes that the manifest makes to the fleet and its existing agents.
     pub update: Update,
+    /// Files that the manifest states for the fleet and its agents.
+    pub sets: Sets,
 }
 
 impl Compared {
@@ -64,6 +71,20 @@ impl Compared {
             Some(line) => format!("{}, line {line}", self.file),
             None => self.file.clone(),
         }
+    }
+
+    /// Returns the specifications of all agents that the manifest states, with their names.
+    pub fn specs(&self) -> impl Iterator<Item = (&str, &AgentSpec)> {
+        let existing = self.existing.iter().map(|agent| (crate::output::last(&agent.name), agent));
+        let missing = self.missing.iter().map(|(id, agent)| (id.as_str(), agent));
+        existing.chain(missing).filter_map(|(id, agent)| Some((id, agent.spec.as_ref()?)))
+    }
+
+    /// Returns whether the manifest states something that a leader of version 0.2.0 does not know.
+    fn needs_new_leader(&self) -> bool {
+        self.fleet.files.is_some()
+            || !self.fleet.environment.is_empty()
+            || self.specs().any(|(_, spec)| spec.files.is_some() || !spec.secrets.is_empty())
     }
 
     /// Returns whether an earlier change has stopped before all agents had it.
@@ -123,12 +144,27 @@ async fn compare_one(client: &Client, stated: &Stated) -> Result<Compared> {
         fleet: stated.entry.fleet(&found.unwrap_or_default()),
         ..Compared::default()
     };
+    if let Some(files) = &stated.entry.files {
+        let files = compared.sets.read(Some(files), &stated.entry, &stated.directory);
+        let files = files.with_context(|| format!("{}: fleet {}", stated.file, stated.name))?;
+        compared.sets.compare(&stated.name, compared.fleet.files.as_ref(), files.as_ref());
+        compared.fleet.files = files;
+    }
     if there.values().any(|agent| agent.change_pending) {
         compared.change = latest(client, &stated.name).await?.change;
     }
     for (id, entry) in &stated.entry.agents {
-        let there = there.remove(&format!("{}/{id}", stated.name));
-        match (entry.agent(), there) {
+        let name = format!("{}/{id}", stated.name);
+        let there = there.remove(&name);
+        let files = compared.sets.read(entry.files.as_ref(), &stated.entry, &stated.directory);
+        let files = files.with_context(|| format!("{}: {name}", compared.place(id)))?;
+        let present = there.as_ref().and_then(|there| there.spec.as_ref()?.files.as_ref());
+        compared.sets.compare(&name, present, files.as_ref());
+        let agent = entry.agent().map(|mut agent| {
+            agent.spec.get_or_insert_default().files = files;
+            agent
+        });
+        match (agent, there) {
             (Err(why), _) => compared.wrong.push((id.clone(), format!("{why:#}"))),
             (Ok(agent), None) => compared.missing.push((id.clone(), agent)),
             (Ok(_), Some(there)) if there.deleting => compared.deleting.push(id.clone()),
@@ -147,6 +183,9 @@ pub async fn compare(client: &Client, stated: &[Stated]) -> Result<Vec<Compared>
     let mut all = Vec::with_capacity(stated.len());
     for fleet in stated {
         all.push(compare_one(client, fleet).await?);
+    }
+    if all.iter().any(Compared::needs_new_leader) {
+        check_known(client).await?;
     }
     Ok(all)
 }

@@ -53,6 +53,9 @@ pub async fn run(global: &Global, export: Export) -> Result<ExitCode> {
             fleet.agents.insert(id.to_owned(), agent.into());
         }
     }
+    for (name, fleet) in &mut fleets {
+        super::sets::export(&client, name, fleet).await?;
+    }
     let file = File { fleets };
     match global.output {
         Format::Json => println!("{:#}", serde_json::json!(file)),

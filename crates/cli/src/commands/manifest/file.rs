@@ -12,7 +12,10 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use super::{
-    count, documents, home,
+    count, documents,
+    files::{Entries, Files},
+    home,
+    limits::Totals,
     parts::{Limits, Wants, is_default, stated, stated_texts, texts},
 };
 
@@ -29,18 +32,26 @@ impl File {
     ///
     /// # Errors
     /// When the file cannot be read or is no manifest. The message names the file and the line.
-    pub fn read(path: &Path) -> Result<Self, TextError> {
-        Self::parse(&Text::read(path, MANIFEST_BYTES_MAX)?)
+    pub(super) fn read(path: &Path, totals: &mut Totals) -> Result<Self, TextError> {
+        Self::parse_beside(&Text::read(path, MANIFEST_BYTES_MAX)?, totals)
     }
 
-    /// Reads a manifest from its text.
-    ///
-    /// # Errors
-    /// When the text is no manifest.
+    /// Reads a single manifest from its text.
+    #[cfg(test)]
     pub fn parse(text: &Text) -> Result<Self, TextError> {
-        let mut all = Self::default();
+        Self::parse_beside(text, &mut Totals::default())
+    }
+
+    /// Reads a manifest that counts together with the manifests in `totals`.
+    fn parse_beside(text: &Text, totals: &mut Totals) -> Result<Self, TextError> {
+        let mut decoded = Vec::new();
         for document in documents::read(text)? {
             let file: Self = document.decode()?;
+            totals.add(&document, &file)?;
+            decoded.push((document, file));
+        }
+        let mut all = Self::default();
+        for (document, file) in decoded {
             for (name, mut entry) in file.fleets {
                 count::expand(&document, &name, &mut entry.agents)?;
                 if all.fleets.contains_key(&name) {
@@ -76,6 +87,13 @@ pub struct FleetEntry {
     /// Names of the secrets that its agents get.
     #[serde(skip_serializing_if = "is_default")]
     secrets: Option<Vec<String>>,
+    #[serde(deserialize_with = "stated_texts", skip_serializing_if = "is_default")]
+    environment: Option<BTreeMap<String, String>>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) files: Option<Files>,
+    /// Files that several agents name.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) file_sets: BTreeMap<String, Entries>,
     /// By name.
     pub agents: BTreeMap<String, AgentEntry>,
     /// Lines of the agents in the file.
@@ -91,7 +109,7 @@ pub struct AgentEntry {
     /// Version of the runtime. If it is absent, an existing agent keeps its version.
     #[serde(default, skip_serializing_if = "is_default")]
     version: String,
-    /// Number of agents for which the entry stands. [`File::parse`] replaces such an entry.
+    /// Number of agents for which the entry stands. [`File::read`] replaces such an entry.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(super) count: Option<u32>,
     #[serde(default, skip_serializing_if = "is_default")]
@@ -103,6 +121,11 @@ pub struct AgentEntry {
     /// Names of secrets by the environment variables that get their values.
     #[serde(default, deserialize_with = "texts", skip_serializing_if = "is_default")]
     secret_environment: BTreeMap<String, String>,
+    /// Names of the secrets that only this agent gets.
+    #[serde(default, skip_serializing_if = "is_default")]
+    secrets: Vec<String>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) files: Option<Files>,
     /// Numbers of the ports that answer requests from outside the cluster, by path.
     #[serde(default, skip_serializing_if = "is_default")]
     public_paths: BTreeMap<String, u32>,
@@ -165,6 +188,9 @@ impl FleetEntry {
         if let Some(secrets) = &self.secrets {
             fleet.secrets.clone_from(secrets);
         }
+        if let Some(environment) = &self.environment {
+            fleet.environment.clone_from(environment);
+        }
         if let Some(wants) = &self.wants {
             wants.write_fleet(&mut fleet);
         }
@@ -182,6 +208,10 @@ impl From<Fleet> for FleetEntry {
             ports: stated(fleet.ports),
             priority: stated(fleet.priority),
             secrets: stated(fleet.secrets),
+            environment: stated(fleet.environment),
+            // `sets::export` replaces the digest by the files.
+            files: fleet.files.map(|set| Files::Text(set.digest)),
+            file_sets: BTreeMap::new(),
             agents: BTreeMap::new(),
             lines: BTreeMap::new(),
         }
@@ -236,6 +266,9 @@ impl AgentEntry {
             command: self.command.clone(),
             environment: self.environment.clone(),
             secret_environment: self.secret_environment.clone(),
+            secrets: self.secrets.clone(),
+            // `Sets::read` gives the digest.
+            files: None,
             public_paths: self.public_paths.clone(),
             ports: self.ports,
             labels: self.labels.clone(),
@@ -280,6 +313,8 @@ impl From<Agent> for AgentEntry {
             command: spec.command,
             environment: spec.environment,
             secret_environment: spec.secret_environment,
+            secrets: spec.secrets,
+            files: spec.files.map(|set| Files::Text(set.digest)),
             public_paths: spec.public_paths,
             labels: spec.labels,
             ports: spec.ports,
@@ -485,9 +520,10 @@ fleets:
     ports: 4
     priority: -7
     secrets: [hook, openai]
+    environment: {TZ: UTC}
     agents:
       a: {runtime: exec, command: ['yes', '1'], environment: {E: ''}, class: pinned, stopped: true}
-      c: {runtime: exec, command: ['yes'], secret_environment: {HOOK: hook}, public_paths: {/in: 1}}
+      c: {runtime: exec, command: ['yes'], secrets: [own], secret_environment: {HOOK: hook}, public_paths: {/in: 1}}
       b:
         runtime: openclaw
         config: {models: {none: null, no: false}}

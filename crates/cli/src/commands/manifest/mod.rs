@@ -9,13 +9,16 @@ mod diff;
 mod documents;
 pub mod export;
 mod file;
+mod files;
 #[cfg(test)]
 mod flow_tests;
 mod home;
+mod limits;
 mod lines;
 mod parts;
 pub mod plan;
 mod prune;
+mod sets;
 mod update;
 
 use std::{
@@ -76,6 +79,8 @@ pub struct Stated {
     pub name: String,
     /// Settings and agents of the fleet.
     pub entry: FleetEntry,
+    /// Directory in which the paths of the manifest's files begin.
+    pub directory: PathBuf,
 }
 
 /// Returns the manifests of a directory, sorted by name.
@@ -134,8 +139,9 @@ pub fn load<'a>(named: impl Iterator<Item = &'a PathBuf>) -> Result<Vec<Stated>>
     }
     let mut fleets: BTreeMap<String, Stated> = BTreeMap::new();
     let mut faults = Vec::new();
+    let mut totals = limits::Totals::default();
     for path in paths {
-        let mut stated = match File::read(&path) {
+        let mut stated = match File::read(&path, &mut totals) {
             Ok(file) => file.fleets,
             Err(error) => {
                 faults.push(error.to_string());
@@ -153,7 +159,15 @@ pub fn load<'a>(named: impl Iterator<Item = &'a PathBuf>) -> Result<Vec<Stated>>
                 ));
                 continue;
             }
-            fleets.insert(name.clone(), Stated { file: file.clone(), name, entry });
+            fleets.insert(
+                name.clone(),
+                Stated {
+                    file: file.clone(),
+                    name,
+                    entry,
+                    directory: path.parent().map(Path::to_owned).unwrap_or_default(),
+                },
+            );
         }
     }
     if !faults.is_empty() {

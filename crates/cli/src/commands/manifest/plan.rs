@@ -3,7 +3,10 @@
 //! Both commands first ask the cluster for a dry run of the whole manifest, and report all its
 //! faults together.
 
-use std::{collections::BTreeMap, process::ExitCode};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    process::ExitCode,
+};
 
 use anyhow::Result;
 use fleet_client::Client;
@@ -18,6 +21,7 @@ use tonic::{Code, Status, transport::Channel};
 use super::{
     Manifest,
     diff::{Compared, compare},
+    limits,
     lines::{Line, placed, show},
     load, prune, update,
 };
@@ -77,7 +81,7 @@ pub(super) fn calls(all: &[Compared], bytes_max: usize) -> Vec<Vec<PlannedFleet>
             fleet: Some(compared.fleet.clone()),
             requests: Vec::new(),
         };
-        let fleet_bytes = empty.encoded_len() + BESIDE;
+        let fleet_bytes = empty.encoded_len() + 2 * compared.sets.bytes() + BESIDE;
         let mut is_begun = false;
         let mut requests = compared.missing.iter().map(request).peekable();
         while !is_begun || requests.peek().is_some() {
@@ -104,6 +108,13 @@ pub(super) fn calls(all: &[Compared], bytes_max: usize) -> Vec<Vec<PlannedFleet>
         }
     }
     calls.retain(|call| !call.is_empty());
+    let sets: BTreeMap<&str, _> = all.iter().map(|it| (it.name.as_str(), &it.sets)).collect();
+    for planned in calls.iter_mut().flatten() {
+        // `apply` leaves out a fleet that exists, so the agents state their files in any case.
+        let agents = planned.requests.iter_mut().filter_map(|request| request.agent.as_mut());
+        sets[planned.fleet_id.as_str()].attach(None, agents);
+        sets[planned.fleet_id.as_str()].attach(planned.fleet.as_mut(), std::iter::empty());
+    }
     calls
 }
 
@@ -159,7 +170,9 @@ async fn rehearse(
 ) -> Result<Rehearsal> {
     let by_name = compared.iter().map(|it| (it.name.as_str(), it)).collect();
     let mut agents = Vec::new();
-    for (number, fleets) in calls(&compared, 4 * MESSAGE_BYTES_MAX).into_iter().enumerate() {
+    let calls = calls(&compared, 4 * MESSAGE_BYTES_MAX);
+    limits::check_room(client, &compared, calls.len()).await?;
+    for (number, fleets) in calls.into_iter().enumerate() {
         let request = PlanAgentsRequest { fleets, allow_overcommit, list_refusals: true };
         let answer = client
             .call(|channel| {
@@ -183,12 +196,32 @@ async fn rehearse(
     Ok(Rehearsal { compared, agents, faults })
 }
 
+/// Returns the names of all secrets of a fleet and its agents.
+///
+/// Warns of an agent's own secret that its neighbours get from the fleet.
+fn secret_names(fleet: &Compared) -> Vec<String> {
+    let mut names = BTreeSet::new();
+    for (id, spec) in fleet.specs() {
+        for name in spec.secrets.iter().filter(|name| names.insert(*name)) {
+            if fleet.fleet.secrets.contains(name) {
+                eprintln!(
+                    "shared secret {0}/{name}: agent {id} names it, but all agents get it, because \
+                     fleet {0} names it, too; state the fleet's `secrets` without it",
+                    fleet.name
+                );
+            }
+        }
+    }
+    names.extend(&fleet.fleet.secrets);
+    names.into_iter().cloned().collect()
+}
+
 /// Reads the manifests of a command, compares them with the cluster, and asks for the dry run.
 pub(super) async fn rehearse_all(client: &Client, manifest: &Manifest) -> Result<Rehearsal> {
     let stated = load(manifest.manifests.paths())?;
     let mut compared = compare(client, &stated).await?;
     for fleet in &compared {
-        name_missing(client, &fleet.name, &fleet.fleet.secrets).await?;
+        name_missing(client, &fleet.name, &secret_names(fleet)).await?;
         let existing = fleet.existing.iter().map(|agent| (last(&agent.name), agent));
         let new = fleet.missing.iter().map(|(id, agent)| (id.as_str(), agent));
         name_plain(&fleet.name, &fleet.fleet.config_json, existing.chain(new));
@@ -196,6 +229,30 @@ pub(super) async fn rehearse_all(client: &Client, manifest: &Manifest) -> Result
     prune::check(&compared, manifest.prune)?;
     let faults = rehearse_updates(client, &mut compared).await?;
     rehearse(client, compared, faults, manifest.allow_overcommit).await
+}
+
+/// Returns the texts of faults, with one line for the agents of a `count` that share a mistake.
+fn joined<'a>(faults: impl Iterator<Item = &'a str>) -> Vec<String> {
+    // A fault names its agent as `FLEET/NAME-NUMBER`.
+    let without_number = |word: &'a str| match word.trim_end_matches([':', ',']).rsplit_once('-') {
+        Some((name, number)) if number.parse::<u32>().is_ok() => name,
+        _ => word,
+    };
+    let mut lines: Vec<(&str, usize)> = Vec::new();
+    let mut known: BTreeMap<Vec<&str>, usize> = BTreeMap::new();
+    for fault in faults {
+        let index =
+            *known.entry(fault.split(' ').map(without_number).collect()).or_insert(lines.len());
+        match lines.get_mut(index) {
+            Some((_, more)) => *more += 1,
+            None => lines.push((fault, 0)),
+        }
+    }
+    let line = |(fault, more): (&str, usize)| match more {
+        0 => fault.to_owned(),
+        more => format!("{fault} (and {more} more agents alike)"),
+    };
+    lines.into_iter().map(line).collect()
 }
 
 impl Rehearsal {
@@ -210,11 +267,10 @@ impl Rehearsal {
         let differences: Vec<Fault> = differences.collect();
         let all: Vec<&Fault> = self.faults.iter().chain(&differences).collect();
         let first = all.first()?;
-        let mut lines: Vec<&str> =
-            all.iter().take(FAULTS_SHOWN_MAX).map(|fault| fault.text.as_str()).collect();
-        let more = format!("and {} more", all.len().saturating_sub(FAULTS_SHOWN_MAX));
-        if all.len() > FAULTS_SHOWN_MAX {
-            lines.push(&more);
+        let mut lines = joined(all.iter().map(|fault| fault.text.as_str()));
+        if lines.len() > FAULTS_SHOWN_MAX {
+            let more = lines.split_off(FAULTS_SHOWN_MAX).len();
+            lines.push(format!("and {more} more"));
         }
         Some(exit::Refused { text: lines.join("\n"), exit: first.exit })
     }
@@ -268,7 +324,11 @@ pub(super) async fn lines(client: &Client, manifest: &Manifest) -> Result<Vec<Li
     {
         return Err(refusal.into());
     }
-    Ok(rehearsal.into_lines(manifest.prune.is_some()))
+    let mut files = Vec::new();
+    for fleet in &rehearsal.compared {
+        files.extend(fleet.sets.lines(client, &fleet.name).await?);
+    }
+    Ok(rehearsal.into_lines(manifest.prune.is_some()).into_iter().chain(files).collect())
 }
 
 /// Carries out `plan`.

@@ -44,9 +44,9 @@ impl Update {
 }
 
 /// Divides agents into as few calls as possible. There is a call for the fleet even without agents.
-fn parts<'a>(fleet: &Fleet, agents: impl Iterator<Item = &'a Agent>) -> Vec<Vec<Agent>> {
+fn parts<'a>(compared: &Compared, agents: impl Iterator<Item = &'a Agent>) -> Vec<Vec<Agent>> {
     // Keep 1 KiB for the other fields of the call.
-    let empty = fleet.encoded_len() + 1_024;
+    let empty = compared.fleet.encoded_len() + compared.sets.bytes() + 1_024;
     let (mut parts, mut bytes) = (vec![Vec::new()], empty);
     for agent in agents {
         let more = agent.encoded_len() + BESIDE;
@@ -76,11 +76,13 @@ async fn call(
     client.call(update).await
 }
 
-fn request(compared: &Compared, agents: Vec<Agent>) -> UpdateFleetAndAgentsRequest {
+fn request(compared: &Compared, mut agents: Vec<Agent>) -> UpdateFleetAndAgentsRequest {
     let name = format!("fleets/{}", compared.name);
+    // A manifest states the whole definition, whatever others have changed meanwhile.
+    let mut fleet = Fleet { name, etag: String::new(), ..compared.fleet.clone() };
+    compared.sets.attach(Some(&mut fleet), agents.iter_mut());
     UpdateFleetAndAgentsRequest {
-        // A manifest states the whole definition, whatever others have changed meanwhile.
-        fleet: Some(Fleet { name, etag: String::new(), ..compared.fleet.clone() }),
+        fleet: Some(fleet),
         agents,
         request_id: request_id(),
         ..UpdateFleetAndAgentsRequest::default()
@@ -105,7 +107,7 @@ pub(super) fn why(status: &Status) -> String {
 /// When the cluster refuses a definition, or does not answer.
 pub(super) async fn rehearse(client: &Client, compared: &Compared) -> Result<Update, Status> {
     let mut update = Update::default();
-    for agents in parts(&compared.fleet, compared.existing.iter()) {
+    for agents in parts(compared, compared.existing.iter()) {
         let request =
             UpdateFleetAndAgentsRequest { validate_only: true, ..request(compared, agents) };
         let named: BTreeSet<String> = request.agents.iter().map(|it| it.name.clone()).collect();
@@ -128,7 +130,7 @@ pub(super) async fn rehearse(client: &Client, compared: &Compared) -> Result<Upd
 pub(super) async fn carry_out(client: &Client, compared: &Compared, at_once: u32) -> Result<()> {
     let Update { fleet_fields, effects } = &compared.update;
     let changed = compared.existing.iter().filter(|agent| effects.contains_key(&agent.name));
-    for agents in parts(&compared.fleet, changed) {
+    for agents in parts(compared, changed) {
         let request = UpdateFleetAndAgentsRequest { at_once, ..request(compared, agents) };
         call(client, request).await.map_err(|status| interrupted(&status, &compared.name))?;
     }
@@ -163,7 +165,7 @@ mod tests {
         let lengths = |count: usize, bytes: usize| {
             let spec = AgentSpec { runtime: "r".repeat(bytes), ..AgentSpec::default() };
             let agents = vec![Agent { spec: Some(spec), ..Agent::default() }; count];
-            let parts = parts(&Fleet::default(), agents.iter());
+            let parts = parts(&Compared::default(), agents.iter());
             parts.iter().map(Vec::len).collect::<Vec<_>>()
         };
         assert_eq!(lengths(0, 0), [0], "the fleet itself may change");

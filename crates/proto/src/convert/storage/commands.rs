@@ -192,6 +192,9 @@ fn put_operation(operation: &core::Operation) -> wire::command::Operation {
             sealed: o.sealed.clone(),
         }),
         Op::DeleteSecret(o) => Wire::DeleteSecret(put_secret_ref(&o.fleet, &o.name)),
+        Op::StoreBundles(o) => Wire::StoreBundles(wire::StoreBundles {
+            bundles: o.bundles.iter().map(bundles::put_bundle).collect(),
+        }),
         Op::NoteBackup(o) => Wire::NoteBackupMs(o.taken.0),
         Op::SetNodeAddress(o) => Wire::SetNodeAddress(wire::SetNodeAddress {
             node: o.node.0,
@@ -334,6 +337,7 @@ fn put_create_fleet(o: &core::CreateFleet) -> wire::CreateFleet {
         ports: o.ports.into(),
         priority: o.priority,
         secrets: o.secrets.iter().map(ToString::to_string).collect(),
+        shared: bundles::put_shared(&o.shared),
     }
 }
 
@@ -346,6 +350,7 @@ fn get_create_fleet(o: wire::CreateFleet) -> Result<core::CreateFleet> {
         ports: port("ports", o.ports)?,
         priority: o.priority,
         secrets: secret_names(&o.secrets)?,
+        shared: bundles::get_shared(o.shared),
     })
 }
 
@@ -421,6 +426,7 @@ fn put_change_fleet(o: &core::ChangeFleet) -> wire::ChangeFleet {
             ports: o.ports.into(),
             priority: o.priority,
             secrets: o.secrets.iter().map(ToString::to_string).collect(),
+            shared: bundles::put_shared(&o.shared),
         }),
         config: o.config.clone(),
         agents: o.agents.iter().map(changed).collect(),
@@ -447,6 +453,7 @@ fn get_change_fleet(o: wire::ChangeFleet) -> Result<core::ChangeFleet> {
         ports: definition.ports,
         priority: definition.priority,
         secrets: definition.secrets,
+        shared: definition.shared,
         agents: o.agents.into_iter().map(changed).collect::<Result<_>>()?,
         at_once: port("agents at once", o.at_once)?,
         known: o.known.checked_sub(1).map(Revision),
@@ -653,6 +660,9 @@ fn get_operation(operation: wire::command::Operation) -> Result<core::Operation>
             let (fleet, name) = (parse("fleet", &o.fleet)?, parse("secret", &o.name)?);
             Op::DeleteSecret(core::DeleteSecret { fleet, name })
         }
+        Wire::StoreBundles(o) => Op::StoreBundles(core::commands::StoreBundles {
+            bundles: o.bundles.into_iter().map(bundles::get_bundle).collect::<Result<_>>()?,
+        }),
         Wire::NoteBackupMs(taken) => Op::NoteBackup(core::NoteBackup { taken: Timestamp(taken) }),
         Wire::SetNodeAddress(o) => Op::SetNodeAddress(core::SetNodeAddress {
             node: NodeId(o.node),

@@ -204,6 +204,9 @@ pub(super) fn put_spec(s: &core::AgentSpec) -> wire::AgentSpec {
         node_labels: BTreeMap::new(),
         wants: put_wants(&s.wants),
         secret_environment: secret_variables(&s.secret_environment),
+        secrets: s.secrets.iter().map(ToString::to_string).collect(),
+        files: s.files.clone(),
+        shared: bundles::put_shared(&s.shared),
         public_paths: s
             .public_paths
             .iter()
@@ -230,6 +233,9 @@ pub(super) fn get_spec(s: Option<wire::AgentSpec>) -> Result<core::AgentSpec> {
         command: s.command,
         environment: s.environment.into_iter().collect(),
         secret_environment: s.secret_environment.into_iter().map(secret).collect::<Result<_>>()?,
+        secrets: secret_names(&s.secrets)?.into(),
+        files: s.files,
+        shared: bundles::get_shared(s.shared),
         public_paths: s.public_paths.into_iter().map(public).collect::<Result<_>>()?,
         ports: port("block size", s.ports)?,
         labels: labels(s.labels)?,
@@ -259,6 +265,7 @@ pub(super) fn put_definition(d: &core::FleetDefinition) -> wire::FleetDefinition
         ports: d.ports.into(),
         priority: d.priority,
         secrets: d.secrets.iter().map(ToString::to_string).collect(),
+        shared: bundles::put_shared(&d.shared),
     }
 }
 
@@ -270,6 +277,7 @@ pub(super) fn get_definition(d: wire::FleetDefinition) -> Result<core::FleetDefi
         ports: port("block size", d.ports)?,
         priority: d.priority,
         secrets: secret_names(&d.secrets)?,
+        shared: bundles::get_shared(d.shared),
     })
 }
 
@@ -481,6 +489,18 @@ fn get_home(home: &wire::HomeRecord) -> Result<core::Home> {
     Ok(core::Home { agent, node: NodeId(home.node), left, last, revision: Revision(home.revision) })
 }
 
+fn put_token(t: &core::JoinToken) -> wire::TokenRecord {
+    wire::TokenRecord {
+        id: t.id.to_string(),
+        secret_sha256: t.secret_sha256.to_vec(),
+        role: put_role(t.role),
+        expires_ms: t.expires.0,
+        uses_left: t.uses_left,
+        created_ms: t.created.0,
+        revision: t.revision.0,
+    }
+}
+
 fn put_secret(secret: &core::Secret) -> wire::SecretRecord {
     wire::SecretRecord {
         fleet: secret.fleet.to_string(),
@@ -530,6 +550,7 @@ pub fn encode_key(key: &core::Key) -> Vec<u8> {
         Key::Quarantine(node, base) => ('q', format!("{:020}/{base:05}", node.0)),
         Key::Event(serial) => ('e', format!("{serial:020}")),
         Key::Purge(agent) => ('p', agent.to_string()),
+        Key::Bundle(fleet, digest) => ('u', format!("{fleet}/{digest}")),
         Key::Home(agent) => ('h', agent.to_string()),
         Key::Secret(fleet, name) => ('s', format!("{fleet}/{name}")),
     };
@@ -580,19 +601,12 @@ pub fn encode_record(record: &core::Record) -> Vec<u8> {
                 .collect(),
             change: f.change.as_deref().map(put_change),
             secrets: f.secrets.iter().map(ToString::to_string).collect(),
+            shared: bundles::put_shared(&f.shared),
             created_ms: f.created.0,
             revision: f.revision.0,
         }),
         core::Record::Agent(a) => Kind::Agent(put_agent(a)),
-        core::Record::Token(t) => Kind::Token(wire::TokenRecord {
-            id: t.id.to_string(),
-            secret_sha256: t.secret_sha256.to_vec(),
-            role: put_role(t.role),
-            expires_ms: t.expires.0,
-            uses_left: t.uses_left,
-            created_ms: t.created.0,
-            revision: t.revision.0,
-        }),
+        core::Record::Token(t) => Kind::Token(put_token(t)),
         core::Record::Request(r) => Kind::Request(wire::RequestRecord {
             id: r.id.to_string(),
             fingerprint: r.fingerprint,
@@ -603,6 +617,7 @@ pub fn encode_record(record: &core::Record) -> Vec<u8> {
         core::Record::Quarantine(q) => Kind::Quarantine(put_quarantine(q)),
         core::Record::Event(e) => Kind::Event(events::put_event(e)),
         core::Record::Purge(purge) => Kind::Purge(homes::put_purge(purge)),
+        core::Record::Bundle(bundle) => Kind::Bundle(bundles::put_bundle(bundle)),
         core::Record::Home(home) => Kind::Home(put_home(home)),
         core::Record::Secret(secret) => Kind::Secret(put_secret(secret)),
     };
@@ -653,6 +668,7 @@ pub fn decode_record(bytes: &[u8]) -> Result<core::Record> {
                 .collect(),
             change: f.change.map(get_change).transpose()?,
             secrets: secret_names(&f.secrets)?,
+            shared: bundles::get_shared(f.shared),
             created: Timestamp(f.created_ms),
             revision: Revision(f.revision),
         })),
@@ -676,6 +692,7 @@ pub fn decode_record(bytes: &[u8]) -> Result<core::Record> {
         Kind::Quarantine(q) => core::Record::Quarantine(get_quarantine(q)?),
         Kind::Event(e) => core::Record::Event(Box::new(events::get_event(e)?)),
         Kind::Purge(purge) => core::Record::Purge(homes::get_purge(purge)?),
+        Kind::Bundle(bundle) => core::Record::Bundle(bundles::get_bundle(bundle)?),
         Kind::Home(home) => core::Record::Home(get_home(&home)?),
         Kind::Secret(secret) => core::Record::Secret(get_secret(secret)?),
     })

@@ -38,10 +38,13 @@ impl Api {
         let key = idempotency(&request.request_id, &request)?;
         // Agents take defaults from the fleets that exist, so the state must be current.
         self.read_to_commit(|_| ()).await?;
-        let (parsed, refused) =
+        let (mut parsed, refused) =
             self.read_fleets(request.fleets, |_, planned| planned.fleet.is_none());
         if !refused.is_empty() {
             return Err(first(refused));
+        }
+        for bundles in std::mem::take(&mut parsed.bundles) {
+            self.store_bundles(bundles).await?;
         }
         let (names, admission) = (parsed.names(), admission(request.allow_overcommit));
         let request = key.clone();

@@ -27,7 +27,7 @@ use super::{
     versions::choose_versions,
 };
 use crate::{
-    api::{Api, fleet::FleetDefaults},
+    api::{Api, files::of_requests, fleet::FleetDefaults},
     proposer::Build,
 };
 
@@ -102,7 +102,7 @@ impl Api {
         &self,
         fleet: FleetName,
         defaults: FleetDefaults,
-        requests: &[CreateAgentRequest],
+        requests: &mut [CreateAgentRequest],
         options: CreateOptions<'_>,
     ) -> Result<Vec<Agent>, Status> {
         let (bytes, most) = (options.bytes, limits::MESSAGE_BYTES_MAX);
@@ -110,6 +110,7 @@ impl Api {
             let why = format!("the call has {bytes} bytes, but may have at most {most}");
             return Err(invalid_field("LIMIT_REACHED", "requests", &bytes.to_string(), why));
         }
+        let bundles = self.receive_files(&fleet, None, of_requests(requests))?;
         let mut wanted = self.parse_all(options.path, &fleet, requests, &defaults)?;
         self.check_versions(wanted.iter().map(|agent| &agent.spec))?;
         let knows_versions = self.knows_versions();
@@ -137,6 +138,7 @@ impl Api {
         if options.validate_only {
             return self.dry_run(plan).await;
         }
+        self.store_bundles(bundles).await?;
         let request = key.clone();
         let copies = self.copies.clone();
         let build: Build = Box::new(move |draft| {
@@ -210,7 +212,7 @@ impl Api {
             allow_overcommit: request.allow_overcommit,
             validate_only: request.validate_only,
         };
-        let agents = self.create(fleet, defaults, slice::from_ref(&request), options).await?;
+        let agents = self.create(fleet, defaults, slice::from_mut(&mut request), options).await?;
         Ok(agents.into_iter().next())
     }
 
@@ -247,6 +249,6 @@ impl Api {
             allow_overcommit: request.allow_overcommit,
             validate_only: request.validate_only,
         };
-        self.create(fleet, defaults, &request.requests, options).await
+        self.create(fleet, defaults, &mut request.requests, options).await
     }
 }

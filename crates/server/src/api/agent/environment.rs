@@ -1,7 +1,9 @@
 //! The environment variables that the host sets for each agent, so that an agent's owner cannot set
 //! them.
 
-use fleet_core::{Agent, AgentSpec, RULES_OF_SECRET_ENVIRONMENT};
+use std::collections::BTreeMap;
+
+use fleet_core::{Agent, AgentSpec, RULES_OF_SECRET_ENVIRONMENT, rules::RULES_OF_AGENT_SECRETS};
 use fleet_host::own_place::instead;
 use fleet_proto::{error::invalid_field, v1};
 use fleet_types::SecretName;
@@ -34,6 +36,22 @@ impl Api {
         Err(invalid_field("ENVIRONMENT_INVALID", "agent.spec.environment", first, why))
     }
 
+    /// Refuses the environment of a fleet if the host sets one of its variables for some runtime,
+    /// because the fleet may get agents of any runtime.
+    pub(in crate::api) fn check_shared_environment(
+        &self,
+        variables: &BTreeMap<String, String>,
+    ) -> Result<(), Status> {
+        let definitions = || self.runtimes.names().filter_map(|name| self.runtimes.get(name));
+        let is_reserved = |name: &&String| definitions().any(|it| it.reserves(name));
+        let Some(name) = variables.keys().find(is_reserved) else { return Ok(()) };
+        let why = format!(
+            "{name} cannot be set, because fleet-cluster sets it for each agent: leave it out; {}",
+            instead(name)
+        );
+        Err(invalid_field("ENVIRONMENT_INVALID", "fleet.environment", name, why))
+    }
+
     /// Refuses variables with secrets that the agent would not get, and all of them while a node is
     /// too old for them.
     pub(in crate::api) fn check_secret_environment(
@@ -41,6 +59,9 @@ impl Api {
         spec: &AgentSpec,
         secrets: &[SecretName],
     ) -> Result<(), Status> {
+        if !spec.secrets.is_empty() {
+            self.check_node_rules(RULES_OF_AGENT_SECRETS)?;
+        }
         if spec.secret_environment.is_empty() {
             return Ok(());
         }
@@ -48,11 +69,17 @@ impl Api {
         let definition = self.runtimes.get(&spec.runtime);
         for (variable, secret) in &spec.secret_environment {
             if definition.is_some_and(|definition| definition.reserves(variable)) {
-                let why = format!("is set by fleet-cluster for each agent; {}", instead(variable));
+                let why = format!(
+                    "{variable} is set by fleet-cluster for each agent; {}",
+                    instead(variable)
+                );
                 return Err(invalid_field("ENVIRONMENT_INVALID", field, variable, why));
             }
-            if !secrets.contains(secret) {
-                let why = "is no secret of the fleet: add it to the fleet's `secrets`";
+            if !secrets.contains(secret) && !spec.secrets.contains(secret) {
+                let why = format!(
+                    "{variable} needs the secret {secret}, which the agent does not get: add {secret} \
+                     to `secrets` of the agent or of its fleet, or pass --secret {secret}"
+                );
                 return Err(invalid_field("SECRET_NOT_NAMED", field, secret.as_str(), why));
             }
         }

@@ -77,8 +77,10 @@ impl Api {
             let about = [("subject", subject.as_str())];
             return Err(status(Code::FailedPrecondition, "AGENT_NOT_PLACED", message, &about));
         };
-        let TailAgentLogsRequest { lines, follow, .. } = request;
-        let asked = TailLogsRequest { agent: Some(agent_key(&id)), lines, follow };
+        let TailAgentLogsRequest { lines, follow, since_time, .. } = request;
+        let since_s = since_time.map_or(0, |time| u64::try_from(time.seconds).unwrap_or(0));
+        let since_ms = since_s.saturating_mul(1_000);
+        let asked = TailLogsRequest { agent: Some(agent_key(&id)), lines, follow, since_ms };
         let log =
             self.open_log(node, &address, asked).await.map_err(|error| match error.code() {
                 Code::Unavailable => {

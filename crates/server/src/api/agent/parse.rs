@@ -85,6 +85,7 @@ impl Api {
             self.check_runtime(&spec.runtime)?;
         }
         let mut spec = convert::parse_agent_spec(agent.spec, block_size)?;
+        spec.shared = fleet.shared.clone();
         if spec.priority == 0 {
             spec.priority = fleet.priority;
         }

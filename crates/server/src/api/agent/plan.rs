@@ -6,6 +6,7 @@ use std::slice;
 use fleet_core::{
     Admission, AgentDraft, CreateAll, CreateFleet, Rejection, State, check_create_all,
     check_drafts,
+    model::Bundle,
     scheduler::{loss_check::LossCheck, planner::Planner},
 };
 use fleet_proto::{
@@ -20,7 +21,7 @@ use super::{
     parse::ParsedAgent,
     versions::choose_versions,
 };
-use crate::api::{Api, fleet::FleetDefaults};
+use crate::api::{Api, files::of_requests, fleet::FleetDefaults};
 
 /// Fleets and agents of a call that are correct by themselves. They have no nodes yet.
 #[derive(Default)]
@@ -29,6 +30,8 @@ pub(super) struct ParsedFleets {
     new: Vec<CreateFleet>,
     /// The agents that are to be made, by fleet.
     agents: Vec<(FleetName, Vec<ParsedAgent>)>,
+    /// The files and variables to store first, for each fleet that has new ones.
+    pub(super) bundles: Vec<Vec<Bundle>>,
     /// Says whether all voters can read agents with a version.
     knows_versions: bool,
 }
@@ -179,6 +182,9 @@ impl Api {
             let id = planned.fleet_id.clone();
             let name = id.parse().map_err(|e| invalid_field("INVALID_NAME", "fleet_id", &id, e));
             let made = name.and_then(|name: FleetName| {
+                let fleet = planned.fleet.as_mut().filter(|fleet| **fleet != Fleet::default());
+                let agents = of_requests(&mut planned.requests);
+                parsed.bundles.push(self.receive_files(&name, fleet, agents)?);
                 if exists(&name, &planned) {
                     let stated = planned.fleet.take().filter(|fleet| *fleet != Fleet::default());
                     if let Some(fleet) = stated {

@@ -128,7 +128,7 @@ impl ChangeRouter {
                 Key::Quarantine(node, _) => self.post(*node, key),
                 // The value reaches the hosts with the assignments of the agents that get it.
                 Key::Secret(fleet, name) => {
-                    let is_named = |of: &Fleet| of.secrets.contains(name);
+                    let is_named = |of: &Fleet| state.is_secret_named(of, name);
                     if state.fleets().get(fleet).is_some_and(is_named) {
                         let agents = state.fleet_agents(fleet);
                         let placed = agents.filter_map(|it| Some((&it.id, it.placement.as_ref()?)));

@@ -7,6 +7,7 @@
 //! - `reports.rs` records in the state those reports that the state needs.
 
 mod changes;
+mod files;
 pub(super) mod observations;
 pub(super) use changes::members;
 mod reports;

@@ -34,12 +34,13 @@ use fleet_proto::{
     },
     v1::{self, Member},
 };
-use fleet_types::{AgentId, Epoch, NodeId, Revision, SecretName, limits};
+use fleet_types::{AgentId, Epoch, NodeId, SecretName, limits};
 use tokio::sync::watch;
 use tonic::{Code, Status, transport::Channel};
 
 use super::{
     changes::{ChangeQueue, members},
+    files::{SentFiles, add_environment},
     observations::is_about,
 };
 use crate::{
@@ -75,6 +76,12 @@ pub(super) struct Session {
 /// has a single leader.
 static MESSAGES: AtomicU64 = AtomicU64::new(0);
 
+fn host_client(channel: Channel) -> AgentHostServiceClient<Channel> {
+    AgentHostServiceClient::new(channel)
+        .max_decoding_message_size(4 * limits::MESSAGE_BYTES_MAX)
+        .max_encoding_message_size(limits::ASSIGNMENT_BYTES_MAX)
+}
+
 impl Session {
     /// Talks to the host for as long as the task runs. Returns only if the node's address is
     /// malformed.
@@ -101,15 +108,15 @@ impl Session {
     }
 
     async fn exchange(&mut self, channel: Channel) -> Result<(), Status> {
-        let mut client = AgentHostServiceClient::new(channel)
-            .max_decoding_message_size(4 * limits::MESSAGE_BYTES_MAX)
-            .max_encoding_message_size(limits::ASSIGNMENT_BYTES_MAX);
+        let mut client = host_client(channel);
         // Step 1. The complete assignment contains all changes that were posted before this line.
         // Later changes may be sent twice, which does no harm.
         self.changes.take();
         self.members.mark_unchanged();
         self.removals.mark_unchanged();
-        let (mut sent, complete) = self.leader.raft.read(|state| self.complete_assignment(state));
+        let mut files = SentFiles::default();
+        let (mut sent, complete) =
+            self.leader.raft.read(|state| self.complete_assignment(state, &mut files));
         let mut role = complete.role;
         client.assign(complete).await?;
         self.leader.observed.note_answer(self.node, Ok(()));
@@ -128,7 +135,7 @@ impl Session {
             tokio::select! {
                 () = self.changes.changed() => {
                     let keys = self.changes.take();
-                    let read = |state: &State| self.changed_assignment(state, &keys, &mut sent);
+                    let read = |state: &State| self.changed_assignment(state, &keys, &mut sent, &mut files);
                     if let Some(changed) = self.leader.raft.read(read) {
                         client.assign(changed).await?;
                     }
@@ -238,24 +245,26 @@ impl Session {
         let home = agent.placement.as_ref().and_then(|placement| placement.home);
         let secret = &self.leader.agent_token_key;
         let home = home.and_then(|source| home_source(state, secret, agent, source, self.node));
-        let assignment = assignment(agent, config, token, home)?;
-        let secrets = self.secrets(state, fleet, agent.base, assignment.run);
+        let mut assignment = assignment(agent, config, token, home)?;
+        add_environment(state, agent, &mut assignment);
+        let secrets = self.secrets(state, fleet, agent, assignment.run);
         let purged_below_uid = state.purges().get(&agent.id).map_or(0, |purge| purge.below_uid);
         // A purged agent is being deleted, and keeps its files until it has stopped.
         let purged_below_uid = if agent.uid < purged_below_uid { 0 } else { purged_below_uid };
         Some(Assignment { secrets, purged_below_uid, ..assignment })
     }
 
-    /// Returns the secrets of an agent that runs with the configuration `settings` of its fleet;
-    /// none if the fleet names none. Only an agent that is to run gets the values.
+    /// Returns the secrets of an agent; none if neither the agent nor its fleet names any.
+    /// Only an agent that is to run gets the values.
     fn secrets(
         &self,
         state: &State,
         fleet: &Fleet,
-        settings: Revision,
+        agent: &Agent,
         runs: bool,
     ) -> Option<AgentSecrets> {
-        let names = fleet.secrets_at(settings);
+        let settings = agent.base;
+        let names = &agent.spec.all_secrets(fleet.secrets_at(settings));
         if names.is_empty() {
             return None;
         }
@@ -287,14 +296,18 @@ impl Session {
     }
 
     /// Returns the complete assignment for the host, and the agents in it.
-    fn complete_assignment(&self, state: &State) -> (BTreeSet<AgentId>, AssignRequest) {
+    fn complete_assignment(
+        &self,
+        state: &State,
+        files: &mut SentFiles,
+    ) -> (BTreeSet<AgentId>, AssignRequest) {
         let agents = state.placed_on(self.node).filter_map(|id| state.agent(id));
         let agents: Vec<&Agent> = agents.filter(|agent| self.concerns(agent)).collect();
         let put = agents.iter().filter_map(|agent| self.assignment(state, agent)).collect();
         let sent = agents.iter().map(|agent| agent.id.clone()).collect();
         let kept = state.quarantined(self.node).map(|kept| port_block(kept.block));
         let quarantined = Some(Quarantined { blocks: kept.collect() });
-        let request = AssignRequest {
+        let mut request = AssignRequest {
             complete: true,
             put,
             members: members(state),
@@ -303,6 +316,7 @@ impl Session {
             nodes: Some(self.nodes(state)),
             ..self.request()
         };
+        files.add_contents(state, &mut request);
         (sent, request)
     }
 
@@ -330,6 +344,7 @@ impl Session {
         state: &State,
         keys: &BTreeSet<Key>,
         sent: &mut BTreeSet<AgentId>,
+        files: &mut SentFiles,
     ) -> Option<AssignRequest> {
         let mut request = self.request();
         for key in keys {
@@ -356,6 +371,7 @@ impl Session {
                 _ => {}
             }
         }
+        files.add_contents(state, &mut request);
         let empty = request.put.is_empty()
             && request.remove.is_empty()
             && request.kept.is_empty()

@@ -43,7 +43,7 @@ impl Progress {
         let amount = size(self.bytes);
         if self.is_terminal {
             // The code after the amount clears the rest of the line.
-            eprint!("\r{} {amount}\u{1b}[K", self.what);
+            std::eprint!("\r{} {amount}\u{1b}[K", self.what);
             self.is_line_open = true;
         } else {
             eprintln!("{} {amount}", self.what);
@@ -54,7 +54,7 @@ impl Progress {
 impl Drop for Progress {
     fn drop(&mut self) {
         if self.is_line_open {
-            eprint!("\r\u{1b}[K");
+            std::eprint!("\r\u{1b}[K");
         }
     }
 }

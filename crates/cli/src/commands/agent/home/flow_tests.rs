@@ -131,6 +131,13 @@ impl AgentService for Cluster {
 impl HomeService for Cluster {
     type ExportHomeStream = Parts<ExportHomeResponse>;
 
+    async fn get_import_rules(
+        &self,
+        _: Request<fleet_proto::v1::GetImportRulesRequest>,
+    ) -> Result<Response<fleet_proto::v1::GetImportRulesResponse>, Status> {
+        Err(Status::unimplemented("no test asks for the rules"))
+    }
+
     async fn list_homes(
         &self,
         _: Request<ListHomesRequest>,

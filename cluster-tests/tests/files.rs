@@ -1,0 +1,134 @@
+//! Manifests give agents files, variables and secrets of their own.
+
+use std::{fs, os::unix::fs::PermissionsExt, path::Path};
+
+use cluster_tests::{Cluster, Said, host_of};
+
+const MANIFEST: &str = "
+fleets:
+  f:
+    environment: {TZ: UTC, ROLE: shared}
+    files:
+      notes/SOUL.md: SOUL
+      notes/MEMORY.md: {text: seed, write: once}
+      skills: {from: skills}
+    agents:
+      a: {runtime: exec, command: [/bin/sleep, infinity]}
+      b:
+        runtime: exec
+        command: [/bin/sleep, infinity]
+        environment: {ROLE: own}
+        files: {notes/SOUL.md: my own}
+      many: {runtime: exec, command: [/bin/sleep, infinity], count: 300, stopped: true, files: {big: {from: big}}}
+";
+
+fn shell(cluster: &Cluster, agent: &str, script: &str) -> String {
+    cluster.ok(&["agent", "exec", agent, "--", "sh", "-c", script]).trim_end().to_owned()
+}
+
+fn run(cluster: &Cluster, verb: &str, text: &str) -> Said {
+    let path = cluster.shared().join("f.yaml");
+    fs::write(&path, text).unwrap();
+    cluster.cli(&[verb, path.to_str().unwrap()])
+}
+
+fn bytes_below(directory: &Path) -> u64 {
+    let size = |entry: fs::DirEntry| match entry.metadata() {
+        Ok(about) if about.is_dir() => bytes_below(&entry.path()),
+        about => about.map_or(0, |about| about.len()),
+    };
+    fs::read_dir(directory).into_iter().flatten().flatten().map(size).sum()
+}
+
+#[test]
+fn files_are_planned_rolled_out_undone_and_exported() {
+    let cluster = Cluster::hosts(1).timers("change_trial_ms = 200").form(1, "fast");
+    let script = cluster.shared().join("skills/greet/run.sh");
+    fs::create_dir_all(script.parent().unwrap()).unwrap();
+    fs::write(&script, "#!/bin/sh\necho hello\n").unwrap();
+    fs::set_permissions(&script, PermissionsExt::from_mode(0o755)).unwrap();
+    let big: Vec<u8> = (0..900_000).map(|_| rand::random()).collect();
+    fs::write(cluster.shared().join("big"), big).unwrap();
+    let manifest = |soul: &str| MANIFEST.replace(": SOUL", &format!(": {soul}"));
+    let plan = run(&cluster, "plan", &manifest("kind"));
+    assert!(plan.out.contains("skills/greet/run.sh, 21 bytes, written always"), "{plan:?}");
+    let applied = run(&cluster, "apply", &manifest("kind"));
+    assert_eq!(applied.code, 0, "{applied:?}");
+    for agent in ["f/a", "f/b"] {
+        cluster.wait_ready_anywhere(agent, 30);
+    }
+    let look = "echo $(cat notes/SOUL.md) $(cat notes/MEMORY.md) $(skills/greet/run.sh) $TZ $ROLE";
+    assert_eq!(shell(&cluster, "f/a", look), "kind seed hello UTC shared");
+    assert_eq!(shell(&cluster, "f/b", look), "my own seed hello UTC own");
+    let stored = bytes_below(&cluster.folder(1, "data"));
+    assert!(stored < 30 << 20, "{stored} bytes for 300 agents with the same file");
+
+    shell(&cluster, "f/a", "echo learned >notes/MEMORY.md");
+    let changed = manifest("strict").replace("UTC", "CET");
+    let plan = run(&cluster, "plan", &changed).out;
+    assert!(plan.contains("files of the fleet, environment of the fleet: restarts"), "{plan}");
+    assert!(plan.contains("update file") && !plan.contains("run.sh"), "{plan}");
+    assert_eq!(run(&cluster, "apply", &changed).code, 0);
+    assert_eq!(shell(&cluster, "f/a", look), "strict learned hello CET shared");
+    cluster.ok(&["change", "undo", "f"]);
+    assert_eq!(shell(&cluster, "f/a", look), "kind learned hello UTC shared");
+    let export = cluster.ok(&["export"]);
+    assert!(export.len() < 2 << 20, "the export has {} bytes", export.len());
+    for same in [export, manifest("kind")] {
+        assert_eq!(run(&cluster, "plan", &same).out.trim(), "nothing would change");
+    }
+
+    for (wrong, expected) in [
+        ("kind\n      ../x: y", "leaves HOME"),
+        ("kind\n      .openclaw/openclaw.json: y", "state its keys in `config`"),
+        ("{from: big}", "at most 1048576"),
+        ("kind\n      big/x: y", "the folder of"),
+    ] {
+        let refused = run(&cluster, "apply", &manifest(wrong));
+        assert!(refused.code != 0 && refused.err.contains(expected), "{wrong}: {refused:?}");
+    }
+    let outside = cluster.shared().display().to_string();
+    for agent in ["f/a", "f/b"] {
+        shell(&cluster, agent, &format!("ln -s {outside} link"));
+    }
+    let refused = run(&cluster, "apply", &manifest("kind\n      link/x: y"));
+    assert!(refused.code != 0 && refused.err.contains("link is a symbolic link"), "{refused:?}");
+    assert!(!cluster.shared().join("x").exists());
+}
+
+#[test]
+fn an_agent_has_its_files_and_only_its_secrets_on_every_node() {
+    let cluster = Cluster::hosts(2).timers("change_trial_ms = 200").form(2, "fast");
+    let set = |name: &str, value: &str| {
+        let said = cluster.cli_with(&["secret", "set", name], value);
+        assert_eq!(said.code, 0, "{said:?}");
+    };
+    for name in ["all", "of-a", "of-b"] {
+        set(&format!("f/{name}"), "1");
+    }
+    let agent = |name: &str| {
+        format!(
+            "{name}: {{runtime: exec, command: [/bin/sleep, infinity], secrets: [of-{name}], \
+             secret_environment: {{KEY: of-{name}}}, files: {{name: {name}}}}}"
+        )
+    };
+    let text =
+        format!("fleets: {{f: {{secrets: [all], agents: {{{}, {}}}}}}}", agent("a"), agent("b"));
+    assert_eq!(run(&cluster, "apply", &text).code, 0);
+    for agent in ["f/a", "f/b"] {
+        cluster.wait_ready_anywhere(agent, 30);
+    }
+    let look = r#"echo $(cat name) $KEY $(tr -d ' \n' <"$FLEET_SECRETS")"#;
+    let neighbour = cluster.agent("f/b")["pid"].clone();
+    set("f/of-a", "2");
+    assert_eq!(shell(&cluster, "f/a", look), r#"a 2 {"all":"1","of-a":"2"}"#);
+    assert_eq!(shell(&cluster, "f/b", look), r#"b 1 {"all":"1","of-b":"1"}"#);
+    assert_eq!(cluster.agent("f/b")["pid"], neighbour, "another agent's key restarted it");
+    assert!(cluster.cli(&["secret", "delete", "f/of-a"]).err.contains("SECRET_IN_USE"));
+
+    shell(&cluster, "f/a", "rm name");
+    let before = host_of(&cluster.agent("f/a"));
+    cluster.ok(&["agent", "move", "f/a"]);
+    assert_ne!(cluster.wait_ready_anywhere("f/a", 30), before);
+    assert_eq!(shell(&cluster, "f/a", look), r#"a 2 {"all":"1","of-a":"2"}"#);
+}
