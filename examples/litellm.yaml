@@ -42,5 +42,7 @@ fleets:
             api: openai-completions
             models: [{ id: large, name: Large }]
       agents: { defaults: { model: { primary: mine/large } } }
+      # Whoever chats with an agent can use its tools. These read no files and run no commands.
+      tools: { profile: minimal, deny: [gateway] }
     agents:
       support: { runtime: openclaw }
