@@ -23,6 +23,7 @@ mod guard;
 mod half_dead;
 mod homes;
 mod homes_follow;
+mod import;
 mod input;
 mod isolation;
 mod joining;

@@ -10,6 +10,7 @@ mod definition;
 mod delete;
 mod exec;
 mod home;
+mod import;
 mod logs;
 mod ready;
 mod send;
@@ -57,6 +58,14 @@ pub enum Agent {
     /// Example: `fleet-cluster agent update demo/a1 --priority 5 --env TZ=UTC`
     #[command(alias = "set")]
     Update(Box<UpdateAgent>),
+    /// Create an agent from the files of an OpenClaw that ran without a cluster
+    ///
+    /// The command derives the configuration, mends the absolute paths of the previous machine, and
+    /// starts the agent with its conversations, accounts and scheduled jobs. The source stays as it
+    /// is. Stop the previous gateway for good first.
+    ///
+    /// Example: `fleet-cluster agent import shop/support ~/.openclaw`
+    Import(Box<import::Import>),
     /// List agents
     #[command(aliases = ["ls", "ps"])]
     List {
@@ -249,6 +258,7 @@ pub async fn run(global: &Global, command: Agent) -> Result<ExitCode> {
     let client = client(global)?;
     match command {
         Agent::Create(args) => create::run(global, &client, *args).await?,
+        Agent::Import(args) => import::run(global, &client, *args).await?,
         Agent::Update(args) => update::run(global, &client, *args).await?,
         Agent::List { fleet, named, labels, .. } => {
             show_list(global, &client, fleet.or(named).as_deref(), unique("--label", labels)?)

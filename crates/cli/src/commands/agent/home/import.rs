@@ -2,13 +2,15 @@
 
 use std::{
     fs::File,
-    io::{self, IsTerminal, Read, stdin},
+    io::{self, IsTerminal, Read, Write, stdin},
     path::Path,
 };
 
 use anyhow::{Context as _, Result, ensure};
 use fleet_client::Client;
-use fleet_proto::v1::{ImportHomeRequest, home_service_client::HomeServiceClient};
+use fleet_proto::v1::{
+    ImportHomeRequest, ImportHomeResponse, home_service_client::HomeServiceClient,
+};
 use futures::{future::pending, stream};
 use tar::Header;
 use tokio::{
@@ -79,18 +81,11 @@ impl Source {
         archive(&shown, file)
     }
 
-    /// Sends the archive to a channel. This blocks.
-    fn send(self, channel: &mpsc::Sender<Part>) {
-        let mut parts = Parts::new(channel.clone());
-        let sent = match self {
-            Self::Archive(mut archive) => {
-                io::copy(&mut archive, &mut parts).and_then(|_| io::Write::flush(&mut parts))
-            }
-            Self::Directory(directory) => directory.pack(&mut parts),
-        };
-        if let Err(error) = sent {
-            // This fails if the call has ended, which then has an error of its own.
-            let _ = channel.blocking_send(Err(error));
+    /// Writes the archive. This blocks.
+    fn pack(self, to: &mut dyn Write) -> io::Result<()> {
+        match self {
+            Self::Archive(mut archive) => io::copy(&mut archive, to).and_then(|_| to.flush()),
+            Self::Directory(directory) => directory.pack(to),
         }
     }
 }
@@ -124,20 +119,34 @@ impl Upload {
     }
 }
 
+/// Makes the archive that `pack` writes the HOME of the stopped agent with this resource name.
+pub async fn upload(
+    client: &Client,
+    name: String,
+    pack: impl FnOnce(&mut dyn Write) -> io::Result<()> + Send + 'static,
+) -> Result<ImportHomeResponse> {
+    let (channel, parts) = mpsc::channel(PARTS_WAITING);
+    let (failed, failure) = oneshot::channel();
+    let requests = stream::unfold(Upload { name, parts, failed }, Upload::next);
+    spawn_blocking(move || {
+        if let Err(error) = pack(&mut Parts::new(channel.clone())) {
+            // This fails if the call has ended, which then has an error of its own.
+            let _ = channel.blocking_send(Err(error));
+        }
+    });
+    let mut service = HomeServiceClient::new(client.channel()?);
+    tokio::select! {
+        answer = service.import_home(requests) => Ok(answer?.into_inner()),
+        Ok(error) = failure => Err(error.into()),
+    }
+}
+
 /// Replaces the HOME of an agent by a tar archive or a directory.
 pub async fn run(client: &Client, agent: &str, from: &Path, wait: Wait) -> Result<()> {
     let (_, name) = parse_agent(agent)?;
     let source = Source::open(from)?;
     let import = async {
-        let (channel, parts) = mpsc::channel(PARTS_WAITING);
-        let (failed, failure) = oneshot::channel();
-        let requests = stream::unfold(Upload { name, parts, failed }, Upload::next);
-        spawn_blocking(move || source.send(&channel));
-        let mut service = HomeServiceClient::new(client.channel()?);
-        let imported = tokio::select! {
-            answer = service.import_home(requests) => answer?.into_inner(),
-            Ok(error) = failure => return Err(error.into()),
-        };
+        let imported = upload(client, name, |to| source.pack(to)).await?;
         let new = format!("a new HOME with {} files and directories", imported.entries);
         Ok((new, imported.replaced))
     };

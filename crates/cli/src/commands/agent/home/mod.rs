@@ -6,7 +6,7 @@ mod directory;
 mod export;
 #[cfg(test)]
 mod flow_tests;
-mod import;
+pub(super) mod import;
 mod replace;
 mod restore;
 mod states;

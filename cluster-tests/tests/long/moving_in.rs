@@ -1,0 +1,125 @@
+//! A real OpenClaw moves in with its scheduled job, and takes the configurations of the examples.
+//!
+//! `FLEET_OPENCLAW` names the installation, which `scripts/test --long` makes.
+
+use std::{fs, path::PathBuf, process::Command};
+
+use cluster_tests::{Cluster, until};
+use serde_json::Value;
+
+/// Runs a gateway in the HOME `$2` with the installation `$1`, gives it a job, and stops it when the
+/// file `$2/stop` exists.
+const PREVIOUS: &str = r#"
+export HOME=$2
+"$1/openclaw" gateway run >"$HOME/log" 2>&1 &
+gateway=$!
+trap 'kill $gateway; wait $gateway' EXIT
+for _ in $(seq 300); do curl -sf http://127.0.0.1:18789/readyz >/dev/null && break; sleep 1; done
+"$1/openclaw" cron add --name morning --cron '0 7 * * *' --message hello --session isolated --no-deliver >/dev/null 2>&1 || exit
+touch "$HOME/ready"
+for _ in $(seq 300); do [ -e "$HOME/stop" ] && break; sleep 1; done
+"#;
+
+const CONFIG: &str = r#"{
+  gateway: {mode: "local", port: 18789, auth: {mode: "token", token: "of-the-previous-machine"}},
+  update: {checkOnStart: false},
+  models: {mode: "replace", catalogRefresh: {enabled: false}, providers: {mine: {
+    baseUrl: "http://127.0.0.1:9/v1", apiKey: "sk-12345678", api: "openai-completions",
+    models: [{id: "large", name: "Large"}],
+  }}},
+  agents: {defaults: {model: {primary: "mine/large"}}},
+}"#;
+
+/// The installation, mounted read-only where agents can read it.
+struct Installation(PathBuf);
+
+impl Installation {
+    fn mount(cluster: &Cluster) -> Self {
+        let from = std::env::var("FLEET_OPENCLAW").expect("FLEET_OPENCLAW names an OpenClaw");
+        let path = cluster.shared().join("openclaw");
+        fs::create_dir(&path).unwrap();
+        let mount = Command::new("mount").args(["-o", "bind,ro", &from]).arg(&path).status();
+        assert!(mount.unwrap().success());
+        let (node, package) = (path.join("node"), path.join("node_modules/openclaw"));
+        cluster.configure(
+            1,
+            &format!("[runtime_variables]\nnode = {node:?}\nopenclaw = {package:?}\n"),
+        );
+        Self(path)
+    }
+}
+
+impl Drop for Installation {
+    fn drop(&mut self) {
+        let _ = Command::new("umount").arg("--lazy").arg(&self.0).status();
+    }
+}
+
+#[test]
+fn openclaw_moves_in_with_its_job_and_its_notes() {
+    let cluster = Cluster::hosts(1);
+    let installation = Installation::mount(&cluster);
+    let cluster = cluster.form(1, "default");
+    // Values are dropped in reverse order, and the mount must go before the folder of the cluster.
+    let installation = { installation };
+    let home = cluster.shared().join("previous");
+    fs::create_dir_all(home.join(".openclaw/workspace")).unwrap();
+    fs::write(home.join(".openclaw/openclaw.json"), CONFIG).unwrap();
+    fs::write(home.join(".openclaw/workspace/SOUL.md"), "Be brief.").unwrap();
+    let [programs, source] = [&installation.0, &home].map(|path| path.to_str().unwrap());
+    let mut previous = cluster.spawn_at_switch("sh", &["-c", PREVIOUS, "-", programs, source]);
+    until(400, "the job of the previous gateway", || home.join("ready").exists().then_some(()));
+    let import = ["agent", "import", "shop/support", source];
+    let refused = cluster.cli(&import);
+    assert!(refused.err.contains("the previous gateway still runs"), "{refused:?}");
+    fs::write(home.join("stop"), "").unwrap();
+    previous.wait().unwrap();
+
+    let said = cluster.cli(&import);
+    assert!(said.code == 0 && said.err.contains("models.providers.mine.apiKey"), "{said:?}");
+    let program = format!("{programs}/openclaw");
+    let call = |method: &str, params: &str| {
+        let call = ["gateway", "call", method, "--params", params, "--json", "--timeout", "60000"];
+        cluster.ok(&[&["agent", "exec", "shop/support", "--", &program], &call[..]].concat())
+    };
+    let jobs = call("cron.list", "{}");
+    assert_eq!(jobs.matches("\"morning\"").count(), 1, "{jobs}");
+    let soul = call("agents.files.get", r#"{"agentId": "main", "name": "SOUL.md"}"#);
+    assert!(soul.contains("Be brief."), "{soul}");
+}
+
+#[test]
+fn openclaw_takes_the_examples() {
+    let cluster = Cluster::hosts(1);
+    let installation = Installation::mount(&cluster);
+    let cluster = cluster.form(1, "default");
+    // Values are dropped in reverse order, and the mount must go before the folder of the cluster.
+    let installation = { installation };
+    let program = installation.0.join("openclaw").display().to_string();
+    let example = |name: &str| format!("{}/../examples/{name}.yaml", env!("CARGO_MANIFEST_DIR"));
+    for name in ["telegram", "litellm"] {
+        let text = fs::read_to_string(example(name)).unwrap();
+        let manifest: Value = serde_yaml_ng::from_str(&text).unwrap();
+        for fleet in
+            manifest["fleets"].as_object().unwrap().values().filter(|it| it["config"].is_object())
+        {
+            let mut config = fleet["config"].clone();
+            config["secrets"] = serde_json::json!({"providers": {"fleet": {"source": "file", "path": "/s", "mode": "json"}}});
+            let home = cluster.shared().join(name);
+            fs::create_dir_all(home.join(".openclaw")).unwrap();
+            fs::write(home.join(".openclaw/openclaw.json"), config.to_string()).unwrap();
+            let check = [&*format!("HOME={}", home.display()), &program, "config", "validate"];
+            assert!(cluster.spawn_at_switch("env", &check).wait().unwrap().success(), "{name}");
+        }
+    }
+    cluster.ok(&["apply", &example("team")]);
+    cluster.wait_ready_anywhere("team/gateway", 240);
+    for member in ["steward", "guardian"] {
+        let params = format!(r#"{{"agentId": "{member}", "name": "SOUL.md"}}"#);
+        let call =
+            ["gateway", "call", "agents.files.get", "--params", &params, "--timeout", "60000"];
+        let soul =
+            cluster.ok(&[&["agent", "exec", "team/gateway", "--", &program], &call[..]].concat());
+        assert!(soul.contains(&format!("You are the {member}")), "{soul}");
+    }
+}

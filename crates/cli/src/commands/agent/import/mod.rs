@@ -1,0 +1,213 @@
+//! The command `agent import`, which makes an agent from the files of a machine without a cluster.
+//!
+//! The runtime's definition has the rules, and the cluster tells them to this command. `source.rs`
+//! finds and packs the files, and `config.rs` derives the configuration. The command checks
+//! everything before it creates the agent, and never writes to the source.
+
+mod config;
+mod source;
+
+use std::path::PathBuf;
+
+use anyhow::{Context as _, Result, bail};
+use clap::Parser;
+use fleet_client::Client;
+use fleet_proto::{
+    convert::api::home,
+    v1::{
+        Agent, AgentSpec, CreateAgentRequest, CreateFleetsAndAgentsRequest, Fleet,
+        GetImportRulesRequest, GetImportRulesResponse as Rules, PlanAgentsRequest, PlannedFleet,
+        agent::DesiredState, agent_service_client::AgentServiceClient,
+        home_service_client::HomeServiceClient,
+    },
+};
+use fleet_types::AgentId;
+use serde_json::{Value, json};
+use tonic::{Code, Status};
+
+use self::{config::Moves, source::Source};
+use super::{
+    change::{Change, ask},
+    definition::Definition,
+    home::import::upload,
+    ready::{self, wait_ready},
+};
+use crate::{
+    args::{Global, Wait},
+    client::{call, request_id, wait_for},
+    commands::{change::Mask, plain_secret::name_plain},
+    exit::{REFUSED, Refused},
+    lookup::{find_fleet, get_agent, parse_agent},
+    output::{masked, print_json, some_of},
+};
+
+/// Arguments of `agent import`.
+#[derive(Parser)]
+pub struct Import {
+    /// Name of the new agent, like shop/support; a missing fleet is created
+    #[arg(value_name = "FLEET/AGENT")]
+    agent: String,
+    /// A ~/.openclaw, the folder of a Docker volume, or a tar archive with or without gzip; - for an
+    /// archive on standard input
+    source: PathBuf,
+    /// Take a folder along that lies outside the source, such as a second volume; may be repeated
+    ///
+    /// OLD is the path under which the previous gateway saw the folder, and FOLDER is its place on
+    /// this machine.
+    #[arg(long = "folder", value_parser = crate::args::pair, value_name = "OLD=FOLDER")]
+    folders: Vec<(String, String)>,
+    /// State that the previous gateway has stopped for good, although the source has its lock file
+    #[arg(long)]
+    source_is_stopped: bool,
+    /// Runtime whose rules apply
+    #[arg(long, default_value = "openclaw")]
+    runtime: String,
+    /// Create the agent without starting it
+    #[arg(long)]
+    stopped: bool,
+    /// Create the agent even if not all agents would fit after the loss of the largest node
+    #[arg(long)]
+    allow_overcommit: bool,
+    /// Create nothing; only check the source and show the configuration
+    #[arg(long)]
+    dry_run: bool,
+    /// The agent's definition. A stated configuration replaces the one of the source.
+    #[command(flatten)]
+    definition: Definition,
+    /// Waiting for the result.
+    #[command(flatten)]
+    wait: Wait,
+}
+
+async fn rules(client: &Client, runtime: &str) -> Result<Rules, Status> {
+    let request = GetImportRulesRequest { runtime: runtime.into() };
+    match call!(client, HomeServiceClient::get_import_rules, request).await {
+        Err(status) if status.code() == Code::Unimplemented => Err(Status::failed_precondition(
+            "the node that leads runs an older version without imports: upgrade it first",
+        )),
+        answer => answer,
+    }
+}
+
+/// Refuses an agent that exists, because the import would replace its configuration and its HOME.
+async fn check_new(client: &Client, agent: &str, name: &str) -> Result<()> {
+    match get_agent(client, name).await {
+        Err(status) if status.code() == Code::NotFound => Ok(()),
+        Err(status) => Err(status.into()),
+        Ok(_) => {
+            let text = format!(
+                "agent {agent} exists: choose another name, or delete the agent first with \
+                 `fleet-cluster agent delete {agent}`, which keeps its HOME for some days [AGENT_EXISTS]"
+            );
+            Err(Refused { text, exit: REFUSED }.into())
+        }
+    }
+}
+
+/// Creates the stopped agent together with a missing fleet, or only checks both.
+async fn create(
+    client: &Client,
+    id: &AgentId,
+    agent: Agent,
+    allow_overcommit: bool,
+    dry_run: bool,
+) -> Result<()> {
+    let is_missing = find_fleet(client, id.fleet.as_str()).await?.is_none();
+    let request = CreateAgentRequest {
+        agent_id: id.agent.to_string(),
+        agent: Some(agent),
+        ..Default::default()
+    };
+    let fleet = is_missing.then(Fleet::default);
+    let fleets =
+        vec![PlannedFleet { fleet_id: id.fleet.to_string(), fleet, requests: vec![request] }];
+    if dry_run {
+        let request = PlanAgentsRequest { fleets, allow_overcommit, list_refusals: false };
+        call!(client, AgentServiceClient::plan_agents, request).await?;
+        return Ok(());
+    }
+    let request =
+        CreateFleetsAndAgentsRequest { fleets, request_id: request_id(), allow_overcommit };
+    call!(client, AgentServiceClient::create_fleets_and_agents, request).await?;
+    if is_missing {
+        eprintln!("fleet {} created", id.fleet);
+    }
+    Ok(())
+}
+
+/// Gives a new, stopped agent the files of the source.
+async fn fill(
+    client: &Client,
+    name: &str,
+    source: Source,
+    moves: Moves,
+    wait: Wait,
+) -> Result<u64> {
+    let placed = || async {
+        let now = get_agent(client, name).await?.agent.unwrap_or_default();
+        Ok(if now.placement.is_some() { Ok(()) } else { Err(ready::now(&now)) })
+    };
+    wait_for(wait.timeout, "the agent has no node", placed).await?;
+    Ok(upload(client, name.into(), move |to| source.pack(to, &moves)).await?.entries)
+}
+
+/// Carries out `agent import`.
+pub async fn run(global: &Global, client: &Client, args: Import) -> Result<()> {
+    let Import { agent, wait, dry_run, .. } = &args;
+    let (agent, wait, dry_run) = (agent.clone(), *wait, *dry_run);
+    let (id, name) = parse_agent(&agent)?;
+    let rules = rules(client, &args.runtime).await?;
+    check_new(client, &agent, &name).await?;
+    let mut source = Source::open(&args.source, rules.clone())?;
+    source.check_stopped(args.source_is_stopped)?;
+    let mut spec = AgentSpec { runtime: args.runtime, ..AgentSpec::default() };
+    args.definition.write(&mut spec, &mut Mask::default())?;
+    let text = if spec.config_json.is_empty() { source.config()? } else { spec.config_json };
+    let mut config: Value = serde_json::from_str(&text)?;
+    let mut moves = Moves::new(home(&id), &rules.directory, source.old_paths());
+    for (old, folder) in &args.folders {
+        source.add_folder(moves.add_folder(old)?, folder.as_ref())?;
+    }
+    for note in config::derive(&mut config, &rules, &moves, |path| source.has(path))? {
+        eprintln!("{note}");
+    }
+    spec.config_json = config.to_string();
+    let shown = masked::yaml(&spec.config_json);
+    let desired_state = DesiredState::Stopped.into();
+    let new = Agent { spec: Some(spec), desired_state, ..Agent::default() };
+    create(client, &id, new.clone(), args.allow_overcommit, dry_run).await?;
+    name_plain(id.fleet.as_str(), "", [(id.agent.as_str(), &new)].into_iter());
+    let key_files = source.key_files();
+    if !key_files.is_empty() {
+        eprintln!("plain keys stay in the HOME and in its copies: {}", some_of(&key_files));
+    }
+    if dry_run {
+        let json = || json!({"agent": agent, "key_files": key_files, "created": false});
+        return print_json(global.output, json, || {
+            format!("{agent} would be created with:{shown}")
+        });
+    }
+    let again = || {
+        format!(
+            "agent {agent} lacks its files: `fleet-cluster agent delete {agent}`, then import again"
+        )
+    };
+    let entries = match fill(client, &name, source, moves, wait).await {
+        Ok(entries) => entries,
+        Err(error) => bail!("{}\n{}", crate::exit::describe(&error), again()),
+    };
+    eprintln!("agent {agent} is created, with {entries} files and directories");
+    let mut result =
+        format!("agent {agent} is stopped; `fleet-cluster agent start {agent}` starts it");
+    if !args.stopped {
+        ask(client, &name, Change::Start).await.context("starting the agent")?;
+        result = format!("agent {agent} will start");
+    }
+    if !args.stopped && !wait.no_wait {
+        let node = wait_ready(client, &name, wait).await?.placement.unwrap_or_default();
+        result = format!("agent {agent} runs on {}", node.node_display_name);
+    }
+    let json =
+        || json!({"agent": agent, "key_files": key_files, "created": true, "entries": entries});
+    print_json(global.output, json, || result)
+}
