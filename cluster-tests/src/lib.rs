@@ -13,6 +13,7 @@
 pub mod api;
 pub mod cable;
 mod disks;
+mod environment;
 mod keeper;
 mod leftovers;
 mod operator;

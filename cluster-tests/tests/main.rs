@@ -9,6 +9,7 @@ mod agents;
 mod api;
 mod at_most_once;
 mod backup;
+mod backup_target;
 mod bad_input;
 mod change;
 mod classes;

@@ -18,10 +18,13 @@ use fleet_client::{Identity, Token, connect_node};
 use fleet_proto::{
     error::reason,
     host::{
-        AssignRequest, AssignResponse, ExportHomeRequest, ExportHomeResponse, ImportHomeRequest,
-        ImportHomeResponse, ListPointsRequest, ListPointsResponse, RegisterRequest,
-        RestorePointRequest, RestorePointResponse, SyncHomesRequest, SyncHomesResponse,
-        TailLogsRequest, TailLogsResponse, WatchObservedRequest, WatchObservedResponse,
+        AssignRequest, AssignResponse, BackUpHomesRequest, BackUpHomesResponse,
+        CheckRepositoryRequest, CheckRepositoryResponse, DownloadHomeRequest, DownloadHomeResponse,
+        DropBackupFilesRequest, DropBackupFilesResponse, ExportHomeRequest, ExportHomeResponse,
+        ImportHomeRequest, ImportHomeResponse, ListPointsRequest, ListPointsResponse,
+        RegisterRequest, RestorePointRequest, RestorePointResponse, SyncHomesRequest,
+        SyncHomesResponse, TailLogsRequest, TailLogsResponse, WatchObservedRequest,
+        WatchObservedResponse,
         agent_host_service_server::{AgentHostService, AgentHostServiceServer},
         registration_service_client::RegistrationServiceClient,
     },
@@ -124,6 +127,34 @@ impl AgentHostService for Quiet {
         &self,
         _: Request<RestorePointRequest>,
     ) -> Result<Response<RestorePointResponse>, Status> {
+        Err(Status::unimplemented("there are no HOMEs"))
+    }
+
+    async fn check_repository(
+        &self,
+        _: Request<CheckRepositoryRequest>,
+    ) -> Result<Response<CheckRepositoryResponse>, Status> {
+        Err(Status::unimplemented("there are no HOMEs"))
+    }
+
+    async fn back_up_homes(
+        &self,
+        _: Request<BackUpHomesRequest>,
+    ) -> Result<Response<BackUpHomesResponse>, Status> {
+        Err(Status::unimplemented("there are no HOMEs"))
+    }
+
+    async fn download_home(
+        &self,
+        _: Request<DownloadHomeRequest>,
+    ) -> Result<Response<DownloadHomeResponse>, Status> {
+        Err(Status::unimplemented("there are no HOMEs"))
+    }
+
+    async fn drop_backup_files(
+        &self,
+        _: Request<DropBackupFilesRequest>,
+    ) -> Result<Response<DropBackupFilesResponse>, Status> {
         Err(Status::unimplemented("there are no HOMEs"))
     }
 

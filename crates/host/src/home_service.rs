@@ -70,13 +70,19 @@ struct Call {
 
 /// Passes calls of `fleet_home` to the control group of an agent. It looks for the group at each
 /// call, because the agent may start again during a round.
-struct Standstill<'a> {
+pub(crate) struct Standstill<'a> {
     host: &'a Host,
     agent: &'a AgentId,
     /// Longest time to wait until all processes stand still.
     stopping: Duration,
     /// Thaws the group when it is dropped.
     frozen: RefCell<Option<Freezer>>,
+}
+
+impl<'a> Standstill<'a> {
+    pub(crate) fn new(host: &'a Host, agent: &'a AgentId, stopping: Duration) -> Self {
+        Self { host, agent, stopping, frozen: RefCell::default() }
+    }
 }
 
 impl fleet_home::Freezer for Standstill<'_> {
@@ -207,7 +213,7 @@ impl Call {
         source.watcher = serving.watcher.as_ref().filter(|_| is_home);
         source.reader = self.copy.abilities;
         let stopping = Pacing::stopping(&source.limits);
-        let standstill = Standstill { host, agent, stopping, frozen: RefCell::default() };
+        let standstill = Standstill::new(host, agent, stopping);
         let freezer = may_run.then_some(&standstill as &dyn fleet_home::Freezer);
         let mut sent = 0;
         let mut send = |changes: Vec<Change>| {

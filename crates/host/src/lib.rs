@@ -9,6 +9,7 @@
 //!
 //! A file may import only from its own folder and from folders that stand before it in this list:
 //!
+//! - [`restic`]: runs the program that writes backups.
 //! - [`runtimes`]: how agents are configured, started and probed.
 //! - `node`: what all agents of the node share, such as disks and the queue for starts.
 //! - [`lease`]: the right to run agents.
@@ -18,6 +19,7 @@
 //! - `host`: the coordinator of all tasks.
 //! - `access`: connections, messages and commands from elsewhere.
 //! - [`home_service`]: the gRPC interface with which other nodes copy HOMEs.
+//! - [`backup`]: stores HOMEs in backups, and restores them.
 //! - [`service`]: the gRPC interface for leaders.
 //!
 //! # Long-running tasks of a node
@@ -44,11 +46,13 @@
 mod access;
 mod agent;
 mod assignments;
+pub mod backup;
 pub mod home_service;
 pub mod homes;
 mod host;
 pub mod lease;
 mod node;
+pub mod restic;
 pub mod runtimes;
 pub mod service;
 

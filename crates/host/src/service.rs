@@ -6,9 +6,11 @@ use fleet_proto::{
     convert::api::port_block,
     error::status,
     host::{
-        AssignRequest, AssignResponse, ExportHomeRequest, ExportHomeResponse, ImportHomeRequest,
-        ImportHomeResponse, ListPointsRequest, ListPointsResponse, Observation, Pace,
-        RestorePointRequest, RestorePointResponse, SyncHomesRequest, SyncHomesResponse,
+        AssignRequest, AssignResponse, BackUpHomesRequest, BackUpHomesResponse,
+        CheckRepositoryRequest, CheckRepositoryResponse, DownloadHomeRequest, DownloadHomeResponse,
+        DropBackupFilesRequest, DropBackupFilesResponse, ExportHomeRequest, ExportHomeResponse,
+        ImportHomeRequest, ImportHomeResponse, ListPointsRequest, ListPointsResponse, Observation,
+        Pace, RestorePointRequest, RestorePointResponse, SyncHomesRequest, SyncHomesResponse,
         TailLogsRequest, TailLogsResponse, WatchObservedRequest, WatchObservedResponse,
         agent_host_service_server::AgentHostService,
     },
@@ -32,6 +34,7 @@ use crate::{
         logs::{Logs, blocking},
     },
     assignments::freshness::AssignError,
+    backup,
     host::Host,
 };
 
@@ -217,6 +220,40 @@ impl AgentHostService for Service {
     ) -> Result<Response<ImportHomeResponse>, Status> {
         from_nodes_only(&request)?;
         Ok(Response::new(self.host.import_home(request.into_inner()).await?))
+    }
+
+    async fn check_repository(
+        &self,
+        request: Request<CheckRepositoryRequest>,
+    ) -> Result<Response<CheckRepositoryResponse>, Status> {
+        from_nodes_only(&request)?;
+        Ok(Response::new(backup::check(request.into_inner()).await?))
+    }
+
+    async fn back_up_homes(
+        &self,
+        request: Request<BackUpHomesRequest>,
+    ) -> Result<Response<BackUpHomesResponse>, Status> {
+        from_nodes_only(&request)?;
+        let (host, runtime) = (self.host.clone(), self.runtime.clone());
+        Ok(Response::new(backup::back_up(host, runtime, request.into_inner()).await?))
+    }
+
+    async fn download_home(
+        &self,
+        request: Request<DownloadHomeRequest>,
+    ) -> Result<Response<DownloadHomeResponse>, Status> {
+        from_nodes_only(&request)?;
+        Ok(Response::new(backup::download_home(self.host.clone(), request.into_inner()).await?))
+    }
+
+    async fn drop_backup_files(
+        &self,
+        request: Request<DropBackupFilesRequest>,
+    ) -> Result<Response<DropBackupFilesResponse>, Status> {
+        from_nodes_only(&request)?;
+        backup::drop_files(self.host.clone()).await?;
+        Ok(Response::new(DropBackupFilesResponse {}))
     }
 
     type TailLogsStream = Answers<TailLogsResponse>;

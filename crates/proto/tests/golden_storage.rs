@@ -5,6 +5,9 @@
 
 #![allow(clippy::unwrap_used, clippy::too_many_lines, reason = "a test may")]
 
+#[path = "golden_storage/backups.rs"]
+mod backups;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt::Write,
@@ -384,6 +387,7 @@ fn records() -> Vec<core::Record> {
             revision: Revision(17),
             earlier: Vec::new(),
         }),
+        backups::record(),
         quarantine(core::QuarantineCause::Freed),
         quarantine(core::QuarantineCause::Foreign("nginx".into())),
     ]
@@ -772,6 +776,7 @@ fn stored_keys_stay_what_they_are_and_each_kind_has_its_own_letter() {
         "sshop/openai",
         "ushop/0f",
         "pshop/support",
+        "b",
     ];
     assert_eq!(stored, expected);
     let letters: BTreeSet<&str> = stored.iter().map(|key| &key[..1]).collect();
@@ -825,6 +830,9 @@ fn operations_of_rules_9() -> Vec<Op> {
             }],
         }),
     ]
+    .into_iter()
+    .chain(backups::operations())
+    .collect()
 }
 
 /// Returns commands that differ from a command of the first release in at most one field.

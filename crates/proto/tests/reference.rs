@@ -16,6 +16,7 @@ const PUBLIC_ERRORS: &[&str] = &[
     "crates/core/src",
     "crates/proto/src",
     "crates/host/src/access",
+    "crates/host/src/backup",
     "crates/host/src/host/points.rs",
     "crates/server/src/access",
     "crates/server/src/api",
@@ -220,6 +221,11 @@ fn the_page_of_limits_has_the_numbers_of_the_code() {
         row("age of a copy that an agent may start with", &[HOME_AGE_S_LONGEST]),
         row("imported HOME", &[HOME_IMPORT_BYTES_MAX, HOME_ENTRIES_MAX]),
         row("length of a hold", &[HOLD_MS.start() / 1_000, HOLD_MS.end() / 1_000]),
+        row("time between two backups", &[*BACKUP_INTERVALS_S.start(), *BACKUP_INTERVALS_S.end()]),
+        row(
+            "backups that one rule keeps, credentials of a target",
+            &[BACKUPS_KEPT_MAX as usize, BACKUP_CREDENTIALS_BYTES_MAX],
+        ),
         row("records in a page of a list", &[PAGE_SIZE_MAX, PAGE_SIZE_DEFAULT]),
         row("request ids that the cluster remembers", &[REQUESTS_REMEMBERED_MAX]),
         row(

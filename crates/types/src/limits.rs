@@ -137,3 +137,9 @@ pub const ADDRESS_BYTES_MAX: usize = 300;
 pub const DNS_NAME_BYTES_MAX: usize = 253;
 /// Maximum length of a label (the part between two dots) of a DNS name, in bytes.
 pub const DNS_LABEL_BYTES_MAX: usize = 63;
+/// Range of the time between two backups, in seconds.
+pub const BACKUP_INTERVALS_S: core::ops::RangeInclusive<u32> = 60..=7 * 24 * 3_600;
+/// Most backups that one rule of the retention keeps.
+pub const BACKUPS_KEPT_MAX: u32 = 1_000;
+/// Size of all credentials of a target for backups, in bytes.
+pub const BACKUP_CREDENTIALS_BYTES_MAX: usize = 64 << 10;

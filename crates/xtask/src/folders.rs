@@ -36,6 +36,7 @@ const ORDER: &[(&str, &[&str])] = &[
     (
         "host",
         &[
+            "restic",
             "runtimes",
             "node",
             "lease",
@@ -45,6 +46,7 @@ const ORDER: &[(&str, &[&str])] = &[
             "host",
             "access",
             "home_service",
+            "backup",
             "service",
         ],
     ),

@@ -110,7 +110,7 @@ pub enum Command {
     ///
     /// Example: `fleet-cluster set-address 10.0.0.9`
     SetAddress(SetAddress),
-    /// Back up the cluster, and check backups
+    /// Back up the cluster and its HOMEs, and restore the HOME of one agent
     #[command(subcommand, alias = "backups")]
     Backup(Backup),
     /// Continue the cluster on this voter, after the loss of most voters
@@ -126,7 +126,10 @@ pub enum Command {
     /// and the other nodes come back by themselves. Asks for the recovery code, and to confirm that
     /// each voter of the backup is off.
     ///
-    /// Example: `fleet-cluster restore shop.backup --advertise 10.0.0.9`
+    /// With --from, the command asks for the password instead, and downloads all HOMEs to this
+    /// machine. For S3, set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.
+    ///
+    /// Example: `fleet-cluster restore --from /mnt/backups --advertise 10.0.0.9`
     Restore(Restore),
     /// Run the daemon of this machine; systemd does this
     Run(Run),

@@ -6,23 +6,38 @@ use anyhow::{Context as _, Result, bail, ensure};
 use clap::Parser;
 use fleet_client::Context;
 use fleet_server::{backup::Backup, restore};
+use prost_types::Timestamp;
 
 use crate::{
     args::Global,
     client::context_path,
     commands::{
-        backup::{content, read_code, taken},
+        backup::{
+            Credentials, content, read_code,
+            source::{self, Source},
+            taken,
+        },
         recover::{confirm, confirm_unknown, list},
         setup::{Address, place, start, warn},
     },
-    output::age,
+    output::{age, number_of, size},
 };
 
 /// Arguments of `restore`.
 #[derive(Parser)]
 pub struct Restore {
-    /// The backup
-    pub file: PathBuf,
+    /// A file of `backup create`, which has no HOMEs
+    #[arg(required_unless_present = "from", conflicts_with_all = ["from", "backup", "Credentials"])]
+    pub file: Option<PathBuf>,
+    /// The target of `backup to`, which has the HOMEs, too
+    #[arg(long, value_name = "LOCATION")]
+    pub from: Option<String>,
+    /// The backup at that target [default: the latest one]
+    #[arg(long, value_name = "ID")]
+    pub backup: Option<String>,
+    /// The secrets of that target.
+    #[command(flatten)]
+    pub credentials: Credentials,
     /// Name and addresses.
     #[command(flatten)]
     pub place: Address,
@@ -40,19 +55,8 @@ fn context_file(global: &Global, cluster: &str) -> Result<PathBuf> {
     Ok(path)
 }
 
-/// Carries out `restore`.
-pub async fn run(global: &Global, args: Restore) -> Result<ExitCode> {
-    let (_, data, place) = place(&args.place)?;
-    let backup = Backup::read(&args.file)?;
-    let path = context_file(global, &backup.description.cluster)?;
-    warn(&place);
-    let at = taken(&backup);
-    eprintln!("the backup has {}, as of {at}, {} ago", content(&backup), age(Some(&at)));
-    let Some(code) = read_code()? else {
-        bail!("nobody can restore a backup without its recovery code: nothing was changed");
-    };
-    let secrets = backup.keys(&code)?;
-    let restore = restore::Restore::new(backup, secrets)?;
+/// Makes sure that no voter of the backup, whose time is `at`, still runs.
+async fn confirm_loss(restore: &restore::Restore, at: &Timestamp) -> Result<()> {
     let answering = restore.answering().await;
     if !answering.is_empty() {
         let names: Vec<&str> = answering.iter().map(String::as_str).collect();
@@ -73,7 +77,45 @@ pub async fn run(global: &Global, args: Restore) -> Result<ExitCode> {
          - you have run there: systemctl disable --now fleet-cluster fleet-guard@{{strict,sticky,pinned}}\n"
     );
     confirm(&voters)?;
-    confirm_unknown("The backup", &at)?;
+    confirm_unknown("The backup", at)
+}
+
+/// Carries out `restore`.
+pub async fn run(global: &Global, args: Restore) -> Result<ExitCode> {
+    let (_, data, place) = place(&args.place)?;
+    let (backup, source) = match &args.from {
+        Some(location) => {
+            // The download must not touch the HOMEs of a node.
+            data.claim()?;
+            let (backup, source) =
+                source::fetch(location, args.backup.as_deref(), &args.credentials)?;
+            (backup, Some(source))
+        }
+        None => (Backup::read(&args.file.unwrap_or_default())?, None),
+    };
+    let path = context_file(global, &backup.description.cluster)?;
+    warn(&place);
+    let at = taken(&backup);
+    eprintln!("the backup has {}, as of {at}, {} ago", content(&backup), age(Some(&at)));
+    let code = match &source {
+        Some(source) => Some(source.code.clone()),
+        None => read_code()?,
+    };
+    let Some(code) = code else {
+        bail!("nobody can restore a backup without its recovery code: nothing was changed");
+    };
+    let secrets = backup.keys(&code)?;
+    let mut restore = restore::Restore::new(backup, secrets)?;
+    confirm_loss(&restore, &at).await?;
+    if let Some(Source { restic, catalog, .. }) = source {
+        let all = catalog.homes.len();
+        let bytes = catalog.homes.values().map(|home| home.bytes).sum();
+        eprintln!("downloading {} with {}", number_of(all, "HOME"), size(bytes));
+        let progress = |finished| eprintln!("{finished} of {all} are here");
+        let downloaded = restore.download_homes(&restic, catalog, progress);
+        downloaded
+            .context("the cluster is not restored; mend the cause, and repeat the command")?;
+    }
     ensure!(restore.answering().await.is_empty(), "a voter answers again: nothing was changed");
     let context = restore.restore(&data, &place)?;
     context.save(&path).with_context(|| format!("writing {}", path.display()))?;

@@ -10,7 +10,7 @@ use fleet_proto::v1::{ClusterStatus, Node, Problem};
 use crate::{
     args::{Format, Global},
     client::{client, silent_nodes},
-    commands::{node, placement},
+    commands::{backup, node, placement},
     exit,
     lookup::cluster_status,
     output::{age, last, print, short},
@@ -59,6 +59,8 @@ const REASONS: &[&str] = &[
     "WEBHOOKS_DOWN",
     "WEBHOOK_CERTIFICATE_ENDS",
     "BACKUP_OLD",
+    "BACKUP_FAILING",
+    "BACKUP_STALE",
     "AGENT_PENDING",
     "AGENT_UNKNOWN",
     "AGENT_UNREADY",
@@ -107,6 +109,23 @@ fn hints(status: &ClusterStatus) -> String {
     causes.iter().map(line).collect()
 }
 
+/// Returns the line about the target of the backups, if there is a target.
+fn backups(status: &ClusterStatus) -> Option<String> {
+    let backups = status.backups.as_ref()?;
+    let location = &backups.target.as_ref()?.location;
+    Some(format!("latest backup to {location}: {}", backup::latest(backups)))
+}
+
+/// Returns the hint that the HOMEs are in no backup, or an empty text.
+///
+/// The hint is no problem even with `--strict`, so that an upgrade changes no exit status.
+fn backup_hint(status: &ClusterStatus) -> &'static str {
+    const HINT: &str =
+        "\nhint: no backup has the HOMEs\n  set a target with `fleet-cluster backup to LOCATION`";
+    let lacks_target = status.backups.as_ref().is_some_and(|backups| backups.target.is_none());
+    if lacks_target && status.agents > 0 { HINT } else { "" }
+}
+
 fn table(status: &ClusterStatus, wide: bool) -> String {
     let mut text = format!(
         "cluster {}  leader {}  term {}  profile {}  age {}\n\n{}\n",
@@ -126,13 +145,16 @@ fn table(status: &ClusterStatus, wide: bool) -> String {
     if !room.is_empty() {
         let _ = writeln!(text, "room if the largest node is lost: {}", room.join(", "));
     }
+    if let Some(line) = backups(status) {
+        let _ = writeln!(text, "{line}");
+    }
     if status.problems.iter().all(is_hint) {
         text.push_str("\nnothing is wrong");
     }
     for problem in status.problems.iter().filter(|problem| !is_hint(problem)) {
         let _ = write!(text, "\n! {} [{}]\n  {}", problem.message, problem.reason, problem.action);
     }
-    let hints = hints(status);
+    let hints = hints(status) + backup_hint(status);
     if hints.is_empty() { text } else { format!("{text}\n{hints}") }
 }
 

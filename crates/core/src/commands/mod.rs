@@ -12,6 +12,7 @@ pub(crate) mod accept_home;
 pub(crate) mod admission;
 pub(crate) mod admit_node;
 pub(crate) mod apply;
+pub(crate) mod backups;
 pub(crate) mod change_fleet;
 pub(crate) mod command;
 pub(crate) mod confirm_stopped;
@@ -61,6 +62,7 @@ pub use apply::{
     check_create_all, check_drafts, check_register, check_wants, is_parked_anew, is_restarted_anew,
     is_without_version,
 };
+pub use backups::{NoteBackupRun, RequestBackup, SetBackupTarget};
 pub use change_fleet::{ChangeFleet, ChangedAgent, keep_version, latest_change};
 pub(crate) use command::{Apply, Context};
 pub use command::{Command, Request};
@@ -179,6 +181,12 @@ pub enum Operation {
     StoreBundles(StoreBundles),
     /// Records that a backup was stored.
     NoteBackup(NoteBackup),
+    /// Sets the target of the backups, or switches them off.
+    SetBackupTarget(SetBackupTarget),
+    /// Asks for a backup to the target.
+    RequestBackup(RequestBackup),
+    /// Records the result of an attempt to make a backup.
+    NoteBackupRun(NoteBackupRun),
     /// Changes the address of a node.
     SetNodeAddress(SetNodeAddress),
     /// Records which versions of runtimes a node has, and which ones its agents run.
@@ -238,6 +246,9 @@ impl Operation {
             Self::DeleteSecret(op) => op,
             Self::StoreBundles(op) => op,
             Self::NoteBackup(op) => op,
+            Self::SetBackupTarget(op) => op,
+            Self::RequestBackup(op) => op,
+            Self::NoteBackupRun(op) => op,
             Self::SetNodeAddress(op) => op,
             Self::ReportVersions(op) => op,
             Self::ReportHomesLost(op) => op,

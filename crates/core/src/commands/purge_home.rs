@@ -37,6 +37,7 @@ impl Apply for PurgeHome {
             DeleteAgent { agent: self.agent.clone() }.apply(state, context)?;
         }
         state.take_home(&self.agent);
+        state.purge_from_backups(&self.agent, context.revision);
         let nodes = state.nodes().values().filter(|node| node.status != NodeStatus::Joining);
         let nodes = nodes.map(|node| node.id).collect();
         let agent = self.agent.clone();

@@ -5,6 +5,7 @@
 //! May import: `rules`.
 
 mod agent;
+mod backups;
 mod bundle;
 mod change;
 mod cluster;
@@ -20,6 +21,7 @@ mod token;
 pub use agent::{
     Agent, AgentSpec, Desired, Evidence, Home, Lifecycle, PendingReason, Placement, Predecessor,
 };
+pub use backups::{BackupRun, BackupTarget, Backups, Retention};
 pub use bundle::{Bundle, BundleFile, Shared};
 pub use change::{Change, ChangeState, Cost, FleetDefinition};
 pub use cluster::{Cluster, MovePolicy, MoveRule, PlacementPolicy, Recovery};
@@ -66,6 +68,8 @@ pub enum Key {
     Bundle(FleetName, String),
     /// An order to erase the files of a name.
     Purge(AgentId),
+    /// The backups.
+    Backups,
 }
 
 /// A record of any type, which is the unit of storage and of snapshots.
@@ -98,6 +102,8 @@ pub enum Record {
     Bundle(Bundle),
     /// An order to erase the files of a name.
     Purge(Purge),
+    /// The target of the backups, and their latest results.
+    Backups(Box<Backups>),
 }
 
 impl Record {
@@ -105,6 +111,7 @@ impl Record {
     pub fn key(&self) -> Key {
         match self {
             Self::Cluster(_) => Key::Cluster,
+            Self::Backups(_) => Key::Backups,
             Self::Node(node) => Key::Node(node.id),
             Self::Fleet(fleet) => Key::Fleet(fleet.name.clone()),
             Self::Agent(agent) => Key::Agent(agent.id.clone()),

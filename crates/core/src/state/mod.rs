@@ -11,6 +11,7 @@
 //! May import: `rules`, `rejection`, `model`, `constraints`, `capacity`, `index`.
 
 pub(crate) mod audit;
+mod backups;
 mod bundles;
 pub(crate) mod changes;
 pub(crate) mod digest;

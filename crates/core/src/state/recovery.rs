@@ -172,6 +172,7 @@ pub fn recovered(before: &State, how: &Circumstances) -> State {
             }
             // These records stay as they are. A new kind that names a node needs an arm above.
             Record::Fleet(_)
+            | Record::Backups(_)
             | Record::Token(_)
             | Record::Request(_)
             | Record::Quarantine(_)

@@ -9,8 +9,8 @@ use fleet_types::{AgentId, FleetName, NodeId, RequestId, SecretName, TokenId};
 
 use crate::{
     model::{
-        Agent, Bundle, Cluster, Event, Fleet, Home, JoinToken, Key, Node, Purge, Quarantine,
-        Record, RequestRecord, Secret,
+        Agent, Backups, Bundle, Cluster, Event, Fleet, Home, JoinToken, Key, Node, Purge,
+        Quarantine, Record, RequestRecord, Secret,
     },
     state::table::Table,
 };
@@ -19,6 +19,7 @@ use crate::{
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Tables {
     pub(super) cluster: Table<(), Cluster>,
+    pub(super) backups: Table<(), Box<Backups>>,
     pub(super) nodes: Table<NodeId, Node>,
     pub(super) fleets: Table<FleetName, Fleet>,
     // Boxed, because a map that only grows at its end leaves half of each leaf empty.
@@ -37,6 +38,7 @@ impl Tables {
     /// Sorts stored records, which may come in any order, into their tables.
     pub(super) fn restore(records: impl IntoIterator<Item = Record>) -> Self {
         let mut cluster = Vec::new();
+        let mut backups = Vec::new();
         let mut nodes = Vec::new();
         let mut fleets = Vec::new();
         let mut agents = Vec::new();
@@ -51,6 +53,7 @@ impl Tables {
         for record in records {
             match record {
                 Record::Cluster(it) => cluster.push(((), it)),
+                Record::Backups(it) => backups.push(((), it)),
                 Record::Node(it) => nodes.push((it.id, *it)),
                 Record::Fleet(it) => fleets.push((it.name.clone(), *it)),
                 Record::Agent(it) => agents.push((it.id.clone(), it)),
@@ -66,6 +69,7 @@ impl Tables {
         }
         Self {
             cluster: Table::restore(cluster),
+            backups: Table::restore(backups),
             nodes: Table::restore(nodes),
             fleets: Table::restore(fleets),
             agents: Table::restore(agents),
@@ -84,6 +88,7 @@ impl Tables {
     pub(super) fn records_but_events(&self) -> impl Iterator<Item = Record> {
         let Self {
             cluster,
+            backups,
             nodes,
             fleets,
             agents,
@@ -108,12 +113,14 @@ impl Tables {
             .chain(bundles.values().cloned().map(Record::Bundle))
             .chain(secrets.values().cloned().map(Record::Secret))
             .chain(purges.values().cloned().map(Record::Purge))
+            .chain(backups.values().cloned().map(Record::Backups))
     }
 
     /// Returns the record with this key.
     pub(super) fn record(&self, key: &Key) -> Option<Record> {
         match key {
             Key::Cluster => self.cluster.get(&()).cloned().map(Record::Cluster),
+            Key::Backups => self.backups.get(&()).cloned().map(Record::Backups),
             Key::Node(id) => self.nodes.get(id).cloned().map(Box::new).map(Record::Node),
             Key::Fleet(name) => self.fleets.get(name).cloned().map(Box::new).map(Record::Fleet),
             Key::Agent(id) => self.agents.get(id).cloned().map(Record::Agent),
@@ -138,6 +145,7 @@ impl Tables {
     pub(super) fn take_changed(&mut self) -> BTreeSet<Key> {
         let Self {
             cluster,
+            backups,
             nodes,
             fleets,
             agents,
@@ -152,6 +160,7 @@ impl Tables {
         } = self;
         let mut keys = Vec::new();
         keys.extend(cluster.take_changed().map(|()| Key::Cluster));
+        keys.extend(backups.take_changed().map(|()| Key::Backups));
         keys.extend(nodes.take_changed().map(Key::Node));
         keys.extend(fleets.take_changed().map(Key::Fleet));
         keys.extend(agents.take_changed().map(Key::Agent));

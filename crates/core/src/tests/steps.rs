@@ -9,6 +9,8 @@ use fleet_types::{
 use proptest::prelude::*;
 
 use crate::{
+    commands::{NoteBackupRun, RequestBackup, SetBackupTarget},
+    model::{BackupRun, BackupTarget},
     scheduler::{
         change::{self, Health, NextStep},
         drain, failover, pending,
@@ -53,6 +55,9 @@ pub(super) enum Step {
     Revoke { token: usize },
     Address { node: usize, to: u64 },
     Backup { taken: u64 },
+    BackupTarget { is_on: bool },
+    BackupRequest,
+    BackupRun { is_complete: bool },
     RunsTwice { agent: usize, start: u32 },
     AcceptHome { agent: usize },
     AwaitHome { agent: usize },
@@ -110,6 +115,9 @@ pub(super) fn step() -> impl Strategy<Value = Step> {
         1 => any::<usize>().prop_map(|token| Step::Revoke { token }),
         1 => (any::<usize>(), 0_u64..12).prop_map(|(node, to)| Step::Address { node, to }),
         1 => (0..2 * NOW.0).prop_map(|taken| Step::Backup { taken }),
+        2 => any::<bool>().prop_map(|is_on| Step::BackupTarget { is_on }),
+        1 => Just(Step::BackupRequest),
+        1 => any::<bool>().prop_map(|is_complete| Step::BackupRun { is_complete }),
         1 => (any::<usize>(), 1_u32..3).prop_map(|(agent, start)| Step::RunsTwice { agent, start }),
         1 => any::<usize>().prop_map(|agent| Step::AcceptHome { agent }),
         1 => any::<usize>().prop_map(|agent| Step::AwaitHome { agent }),
@@ -403,6 +411,15 @@ pub(super) fn propose(state: &State, number: usize, step: &Step) -> Option<Comma
             Operation::SetNodeAddress(SetNodeAddress { node: node(n)?.id, address: address(to) })
         }
         Step::Backup { taken } => Operation::NoteBackup(NoteBackup { taken: Timestamp(taken) }),
+        Step::BackupTarget { is_on } => Operation::SetBackupTarget(SetBackupTarget {
+            target: is_on.then(BackupTarget::default),
+        }),
+        Step::BackupRequest => Operation::RequestBackup(RequestBackup),
+        Step::BackupRun { is_complete } => {
+            let ticket = state.backups()?.revision;
+            let run = BackupRun { ticket, is_complete, ..BackupRun::default() };
+            Operation::NoteBackupRun(NoteBackupRun { run })
+        }
         Step::RunsTwice { agent: n, start } => {
             let agent = &state.agents()[&agent(n)?];
             let node = agent.placement.as_ref()?.node;

@@ -92,7 +92,7 @@ impl Work {
     /// Makes `directory` the HOME, which begins a new line that `continues` another line.
     ///
     /// A crash between the two renames leaves no HOME. The caller then repeats the call.
-    fn replace_home(
+    pub(super) fn replace_home(
         &mut self,
         directory: &Path,
         label: HomeLabel,

@@ -3,8 +3,9 @@
 //! This file says where each of them lies. `work.rs` lets one operation at a time change the files,
 //! `install.rs` replaces a HOME, `points.rs` keeps earlier states, and `versions.rs` those from
 //! before an upgrade. `retention.rs` says how many points stay, and `moving.rs` receives the points
-//! of another node. `erase.rs` erases the states of purged agents.
+//! of another node. `erase.rs` erases the states of purged agents, and `backup.rs` serves backups.
 
+mod backup;
 mod erase;
 mod install;
 mod labels;

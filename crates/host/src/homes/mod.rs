@@ -12,8 +12,10 @@
 //! which HOMEs the node should have. `pacing.rs` limits freezes and pauses, `turns.rs` the number
 //! of rounds at once, and `resting.rs` spares the rounds of stopped agents. `purging.rs` erases the
 //! files of purged agents. `histories.rs` fetches the earlier states that other nodes have.
+//! `backup_files.rs` says where the files for backups lie.
 
 pub(crate) mod arrival;
+pub(crate) mod backup_files;
 pub(crate) mod copying;
 mod histories;
 pub(crate) mod keeping;

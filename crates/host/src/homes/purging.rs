@@ -20,7 +20,7 @@ impl NodeHomes {
     pub(super) fn erase(&self, agent: &AgentId, below_uid: u32) -> Result<(), StoreError> {
         let erased = self.of(agent).erase(below_uid);
         self.reread(agent);
-        erased
+        erased.and_then(|()| self.backup_files.erase(agent, below_uid))
     }
 
     /// Begins the purges that are new, and returns those that have ended. `may_run` says whether a

@@ -19,8 +19,8 @@ use tokio::sync::watch;
 use tonic::{Status, transport::Channel};
 
 use crate::homes::{
-    histories::KnownHistories, keeping::KeptCopies, purging::Purges, resting::RestingCopies,
-    serving::Serving, starts::Starts, turns::Turns,
+    backup_files::BackupFiles, histories::KnownHistories, keeping::KeptCopies, purging::Purges,
+    resting::RestingCopies, serving::Serving, starts::Starts, turns::Turns,
 };
 
 /// Copies that this node updates at the same time, and long updates besides them.
@@ -63,6 +63,7 @@ pub(crate) struct NodeHomes {
     replacing: Mutex<BTreeSet<AgentId>>,
     pub(crate) starts: Starts,
     pub(crate) histories: KnownHistories,
+    pub(crate) backup_files: BackupFiles,
     pub(super) purges: Purges,
     pub(super) kept: KeptCopies,
     pub(crate) serving: Serving,
@@ -119,6 +120,7 @@ impl NodeHomes {
             replacing: Mutex::default(),
             histories: KnownHistories::default(),
             purges: Purges::default(),
+            backup_files: BackupFiles::default(),
             starts: Starts::new(data_dir.join("starts")),
             node,
             identity,

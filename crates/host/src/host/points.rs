@@ -92,7 +92,7 @@ async fn blocking<T: Send + 'static>(
 
 impl Host {
     /// Keeps a stopped agent from starting, so that the caller can replace its HOME.
-    fn begin_replacing(&self, agent: &AgentId) -> Result<Replacing, Status> {
+    pub(crate) fn begin_replacing(&self, agent: &AgentId) -> Result<Replacing, Status> {
         // Block starts first. Otherwise the agent could start right after the check below.
         let replacing = self.homes().begin_replacing(agent).ok_or_else(|| {
             let why = format!("another import or restore of the HOME of agent {agent} is running");

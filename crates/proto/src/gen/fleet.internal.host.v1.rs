@@ -1233,6 +1233,227 @@ impl ::prost::Name for ImportHomeResponse {
         "/fleet.internal.host.v1.ImportHomeResponse".into()
     }
 }
+/// A restic repository, with the secrets that open it.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Repository {
+    /// See fleet.v1.BackupTarget.
+    #[prost(string, tag = "1")]
+    pub location: ::prost::alloc::string::String,
+    /// The secrets.
+    #[prost(message, optional, tag = "2")]
+    pub credentials: ::core::option::Option<super::super::super::v1::BackupCredentials>,
+}
+impl ::prost::Name for Repository {
+    const NAME: &'static str = "Repository";
+    const PACKAGE: &'static str = "fleet.internal.host.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.host.v1.Repository".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.host.v1.Repository".into()
+    }
+}
+/// Request for AgentHostService.CheckRepository.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CheckRepositoryRequest {
+    /// The repository.
+    #[prost(message, optional, tag = "1")]
+    pub repository: ::core::option::Option<Repository>,
+}
+impl ::prost::Name for CheckRepositoryRequest {
+    const NAME: &'static str = "CheckRepositoryRequest";
+    const PACKAGE: &'static str = "fleet.internal.host.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.host.v1.CheckRepositoryRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.host.v1.CheckRepositoryRequest".into()
+    }
+}
+/// Response of AgentHostService.CheckRepository.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CheckRepositoryResponse {
+    /// Id of the repository that the node finds at the location.
+    #[prost(string, tag = "1")]
+    pub repository_id: ::prost::alloc::string::String,
+    /// True for a folder on the file system of the node's HOMEs or of its operating system.
+    #[prost(bool, tag = "2")]
+    pub is_on_own_disk: bool,
+}
+impl ::prost::Name for CheckRepositoryResponse {
+    const NAME: &'static str = "CheckRepositoryResponse";
+    const PACKAGE: &'static str = "fleet.internal.host.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.host.v1.CheckRepositoryResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.host.v1.CheckRepositoryResponse".into()
+    }
+}
+/// Request for AgentHostService.BackUpHomes.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct BackUpHomesRequest {
+    /// The repository.
+    #[prost(message, optional, tag = "1")]
+    pub repository: ::core::option::Option<Repository>,
+    /// Name of the node, for the snapshot.
+    #[prost(string, tag = "2")]
+    pub node_name: ::prost::alloc::string::String,
+    /// Tags of the snapshot.
+    #[prost(string, repeated, tag = "3")]
+    pub tags: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The HOMEs to store. The host takes its newest state of each.
+    #[prost(message, repeated, tag = "4")]
+    pub homes: ::prost::alloc::vec::Vec<WantedHome>,
+}
+impl ::prost::Name for BackUpHomesRequest {
+    const NAME: &'static str = "BackUpHomesRequest";
+    const PACKAGE: &'static str = "fleet.internal.host.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.host.v1.BackUpHomesRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.host.v1.BackUpHomesRequest".into()
+    }
+}
+/// A HOME that belongs into a backup.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct WantedHome {
+    /// Name of the agent.
+    #[prost(message, optional, tag = "1")]
+    pub agent: ::core::option::Option<AgentKey>,
+    /// Unix user id of the present agent of this name; the largest number if there is none.
+    #[prost(uint32, tag = "2")]
+    pub uid: u32,
+    /// Runtime of the agent, whose definition names the files that are left out.
+    #[prost(string, tag = "3")]
+    pub runtime: ::prost::alloc::string::String,
+}
+impl ::prost::Name for WantedHome {
+    const NAME: &'static str = "WantedHome";
+    const PACKAGE: &'static str = "fleet.internal.host.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.host.v1.WantedHome".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.host.v1.WantedHome".into()
+    }
+}
+/// Response of AgentHostService.BackUpHomes.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct BackUpHomesResponse {
+    /// Beginning of the id of the new snapshot. Empty if the host has stored no HOME.
+    #[prost(string, tag = "1")]
+    pub snapshot: ::prost::alloc::string::String,
+    /// The result for each wanted HOME of which the node has a state.
+    #[prost(message, repeated, tag = "2")]
+    pub homes: ::prost::alloc::vec::Vec<BackedUpHome>,
+}
+impl ::prost::Name for BackUpHomesResponse {
+    const NAME: &'static str = "BackUpHomesResponse";
+    const PACKAGE: &'static str = "fleet.internal.host.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.host.v1.BackUpHomesResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.host.v1.BackUpHomesResponse".into()
+    }
+}
+/// The result for one HOME.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BackedUpHome {
+    /// Name of the agent.
+    #[prost(message, optional, tag = "1")]
+    pub agent: ::core::option::Option<AgentKey>,
+    /// The state that the snapshot has. Absent after a failure.
+    #[prost(message, optional, tag = "2")]
+    pub state: ::core::option::Option<Point>,
+    /// The failure, in words.
+    #[prost(string, tag = "3")]
+    pub problem: ::prost::alloc::string::String,
+}
+impl ::prost::Name for BackedUpHome {
+    const NAME: &'static str = "BackedUpHome";
+    const PACKAGE: &'static str = "fleet.internal.host.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.host.v1.BackedUpHome".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.host.v1.BackedUpHome".into()
+    }
+}
+/// Request for AgentHostService.DownloadHome.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DownloadHomeRequest {
+    /// The repository.
+    #[prost(message, optional, tag = "1")]
+    pub repository: ::core::option::Option<Repository>,
+    /// Id of the snapshot.
+    #[prost(string, tag = "2")]
+    pub snapshot: ::prost::alloc::string::String,
+    /// Name of the agent.
+    #[prost(message, optional, tag = "3")]
+    pub agent: ::core::option::Option<AgentKey>,
+    /// Unix user id of the agent.
+    #[prost(uint32, tag = "4")]
+    pub uid: u32,
+    /// Generation for the label of the HOME.
+    #[prost(uint64, tag = "5")]
+    pub generation: u64,
+}
+impl ::prost::Name for DownloadHomeRequest {
+    const NAME: &'static str = "DownloadHomeRequest";
+    const PACKAGE: &'static str = "fleet.internal.host.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.host.v1.DownloadHomeRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.host.v1.DownloadHomeRequest".into()
+    }
+}
+/// Response of AgentHostService.DownloadHome.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DownloadHomeResponse {
+    /// Name under which the host keeps the replaced HOME. Empty if there was none.
+    #[prost(string, tag = "1")]
+    pub replaced: ::prost::alloc::string::String,
+}
+impl ::prost::Name for DownloadHomeResponse {
+    const NAME: &'static str = "DownloadHomeResponse";
+    const PACKAGE: &'static str = "fleet.internal.host.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.host.v1.DownloadHomeResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.host.v1.DownloadHomeResponse".into()
+    }
+}
+/// Request for AgentHostService.DropBackupFiles.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DropBackupFilesRequest {}
+impl ::prost::Name for DropBackupFilesRequest {
+    const NAME: &'static str = "DropBackupFilesRequest";
+    const PACKAGE: &'static str = "fleet.internal.host.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.host.v1.DropBackupFilesRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.host.v1.DropBackupFilesRequest".into()
+    }
+}
+/// Response of AgentHostService.DropBackupFiles.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DropBackupFilesResponse {}
+impl ::prost::Name for DropBackupFilesResponse {
+    const NAME: &'static str = "DropBackupFilesResponse";
+    const PACKAGE: &'static str = "fleet.internal.host.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.host.v1.DropBackupFilesResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.host.v1.DropBackupFilesResponse".into()
+    }
+}
 /// Generated client implementations.
 pub mod agent_host_service_client {
     #![allow(
@@ -1563,6 +1784,126 @@ pub mod agent_host_service_client {
                 );
             self.inner.client_streaming(req, path, codec).await
         }
+        /// Opens the repository of the backups.
+        pub async fn check_repository(
+            &mut self,
+            request: impl tonic::IntoRequest<super::CheckRepositoryRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::CheckRepositoryResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.internal.host.v1.AgentHostService/CheckRepository",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new(
+                        "fleet.internal.host.v1.AgentHostService",
+                        "CheckRepository",
+                    ),
+                );
+            self.inner.unary(req, path, codec).await
+        }
+        /// Stores HOMEs in one snapshot. The host gives up when the caller hangs up.
+        pub async fn back_up_homes(
+            &mut self,
+            request: impl tonic::IntoRequest<super::BackUpHomesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::BackUpHomesResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.internal.host.v1.AgentHostService/BackUpHomes",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new(
+                        "fleet.internal.host.v1.AgentHostService",
+                        "BackUpHomes",
+                    ),
+                );
+            self.inner.unary(req, path, codec).await
+        }
+        /// Replaces the HOME of an agent that does not run on this node by its HOME in a snapshot.
+        pub async fn download_home(
+            &mut self,
+            request: impl tonic::IntoRequest<super::DownloadHomeRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::DownloadHomeResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.internal.host.v1.AgentHostService/DownloadHome",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new(
+                        "fleet.internal.host.v1.AgentHostService",
+                        "DownloadHome",
+                    ),
+                );
+            self.inner.unary(req, path, codec).await
+        }
+        /// Deletes the files that the host retains between backups.
+        pub async fn drop_backup_files(
+            &mut self,
+            request: impl tonic::IntoRequest<super::DropBackupFilesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::DropBackupFilesResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.internal.host.v1.AgentHostService/DropBackupFiles",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new(
+                        "fleet.internal.host.v1.AgentHostService",
+                        "DropBackupFiles",
+                    ),
+                );
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -1650,6 +1991,38 @@ pub mod agent_host_service_server {
             request: tonic::Request<tonic::Streaming<super::ImportHomeRequest>>,
         ) -> std::result::Result<
             tonic::Response<super::ImportHomeResponse>,
+            tonic::Status,
+        >;
+        /// Opens the repository of the backups.
+        async fn check_repository(
+            &self,
+            request: tonic::Request<super::CheckRepositoryRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::CheckRepositoryResponse>,
+            tonic::Status,
+        >;
+        /// Stores HOMEs in one snapshot. The host gives up when the caller hangs up.
+        async fn back_up_homes(
+            &self,
+            request: tonic::Request<super::BackUpHomesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::BackUpHomesResponse>,
+            tonic::Status,
+        >;
+        /// Replaces the HOME of an agent that does not run on this node by its HOME in a snapshot.
+        async fn download_home(
+            &self,
+            request: tonic::Request<super::DownloadHomeRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::DownloadHomeResponse>,
+            tonic::Status,
+        >;
+        /// Deletes the files that the host retains between backups.
+        async fn drop_backup_files(
+            &self,
+            request: tonic::Request<super::DropBackupFilesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::DropBackupFilesResponse>,
             tonic::Status,
         >;
     }
@@ -2096,6 +2469,190 @@ pub mod agent_host_service_server {
                                 max_encoding_message_size,
                             );
                         let res = grpc.client_streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.internal.host.v1.AgentHostService/CheckRepository" => {
+                    #[allow(non_camel_case_types)]
+                    struct CheckRepositorySvc<T: AgentHostService>(pub Arc<T>);
+                    impl<
+                        T: AgentHostService,
+                    > tonic::server::UnaryService<super::CheckRepositoryRequest>
+                    for CheckRepositorySvc<T> {
+                        type Response = super::CheckRepositoryResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::CheckRepositoryRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as AgentHostService>::check_repository(&inner, request)
+                                    .await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = CheckRepositorySvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.internal.host.v1.AgentHostService/BackUpHomes" => {
+                    #[allow(non_camel_case_types)]
+                    struct BackUpHomesSvc<T: AgentHostService>(pub Arc<T>);
+                    impl<
+                        T: AgentHostService,
+                    > tonic::server::UnaryService<super::BackUpHomesRequest>
+                    for BackUpHomesSvc<T> {
+                        type Response = super::BackUpHomesResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::BackUpHomesRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as AgentHostService>::back_up_homes(&inner, request)
+                                    .await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = BackUpHomesSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.internal.host.v1.AgentHostService/DownloadHome" => {
+                    #[allow(non_camel_case_types)]
+                    struct DownloadHomeSvc<T: AgentHostService>(pub Arc<T>);
+                    impl<
+                        T: AgentHostService,
+                    > tonic::server::UnaryService<super::DownloadHomeRequest>
+                    for DownloadHomeSvc<T> {
+                        type Response = super::DownloadHomeResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::DownloadHomeRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as AgentHostService>::download_home(&inner, request)
+                                    .await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = DownloadHomeSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.internal.host.v1.AgentHostService/DropBackupFiles" => {
+                    #[allow(non_camel_case_types)]
+                    struct DropBackupFilesSvc<T: AgentHostService>(pub Arc<T>);
+                    impl<
+                        T: AgentHostService,
+                    > tonic::server::UnaryService<super::DropBackupFilesRequest>
+                    for DropBackupFilesSvc<T> {
+                        type Response = super::DropBackupFilesResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::DropBackupFilesRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as AgentHostService>::drop_backup_files(&inner, request)
+                                    .await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = DropBackupFilesSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)

@@ -179,7 +179,7 @@ impl ::prost::Name for SnapshotMeta {
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Record {
     /// The kind of record, with its content.
-    #[prost(oneof = "record::Kind", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 80")]
+    #[prost(oneof = "record::Kind", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 80, 60")]
     pub kind: ::core::option::Option<record::Kind>,
 }
 /// Nested message and enum types in `Record`.
@@ -223,6 +223,9 @@ pub mod record {
         /// Files or variables that agents get.
         #[prost(message, tag = "80")]
         Bundle(super::BundleRecord),
+        /// The target of the backups, and their latest results.
+        #[prost(message, tag = "60")]
+        Backups(super::BackupsRecord),
     }
 }
 impl ::prost::Name for Record {
@@ -1736,6 +1739,129 @@ impl ::prost::Name for BundleFile {
         "/fleet.internal.storage.v1.BundleFile".into()
     }
 }
+/// The target of the backups, and their latest results.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct BackupsRecord {
+    /// The present target, or the last one.
+    #[prost(message, optional, tag = "1")]
+    pub target: ::core::option::Option<BackupTargetRecord>,
+    /// True while the cluster makes backups.
+    #[prost(bool, tag = "2")]
+    pub is_on: bool,
+    /// Revision at which an operator last set or cleared the target.
+    #[prost(uint64, tag = "3")]
+    pub configured: u64,
+    /// Time since which backups go to this location, in milliseconds since 1970.
+    #[prost(uint64, tag = "4")]
+    pub since_ms: u64,
+    /// Revision of the latest request for a backup.
+    #[prost(uint64, tag = "5")]
+    pub requested: u64,
+    /// The latest attempt.
+    #[prost(message, optional, tag = "6")]
+    pub last: ::core::option::Option<BackupRunRecord>,
+    /// Start of the latest complete backup, in milliseconds since 1970; 0 for none.
+    #[prost(uint64, tag = "7")]
+    pub complete_ms: u64,
+    /// Time at which the leader last pruned the repository, in milliseconds since 1970.
+    #[prost(uint64, tag = "8")]
+    pub pruned_ms: u64,
+    /// Revisions of purges that the latest backup does not know, by "FLEET/AGENT".
+    #[prost(btree_map = "string, uint64", tag = "9")]
+    pub purged: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        u64,
+    >,
+    /// Revision of the last change.
+    #[prost(uint64, tag = "10")]
+    pub revision: u64,
+}
+impl ::prost::Name for BackupsRecord {
+    const NAME: &'static str = "BackupsRecord";
+    const PACKAGE: &'static str = "fleet.internal.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.storage.v1.BackupsRecord".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.storage.v1.BackupsRecord".into()
+    }
+}
+/// The place to which backups go, with their schedule.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BackupTargetRecord {
+    /// Location of the restic repository.
+    #[prost(string, tag = "1")]
+    pub location: ::prost::alloc::string::String,
+    /// Time between two backups, in seconds.
+    #[prost(uint32, tag = "2")]
+    pub interval_s: u32,
+    /// Number of the latest backups that stay.
+    #[prost(uint32, tag = "3")]
+    pub keep_last: u32,
+    /// Number of hours of which a backup stays.
+    #[prost(uint32, tag = "4")]
+    pub keep_hourly: u32,
+    /// Number of days of which a backup stays.
+    #[prost(uint32, tag = "5")]
+    pub keep_daily: u32,
+    /// Number of weeks of which a backup stays.
+    #[prost(uint32, tag = "6")]
+    pub keep_weekly: u32,
+    /// Random bytes from which the key of the credentials is derived.
+    #[prost(bytes = "vec", tag = "7")]
+    pub salt: ::prost::alloc::vec::Vec<u8>,
+    /// An encrypted fleet.v1.BackupCredentials.
+    #[prost(bytes = "vec", tag = "8")]
+    pub sealed: ::prost::alloc::vec::Vec<u8>,
+}
+impl ::prost::Name for BackupTargetRecord {
+    const NAME: &'static str = "BackupTargetRecord";
+    const PACKAGE: &'static str = "fleet.internal.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.storage.v1.BackupTargetRecord".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.storage.v1.BackupTargetRecord".into()
+    }
+}
+/// An attempt to make a backup.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BackupRunRecord {
+    /// Revision of the BackupsRecord when the attempt began.
+    #[prost(uint64, tag = "1")]
+    pub ticket: u64,
+    /// Start, in milliseconds since 1970.
+    #[prost(uint64, tag = "2")]
+    pub began_ms: u64,
+    /// End, in milliseconds since 1970.
+    #[prost(uint64, tag = "3")]
+    pub ended_ms: u64,
+    /// Id of the new backup; empty for none.
+    #[prost(string, tag = "4")]
+    pub id: ::prost::alloc::string::String,
+    /// Number of HOMEs that were stored.
+    #[prost(uint32, tag = "5")]
+    pub homes: u32,
+    /// True if the backup has the HOMEs of all agents.
+    #[prost(bool, tag = "6")]
+    pub is_complete: bool,
+    /// True if the leader pruned the repository.
+    #[prost(bool, tag = "7")]
+    pub has_pruned: bool,
+    /// The failure in words; empty for none.
+    #[prost(string, tag = "8")]
+    pub problem: ::prost::alloc::string::String,
+}
+impl ::prost::Name for BackupRunRecord {
+    const NAME: &'static str = "BackupRunRecord";
+    const PACKAGE: &'static str = "fleet.internal.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.storage.v1.BackupRunRecord".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.storage.v1.BackupRunRecord".into()
+    }
+}
 /// The commands of one log entry. Nodes apply them in order.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Batch {
@@ -1773,7 +1899,7 @@ pub struct Command {
     /// The change to apply.
     #[prost(
         oneof = "command::Operation",
-        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 50, 49, 80"
+        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 50, 49, 80, 60, 61, 62"
     )]
     pub operation: ::core::option::Option<command::Operation>,
 }
@@ -1908,6 +2034,15 @@ pub mod command {
         /// Stores files and variables, to which a following command refers.
         #[prost(message, tag = "80")]
         StoreBundles(super::StoreBundles),
+        /// Sets or clears the target of the backups.
+        #[prost(message, tag = "60")]
+        SetBackupTarget(super::SetBackupTarget),
+        /// Asks for a backup.
+        #[prost(message, tag = "61")]
+        RequestBackup(super::RequestBackup),
+        /// Records the result of an attempt to make a backup.
+        #[prost(message, tag = "62")]
+        NoteBackupRun(super::BackupRunRecord),
     }
 }
 impl ::prost::Name for Command {
@@ -3054,5 +3189,35 @@ impl ::prost::Name for StoreBundles {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "/fleet.internal.storage.v1.StoreBundles".into()
+    }
+}
+/// Sets or clears the target of the backups.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SetBackupTarget {
+    /// The new target. Absent to switch backups off.
+    #[prost(message, optional, tag = "1")]
+    pub target: ::core::option::Option<BackupTargetRecord>,
+}
+impl ::prost::Name for SetBackupTarget {
+    const NAME: &'static str = "SetBackupTarget";
+    const PACKAGE: &'static str = "fleet.internal.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.storage.v1.SetBackupTarget".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.storage.v1.SetBackupTarget".into()
+    }
+}
+/// Asks for a backup.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RequestBackup {}
+impl ::prost::Name for RequestBackup {
+    const NAME: &'static str = "RequestBackup";
+    const PACKAGE: &'static str = "fleet.internal.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.storage.v1.RequestBackup".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.storage.v1.RequestBackup".into()
     }
 }

@@ -3824,6 +3824,2509 @@ pub mod agent_service_server {
         const NAME: &'static str = SERVICE_NAME;
     }
 }
+/// A HOME, a copy of it, or an earlier state, on one node. The server sets all fields.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct HomeState {
+    /// Resource name of the node: "nodes/{number}".
+    #[prost(string, tag = "1")]
+    pub node: ::prost::alloc::string::String,
+    /// Name that the operator gave the node.
+    #[prost(string, tag = "2")]
+    pub node_display_name: ::prost::alloc::string::String,
+    /// Name of the state on that node: "home" for the HOME of the node, "copy" for the copy, or the
+    /// name of an earlier state, such as "hourly-1766534400".
+    #[prost(string, tag = "3")]
+    pub state: ::prost::alloc::string::String,
+    /// Time at which the agent had this HOME. For a state "left-…", the time at which the node set
+    /// the state aside. Not set for a "home" that is not current; compare `generation` instead.
+    #[prost(message, optional, tag = "4")]
+    pub time: ::core::option::Option<::prost_types::Timestamp>,
+    /// Generation under which the agent last used this HOME.
+    #[prost(uint64, tag = "5")]
+    pub generation: u64,
+    /// Size of all files, in bytes. 0 if it is unknown.
+    #[prost(uint64, tag = "6")]
+    pub bytes: u64,
+    /// True for the HOME with which the agent runs or would start now.
+    #[prost(bool, tag = "7")]
+    pub current: bool,
+}
+impl ::prost::Name for HomeState {
+    const NAME: &'static str = "HomeState";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.HomeState".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.HomeState".into()
+    }
+}
+/// Request for HomeService.ListHomes.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListHomesRequest {
+    /// Resource name of the agent: "fleets/{fleet}/agents/{agent}". Required.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+}
+impl ::prost::Name for ListHomesRequest {
+    const NAME: &'static str = "ListHomesRequest";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.ListHomesRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.ListHomesRequest".into()
+    }
+}
+/// Response of HomeService.ListHomes.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListHomesResponse {
+    /// The states of the HOME, the current state first, and then the others from new to old.
+    /// States without a time come last.
+    #[prost(message, repeated, tag = "1")]
+    pub states: ::prost::alloc::vec::Vec<HomeState>,
+    /// Names of the nodes that did not answer. Their states are missing.
+    #[prost(string, repeated, tag = "2")]
+    pub silent_nodes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+impl ::prost::Name for ListHomesResponse {
+    const NAME: &'static str = "ListHomesResponse";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.ListHomesResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.ListHomesResponse".into()
+    }
+}
+/// Request for HomeService.AcceptHome.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AcceptHomeRequest {
+    /// Resource name of the agent: "fleets/{fleet}/agents/{agent}". Required.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// Idempotency key; see CreateAgentRequest.
+    #[prost(string, tag = "2")]
+    pub request_id: ::prost::alloc::string::String,
+}
+impl ::prost::Name for AcceptHomeRequest {
+    const NAME: &'static str = "AcceptHomeRequest";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.AcceptHomeRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.AcceptHomeRequest".into()
+    }
+}
+/// Response of HomeService.AcceptHome.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AcceptHomeResponse {
+    /// The state with which the agent starts and the work that it loses, in words. Empty if the agent
+    /// does not wait for its HOME.
+    #[prost(string, tag = "1")]
+    pub consequence: ::prost::alloc::string::String,
+}
+impl ::prost::Name for AcceptHomeResponse {
+    const NAME: &'static str = "AcceptHomeResponse";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.AcceptHomeResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.AcceptHomeResponse".into()
+    }
+}
+/// Request for HomeService.RestoreHome.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RestoreHomeRequest {
+    /// Resource name of the agent: "fleets/{fleet}/agents/{agent}". Required.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// Node that has the state: "nodes/{node}", with the node's number or name. Required.
+    #[prost(string, tag = "2")]
+    pub node: ::prost::alloc::string::String,
+    /// Name of the state, as in HomeState. Required.
+    #[prost(string, tag = "3")]
+    pub state: ::prost::alloc::string::String,
+}
+impl ::prost::Name for RestoreHomeRequest {
+    const NAME: &'static str = "RestoreHomeRequest";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.RestoreHomeRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.RestoreHomeRequest".into()
+    }
+}
+/// Response of HomeService.RestoreHome.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RestoreHomeResponse {
+    /// The replaced HOME. Absent if there was none.
+    #[prost(message, optional, tag = "1")]
+    pub replaced: ::core::option::Option<HomeState>,
+}
+impl ::prost::Name for RestoreHomeResponse {
+    const NAME: &'static str = "RestoreHomeResponse";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.RestoreHomeResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.RestoreHomeResponse".into()
+    }
+}
+/// Request for HomeService.ExportHome.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ExportHomeRequest {
+    /// Resource name of the agent: "fleets/{fleet}/agents/{agent}". Required.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+}
+impl ::prost::Name for ExportHomeRequest {
+    const NAME: &'static str = "ExportHomeRequest";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.ExportHomeRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.ExportHomeRequest".into()
+    }
+}
+/// Response of HomeService.ExportHome.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ExportHomeResponse {
+    /// Part of the archive.
+    #[prost(bytes = "vec", tag = "1")]
+    pub data: ::prost::alloc::vec::Vec<u8>,
+}
+impl ::prost::Name for ExportHomeResponse {
+    const NAME: &'static str = "ExportHomeResponse";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.ExportHomeResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.ExportHomeResponse".into()
+    }
+}
+/// Request for HomeService.ImportHome.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ImportHomeRequest {
+    /// Resource name of the agent: "fleets/{fleet}/agents/{agent}". Required in the first message.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// Part of the archive.
+    #[prost(bytes = "vec", tag = "2")]
+    pub data: ::prost::alloc::vec::Vec<u8>,
+}
+impl ::prost::Name for ImportHomeRequest {
+    const NAME: &'static str = "ImportHomeRequest";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.ImportHomeRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.ImportHomeRequest".into()
+    }
+}
+/// Response of HomeService.ImportHome.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ImportHomeResponse {
+    /// Number of files, directories and links that were written.
+    #[prost(uint64, tag = "1")]
+    pub entries: u64,
+    /// The replaced HOME. Absent if there was none.
+    #[prost(message, optional, tag = "2")]
+    pub replaced: ::core::option::Option<HomeState>,
+}
+impl ::prost::Name for ImportHomeResponse {
+    const NAME: &'static str = "ImportHomeResponse";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.ImportHomeResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.ImportHomeResponse".into()
+    }
+}
+/// Request for HomeService.PurgeHome.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PurgeHomeRequest {
+    /// Resource name of the agent: "fleets/{fleet}/agents/{agent}". Required.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// Idempotency key; see CreateAgentRequest.
+    #[prost(string, tag = "2")]
+    pub request_id: ::prost::alloc::string::String,
+}
+impl ::prost::Name for PurgeHomeRequest {
+    const NAME: &'static str = "PurgeHomeRequest";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.PurgeHomeRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.PurgeHomeRequest".into()
+    }
+}
+/// Response of HomeService.PurgeHome.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PurgeHomeResponse {
+    /// Names of the nodes that are up and have not erased the files yet.
+    #[prost(string, repeated, tag = "1")]
+    pub erasing_nodes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Names of the nodes that are down, and may still have files.
+    #[prost(string, repeated, tag = "2")]
+    pub down_nodes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Location of the present or the last target of backups; empty if the cluster never had one.
+    ///
+    /// The backups there still hold the HOME until their retention removes them.
+    #[prost(string, tag = "60")]
+    pub backup_location: ::prost::alloc::string::String,
+}
+impl ::prost::Name for PurgeHomeResponse {
+    const NAME: &'static str = "PurgeHomeResponse";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.PurgeHomeResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.PurgeHomeResponse".into()
+    }
+}
+/// Request for HomeService.GetImportRules.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GetImportRulesRequest {
+    /// Name of the runtime, such as "openclaw". Required.
+    #[prost(string, tag = "1")]
+    pub runtime: ::prost::alloc::string::String,
+}
+impl ::prost::Name for GetImportRulesRequest {
+    const NAME: &'static str = "GetImportRulesRequest";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.GetImportRulesRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.GetImportRulesRequest".into()
+    }
+}
+/// Response of HomeService.GetImportRules.
+///
+/// Paths are relative to `directory`. In paths and in dotted keys, "\*" stands for any name, and at the
+/// end of a name for any ending.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GetImportRulesResponse {
+    /// Directory below HOME in which the runtime keeps its state, such as ".openclaw".
+    #[prost(string, tag = "1")]
+    pub directory: ::prost::alloc::string::String,
+    /// Path of the configuration file, by which a caller recognises that directory.
+    #[prost(string, tag = "2")]
+    pub config_file: ::prost::alloc::string::String,
+    /// Dotted keys that an agent does not take over, because they concern the previous machine.
+    #[prost(string, repeated, tag = "3")]
+    pub dropped_keys: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Values for keys that the configuration lacks: a JSON object. "{home}" stands for the new HOME.
+    ///
+    /// The key "\*" stands for each present entry, whose name replaces "{name}". A value below that key
+    /// is a directory, and applies only if the directory exists.
+    #[prost(string, tag = "4")]
+    pub defaults_json: ::prost::alloc::string::String,
+    /// Dotted keys whose values are directories that the agent needs.
+    #[prost(string, repeated, tag = "5")]
+    pub directory_keys: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Paths that an agent does not take over.
+    #[prost(string, repeated, tag = "6")]
+    pub left_out: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Paths of files that hold keys in plain text.
+    #[prost(string, repeated, tag = "7")]
+    pub key_files: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Paths of files that exist while the runtime runs, and after it was killed.
+    #[prost(string, repeated, tag = "8")]
+    pub lock_files: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+impl ::prost::Name for GetImportRulesResponse {
+    const NAME: &'static str = "GetImportRulesResponse";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.GetImportRulesResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.GetImportRulesResponse".into()
+    }
+}
+/// Generated client implementations.
+pub mod home_service_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// Lists, restores, exports and imports the HOMEs of agents.
+    ///
+    /// A HOME is the directory with everything that an agent remembers. Another node keeps a copy of it,
+    /// and earlier states: one for each hour of the last day and one for each day of the last week.
+    #[derive(Debug, Clone)]
+    pub struct HomeServiceClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl HomeServiceClient<tonic::transport::Channel> {
+        /// Attempt to create a new client by connecting to a given endpoint.
+        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
+        where
+            D: TryInto<tonic::transport::Endpoint>,
+            D::Error: Into<StdError>,
+        {
+            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
+            Ok(Self::new(conn))
+        }
+    }
+    impl<T> HomeServiceClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> HomeServiceClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            HomeServiceClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// Lists the HOME of an agent, its copies, and earlier states, on all nodes that answer.
+        pub async fn list_homes(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListHomesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListHomesResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.v1.HomeService/ListHomes",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("fleet.v1.HomeService", "ListHomes"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Allows an agent that waits for its HOME to start with the newest copy there is, or with an
+        /// empty HOME if there is none.
+        ///
+        /// The changes since that copy are lost to the agent. They stay on the node that was lost.
+        pub async fn accept_home(
+            &mut self,
+            request: impl tonic::IntoRequest<super::AcceptHomeRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::AcceptHomeResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.v1.HomeService/AcceptHome",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("fleet.v1.HomeService", "AcceptHome"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Replaces the HOME of a stopped agent by an earlier state.
+        ///
+        /// The replaced HOME becomes an earlier state itself, so that it can be restored in turn. Call
+        /// StopAgent first and StartAgent afterwards.
+        pub async fn restore_home(
+            &mut self,
+            request: impl tonic::IntoRequest<super::RestoreHomeRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RestoreHomeResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.v1.HomeService/RestoreHome",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("fleet.v1.HomeService", "RestoreHome"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Streams a HOME as a tar archive. Stop the agent first to get a consistent archive.
+        pub async fn export_home(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ExportHomeRequest>,
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::ExportHomeResponse>>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.v1.HomeService/ExportHome",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("fleet.v1.HomeService", "ExportHome"));
+            self.inner.server_streaming(req, path, codec).await
+        }
+        /// Replaces the HOME of a stopped agent by the content of a tar archive.
+        ///
+        /// The replaced HOME becomes an earlier state.
+        pub async fn import_home(
+            &mut self,
+            request: impl tonic::IntoStreamingRequest<Message = super::ImportHomeRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ImportHomeResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.v1.HomeService/ImportHome",
+            );
+            let mut req = request.into_streaming_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("fleet.v1.HomeService", "ImportHome"));
+            self.inner.client_streaming(req, path, codec).await
+        }
+        /// Returns how the files of a runtime from a machine without a cluster become an agent.
+        pub async fn get_import_rules(
+            &mut self,
+            request: impl tonic::IntoRequest<super::GetImportRulesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::GetImportRulesResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.v1.HomeService/GetImportRules",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("fleet.v1.HomeService", "GetImportRules"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Deletes an agent, and erases its HOME, the copies and the earlier states on all nodes.
+        ///
+        /// The agent may have been deleted before. A node that is down erases its files when it returns.
+        /// Repeat the call with the same `request_id` until `erasing_nodes` is empty.
+        pub async fn purge_home(
+            &mut self,
+            request: impl tonic::IntoRequest<super::PurgeHomeRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::PurgeHomeResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.v1.HomeService/PurgeHome",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("fleet.v1.HomeService", "PurgeHome"));
+            self.inner.unary(req, path, codec).await
+        }
+    }
+}
+/// Generated server implementations.
+pub mod home_service_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with HomeServiceServer.
+    #[async_trait]
+    pub trait HomeService: std::marker::Send + std::marker::Sync + 'static {
+        /// Lists the HOME of an agent, its copies, and earlier states, on all nodes that answer.
+        async fn list_homes(
+            &self,
+            request: tonic::Request<super::ListHomesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListHomesResponse>,
+            tonic::Status,
+        >;
+        /// Allows an agent that waits for its HOME to start with the newest copy there is, or with an
+        /// empty HOME if there is none.
+        ///
+        /// The changes since that copy are lost to the agent. They stay on the node that was lost.
+        async fn accept_home(
+            &self,
+            request: tonic::Request<super::AcceptHomeRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::AcceptHomeResponse>,
+            tonic::Status,
+        >;
+        /// Replaces the HOME of a stopped agent by an earlier state.
+        ///
+        /// The replaced HOME becomes an earlier state itself, so that it can be restored in turn. Call
+        /// StopAgent first and StartAgent afterwards.
+        async fn restore_home(
+            &self,
+            request: tonic::Request<super::RestoreHomeRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RestoreHomeResponse>,
+            tonic::Status,
+        >;
+        /// Server streaming response type for the ExportHome method.
+        type ExportHomeStream: tonic::codegen::tokio_stream::Stream<
+                Item = std::result::Result<super::ExportHomeResponse, tonic::Status>,
+            >
+            + std::marker::Send
+            + 'static;
+        /// Streams a HOME as a tar archive. Stop the agent first to get a consistent archive.
+        async fn export_home(
+            &self,
+            request: tonic::Request<super::ExportHomeRequest>,
+        ) -> std::result::Result<tonic::Response<Self::ExportHomeStream>, tonic::Status>;
+        /// Replaces the HOME of a stopped agent by the content of a tar archive.
+        ///
+        /// The replaced HOME becomes an earlier state.
+        async fn import_home(
+            &self,
+            request: tonic::Request<tonic::Streaming<super::ImportHomeRequest>>,
+        ) -> std::result::Result<
+            tonic::Response<super::ImportHomeResponse>,
+            tonic::Status,
+        >;
+        /// Returns how the files of a runtime from a machine without a cluster become an agent.
+        async fn get_import_rules(
+            &self,
+            request: tonic::Request<super::GetImportRulesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::GetImportRulesResponse>,
+            tonic::Status,
+        >;
+        /// Deletes an agent, and erases its HOME, the copies and the earlier states on all nodes.
+        ///
+        /// The agent may have been deleted before. A node that is down erases its files when it returns.
+        /// Repeat the call with the same `request_id` until `erasing_nodes` is empty.
+        async fn purge_home(
+            &self,
+            request: tonic::Request<super::PurgeHomeRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::PurgeHomeResponse>,
+            tonic::Status,
+        >;
+    }
+    /// Lists, restores, exports and imports the HOMEs of agents.
+    ///
+    /// A HOME is the directory with everything that an agent remembers. Another node keeps a copy of it,
+    /// and earlier states: one for each hour of the last day and one for each day of the last week.
+    #[derive(Debug)]
+    pub struct HomeServiceServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> HomeServiceServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>> for HomeServiceServer<T>
+    where
+        T: HomeService,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/fleet.v1.HomeService/ListHomes" => {
+                    #[allow(non_camel_case_types)]
+                    struct ListHomesSvc<T: HomeService>(pub Arc<T>);
+                    impl<
+                        T: HomeService,
+                    > tonic::server::UnaryService<super::ListHomesRequest>
+                    for ListHomesSvc<T> {
+                        type Response = super::ListHomesResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ListHomesRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as HomeService>::list_homes(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ListHomesSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.v1.HomeService/AcceptHome" => {
+                    #[allow(non_camel_case_types)]
+                    struct AcceptHomeSvc<T: HomeService>(pub Arc<T>);
+                    impl<
+                        T: HomeService,
+                    > tonic::server::UnaryService<super::AcceptHomeRequest>
+                    for AcceptHomeSvc<T> {
+                        type Response = super::AcceptHomeResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::AcceptHomeRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as HomeService>::accept_home(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = AcceptHomeSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.v1.HomeService/RestoreHome" => {
+                    #[allow(non_camel_case_types)]
+                    struct RestoreHomeSvc<T: HomeService>(pub Arc<T>);
+                    impl<
+                        T: HomeService,
+                    > tonic::server::UnaryService<super::RestoreHomeRequest>
+                    for RestoreHomeSvc<T> {
+                        type Response = super::RestoreHomeResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::RestoreHomeRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as HomeService>::restore_home(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = RestoreHomeSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.v1.HomeService/ExportHome" => {
+                    #[allow(non_camel_case_types)]
+                    struct ExportHomeSvc<T: HomeService>(pub Arc<T>);
+                    impl<
+                        T: HomeService,
+                    > tonic::server::ServerStreamingService<super::ExportHomeRequest>
+                    for ExportHomeSvc<T> {
+                        type Response = super::ExportHomeResponse;
+                        type ResponseStream = T::ExportHomeStream;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ExportHomeRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as HomeService>::export_home(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ExportHomeSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.server_streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.v1.HomeService/ImportHome" => {
+                    #[allow(non_camel_case_types)]
+                    struct ImportHomeSvc<T: HomeService>(pub Arc<T>);
+                    impl<
+                        T: HomeService,
+                    > tonic::server::ClientStreamingService<super::ImportHomeRequest>
+                    for ImportHomeSvc<T> {
+                        type Response = super::ImportHomeResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<
+                                tonic::Streaming<super::ImportHomeRequest>,
+                            >,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as HomeService>::import_home(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ImportHomeSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.client_streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.v1.HomeService/GetImportRules" => {
+                    #[allow(non_camel_case_types)]
+                    struct GetImportRulesSvc<T: HomeService>(pub Arc<T>);
+                    impl<
+                        T: HomeService,
+                    > tonic::server::UnaryService<super::GetImportRulesRequest>
+                    for GetImportRulesSvc<T> {
+                        type Response = super::GetImportRulesResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::GetImportRulesRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as HomeService>::get_import_rules(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = GetImportRulesSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.v1.HomeService/PurgeHome" => {
+                    #[allow(non_camel_case_types)]
+                    struct PurgeHomeSvc<T: HomeService>(pub Arc<T>);
+                    impl<
+                        T: HomeService,
+                    > tonic::server::UnaryService<super::PurgeHomeRequest>
+                    for PurgeHomeSvc<T> {
+                        type Response = super::PurgeHomeResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::PurgeHomeRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as HomeService>::purge_home(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = PurgeHomeSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
+            }
+        }
+    }
+    impl<T> Clone for HomeServiceServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "fleet.v1.HomeService";
+    impl<T> tonic::server::NamedService for HomeServiceServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
+    }
+}
+/// Request for BackupService.CreateBackup.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CreateBackupRequest {}
+impl ::prost::Name for CreateBackupRequest {
+    const NAME: &'static str = "CreateBackupRequest";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.CreateBackupRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.CreateBackupRequest".into()
+    }
+}
+/// Response of BackupService.CreateBackup.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CreateBackupResponse {
+    /// The next piece of the file.
+    #[prost(bytes = "vec", tag = "1")]
+    pub data: ::prost::alloc::vec::Vec<u8>,
+}
+impl ::prost::Name for CreateBackupResponse {
+    const NAME: &'static str = "CreateBackupResponse";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.CreateBackupResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.CreateBackupResponse".into()
+    }
+}
+/// Request for BackupService.ConfirmBackup.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ConfirmBackupRequest {
+    /// Time of the state in the backup, as the file says. Required.
+    #[prost(message, optional, tag = "1")]
+    pub create_time: ::core::option::Option<::prost_types::Timestamp>,
+    /// Idempotency key: 1 to 64 visible ASCII characters that the caller chooses, or empty.
+    ///
+    /// The server carries out a request only once, however often it is sent with the same key.
+    #[prost(string, tag = "2")]
+    pub request_id: ::prost::alloc::string::String,
+}
+impl ::prost::Name for ConfirmBackupRequest {
+    const NAME: &'static str = "ConfirmBackupRequest";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.ConfirmBackupRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.ConfirmBackupRequest".into()
+    }
+}
+/// Response of BackupService.ConfirmBackup.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ConfirmBackupResponse {}
+impl ::prost::Name for ConfirmBackupResponse {
+    const NAME: &'static str = "ConfirmBackupResponse";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.ConfirmBackupResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.ConfirmBackupResponse".into()
+    }
+}
+/// The place to which backups go, with their schedule.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BackupTarget {
+    /// Location of the restic repository, at most 1024 bytes. Required.
+    ///
+    /// One of "/folder", "sftp:user@host:/folder", "sftp://user@host:port//folder" and
+    /// "s3:<https://host/bucket/prefix".> A folder must exist, and all nodes must share it.
+    #[prost(string, tag = "1")]
+    pub location: ::prost::alloc::string::String,
+    /// Time between two backups, in seconds: 60 to 604800. 0 stands for 3600.
+    #[prost(uint32, tag = "2")]
+    pub interval_seconds: u32,
+    /// Backups that stay. If absent: the last 3, 24 hourly, 7 daily and 8 weekly ones.
+    #[prost(message, optional, tag = "3")]
+    pub retention: ::core::option::Option<BackupRetention>,
+}
+impl ::prost::Name for BackupTarget {
+    const NAME: &'static str = "BackupTarget";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.BackupTarget".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.BackupTarget".into()
+    }
+}
+/// Says which backups stay. A backup stays if any field names it. Each number is at most 1000.
+///
+/// Periods without a backup do not count, so that age alone removes no backup.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BackupRetention {
+    /// Number of the latest backups; at least 1.
+    #[prost(uint32, tag = "1")]
+    pub last: u32,
+    /// Number of hours of which the latest backup stays.
+    #[prost(uint32, tag = "2")]
+    pub hourly: u32,
+    /// Number of days of which the latest backup stays.
+    #[prost(uint32, tag = "3")]
+    pub daily: u32,
+    /// Number of weeks of which the latest backup stays.
+    #[prost(uint32, tag = "4")]
+    pub weekly: u32,
+}
+impl ::prost::Name for BackupRetention {
+    const NAME: &'static str = "BackupRetention";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.BackupRetention".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.BackupRetention".into()
+    }
+}
+/// The secrets that open a target, at most 64 KiB in all. The cluster stores them encrypted.
+///
+/// An empty field retains its value while the location stays the same.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BackupCredentials {
+    /// Password of the repository, in one line. By default, the cluster's recovery code.
+    #[prost(string, tag = "1")]
+    pub password: ::prost::alloc::string::String,
+    /// Id of the access key. Required for S3.
+    #[prost(string, tag = "2")]
+    pub s3_access_key_id: ::prost::alloc::string::String,
+    /// The secret of the access key. Required for S3.
+    #[prost(string, tag = "3")]
+    pub s3_secret_access_key: ::prost::alloc::string::String,
+    /// Region of the bucket, for servers that do not tell it.
+    #[prost(string, tag = "4")]
+    pub s3_region: ::prost::alloc::string::String,
+    /// Private key without a passphrase, as in a file of OpenSSH. Required for SFTP.
+    #[prost(string, tag = "5")]
+    pub ssh_private_key: ::prost::alloc::string::String,
+    /// Public keys of the server, as in the file `known_hosts`. Required for SFTP.
+    #[prost(string, tag = "6")]
+    pub ssh_known_hosts: ::prost::alloc::string::String,
+}
+impl ::prost::Name for BackupCredentials {
+    const NAME: &'static str = "BackupCredentials";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.BackupCredentials".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.BackupCredentials".into()
+    }
+}
+/// The target and the latest results. The server sets all fields.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BackupStatus {
+    /// The target. Absent if there is none, so that no backup has the present HOMEs.
+    #[prost(message, optional, tag = "1")]
+    pub target: ::core::option::Option<BackupTarget>,
+    /// The latest attempt that has ended. Absent before the first one.
+    #[prost(message, optional, tag = "2")]
+    pub last_run: ::core::option::Option<BackupRun>,
+    /// Start of the latest backup that has all HOMEs. Absent if there is none at this target.
+    #[prost(message, optional, tag = "3")]
+    pub complete_time: ::core::option::Option<::prost_types::Timestamp>,
+}
+impl ::prost::Name for BackupStatus {
+    const NAME: &'static str = "BackupStatus";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.BackupStatus".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.BackupStatus".into()
+    }
+}
+/// An attempt to make a backup. The server sets all fields.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BackupRun {
+    /// The attempt began after all requests with a ticket up to this number.
+    #[prost(uint64, tag = "1")]
+    pub ticket: u64,
+    /// Time at which the attempt began.
+    #[prost(message, optional, tag = "2")]
+    pub start_time: ::core::option::Option<::prost_types::Timestamp>,
+    /// Time at which the attempt ended.
+    #[prost(message, optional, tag = "3")]
+    pub end_time: ::core::option::Option<::prost_types::Timestamp>,
+    /// Id of the new backup. Empty if the attempt stored none.
+    #[prost(string, tag = "4")]
+    pub backup_id: ::prost::alloc::string::String,
+    /// Number of HOMEs that the attempt stored.
+    #[prost(uint32, tag = "5")]
+    pub homes: u32,
+    /// True if the backup has the state and the HOMEs of all agents.
+    #[prost(bool, tag = "6")]
+    pub complete: bool,
+    /// The failure in words; empty if there was none. After a complete backup, the reason why old
+    /// backups were not removed.
+    #[prost(string, tag = "7")]
+    pub problem: ::prost::alloc::string::String,
+}
+impl ::prost::Name for BackupRun {
+    const NAME: &'static str = "BackupRun";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.BackupRun".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.BackupRun".into()
+    }
+}
+/// A backup at the target. The server sets all fields.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Backup {
+    /// Id of the backup, which is that of the restic snapshot with the cluster's state.
+    #[prost(string, tag = "1")]
+    pub id: ::prost::alloc::string::String,
+    /// Time at which the backup began.
+    #[prost(message, optional, tag = "2")]
+    pub create_time: ::core::option::Option<::prost_types::Timestamp>,
+    /// Id of the cluster.
+    #[prost(string, tag = "3")]
+    pub cluster_id: ::prost::alloc::string::String,
+    /// Number of HOMEs that the backup can restore.
+    #[prost(uint32, tag = "4")]
+    pub homes: u32,
+    /// Number of agents whose HOME was not stored that time. The backup has the HOME of an earlier
+    /// backup for such an agent, if there is one.
+    #[prost(uint32, tag = "5")]
+    pub failed_homes: u32,
+}
+impl ::prost::Name for Backup {
+    const NAME: &'static str = "Backup";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.Backup".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.Backup".into()
+    }
+}
+/// Request for BackupService.SetBackupTarget.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SetBackupTargetRequest {
+    /// The new target. It replaces the present one as a whole. Required.
+    #[prost(message, optional, tag = "1")]
+    pub target: ::core::option::Option<BackupTarget>,
+    /// The secrets that open the target.
+    #[prost(message, optional, tag = "2")]
+    pub credentials: ::core::option::Option<BackupCredentials>,
+    /// Idempotency key; see ConfirmBackupRequest.
+    #[prost(string, tag = "3")]
+    pub request_id: ::prost::alloc::string::String,
+}
+impl ::prost::Name for SetBackupTargetRequest {
+    const NAME: &'static str = "SetBackupTargetRequest";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.SetBackupTargetRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.SetBackupTargetRequest".into()
+    }
+}
+/// Response of BackupService.SetBackupTarget.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SetBackupTargetResponse {
+    /// Ticket of the first backup; see StartBackup.
+    #[prost(uint64, tag = "1")]
+    pub ticket: u64,
+    /// The cluster's recovery code, if the caller named no password and the code is the password.
+    ///
+    /// Keep the password apart from the cluster, because nobody can read a backup without it.
+    #[prost(string, tag = "2")]
+    pub password: ::prost::alloc::string::String,
+    /// Doubts about the target, in words.
+    #[prost(string, repeated, tag = "3")]
+    pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+impl ::prost::Name for SetBackupTargetResponse {
+    const NAME: &'static str = "SetBackupTargetResponse";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.SetBackupTargetResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.SetBackupTargetResponse".into()
+    }
+}
+/// Request for BackupService.ClearBackupTarget.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ClearBackupTargetRequest {
+    /// Idempotency key; see ConfirmBackupRequest.
+    #[prost(string, tag = "1")]
+    pub request_id: ::prost::alloc::string::String,
+}
+impl ::prost::Name for ClearBackupTargetRequest {
+    const NAME: &'static str = "ClearBackupTargetRequest";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.ClearBackupTargetRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.ClearBackupTargetRequest".into()
+    }
+}
+/// Response of BackupService.ClearBackupTarget.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ClearBackupTargetResponse {}
+impl ::prost::Name for ClearBackupTargetResponse {
+    const NAME: &'static str = "ClearBackupTargetResponse";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.ClearBackupTargetResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.ClearBackupTargetResponse".into()
+    }
+}
+/// Request for BackupService.GetBackupStatus.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GetBackupStatusRequest {}
+impl ::prost::Name for GetBackupStatusRequest {
+    const NAME: &'static str = "GetBackupStatusRequest";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.GetBackupStatusRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.GetBackupStatusRequest".into()
+    }
+}
+/// Response of BackupService.GetBackupStatus.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GetBackupStatusResponse {
+    /// The target and the latest results.
+    #[prost(message, optional, tag = "1")]
+    pub status: ::core::option::Option<BackupStatus>,
+}
+impl ::prost::Name for GetBackupStatusResponse {
+    const NAME: &'static str = "GetBackupStatusResponse";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.GetBackupStatusResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.GetBackupStatusResponse".into()
+    }
+}
+/// Request for BackupService.StartBackup.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct StartBackupRequest {
+    /// Idempotency key; see ConfirmBackupRequest.
+    #[prost(string, tag = "1")]
+    pub request_id: ::prost::alloc::string::String,
+}
+impl ::prost::Name for StartBackupRequest {
+    const NAME: &'static str = "StartBackupRequest";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.StartBackupRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.StartBackupRequest".into()
+    }
+}
+/// Response of BackupService.StartBackup.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct StartBackupResponse {
+    /// Number with which the caller recognises the result; see BackupRun.
+    #[prost(uint64, tag = "1")]
+    pub ticket: u64,
+}
+impl ::prost::Name for StartBackupResponse {
+    const NAME: &'static str = "StartBackupResponse";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.StartBackupResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.StartBackupResponse".into()
+    }
+}
+/// Request for BackupService.ListBackups.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListBackupsRequest {}
+impl ::prost::Name for ListBackupsRequest {
+    const NAME: &'static str = "ListBackupsRequest";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.ListBackupsRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.ListBackupsRequest".into()
+    }
+}
+/// Response of BackupService.ListBackups.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListBackupsResponse {
+    /// All backups, the latest first. The retention limits their number, so there are no pages.
+    #[prost(message, repeated, tag = "1")]
+    pub backups: ::prost::alloc::vec::Vec<Backup>,
+}
+impl ::prost::Name for ListBackupsResponse {
+    const NAME: &'static str = "ListBackupsResponse";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.ListBackupsResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.ListBackupsResponse".into()
+    }
+}
+/// Request for BackupService.RestoreHomeFromBackup.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RestoreHomeFromBackupRequest {
+    /// Resource name of the agent: "fleets/{fleet}/agents/{agent}". Required.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// Id of the backup. Empty for the latest backup of this cluster.
+    #[prost(string, tag = "2")]
+    pub backup_id: ::prost::alloc::string::String,
+    /// If true, the server only checks that the backup has the HOME. The agent may run.
+    #[prost(bool, tag = "3")]
+    pub validate_only: bool,
+}
+impl ::prost::Name for RestoreHomeFromBackupRequest {
+    const NAME: &'static str = "RestoreHomeFromBackupRequest";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.RestoreHomeFromBackupRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.RestoreHomeFromBackupRequest".into()
+    }
+}
+/// Response of BackupService.RestoreHomeFromBackup.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RestoreHomeFromBackupResponse {
+    /// Id of the backup.
+    #[prost(string, tag = "1")]
+    pub backup_id: ::prost::alloc::string::String,
+    /// Time at which the agent had this HOME.
+    #[prost(message, optional, tag = "2")]
+    pub home_time: ::core::option::Option<::prost_types::Timestamp>,
+    /// The replaced HOME. Absent if there was none.
+    #[prost(message, optional, tag = "3")]
+    pub replaced: ::core::option::Option<HomeState>,
+}
+impl ::prost::Name for RestoreHomeFromBackupResponse {
+    const NAME: &'static str = "RestoreHomeFromBackupResponse";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.RestoreHomeFromBackupResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.RestoreHomeFromBackupResponse".into()
+    }
+}
+/// Generated client implementations.
+pub mod backup_service_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// Backs up the state of the cluster, the keys of its voters, and the HOMEs of its agents.
+    ///
+    /// The state is everything that the voters store: nodes, fleets, agents, secrets and events. With a
+    /// target, the cluster writes the state and all HOMEs to a restic repository on a timer.
+    #[derive(Debug, Clone)]
+    pub struct BackupServiceClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl BackupServiceClient<tonic::transport::Channel> {
+        /// Attempt to create a new client by connecting to a given endpoint.
+        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
+        where
+            D: TryInto<tonic::transport::Endpoint>,
+            D::Error: Into<StdError>,
+        {
+            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
+            Ok(Self::new(conn))
+        }
+    }
+    impl<T> BackupServiceClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> BackupServiceClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            BackupServiceClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// Sets the target of the backups, and starts the first backup.
+        ///
+        /// The call creates the repository if there is none, and succeeds only if every node that is up
+        /// can open the repository. Allow three minutes for the call. Send it to a voter, because the
+        /// called node can read the credentials.
+        pub async fn set_backup_target(
+            &mut self,
+            request: impl tonic::IntoRequest<super::SetBackupTargetRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::SetBackupTargetResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.v1.BackupService/SetBackupTarget",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("fleet.v1.BackupService", "SetBackupTarget"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Switches backups to the target off, and forgets the credentials. The repository stays.
+        pub async fn clear_backup_target(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ClearBackupTargetRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ClearBackupTargetResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.v1.BackupService/ClearBackupTarget",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("fleet.v1.BackupService", "ClearBackupTarget"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Returns the target and the result of the latest backup.
+        pub async fn get_backup_status(
+            &mut self,
+            request: impl tonic::IntoRequest<super::GetBackupStatusRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::GetBackupStatusResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.v1.BackupService/GetBackupStatus",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("fleet.v1.BackupService", "GetBackupStatus"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Asks for a backup to the target, which has everything that agents wrote before the call.
+        ///
+        /// Poll GetBackupStatus until `last_run.ticket` is at least the ticket of the response. The
+        /// request outlasts a change of the leader.
+        pub async fn start_backup(
+            &mut self,
+            request: impl tonic::IntoRequest<super::StartBackupRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::StartBackupResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.v1.BackupService/StartBackup",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("fleet.v1.BackupService", "StartBackup"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Lists the backups at the target, also those of other clusters.
+        pub async fn list_backups(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListBackupsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListBackupsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.v1.BackupService/ListBackups",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("fleet.v1.BackupService", "ListBackups"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Replaces the HOME of a stopped or waiting agent by its HOME in a backup at the target.
+        ///
+        /// The replaced HOME becomes an earlier state, see HomeService. The call lasts until the files
+        /// have arrived, and a repeated call leads to the same HOME. Call StopAgent first and StartAgent
+        /// afterwards. An agent that waits for its HOME starts by itself.
+        pub async fn restore_home_from_backup(
+            &mut self,
+            request: impl tonic::IntoRequest<super::RestoreHomeFromBackupRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RestoreHomeFromBackupResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.v1.BackupService/RestoreHomeFromBackup",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("fleet.v1.BackupService", "RestoreHomeFromBackup"),
+                );
+            self.inner.unary(req, path, codec).await
+        }
+        /// Returns a backup of the state, without HOMEs, in pieces.
+        ///
+        /// The pieces make up a file that `fleet-cluster backup check` reads. The keys in the file are
+        /// encrypted under the recovery code, which root on a voter can print. The rest of the file is not
+        /// encrypted, so keep it private.
+        pub async fn create_backup(
+            &mut self,
+            request: impl tonic::IntoRequest<super::CreateBackupRequest>,
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::CreateBackupResponse>>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.v1.BackupService/CreateBackup",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("fleet.v1.BackupService", "CreateBackup"));
+            self.inner.server_streaming(req, path, codec).await
+        }
+        /// Records that a backup was stored.
+        ///
+        /// The status of the cluster has the problem BACKUP_OLD when the latest backup is older than a week.
+        pub async fn confirm_backup(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ConfirmBackupRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ConfirmBackupResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.v1.BackupService/ConfirmBackup",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("fleet.v1.BackupService", "ConfirmBackup"));
+            self.inner.unary(req, path, codec).await
+        }
+    }
+}
+/// Generated server implementations.
+pub mod backup_service_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with BackupServiceServer.
+    #[async_trait]
+    pub trait BackupService: std::marker::Send + std::marker::Sync + 'static {
+        /// Sets the target of the backups, and starts the first backup.
+        ///
+        /// The call creates the repository if there is none, and succeeds only if every node that is up
+        /// can open the repository. Allow three minutes for the call. Send it to a voter, because the
+        /// called node can read the credentials.
+        async fn set_backup_target(
+            &self,
+            request: tonic::Request<super::SetBackupTargetRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::SetBackupTargetResponse>,
+            tonic::Status,
+        >;
+        /// Switches backups to the target off, and forgets the credentials. The repository stays.
+        async fn clear_backup_target(
+            &self,
+            request: tonic::Request<super::ClearBackupTargetRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ClearBackupTargetResponse>,
+            tonic::Status,
+        >;
+        /// Returns the target and the result of the latest backup.
+        async fn get_backup_status(
+            &self,
+            request: tonic::Request<super::GetBackupStatusRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::GetBackupStatusResponse>,
+            tonic::Status,
+        >;
+        /// Asks for a backup to the target, which has everything that agents wrote before the call.
+        ///
+        /// Poll GetBackupStatus until `last_run.ticket` is at least the ticket of the response. The
+        /// request outlasts a change of the leader.
+        async fn start_backup(
+            &self,
+            request: tonic::Request<super::StartBackupRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::StartBackupResponse>,
+            tonic::Status,
+        >;
+        /// Lists the backups at the target, also those of other clusters.
+        async fn list_backups(
+            &self,
+            request: tonic::Request<super::ListBackupsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListBackupsResponse>,
+            tonic::Status,
+        >;
+        /// Replaces the HOME of a stopped or waiting agent by its HOME in a backup at the target.
+        ///
+        /// The replaced HOME becomes an earlier state, see HomeService. The call lasts until the files
+        /// have arrived, and a repeated call leads to the same HOME. Call StopAgent first and StartAgent
+        /// afterwards. An agent that waits for its HOME starts by itself.
+        async fn restore_home_from_backup(
+            &self,
+            request: tonic::Request<super::RestoreHomeFromBackupRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RestoreHomeFromBackupResponse>,
+            tonic::Status,
+        >;
+        /// Server streaming response type for the CreateBackup method.
+        type CreateBackupStream: tonic::codegen::tokio_stream::Stream<
+                Item = std::result::Result<super::CreateBackupResponse, tonic::Status>,
+            >
+            + std::marker::Send
+            + 'static;
+        /// Returns a backup of the state, without HOMEs, in pieces.
+        ///
+        /// The pieces make up a file that `fleet-cluster backup check` reads. The keys in the file are
+        /// encrypted under the recovery code, which root on a voter can print. The rest of the file is not
+        /// encrypted, so keep it private.
+        async fn create_backup(
+            &self,
+            request: tonic::Request<super::CreateBackupRequest>,
+        ) -> std::result::Result<
+            tonic::Response<Self::CreateBackupStream>,
+            tonic::Status,
+        >;
+        /// Records that a backup was stored.
+        ///
+        /// The status of the cluster has the problem BACKUP_OLD when the latest backup is older than a week.
+        async fn confirm_backup(
+            &self,
+            request: tonic::Request<super::ConfirmBackupRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ConfirmBackupResponse>,
+            tonic::Status,
+        >;
+    }
+    /// Backs up the state of the cluster, the keys of its voters, and the HOMEs of its agents.
+    ///
+    /// The state is everything that the voters store: nodes, fleets, agents, secrets and events. With a
+    /// target, the cluster writes the state and all HOMEs to a restic repository on a timer.
+    #[derive(Debug)]
+    pub struct BackupServiceServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> BackupServiceServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>> for BackupServiceServer<T>
+    where
+        T: BackupService,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/fleet.v1.BackupService/SetBackupTarget" => {
+                    #[allow(non_camel_case_types)]
+                    struct SetBackupTargetSvc<T: BackupService>(pub Arc<T>);
+                    impl<
+                        T: BackupService,
+                    > tonic::server::UnaryService<super::SetBackupTargetRequest>
+                    for SetBackupTargetSvc<T> {
+                        type Response = super::SetBackupTargetResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::SetBackupTargetRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as BackupService>::set_backup_target(&inner, request)
+                                    .await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = SetBackupTargetSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.v1.BackupService/ClearBackupTarget" => {
+                    #[allow(non_camel_case_types)]
+                    struct ClearBackupTargetSvc<T: BackupService>(pub Arc<T>);
+                    impl<
+                        T: BackupService,
+                    > tonic::server::UnaryService<super::ClearBackupTargetRequest>
+                    for ClearBackupTargetSvc<T> {
+                        type Response = super::ClearBackupTargetResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ClearBackupTargetRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as BackupService>::clear_backup_target(&inner, request)
+                                    .await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ClearBackupTargetSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.v1.BackupService/GetBackupStatus" => {
+                    #[allow(non_camel_case_types)]
+                    struct GetBackupStatusSvc<T: BackupService>(pub Arc<T>);
+                    impl<
+                        T: BackupService,
+                    > tonic::server::UnaryService<super::GetBackupStatusRequest>
+                    for GetBackupStatusSvc<T> {
+                        type Response = super::GetBackupStatusResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::GetBackupStatusRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as BackupService>::get_backup_status(&inner, request)
+                                    .await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = GetBackupStatusSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.v1.BackupService/StartBackup" => {
+                    #[allow(non_camel_case_types)]
+                    struct StartBackupSvc<T: BackupService>(pub Arc<T>);
+                    impl<
+                        T: BackupService,
+                    > tonic::server::UnaryService<super::StartBackupRequest>
+                    for StartBackupSvc<T> {
+                        type Response = super::StartBackupResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::StartBackupRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as BackupService>::start_backup(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = StartBackupSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.v1.BackupService/ListBackups" => {
+                    #[allow(non_camel_case_types)]
+                    struct ListBackupsSvc<T: BackupService>(pub Arc<T>);
+                    impl<
+                        T: BackupService,
+                    > tonic::server::UnaryService<super::ListBackupsRequest>
+                    for ListBackupsSvc<T> {
+                        type Response = super::ListBackupsResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ListBackupsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as BackupService>::list_backups(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ListBackupsSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.v1.BackupService/RestoreHomeFromBackup" => {
+                    #[allow(non_camel_case_types)]
+                    struct RestoreHomeFromBackupSvc<T: BackupService>(pub Arc<T>);
+                    impl<
+                        T: BackupService,
+                    > tonic::server::UnaryService<super::RestoreHomeFromBackupRequest>
+                    for RestoreHomeFromBackupSvc<T> {
+                        type Response = super::RestoreHomeFromBackupResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::RestoreHomeFromBackupRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as BackupService>::restore_home_from_backup(
+                                        &inner,
+                                        request,
+                                    )
+                                    .await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = RestoreHomeFromBackupSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.v1.BackupService/CreateBackup" => {
+                    #[allow(non_camel_case_types)]
+                    struct CreateBackupSvc<T: BackupService>(pub Arc<T>);
+                    impl<
+                        T: BackupService,
+                    > tonic::server::ServerStreamingService<super::CreateBackupRequest>
+                    for CreateBackupSvc<T> {
+                        type Response = super::CreateBackupResponse;
+                        type ResponseStream = T::CreateBackupStream;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::CreateBackupRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as BackupService>::create_backup(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = CreateBackupSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.server_streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.v1.BackupService/ConfirmBackup" => {
+                    #[allow(non_camel_case_types)]
+                    struct ConfirmBackupSvc<T: BackupService>(pub Arc<T>);
+                    impl<
+                        T: BackupService,
+                    > tonic::server::UnaryService<super::ConfirmBackupRequest>
+                    for ConfirmBackupSvc<T> {
+                        type Response = super::ConfirmBackupResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ConfirmBackupRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as BackupService>::confirm_backup(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ConfirmBackupSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
+            }
+        }
+    }
+    impl<T> Clone for BackupServiceServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "fleet.v1.BackupService";
+    impl<T> tonic::server::NamedService for BackupServiceServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
+    }
+}
 /// Request for JoinService.JoinCluster.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct JoinClusterRequest {
@@ -5319,477 +7822,6 @@ pub mod access_service_server {
     /// Generated gRPC service name
     pub const SERVICE_NAME: &str = "fleet.v1.AccessService";
     impl<T> tonic::server::NamedService for AccessServiceServer<T> {
-        const NAME: &'static str = SERVICE_NAME;
-    }
-}
-/// Request for BackupService.CreateBackup.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct CreateBackupRequest {}
-impl ::prost::Name for CreateBackupRequest {
-    const NAME: &'static str = "CreateBackupRequest";
-    const PACKAGE: &'static str = "fleet.v1";
-    fn full_name() -> ::prost::alloc::string::String {
-        "fleet.v1.CreateBackupRequest".into()
-    }
-    fn type_url() -> ::prost::alloc::string::String {
-        "/fleet.v1.CreateBackupRequest".into()
-    }
-}
-/// Response of BackupService.CreateBackup.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct CreateBackupResponse {
-    /// The next piece of the file.
-    #[prost(bytes = "vec", tag = "1")]
-    pub data: ::prost::alloc::vec::Vec<u8>,
-}
-impl ::prost::Name for CreateBackupResponse {
-    const NAME: &'static str = "CreateBackupResponse";
-    const PACKAGE: &'static str = "fleet.v1";
-    fn full_name() -> ::prost::alloc::string::String {
-        "fleet.v1.CreateBackupResponse".into()
-    }
-    fn type_url() -> ::prost::alloc::string::String {
-        "/fleet.v1.CreateBackupResponse".into()
-    }
-}
-/// Request for BackupService.ConfirmBackup.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct ConfirmBackupRequest {
-    /// Time of the state in the backup, as the file says. Required.
-    #[prost(message, optional, tag = "1")]
-    pub create_time: ::core::option::Option<::prost_types::Timestamp>,
-    /// Idempotency key: 1 to 64 visible ASCII characters that the caller chooses, or empty.
-    ///
-    /// The server carries out a request only once, however often it is sent with the same key.
-    #[prost(string, tag = "2")]
-    pub request_id: ::prost::alloc::string::String,
-}
-impl ::prost::Name for ConfirmBackupRequest {
-    const NAME: &'static str = "ConfirmBackupRequest";
-    const PACKAGE: &'static str = "fleet.v1";
-    fn full_name() -> ::prost::alloc::string::String {
-        "fleet.v1.ConfirmBackupRequest".into()
-    }
-    fn type_url() -> ::prost::alloc::string::String {
-        "/fleet.v1.ConfirmBackupRequest".into()
-    }
-}
-/// Response of BackupService.ConfirmBackup.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct ConfirmBackupResponse {}
-impl ::prost::Name for ConfirmBackupResponse {
-    const NAME: &'static str = "ConfirmBackupResponse";
-    const PACKAGE: &'static str = "fleet.v1";
-    fn full_name() -> ::prost::alloc::string::String {
-        "fleet.v1.ConfirmBackupResponse".into()
-    }
-    fn type_url() -> ::prost::alloc::string::String {
-        "/fleet.v1.ConfirmBackupResponse".into()
-    }
-}
-/// Generated client implementations.
-pub mod backup_service_client {
-    #![allow(
-        unused_variables,
-        dead_code,
-        missing_docs,
-        clippy::wildcard_imports,
-        clippy::let_unit_value,
-    )]
-    use tonic::codegen::*;
-    use tonic::codegen::http::Uri;
-    /// Backs up the state of the cluster and the keys of its voters.
-    ///
-    /// A backup has everything that the voters store: nodes, fleets, agents, secrets and events. It does
-    /// not have the HOMEs of agents, of which other nodes keep copies.
-    #[derive(Debug, Clone)]
-    pub struct BackupServiceClient<T> {
-        inner: tonic::client::Grpc<T>,
-    }
-    impl BackupServiceClient<tonic::transport::Channel> {
-        /// Attempt to create a new client by connecting to a given endpoint.
-        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
-        where
-            D: TryInto<tonic::transport::Endpoint>,
-            D::Error: Into<StdError>,
-        {
-            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
-            Ok(Self::new(conn))
-        }
-    }
-    impl<T> BackupServiceClient<T>
-    where
-        T: tonic::client::GrpcService<tonic::body::Body>,
-        T::Error: Into<StdError>,
-        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
-        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
-    {
-        pub fn new(inner: T) -> Self {
-            let inner = tonic::client::Grpc::new(inner);
-            Self { inner }
-        }
-        pub fn with_origin(inner: T, origin: Uri) -> Self {
-            let inner = tonic::client::Grpc::with_origin(inner, origin);
-            Self { inner }
-        }
-        pub fn with_interceptor<F>(
-            inner: T,
-            interceptor: F,
-        ) -> BackupServiceClient<InterceptedService<T, F>>
-        where
-            F: tonic::service::Interceptor,
-            T::ResponseBody: Default,
-            T: tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-                Response = http::Response<
-                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                >,
-            >,
-            <T as tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
-        {
-            BackupServiceClient::new(InterceptedService::new(inner, interceptor))
-        }
-        /// Compress requests with the given encoding.
-        ///
-        /// This requires the server to support it otherwise it might respond with an
-        /// error.
-        #[must_use]
-        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.inner = self.inner.send_compressed(encoding);
-            self
-        }
-        /// Enable decompressing responses.
-        #[must_use]
-        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.inner = self.inner.accept_compressed(encoding);
-            self
-        }
-        /// Limits the maximum size of a decoded message.
-        ///
-        /// Default: `4MB`
-        #[must_use]
-        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
-            self.inner = self.inner.max_decoding_message_size(limit);
-            self
-        }
-        /// Limits the maximum size of an encoded message.
-        ///
-        /// Default: `usize::MAX`
-        #[must_use]
-        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
-            self.inner = self.inner.max_encoding_message_size(limit);
-            self
-        }
-        /// Returns a backup in pieces.
-        ///
-        /// The pieces make up a file that `fleet-cluster backup check` reads. The keys in the file are
-        /// encrypted under the recovery code, which root on a voter can print. The rest of the file is not
-        /// encrypted, so keep it private.
-        pub async fn create_backup(
-            &mut self,
-            request: impl tonic::IntoRequest<super::CreateBackupRequest>,
-        ) -> std::result::Result<
-            tonic::Response<tonic::codec::Streaming<super::CreateBackupResponse>>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/fleet.v1.BackupService/CreateBackup",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("fleet.v1.BackupService", "CreateBackup"));
-            self.inner.server_streaming(req, path, codec).await
-        }
-        /// Records that a backup was stored.
-        ///
-        /// The status of the cluster has the problem BACKUP_OLD when the latest backup is older than a week.
-        pub async fn confirm_backup(
-            &mut self,
-            request: impl tonic::IntoRequest<super::ConfirmBackupRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ConfirmBackupResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/fleet.v1.BackupService/ConfirmBackup",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("fleet.v1.BackupService", "ConfirmBackup"));
-            self.inner.unary(req, path, codec).await
-        }
-    }
-}
-/// Generated server implementations.
-pub mod backup_service_server {
-    #![allow(
-        unused_variables,
-        dead_code,
-        missing_docs,
-        clippy::wildcard_imports,
-        clippy::let_unit_value,
-    )]
-    use tonic::codegen::*;
-    /// Generated trait containing gRPC methods that should be implemented for use with BackupServiceServer.
-    #[async_trait]
-    pub trait BackupService: std::marker::Send + std::marker::Sync + 'static {
-        /// Server streaming response type for the CreateBackup method.
-        type CreateBackupStream: tonic::codegen::tokio_stream::Stream<
-                Item = std::result::Result<super::CreateBackupResponse, tonic::Status>,
-            >
-            + std::marker::Send
-            + 'static;
-        /// Returns a backup in pieces.
-        ///
-        /// The pieces make up a file that `fleet-cluster backup check` reads. The keys in the file are
-        /// encrypted under the recovery code, which root on a voter can print. The rest of the file is not
-        /// encrypted, so keep it private.
-        async fn create_backup(
-            &self,
-            request: tonic::Request<super::CreateBackupRequest>,
-        ) -> std::result::Result<
-            tonic::Response<Self::CreateBackupStream>,
-            tonic::Status,
-        >;
-        /// Records that a backup was stored.
-        ///
-        /// The status of the cluster has the problem BACKUP_OLD when the latest backup is older than a week.
-        async fn confirm_backup(
-            &self,
-            request: tonic::Request<super::ConfirmBackupRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ConfirmBackupResponse>,
-            tonic::Status,
-        >;
-    }
-    /// Backs up the state of the cluster and the keys of its voters.
-    ///
-    /// A backup has everything that the voters store: nodes, fleets, agents, secrets and events. It does
-    /// not have the HOMEs of agents, of which other nodes keep copies.
-    #[derive(Debug)]
-    pub struct BackupServiceServer<T> {
-        inner: Arc<T>,
-        accept_compression_encodings: EnabledCompressionEncodings,
-        send_compression_encodings: EnabledCompressionEncodings,
-        max_decoding_message_size: Option<usize>,
-        max_encoding_message_size: Option<usize>,
-    }
-    impl<T> BackupServiceServer<T> {
-        pub fn new(inner: T) -> Self {
-            Self::from_arc(Arc::new(inner))
-        }
-        pub fn from_arc(inner: Arc<T>) -> Self {
-            Self {
-                inner,
-                accept_compression_encodings: Default::default(),
-                send_compression_encodings: Default::default(),
-                max_decoding_message_size: None,
-                max_encoding_message_size: None,
-            }
-        }
-        pub fn with_interceptor<F>(
-            inner: T,
-            interceptor: F,
-        ) -> InterceptedService<Self, F>
-        where
-            F: tonic::service::Interceptor,
-        {
-            InterceptedService::new(Self::new(inner), interceptor)
-        }
-        /// Enable decompressing requests with the given encoding.
-        #[must_use]
-        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.accept_compression_encodings.enable(encoding);
-            self
-        }
-        /// Compress responses with the given encoding, if the client supports it.
-        #[must_use]
-        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.send_compression_encodings.enable(encoding);
-            self
-        }
-        /// Limits the maximum size of a decoded message.
-        ///
-        /// Default: `4MB`
-        #[must_use]
-        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
-            self.max_decoding_message_size = Some(limit);
-            self
-        }
-        /// Limits the maximum size of an encoded message.
-        ///
-        /// Default: `usize::MAX`
-        #[must_use]
-        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
-            self.max_encoding_message_size = Some(limit);
-            self
-        }
-    }
-    impl<T, B> tonic::codegen::Service<http::Request<B>> for BackupServiceServer<T>
-    where
-        T: BackupService,
-        B: Body + std::marker::Send + 'static,
-        B::Error: Into<StdError> + std::marker::Send + 'static,
-    {
-        type Response = http::Response<tonic::body::Body>;
-        type Error = std::convert::Infallible;
-        type Future = BoxFuture<Self::Response, Self::Error>;
-        fn poll_ready(
-            &mut self,
-            _cx: &mut Context<'_>,
-        ) -> Poll<std::result::Result<(), Self::Error>> {
-            Poll::Ready(Ok(()))
-        }
-        fn call(&mut self, req: http::Request<B>) -> Self::Future {
-            match req.uri().path() {
-                "/fleet.v1.BackupService/CreateBackup" => {
-                    #[allow(non_camel_case_types)]
-                    struct CreateBackupSvc<T: BackupService>(pub Arc<T>);
-                    impl<
-                        T: BackupService,
-                    > tonic::server::ServerStreamingService<super::CreateBackupRequest>
-                    for CreateBackupSvc<T> {
-                        type Response = super::CreateBackupResponse;
-                        type ResponseStream = T::CreateBackupStream;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::ResponseStream>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::CreateBackupRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as BackupService>::create_backup(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = CreateBackupSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.server_streaming(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/fleet.v1.BackupService/ConfirmBackup" => {
-                    #[allow(non_camel_case_types)]
-                    struct ConfirmBackupSvc<T: BackupService>(pub Arc<T>);
-                    impl<
-                        T: BackupService,
-                    > tonic::server::UnaryService<super::ConfirmBackupRequest>
-                    for ConfirmBackupSvc<T> {
-                        type Response = super::ConfirmBackupResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::ConfirmBackupRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as BackupService>::confirm_backup(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ConfirmBackupSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                _ => {
-                    Box::pin(async move {
-                        let mut response = http::Response::new(
-                            tonic::body::Body::default(),
-                        );
-                        let headers = response.headers_mut();
-                        headers
-                            .insert(
-                                tonic::Status::GRPC_STATUS,
-                                (tonic::Code::Unimplemented as i32).into(),
-                            );
-                        headers
-                            .insert(
-                                http::header::CONTENT_TYPE,
-                                tonic::metadata::GRPC_CONTENT_TYPE,
-                            );
-                        Ok(response)
-                    })
-                }
-            }
-        }
-    }
-    impl<T> Clone for BackupServiceServer<T> {
-        fn clone(&self) -> Self {
-            let inner = self.inner.clone();
-            Self {
-                inner,
-                accept_compression_encodings: self.accept_compression_encodings,
-                send_compression_encodings: self.send_compression_encodings,
-                max_decoding_message_size: self.max_decoding_message_size,
-                max_encoding_message_size: self.max_encoding_message_size,
-            }
-        }
-    }
-    /// Generated gRPC service name
-    pub const SERVICE_NAME: &str = "fleet.v1.BackupService";
-    impl<T> tonic::server::NamedService for BackupServiceServer<T> {
         const NAME: &'static str = SERVICE_NAME;
     }
 }
@@ -9695,6 +11727,9 @@ pub struct ClusterStatus {
     /// Difference in load between the fullest and the emptiest node, in percentage points.
     #[prost(uint32, tag = "15")]
     pub imbalance_percent: u32,
+    /// Target of the backups, and their latest results.
+    #[prost(message, optional, tag = "60")]
+    pub backups: ::core::option::Option<BackupStatus>,
 }
 impl ::prost::Name for ClusterStatus {
     const NAME: &'static str = "ClusterStatus";
@@ -9713,10 +11748,10 @@ pub struct Problem {
     ///
     /// One of NODE_FENCED, NODE_JOINING, NODE_DRAINING, NODE_HELD, NODE_REFUSED, NODE_UNREACHABLE,
     /// NODE_COPIED, NODE_RESTLESS, NODE_UNFIT, NODE_DEGRADED, NODE_DISK_LOW, NO_SPARE_VOTER,
-    /// NODES_AWAITED, BACKUP_OLD, CERTIFICATES_END, MOVES_PAUSED, CHANGE_STOPPED, HOME_BEHIND,
-    /// HOME_UNKEPT, AGENT_PENDING, AGENT_UNREADY, AGENT_UNKNOWN, AGENT_CRASH_LOOPING,
-    /// WEBHOOKS_DOWN, WEBHOOK_CERTIFICATE_ENDS,
-    /// AGENT_RUNS_TWICE or AGENTS_UNWELL, which sums up many agents. Later releases may add codes.
+    /// NODES_AWAITED, BACKUP_OLD, BACKUP_FAILING, BACKUP_STALE, CERTIFICATES_END, MOVES_PAUSED,
+    /// CHANGE_STOPPED, HOME_BEHIND, HOME_UNKEPT, AGENT_PENDING, AGENT_UNREADY, AGENT_UNKNOWN,
+    /// AGENT_CRASH_LOOPING, WEBHOOKS_DOWN, WEBHOOK_CERTIFICATE_ENDS, AGENT_RUNS_TWICE or
+    /// AGENTS_UNWELL, which sums up many agents. Later releases may add codes.
     #[prost(string, tag = "1")]
     pub reason: ::prost::alloc::string::String,
     /// Description of the problem, with the name of the node or agent.
@@ -10781,1139 +12816,6 @@ pub mod event_service_server {
     /// Generated gRPC service name
     pub const SERVICE_NAME: &str = "fleet.v1.EventService";
     impl<T> tonic::server::NamedService for EventServiceServer<T> {
-        const NAME: &'static str = SERVICE_NAME;
-    }
-}
-/// A HOME, a copy of it, or an earlier state, on one node. The server sets all fields.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct HomeState {
-    /// Resource name of the node: "nodes/{number}".
-    #[prost(string, tag = "1")]
-    pub node: ::prost::alloc::string::String,
-    /// Name that the operator gave the node.
-    #[prost(string, tag = "2")]
-    pub node_display_name: ::prost::alloc::string::String,
-    /// Name of the state on that node: "home" for the HOME of the node, "copy" for the copy, or the
-    /// name of an earlier state, such as "hourly-1766534400".
-    #[prost(string, tag = "3")]
-    pub state: ::prost::alloc::string::String,
-    /// Time at which the agent had this HOME. For a state "left-…", the time at which the node set
-    /// the state aside. Not set for a "home" that is not current; compare `generation` instead.
-    #[prost(message, optional, tag = "4")]
-    pub time: ::core::option::Option<::prost_types::Timestamp>,
-    /// Generation under which the agent last used this HOME.
-    #[prost(uint64, tag = "5")]
-    pub generation: u64,
-    /// Size of all files, in bytes. 0 if it is unknown.
-    #[prost(uint64, tag = "6")]
-    pub bytes: u64,
-    /// True for the HOME with which the agent runs or would start now.
-    #[prost(bool, tag = "7")]
-    pub current: bool,
-}
-impl ::prost::Name for HomeState {
-    const NAME: &'static str = "HomeState";
-    const PACKAGE: &'static str = "fleet.v1";
-    fn full_name() -> ::prost::alloc::string::String {
-        "fleet.v1.HomeState".into()
-    }
-    fn type_url() -> ::prost::alloc::string::String {
-        "/fleet.v1.HomeState".into()
-    }
-}
-/// Request for HomeService.ListHomes.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct ListHomesRequest {
-    /// Resource name of the agent: "fleets/{fleet}/agents/{agent}". Required.
-    #[prost(string, tag = "1")]
-    pub name: ::prost::alloc::string::String,
-}
-impl ::prost::Name for ListHomesRequest {
-    const NAME: &'static str = "ListHomesRequest";
-    const PACKAGE: &'static str = "fleet.v1";
-    fn full_name() -> ::prost::alloc::string::String {
-        "fleet.v1.ListHomesRequest".into()
-    }
-    fn type_url() -> ::prost::alloc::string::String {
-        "/fleet.v1.ListHomesRequest".into()
-    }
-}
-/// Response of HomeService.ListHomes.
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct ListHomesResponse {
-    /// The states of the HOME, the current state first, and then the others from new to old.
-    /// States without a time come last.
-    #[prost(message, repeated, tag = "1")]
-    pub states: ::prost::alloc::vec::Vec<HomeState>,
-    /// Names of the nodes that did not answer. Their states are missing.
-    #[prost(string, repeated, tag = "2")]
-    pub silent_nodes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-}
-impl ::prost::Name for ListHomesResponse {
-    const NAME: &'static str = "ListHomesResponse";
-    const PACKAGE: &'static str = "fleet.v1";
-    fn full_name() -> ::prost::alloc::string::String {
-        "fleet.v1.ListHomesResponse".into()
-    }
-    fn type_url() -> ::prost::alloc::string::String {
-        "/fleet.v1.ListHomesResponse".into()
-    }
-}
-/// Request for HomeService.AcceptHome.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct AcceptHomeRequest {
-    /// Resource name of the agent: "fleets/{fleet}/agents/{agent}". Required.
-    #[prost(string, tag = "1")]
-    pub name: ::prost::alloc::string::String,
-    /// Idempotency key; see CreateAgentRequest.
-    #[prost(string, tag = "2")]
-    pub request_id: ::prost::alloc::string::String,
-}
-impl ::prost::Name for AcceptHomeRequest {
-    const NAME: &'static str = "AcceptHomeRequest";
-    const PACKAGE: &'static str = "fleet.v1";
-    fn full_name() -> ::prost::alloc::string::String {
-        "fleet.v1.AcceptHomeRequest".into()
-    }
-    fn type_url() -> ::prost::alloc::string::String {
-        "/fleet.v1.AcceptHomeRequest".into()
-    }
-}
-/// Response of HomeService.AcceptHome.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct AcceptHomeResponse {
-    /// The state with which the agent starts and the work that it loses, in words. Empty if the agent
-    /// does not wait for its HOME.
-    #[prost(string, tag = "1")]
-    pub consequence: ::prost::alloc::string::String,
-}
-impl ::prost::Name for AcceptHomeResponse {
-    const NAME: &'static str = "AcceptHomeResponse";
-    const PACKAGE: &'static str = "fleet.v1";
-    fn full_name() -> ::prost::alloc::string::String {
-        "fleet.v1.AcceptHomeResponse".into()
-    }
-    fn type_url() -> ::prost::alloc::string::String {
-        "/fleet.v1.AcceptHomeResponse".into()
-    }
-}
-/// Request for HomeService.RestoreHome.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct RestoreHomeRequest {
-    /// Resource name of the agent: "fleets/{fleet}/agents/{agent}". Required.
-    #[prost(string, tag = "1")]
-    pub name: ::prost::alloc::string::String,
-    /// Node that has the state: "nodes/{node}", with the node's number or name. Required.
-    #[prost(string, tag = "2")]
-    pub node: ::prost::alloc::string::String,
-    /// Name of the state, as in HomeState. Required.
-    #[prost(string, tag = "3")]
-    pub state: ::prost::alloc::string::String,
-}
-impl ::prost::Name for RestoreHomeRequest {
-    const NAME: &'static str = "RestoreHomeRequest";
-    const PACKAGE: &'static str = "fleet.v1";
-    fn full_name() -> ::prost::alloc::string::String {
-        "fleet.v1.RestoreHomeRequest".into()
-    }
-    fn type_url() -> ::prost::alloc::string::String {
-        "/fleet.v1.RestoreHomeRequest".into()
-    }
-}
-/// Response of HomeService.RestoreHome.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct RestoreHomeResponse {
-    /// The replaced HOME. Absent if there was none.
-    #[prost(message, optional, tag = "1")]
-    pub replaced: ::core::option::Option<HomeState>,
-}
-impl ::prost::Name for RestoreHomeResponse {
-    const NAME: &'static str = "RestoreHomeResponse";
-    const PACKAGE: &'static str = "fleet.v1";
-    fn full_name() -> ::prost::alloc::string::String {
-        "fleet.v1.RestoreHomeResponse".into()
-    }
-    fn type_url() -> ::prost::alloc::string::String {
-        "/fleet.v1.RestoreHomeResponse".into()
-    }
-}
-/// Request for HomeService.ExportHome.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct ExportHomeRequest {
-    /// Resource name of the agent: "fleets/{fleet}/agents/{agent}". Required.
-    #[prost(string, tag = "1")]
-    pub name: ::prost::alloc::string::String,
-}
-impl ::prost::Name for ExportHomeRequest {
-    const NAME: &'static str = "ExportHomeRequest";
-    const PACKAGE: &'static str = "fleet.v1";
-    fn full_name() -> ::prost::alloc::string::String {
-        "fleet.v1.ExportHomeRequest".into()
-    }
-    fn type_url() -> ::prost::alloc::string::String {
-        "/fleet.v1.ExportHomeRequest".into()
-    }
-}
-/// Response of HomeService.ExportHome.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct ExportHomeResponse {
-    /// Part of the archive.
-    #[prost(bytes = "vec", tag = "1")]
-    pub data: ::prost::alloc::vec::Vec<u8>,
-}
-impl ::prost::Name for ExportHomeResponse {
-    const NAME: &'static str = "ExportHomeResponse";
-    const PACKAGE: &'static str = "fleet.v1";
-    fn full_name() -> ::prost::alloc::string::String {
-        "fleet.v1.ExportHomeResponse".into()
-    }
-    fn type_url() -> ::prost::alloc::string::String {
-        "/fleet.v1.ExportHomeResponse".into()
-    }
-}
-/// Request for HomeService.ImportHome.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct ImportHomeRequest {
-    /// Resource name of the agent: "fleets/{fleet}/agents/{agent}". Required in the first message.
-    #[prost(string, tag = "1")]
-    pub name: ::prost::alloc::string::String,
-    /// Part of the archive.
-    #[prost(bytes = "vec", tag = "2")]
-    pub data: ::prost::alloc::vec::Vec<u8>,
-}
-impl ::prost::Name for ImportHomeRequest {
-    const NAME: &'static str = "ImportHomeRequest";
-    const PACKAGE: &'static str = "fleet.v1";
-    fn full_name() -> ::prost::alloc::string::String {
-        "fleet.v1.ImportHomeRequest".into()
-    }
-    fn type_url() -> ::prost::alloc::string::String {
-        "/fleet.v1.ImportHomeRequest".into()
-    }
-}
-/// Response of HomeService.ImportHome.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct ImportHomeResponse {
-    /// Number of files, directories and links that were written.
-    #[prost(uint64, tag = "1")]
-    pub entries: u64,
-    /// The replaced HOME. Absent if there was none.
-    #[prost(message, optional, tag = "2")]
-    pub replaced: ::core::option::Option<HomeState>,
-}
-impl ::prost::Name for ImportHomeResponse {
-    const NAME: &'static str = "ImportHomeResponse";
-    const PACKAGE: &'static str = "fleet.v1";
-    fn full_name() -> ::prost::alloc::string::String {
-        "fleet.v1.ImportHomeResponse".into()
-    }
-    fn type_url() -> ::prost::alloc::string::String {
-        "/fleet.v1.ImportHomeResponse".into()
-    }
-}
-/// Request for HomeService.PurgeHome.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct PurgeHomeRequest {
-    /// Resource name of the agent: "fleets/{fleet}/agents/{agent}". Required.
-    #[prost(string, tag = "1")]
-    pub name: ::prost::alloc::string::String,
-    /// Idempotency key; see CreateAgentRequest.
-    #[prost(string, tag = "2")]
-    pub request_id: ::prost::alloc::string::String,
-}
-impl ::prost::Name for PurgeHomeRequest {
-    const NAME: &'static str = "PurgeHomeRequest";
-    const PACKAGE: &'static str = "fleet.v1";
-    fn full_name() -> ::prost::alloc::string::String {
-        "fleet.v1.PurgeHomeRequest".into()
-    }
-    fn type_url() -> ::prost::alloc::string::String {
-        "/fleet.v1.PurgeHomeRequest".into()
-    }
-}
-/// Response of HomeService.PurgeHome.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct PurgeHomeResponse {
-    /// Names of the nodes that are up and have not erased the files yet.
-    #[prost(string, repeated, tag = "1")]
-    pub erasing_nodes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// Names of the nodes that are down, and may still have files.
-    #[prost(string, repeated, tag = "2")]
-    pub down_nodes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-}
-impl ::prost::Name for PurgeHomeResponse {
-    const NAME: &'static str = "PurgeHomeResponse";
-    const PACKAGE: &'static str = "fleet.v1";
-    fn full_name() -> ::prost::alloc::string::String {
-        "fleet.v1.PurgeHomeResponse".into()
-    }
-    fn type_url() -> ::prost::alloc::string::String {
-        "/fleet.v1.PurgeHomeResponse".into()
-    }
-}
-/// Request for HomeService.GetImportRules.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct GetImportRulesRequest {
-    /// Name of the runtime, such as "openclaw". Required.
-    #[prost(string, tag = "1")]
-    pub runtime: ::prost::alloc::string::String,
-}
-impl ::prost::Name for GetImportRulesRequest {
-    const NAME: &'static str = "GetImportRulesRequest";
-    const PACKAGE: &'static str = "fleet.v1";
-    fn full_name() -> ::prost::alloc::string::String {
-        "fleet.v1.GetImportRulesRequest".into()
-    }
-    fn type_url() -> ::prost::alloc::string::String {
-        "/fleet.v1.GetImportRulesRequest".into()
-    }
-}
-/// Response of HomeService.GetImportRules.
-///
-/// Paths are relative to `directory`. In paths and in dotted keys, "\*" stands for any name, and at the
-/// end of a name for any ending.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct GetImportRulesResponse {
-    /// Directory below HOME in which the runtime keeps its state, such as ".openclaw".
-    #[prost(string, tag = "1")]
-    pub directory: ::prost::alloc::string::String,
-    /// Path of the configuration file, by which a caller recognises that directory.
-    #[prost(string, tag = "2")]
-    pub config_file: ::prost::alloc::string::String,
-    /// Dotted keys that an agent does not take over, because they concern the previous machine.
-    #[prost(string, repeated, tag = "3")]
-    pub dropped_keys: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// Values for keys that the configuration lacks: a JSON object. "{home}" stands for the new HOME.
-    ///
-    /// The key "\*" stands for each present entry, whose name replaces "{name}". A value below that key
-    /// is a directory, and applies only if the directory exists.
-    #[prost(string, tag = "4")]
-    pub defaults_json: ::prost::alloc::string::String,
-    /// Dotted keys whose values are directories that the agent needs.
-    #[prost(string, repeated, tag = "5")]
-    pub directory_keys: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// Paths that an agent does not take over.
-    #[prost(string, repeated, tag = "6")]
-    pub left_out: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// Paths of files that hold keys in plain text.
-    #[prost(string, repeated, tag = "7")]
-    pub key_files: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// Paths of files that exist while the runtime runs, and after it was killed.
-    #[prost(string, repeated, tag = "8")]
-    pub lock_files: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-}
-impl ::prost::Name for GetImportRulesResponse {
-    const NAME: &'static str = "GetImportRulesResponse";
-    const PACKAGE: &'static str = "fleet.v1";
-    fn full_name() -> ::prost::alloc::string::String {
-        "fleet.v1.GetImportRulesResponse".into()
-    }
-    fn type_url() -> ::prost::alloc::string::String {
-        "/fleet.v1.GetImportRulesResponse".into()
-    }
-}
-/// Generated client implementations.
-pub mod home_service_client {
-    #![allow(
-        unused_variables,
-        dead_code,
-        missing_docs,
-        clippy::wildcard_imports,
-        clippy::let_unit_value,
-    )]
-    use tonic::codegen::*;
-    use tonic::codegen::http::Uri;
-    /// Lists, restores, exports and imports the HOMEs of agents.
-    ///
-    /// A HOME is the directory with everything that an agent remembers. Another node keeps a copy of it,
-    /// and earlier states: one for each hour of the last day and one for each day of the last week.
-    #[derive(Debug, Clone)]
-    pub struct HomeServiceClient<T> {
-        inner: tonic::client::Grpc<T>,
-    }
-    impl HomeServiceClient<tonic::transport::Channel> {
-        /// Attempt to create a new client by connecting to a given endpoint.
-        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
-        where
-            D: TryInto<tonic::transport::Endpoint>,
-            D::Error: Into<StdError>,
-        {
-            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
-            Ok(Self::new(conn))
-        }
-    }
-    impl<T> HomeServiceClient<T>
-    where
-        T: tonic::client::GrpcService<tonic::body::Body>,
-        T::Error: Into<StdError>,
-        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
-        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
-    {
-        pub fn new(inner: T) -> Self {
-            let inner = tonic::client::Grpc::new(inner);
-            Self { inner }
-        }
-        pub fn with_origin(inner: T, origin: Uri) -> Self {
-            let inner = tonic::client::Grpc::with_origin(inner, origin);
-            Self { inner }
-        }
-        pub fn with_interceptor<F>(
-            inner: T,
-            interceptor: F,
-        ) -> HomeServiceClient<InterceptedService<T, F>>
-        where
-            F: tonic::service::Interceptor,
-            T::ResponseBody: Default,
-            T: tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-                Response = http::Response<
-                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                >,
-            >,
-            <T as tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
-        {
-            HomeServiceClient::new(InterceptedService::new(inner, interceptor))
-        }
-        /// Compress requests with the given encoding.
-        ///
-        /// This requires the server to support it otherwise it might respond with an
-        /// error.
-        #[must_use]
-        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.inner = self.inner.send_compressed(encoding);
-            self
-        }
-        /// Enable decompressing responses.
-        #[must_use]
-        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.inner = self.inner.accept_compressed(encoding);
-            self
-        }
-        /// Limits the maximum size of a decoded message.
-        ///
-        /// Default: `4MB`
-        #[must_use]
-        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
-            self.inner = self.inner.max_decoding_message_size(limit);
-            self
-        }
-        /// Limits the maximum size of an encoded message.
-        ///
-        /// Default: `usize::MAX`
-        #[must_use]
-        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
-            self.inner = self.inner.max_encoding_message_size(limit);
-            self
-        }
-        /// Lists the HOME of an agent, its copies, and earlier states, on all nodes that answer.
-        pub async fn list_homes(
-            &mut self,
-            request: impl tonic::IntoRequest<super::ListHomesRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ListHomesResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/fleet.v1.HomeService/ListHomes",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("fleet.v1.HomeService", "ListHomes"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// Allows an agent that waits for its HOME to start with the newest copy there is, or with an
-        /// empty HOME if there is none.
-        ///
-        /// The changes since that copy are lost to the agent. They stay on the node that was lost.
-        pub async fn accept_home(
-            &mut self,
-            request: impl tonic::IntoRequest<super::AcceptHomeRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::AcceptHomeResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/fleet.v1.HomeService/AcceptHome",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("fleet.v1.HomeService", "AcceptHome"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// Replaces the HOME of a stopped agent by an earlier state.
-        ///
-        /// The replaced HOME becomes an earlier state itself, so that it can be restored in turn. Call
-        /// StopAgent first and StartAgent afterwards.
-        pub async fn restore_home(
-            &mut self,
-            request: impl tonic::IntoRequest<super::RestoreHomeRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::RestoreHomeResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/fleet.v1.HomeService/RestoreHome",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("fleet.v1.HomeService", "RestoreHome"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// Streams a HOME as a tar archive. Stop the agent first to get a consistent archive.
-        pub async fn export_home(
-            &mut self,
-            request: impl tonic::IntoRequest<super::ExportHomeRequest>,
-        ) -> std::result::Result<
-            tonic::Response<tonic::codec::Streaming<super::ExportHomeResponse>>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/fleet.v1.HomeService/ExportHome",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("fleet.v1.HomeService", "ExportHome"));
-            self.inner.server_streaming(req, path, codec).await
-        }
-        /// Replaces the HOME of a stopped agent by the content of a tar archive.
-        ///
-        /// The replaced HOME becomes an earlier state.
-        pub async fn import_home(
-            &mut self,
-            request: impl tonic::IntoStreamingRequest<Message = super::ImportHomeRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ImportHomeResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/fleet.v1.HomeService/ImportHome",
-            );
-            let mut req = request.into_streaming_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("fleet.v1.HomeService", "ImportHome"));
-            self.inner.client_streaming(req, path, codec).await
-        }
-        /// Returns how the files of a runtime from a machine without a cluster become an agent.
-        pub async fn get_import_rules(
-            &mut self,
-            request: impl tonic::IntoRequest<super::GetImportRulesRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::GetImportRulesResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/fleet.v1.HomeService/GetImportRules",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("fleet.v1.HomeService", "GetImportRules"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// Deletes an agent, and erases its HOME, the copies and the earlier states on all nodes.
-        ///
-        /// The agent may have been deleted before. A node that is down erases its files when it returns.
-        /// Repeat the call with the same `request_id` until `erasing_nodes` is empty.
-        pub async fn purge_home(
-            &mut self,
-            request: impl tonic::IntoRequest<super::PurgeHomeRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::PurgeHomeResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/fleet.v1.HomeService/PurgeHome",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("fleet.v1.HomeService", "PurgeHome"));
-            self.inner.unary(req, path, codec).await
-        }
-    }
-}
-/// Generated server implementations.
-pub mod home_service_server {
-    #![allow(
-        unused_variables,
-        dead_code,
-        missing_docs,
-        clippy::wildcard_imports,
-        clippy::let_unit_value,
-    )]
-    use tonic::codegen::*;
-    /// Generated trait containing gRPC methods that should be implemented for use with HomeServiceServer.
-    #[async_trait]
-    pub trait HomeService: std::marker::Send + std::marker::Sync + 'static {
-        /// Lists the HOME of an agent, its copies, and earlier states, on all nodes that answer.
-        async fn list_homes(
-            &self,
-            request: tonic::Request<super::ListHomesRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ListHomesResponse>,
-            tonic::Status,
-        >;
-        /// Allows an agent that waits for its HOME to start with the newest copy there is, or with an
-        /// empty HOME if there is none.
-        ///
-        /// The changes since that copy are lost to the agent. They stay on the node that was lost.
-        async fn accept_home(
-            &self,
-            request: tonic::Request<super::AcceptHomeRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::AcceptHomeResponse>,
-            tonic::Status,
-        >;
-        /// Replaces the HOME of a stopped agent by an earlier state.
-        ///
-        /// The replaced HOME becomes an earlier state itself, so that it can be restored in turn. Call
-        /// StopAgent first and StartAgent afterwards.
-        async fn restore_home(
-            &self,
-            request: tonic::Request<super::RestoreHomeRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::RestoreHomeResponse>,
-            tonic::Status,
-        >;
-        /// Server streaming response type for the ExportHome method.
-        type ExportHomeStream: tonic::codegen::tokio_stream::Stream<
-                Item = std::result::Result<super::ExportHomeResponse, tonic::Status>,
-            >
-            + std::marker::Send
-            + 'static;
-        /// Streams a HOME as a tar archive. Stop the agent first to get a consistent archive.
-        async fn export_home(
-            &self,
-            request: tonic::Request<super::ExportHomeRequest>,
-        ) -> std::result::Result<tonic::Response<Self::ExportHomeStream>, tonic::Status>;
-        /// Replaces the HOME of a stopped agent by the content of a tar archive.
-        ///
-        /// The replaced HOME becomes an earlier state.
-        async fn import_home(
-            &self,
-            request: tonic::Request<tonic::Streaming<super::ImportHomeRequest>>,
-        ) -> std::result::Result<
-            tonic::Response<super::ImportHomeResponse>,
-            tonic::Status,
-        >;
-        /// Returns how the files of a runtime from a machine without a cluster become an agent.
-        async fn get_import_rules(
-            &self,
-            request: tonic::Request<super::GetImportRulesRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::GetImportRulesResponse>,
-            tonic::Status,
-        >;
-        /// Deletes an agent, and erases its HOME, the copies and the earlier states on all nodes.
-        ///
-        /// The agent may have been deleted before. A node that is down erases its files when it returns.
-        /// Repeat the call with the same `request_id` until `erasing_nodes` is empty.
-        async fn purge_home(
-            &self,
-            request: tonic::Request<super::PurgeHomeRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::PurgeHomeResponse>,
-            tonic::Status,
-        >;
-    }
-    /// Lists, restores, exports and imports the HOMEs of agents.
-    ///
-    /// A HOME is the directory with everything that an agent remembers. Another node keeps a copy of it,
-    /// and earlier states: one for each hour of the last day and one for each day of the last week.
-    #[derive(Debug)]
-    pub struct HomeServiceServer<T> {
-        inner: Arc<T>,
-        accept_compression_encodings: EnabledCompressionEncodings,
-        send_compression_encodings: EnabledCompressionEncodings,
-        max_decoding_message_size: Option<usize>,
-        max_encoding_message_size: Option<usize>,
-    }
-    impl<T> HomeServiceServer<T> {
-        pub fn new(inner: T) -> Self {
-            Self::from_arc(Arc::new(inner))
-        }
-        pub fn from_arc(inner: Arc<T>) -> Self {
-            Self {
-                inner,
-                accept_compression_encodings: Default::default(),
-                send_compression_encodings: Default::default(),
-                max_decoding_message_size: None,
-                max_encoding_message_size: None,
-            }
-        }
-        pub fn with_interceptor<F>(
-            inner: T,
-            interceptor: F,
-        ) -> InterceptedService<Self, F>
-        where
-            F: tonic::service::Interceptor,
-        {
-            InterceptedService::new(Self::new(inner), interceptor)
-        }
-        /// Enable decompressing requests with the given encoding.
-        #[must_use]
-        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.accept_compression_encodings.enable(encoding);
-            self
-        }
-        /// Compress responses with the given encoding, if the client supports it.
-        #[must_use]
-        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.send_compression_encodings.enable(encoding);
-            self
-        }
-        /// Limits the maximum size of a decoded message.
-        ///
-        /// Default: `4MB`
-        #[must_use]
-        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
-            self.max_decoding_message_size = Some(limit);
-            self
-        }
-        /// Limits the maximum size of an encoded message.
-        ///
-        /// Default: `usize::MAX`
-        #[must_use]
-        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
-            self.max_encoding_message_size = Some(limit);
-            self
-        }
-    }
-    impl<T, B> tonic::codegen::Service<http::Request<B>> for HomeServiceServer<T>
-    where
-        T: HomeService,
-        B: Body + std::marker::Send + 'static,
-        B::Error: Into<StdError> + std::marker::Send + 'static,
-    {
-        type Response = http::Response<tonic::body::Body>;
-        type Error = std::convert::Infallible;
-        type Future = BoxFuture<Self::Response, Self::Error>;
-        fn poll_ready(
-            &mut self,
-            _cx: &mut Context<'_>,
-        ) -> Poll<std::result::Result<(), Self::Error>> {
-            Poll::Ready(Ok(()))
-        }
-        fn call(&mut self, req: http::Request<B>) -> Self::Future {
-            match req.uri().path() {
-                "/fleet.v1.HomeService/ListHomes" => {
-                    #[allow(non_camel_case_types)]
-                    struct ListHomesSvc<T: HomeService>(pub Arc<T>);
-                    impl<
-                        T: HomeService,
-                    > tonic::server::UnaryService<super::ListHomesRequest>
-                    for ListHomesSvc<T> {
-                        type Response = super::ListHomesResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::ListHomesRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as HomeService>::list_homes(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ListHomesSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/fleet.v1.HomeService/AcceptHome" => {
-                    #[allow(non_camel_case_types)]
-                    struct AcceptHomeSvc<T: HomeService>(pub Arc<T>);
-                    impl<
-                        T: HomeService,
-                    > tonic::server::UnaryService<super::AcceptHomeRequest>
-                    for AcceptHomeSvc<T> {
-                        type Response = super::AcceptHomeResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::AcceptHomeRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as HomeService>::accept_home(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = AcceptHomeSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/fleet.v1.HomeService/RestoreHome" => {
-                    #[allow(non_camel_case_types)]
-                    struct RestoreHomeSvc<T: HomeService>(pub Arc<T>);
-                    impl<
-                        T: HomeService,
-                    > tonic::server::UnaryService<super::RestoreHomeRequest>
-                    for RestoreHomeSvc<T> {
-                        type Response = super::RestoreHomeResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::RestoreHomeRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as HomeService>::restore_home(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = RestoreHomeSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/fleet.v1.HomeService/ExportHome" => {
-                    #[allow(non_camel_case_types)]
-                    struct ExportHomeSvc<T: HomeService>(pub Arc<T>);
-                    impl<
-                        T: HomeService,
-                    > tonic::server::ServerStreamingService<super::ExportHomeRequest>
-                    for ExportHomeSvc<T> {
-                        type Response = super::ExportHomeResponse;
-                        type ResponseStream = T::ExportHomeStream;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::ResponseStream>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::ExportHomeRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as HomeService>::export_home(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ExportHomeSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.server_streaming(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/fleet.v1.HomeService/ImportHome" => {
-                    #[allow(non_camel_case_types)]
-                    struct ImportHomeSvc<T: HomeService>(pub Arc<T>);
-                    impl<
-                        T: HomeService,
-                    > tonic::server::ClientStreamingService<super::ImportHomeRequest>
-                    for ImportHomeSvc<T> {
-                        type Response = super::ImportHomeResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<
-                                tonic::Streaming<super::ImportHomeRequest>,
-                            >,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as HomeService>::import_home(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ImportHomeSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.client_streaming(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/fleet.v1.HomeService/GetImportRules" => {
-                    #[allow(non_camel_case_types)]
-                    struct GetImportRulesSvc<T: HomeService>(pub Arc<T>);
-                    impl<
-                        T: HomeService,
-                    > tonic::server::UnaryService<super::GetImportRulesRequest>
-                    for GetImportRulesSvc<T> {
-                        type Response = super::GetImportRulesResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::GetImportRulesRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as HomeService>::get_import_rules(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = GetImportRulesSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/fleet.v1.HomeService/PurgeHome" => {
-                    #[allow(non_camel_case_types)]
-                    struct PurgeHomeSvc<T: HomeService>(pub Arc<T>);
-                    impl<
-                        T: HomeService,
-                    > tonic::server::UnaryService<super::PurgeHomeRequest>
-                    for PurgeHomeSvc<T> {
-                        type Response = super::PurgeHomeResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::PurgeHomeRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as HomeService>::purge_home(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = PurgeHomeSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                _ => {
-                    Box::pin(async move {
-                        let mut response = http::Response::new(
-                            tonic::body::Body::default(),
-                        );
-                        let headers = response.headers_mut();
-                        headers
-                            .insert(
-                                tonic::Status::GRPC_STATUS,
-                                (tonic::Code::Unimplemented as i32).into(),
-                            );
-                        headers
-                            .insert(
-                                http::header::CONTENT_TYPE,
-                                tonic::metadata::GRPC_CONTENT_TYPE,
-                            );
-                        Ok(response)
-                    })
-                }
-            }
-        }
-    }
-    impl<T> Clone for HomeServiceServer<T> {
-        fn clone(&self) -> Self {
-            let inner = self.inner.clone();
-            Self {
-                inner,
-                accept_compression_encodings: self.accept_compression_encodings,
-                send_compression_encodings: self.send_compression_encodings,
-                max_decoding_message_size: self.max_decoding_message_size,
-                max_encoding_message_size: self.max_encoding_message_size,
-            }
-        }
-    }
-    /// Generated gRPC service name
-    pub const SERVICE_NAME: &str = "fleet.v1.HomeService";
-    impl<T> tonic::server::NamedService for HomeServiceServer<T> {
         const NAME: &'static str = SERVICE_NAME;
     }
 }

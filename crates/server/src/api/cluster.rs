@@ -19,7 +19,7 @@ use fleet_types::{LeaseTiming, NodeId, Revision, limits};
 use prost::Message;
 use tonic::{Code, Request, Response, Status};
 
-use super::{Api, agent_counts::AgentCounts, idempotency, problems};
+use super::{Api, agent_counts::AgentCounts, backup, idempotency, problems};
 use crate::leader::{Observed, count_moving};
 
 fn parse(policy: &v1::MovePolicy) -> Result<MovePolicy, Status> {
@@ -94,6 +94,12 @@ impl Api {
                 .chain(self.own_address(state))
                 .chain(certificates)
                 .chain(cluster.and_then(|it| problems::of_backups(it, clock::now())))
+                .chain(
+                    state
+                        .backups()
+                        .into_iter()
+                        .flat_map(|it| problems::of_target(it, clock::now())),
+                )
                 .chain(problems::of_changes(state))
                 .chain(problems::of_copies(&self.copies.lagging(state)))
                 .chain(counts.problems)
@@ -104,6 +110,7 @@ impl Api {
             placement_policy: Some(placement::policy(state.placement_policy())),
             headroom: headroom(state).map(placement::headroom).collect(),
             imbalance_percent: placement::percent(rebalance::imbalance(state)),
+            backups: Some(backup::show(state)),
         }
     }
 }

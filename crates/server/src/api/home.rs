@@ -274,7 +274,9 @@ impl HomeService for Api {
             self.change(&request.request_id, &request, operation).await?;
         }
         let progress = self.read(|state| {
-            let mut progress = PurgeHomeResponse::default();
+            let backup_location = state.backups().map(|it| it.target.location.clone());
+            let backup_location = backup_location.unwrap_or_default();
+            let mut progress = PurgeHomeResponse { backup_location, ..Default::default() };
             let nodes = state.purges().get(&id).into_iter().flat_map(|purge| &purge.nodes);
             for node in nodes.filter_map(|node| state.nodes().get(node)) {
                 if node.status == NodeStatus::Active {

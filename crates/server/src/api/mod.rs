@@ -4,7 +4,7 @@
 //! A method parses its request, then reads the state with [`Api::read`] or commits a command with
 //! [`Api::change`]. Read `fleet.rs` first, which is the simplest service.
 //!
-//! - `backup.rs`, `cluster.rs`, `node/`, `fleet.rs`, `agent/`, `home.rs`, `event.rs`, `token.rs`
+//! - `backup/`, `cluster.rs`, `node/`, `fleet.rs`, `agent/`, `home.rs`, `event.rs`, `token.rs`
 //!   and `join.rs` are the services.
 //! - `problems.rs`, `remedies.rs` and `agent_counts.rs` make up the status of the cluster.
 //! - `paging.rs` splits lists into pages.

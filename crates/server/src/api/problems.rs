@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use fleet_core::{
     Agent, ChangeState, Cluster, Desired, MoveRule, Node, NodeStatus, PendingReason, Role,
     Schedulable, State,
+    model::Backups,
     scheduler::pending::{waits_for, waits_for_its_node},
 };
 use fleet_proto::{
@@ -129,6 +130,35 @@ pub(super) fn of_backups(cluster: &Cluster, now: Timestamp) -> Option<Problem> {
                       `systemctl status fleet-cluster-backup` on the voters";
         problem("BACKUP_OLD", message, action)
     })
+}
+
+/// Time that a backup may take beyond two intervals before `status` warns, in milliseconds.
+const BACKUP_GRACE_MS: u64 = 30 * 60_000;
+
+/// Warns when the latest attempt to back up to the target failed, and when no attempt has succeeded
+/// for long.
+pub(super) fn of_target(backups: &Backups, now: Timestamp) -> Vec<Problem> {
+    if !backups.is_on {
+        return Vec::new();
+    }
+    let location = &backups.target.location;
+    let failing = backups.last.as_ref().filter(|run| !run.problem.is_empty()).map(|run| {
+        let message = format!("the latest backup to {location} has a problem: {}", run.problem);
+        let action = "mend the cause, then `fleet-cluster backup now`; `fleet-cluster backup to` \
+                      sets other credentials or another target";
+        problem("BACKUP_FAILING", message, action)
+    });
+    let allowed_ms = 2_000 * u64::from(backups.target.interval_s) + BACKUP_GRACE_MS;
+    let latest = backups.complete.max(backups.since);
+    let stale = (latest.plus_ms(allowed_ms) <= now).then(|| {
+        let minutes = (now.0 - latest.0) / 60_000;
+        let message =
+            format!("no backup of all HOMEs has reached {location} for {minutes} minutes");
+        let action =
+            "`fleet-cluster backup now` says why; a first large backup may still be running";
+        problem("BACKUP_STALE", message, action)
+    });
+    failing.into_iter().chain(stale).collect()
 }
 
 /// Describes the fleets whose latest change has stopped.
@@ -389,6 +419,16 @@ pub(super) fn of_more(count: usize) -> Problem {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn backups_are_stale_after_two_intervals_and_half_an_hour() {
+        let mut backups = Backups { is_on: true, complete: Timestamp(1), ..Backups::default() };
+        backups.target.interval_s = 3_600;
+        assert!(of_target(&backups, Timestamp(150 * 60_000)).is_empty());
+        let late = Timestamp(150 * 60_000 + 1);
+        assert!(of_target(&backups, late)[0].message.contains("for 150 minutes"));
+        assert!(of_target(&Backups { is_on: false, ..backups }, late).is_empty());
+    }
 
     #[test]
     fn certificates_are_a_problem_for_their_last_year() {

@@ -3,8 +3,10 @@
 //! Every value has a key of its own, which follows from the name of the secret, random bytes and
 //! the key that only voters hold. As a key encrypts only one value, the nonce can be constant.
 
-use fleet_core::Secret;
+use fleet_core::{Secret, model::BackupTarget};
+use fleet_proto::{host::Repository, v1::BackupCredentials};
 use fleet_types::{FleetName, SecretName};
+use prost::Message;
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 
 use super::secrets::derive;
@@ -67,6 +69,38 @@ pub fn fingerprint(root: &[u8; 32], fleet: &FleetName, name: &SecretName, value:
     u64::from_be_bytes(*hash.first_chunk().expect("32 bytes"))
 }
 
+fn credentials_key(root: &[u8; 32], salt: &[u8]) -> LessSafeKey {
+    let key = derive(root, &format!("credentials of backups\0{}", const_hex::encode(salt)));
+    LessSafeKey::new(UnboundKey::new(&CHACHA20_POLY1305, &key).expect("32 bytes are a key"))
+}
+
+/// Encrypts the credentials for the backups at `location`. They open for no other location.
+pub fn seal_credentials(root: &[u8; 32], location: &str, value: &BackupCredentials) -> Sealed {
+    let salt = rand::random::<[u8; 32]>().to_vec();
+    let mut bytes = value.encode_to_vec();
+    credentials_key(root, &salt)
+        .seal_in_place_append_tag(nonce(), Aad::from(location), &mut bytes)
+        .expect("the credentials are short");
+    Sealed { salt, bytes }
+}
+
+/// Returns a stand-in for credentials in a request, because the log holds a hash of each request.
+/// From a plain hash, somebody who can read the log could guess a short password.
+pub fn hide_credentials(root: &[u8; 32], value: &BackupCredentials) -> BackupCredentials {
+    let value = const_hex::encode(value.encode_to_vec());
+    let hash = derive(root, &format!("request for a target\0{value}"));
+    BackupCredentials { password: const_hex::encode(hash), ..BackupCredentials::default() }
+}
+
+/// Returns the repository of a target with its credentials; none if they do not open.
+pub fn open_repository(root: &[u8; 32], target: &BackupTarget) -> Option<Repository> {
+    let mut bytes = target.sealed.clone();
+    let key = credentials_key(root, &target.salt);
+    let opened = key.open_in_place(nonce(), Aad::from(&target.location), &mut bytes).ok()?;
+    let credentials = BackupCredentials::decode(&*opened).ok()?;
+    Some(Repository { location: target.location.clone(), credentials: Some(credentials) })
+}
+
 #[cfg(test)]
 mod tests {
     use fleet_types::{Revision, Timestamp};
@@ -114,6 +148,16 @@ mod tests {
         let mut short = secret;
         short.sealed.truncate(5);
         assert_eq!(open(&ROOT, &short), None);
+    }
+
+    #[test]
+    fn credentials_open_only_under_their_key_and_for_their_location() {
+        let credentials = BackupCredentials { password: "hunter22".into(), ..Default::default() };
+        let Sealed { salt, bytes: sealed } = seal_credentials(&ROOT, "/a", &credentials);
+        let target = BackupTarget { location: "/a".into(), salt, sealed, ..Default::default() };
+        assert_eq!(open_repository(&ROOT, &target).unwrap().credentials, Some(credentials));
+        assert_eq!(open_repository(&[8; 32], &target), None);
+        assert_eq!(open_repository(&ROOT, &BackupTarget { location: "/b".into(), ..target }), None);
     }
 
     #[test]

@@ -6,7 +6,11 @@
 use std::{collections::BTreeMap, fs};
 
 use fleet_client::{Context, Identity};
-use fleet_core::{Circumstances, NewVoter, recovered};
+use fleet_core::{
+    AcceptHome, Agent, Circumstances, Command, HomeMode, NewVoter, Operation, State, apply,
+    recovered,
+};
+use fleet_host::backup::{SavedHome, download_copies};
 use fleet_proto::convert::api::voter;
 use fleet_runtime::clock;
 use fleet_types::{ClusterId, NodeId, Revision, Timestamp};
@@ -14,7 +18,11 @@ use fleet_types::{ClusterId, NodeId, Revision, Timestamp};
 use super::setup::{self, Place, SetupError, random_hex};
 use crate::{
     auth::pki::{self, Authority},
-    backup::Backup,
+    backup::{
+        Backup,
+        catalog::Catalog,
+        repository::{Restic, ResticError},
+    },
     data_dir::{DataDir, DataDirError, NodeFile, VoterSecrets},
     recovery::{OtherVoter, answering, nodes_of, voters_of},
 };
@@ -26,6 +34,28 @@ pub struct Restore {
     cluster: ClusterId,
     identity: Identity,
     node: NodeId,
+    /// The HOMEs that this machine has downloaded; none for a backup without HOMEs.
+    catalog: Option<Catalog>,
+}
+
+/// Lets agents start with their HOMEs of the backup, because the operator has accepted that loss.
+///
+/// An agent still waits if the backup failed to store its HOME and has no earlier state of it, or
+/// if the agent needs its exact HOME and that may be on a node that returns.
+fn accept_homes(state: &mut State, catalog: &Catalog, how: &Circumstances) {
+    let is_accepted = |agent: &&Agent| {
+        let name = agent.id.to_string();
+        let may_return = agent.former.is_some_and(|(node, _)| state.nodes().contains_key(&node));
+        (catalog.homes.contains_key(&name) || !catalog.failed.contains_key(&name))
+            && !(may_return && agent.spec.wants.home.mode() == HomeMode::Exact)
+    };
+    let agents = state.agents().values().map(Box::as_ref).filter(is_accepted);
+    let accepted: Vec<_> = agents.map(|agent| agent.id.clone()).collect();
+    for agent in accepted {
+        let operation = Operation::AcceptHome(AcceptHome { agent });
+        let command = Command { at: how.at, request: None, operation };
+        apply(state, how.revision.0, &command).expect("the agent exists");
+    }
 }
 
 impl Restore {
@@ -44,7 +74,7 @@ impl Restore {
         let certificate_pem = authority.issue_node(node, &request.parse()?)?;
         let identity =
             Identity { cluster: cluster.clone(), ca_pem, certificate_pem, key_pem, own: None };
-        Ok(Self { backup, secrets, cluster, identity, node })
+        Ok(Self { backup, secrets, cluster, identity, node, catalog: None })
     }
 
     /// Returns the voters of the backup.
@@ -58,6 +88,29 @@ impl Restore {
         let nodes = nodes_of(&self.backup.saved);
         let answers = answering(&self.identity, self.node, &nodes).await;
         answers.into_iter().map(|(voter, _)| voter.name.clone()).collect()
+    }
+
+    /// Downloads the HOMEs of the backup to this machine, which must be no node. `progress` gets
+    /// the number of finished HOMEs from time to time.
+    ///
+    /// # Errors
+    /// When a HOME cannot be downloaded or stored.
+    pub fn download_homes(
+        &mut self,
+        restic: &Restic,
+        catalog: Catalog,
+        progress: impl FnMut(usize),
+    ) -> Result<(), ResticError> {
+        let state = &self.backup.saved.state;
+        let saved = catalog.homes.iter().filter_map(|(name, entry)| {
+            let agent = name.parse().ok()?;
+            let is_deleted = state.agent(&agent).is_none();
+            let snapshot = entry.snapshot.clone();
+            Some(SavedHome { agent, snapshot, state: entry.state(), is_deleted })
+        });
+        download_copies(restic, &self.cluster, &saved.collect::<Vec<_>>(), progress)?;
+        self.catalog = Some(catalog);
+        Ok(())
     }
 
     /// Makes this machine the only voter of the cluster, and returns the operator's context.
@@ -84,7 +137,10 @@ impl Restore {
         };
         let (at, revision) = (clock::now(), Revision(self.node.0));
         let how = Circumstances { lost, at, revision, new_voter: Some(new_voter) };
-        let state = recovered(&saved.state, &how);
+        let mut state = recovered(&saved.state, &how);
+        if let Some(catalog) = &self.catalog {
+            accept_homes(&mut state, catalog, &how);
+        }
         data.claim()?;
         let raft = data.raft();
         let failed = |source| DataDirError::Io { path: raft.clone(), source };

@@ -59,6 +59,8 @@ impl Daemon {
             timers: self.config.timers,
             identity: self.identity.clone(),
             agent_token_key: secrets.agent_token_key,
+            secrets: secrets.clone(),
+            data_dir: self.data.path().to_owned(),
             runtimes: runtimes.clone(),
             observed: observed.clone(),
             watchdog: self.watchdog.clone(),

@@ -7,6 +7,7 @@
 //! - `evictions.rs` asks agents to leave their nodes, for drains and balance.
 //! - `voters.rs` keeps the number of voters.
 //! - `raft_members.rs` keeps the members of Raft in step with the nodes.
+//! - `backups/` makes backups to the target.
 //! - `hosts/` assigns agents to the hosts, and receives their reports.
 //!
 //! `copies/` decides which nodes keep copies of the HOMEs, `live_settings.rs` which agents take
@@ -17,6 +18,7 @@
 //!
 //! This folder may import `membership` and the folders before it, but not `api`.
 
+pub(crate) mod backups;
 mod changes;
 pub(crate) mod copies;
 mod evictions;
@@ -28,7 +30,7 @@ mod placing;
 mod raft_members;
 mod voters;
 
-use std::{sync::Arc, time::Duration};
+use std::{path::PathBuf, sync::Arc, time::Duration};
 
 use fleet_client::Identity;
 use fleet_host::runtimes::Runtimes;
@@ -42,7 +44,7 @@ pub(crate) use evictions::count_moving;
 pub use hosts::observations::Observed;
 pub(crate) use live_settings::{FleetSettings, LiveSettings};
 
-use crate::{lease::table::Leases, proposer::Proposer};
+use crate::{data_dir::VoterSecrets, lease::table::Leases, proposer::Proposer};
 
 /// Pause before a failed step is tried again.
 const RETRY: Duration = Duration::from_millis(200);
@@ -67,6 +69,10 @@ pub struct Leader {
     pub identity: Identity,
     /// Key from which the gateway tokens of agents are derived.
     pub agent_token_key: [u8; 32],
+    /// The keys of the voters, which go into backups.
+    pub secrets: VoterSecrets,
+    /// This node's data directory.
+    pub data_dir: PathBuf,
     /// The runtimes that this node knows.
     pub runtimes: Runtimes,
     /// The hosts' reports on their agents.
@@ -111,6 +117,7 @@ impl Leader {
             loops.spawn(evictions::run(leader.clone()));
             loops.spawn(copies::run(leader.clone()));
             loops.spawn(changes::run(leader.clone()));
+            loops.spawn(backups::run(leader.clone()));
             loops.spawn(raft_members::run(leader.clone()));
             loops.spawn(voters::run(leader.clone()));
             loops.spawn(meeting::run(leader.clone()));

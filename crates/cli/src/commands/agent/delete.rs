@@ -57,12 +57,20 @@ async fn purge(client: &Client, agent: &str, wait: Wait) -> Result<String> {
             format!("its files are erased, except on {down}, which will erase them on return")
         }
     };
-    if is_unknown {
+    let backups = match now.backup_location.as_str() {
+        "" => "Backups still hold its definition, but no files of its HOME".to_owned(),
+        location => format!(
+            "Earlier backups at {location} still hold its definition and its HOME, until their \
+             retention removes them; see `fleet-cluster backup status`"
+        ),
+    };
+    if is_unknown && now.backup_location.is_empty() {
         return Ok(format!("there is no agent {agent} to delete; {erased}"));
     }
-    Ok(format!(
-        "agent {agent} deleted; {erased}. Backups still hold its definition, but no files of its HOME"
-    ))
+    if is_unknown {
+        return Ok(format!("there is no agent {agent} to delete; {erased}. {backups}"));
+    }
+    Ok(format!("agent {agent} deleted; {erased}. {backups}"))
 }
 
 /// Deletes all agents that the command names, and prints the result of each.

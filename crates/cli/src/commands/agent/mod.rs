@@ -31,6 +31,7 @@ use fleet_proto::v1::{
 pub use change::Named;
 pub use create::{CreateAgent, home_left_behind};
 
+pub use self::home::{follow_accepted, replace_home};
 use crate::{
     args::{Global, Wait, pair, unique},
     client::{call, client},

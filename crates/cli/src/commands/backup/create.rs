@@ -105,6 +105,7 @@ pub async fn run(global: &Global, file: Option<PathBuf>, config: &Path) -> Resul
     save(new, &file, true)
         .with_context(|| format!("no backup was written to {}", file.display()))?;
     eprintln!("{} has {}", file.display(), content(&backup));
+    eprintln!("the file has no HOMEs; `fleet-cluster backup to LOCATION` backs those up, too");
     eprintln!(
         "to restore the backup, you need the recovery code: as root on a voter, `fleet-cluster backup code` \
          prints it"

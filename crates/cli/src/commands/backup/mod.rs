@@ -1,6 +1,10 @@
 //! The `backup` commands.
 
 mod create;
+mod credentials;
+pub mod source;
+mod stored;
+mod target;
 
 use std::{
     io::{IsTerminal, stdin},
@@ -18,9 +22,10 @@ use fleet_server::{
 use prost_types::Timestamp;
 use serde_json::json;
 
+pub use self::{credentials::Credentials, target::latest};
 use crate::{
-    args::{CONFIG, Global},
-    client::context_path,
+    args::{CONFIG, Global, Wait},
+    client::{client, context_path},
     commands::secret::ask,
     output::{age, number_of, print_json},
 };
@@ -28,7 +33,48 @@ use crate::{
 /// The `backup` commands.
 #[derive(Subcommand)]
 pub enum Backup {
-    /// Write a backup of the cluster to a file
+    /// Back up the state and all HOMEs to a folder, an SFTP server or S3, from now on
+    ///
+    /// Checks that every node reaches the target, prints the password, and makes the first backup.
+    /// The target becomes a restic repository, so every node needs the program restic. A folder
+    /// must exist, and all nodes must share it. For S3, set AWS_ACCESS_KEY_ID and
+    /// AWS_SECRET_ACCESS_KEY, and AWS_DEFAULT_REGION if the server needs it.
+    ///
+    /// Repeat the command to change an option. The credentials stay while the location does.
+    ///
+    /// Example: `fleet-cluster backup to s3:https://s3.example.com/backups/shop`
+    To(target::To),
+    /// Make a backup to the target now; fails unless the backup has all HOMEs
+    Now {
+        /// Waiting for the result.
+        #[command(flatten)]
+        wait: Wait,
+    },
+    /// Show the target and the result of the latest backup
+    Status,
+    /// List the backups at the target
+    #[command(alias = "ls")]
+    List,
+    /// Replace the HOME of one agent by its HOME in a backup
+    ///
+    /// Stops the agent meanwhile, if it runs. The replaced HOME becomes an earlier state. Works for
+    /// an agent that waits for its HOME, too. `fleet-cluster restore` restores the whole cluster.
+    ///
+    /// Example: `fleet-cluster backup restore demo/a1`
+    Restore {
+        /// Name of the agent, like demo/a1
+        #[arg(value_name = "FLEET/AGENT")]
+        agent: String,
+        /// The backup, as `backup list` shows it [default: the latest one of this cluster]
+        #[arg(long, value_name = "ID")]
+        backup: Option<String>,
+        /// Waiting for the result.
+        #[command(flatten)]
+        wait: Wait,
+    },
+    /// Switch backups to the target off; the earlier backups stay
+    Off,
+    /// Write a backup of the state, without HOMEs, to a file
     ///
     /// The file has everything that the cluster knows: nodes, fleets, agents, secrets and the keys
     /// of the voters. The HOMEs of agents are not in the file. Keep the file private, because only
@@ -135,6 +181,14 @@ fn check(global: &Global, file: &Path) -> Result<()> {
 /// Carries out a `backup` command.
 pub async fn run(global: &Global, command: Backup) -> Result<ExitCode> {
     match command {
+        Backup::To(args) => target::set(global, &client(global)?, &args).await?,
+        Backup::Now { wait } => target::now(&client(global)?, wait).await?,
+        Backup::Status => target::status(global, &client(global)?).await?,
+        Backup::List => stored::list(global, &client(global)?).await?,
+        Backup::Restore { agent, backup, wait } => {
+            stored::restore(&client(global)?, &agent, backup, wait).await?;
+        }
+        Backup::Off => target::off(&client(global)?).await?,
         Backup::Create { file, config } => create::run(global, file, &config).await?,
         Backup::Check { file } => check(global, &file)?,
         Backup::Code { config } => {

@@ -9,7 +9,7 @@ use prost::{
     encoding::{decode_varint, encode_varint},
 };
 
-use super::{records::*, *};
+use super::{backups, records::*, *};
 use crate::storage as wire;
 
 pub(super) fn put_agent_ref(id: &AgentId) -> wire::AgentRef {
@@ -196,6 +196,11 @@ fn put_operation(operation: &core::Operation) -> wire::command::Operation {
             bundles: o.bundles.iter().map(bundles::put_bundle).collect(),
         }),
         Op::NoteBackup(o) => Wire::NoteBackupMs(o.taken.0),
+        Op::SetBackupTarget(o) => Wire::SetBackupTarget(wire::SetBackupTarget {
+            target: o.target.as_ref().map(backups::put_target),
+        }),
+        Op::RequestBackup(_) => Wire::RequestBackup(wire::RequestBackup {}),
+        Op::NoteBackupRun(o) => Wire::NoteBackupRun(backups::put_run(&o.run)),
         Op::SetNodeAddress(o) => Wire::SetNodeAddress(wire::SetNodeAddress {
             node: o.node.0,
             address: Some(put_address(&o.address)),
@@ -664,6 +669,13 @@ fn get_operation(operation: wire::command::Operation) -> Result<core::Operation>
             bundles: o.bundles.into_iter().map(bundles::get_bundle).collect::<Result<_>>()?,
         }),
         Wire::NoteBackupMs(taken) => Op::NoteBackup(core::NoteBackup { taken: Timestamp(taken) }),
+        Wire::SetBackupTarget(o) => Op::SetBackupTarget(core::commands::SetBackupTarget {
+            target: o.target.map(backups::get_target),
+        }),
+        Wire::RequestBackup(_) => Op::RequestBackup(core::commands::RequestBackup),
+        Wire::NoteBackupRun(o) => {
+            Op::NoteBackupRun(core::commands::NoteBackupRun { run: backups::get_run(o) })
+        }
         Wire::SetNodeAddress(o) => Op::SetNodeAddress(core::SetNodeAddress {
             node: NodeId(o.node),
             address: get_address(o.address)?,

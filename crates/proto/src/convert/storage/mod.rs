@@ -3,6 +3,7 @@
 //! Encoding cannot fail. Decoding fails only on bytes that fleet-cluster did not write. The caller
 //! then stops the process, because a replica that skips an entry would differ from the others.
 
+mod backups;
 mod bundles;
 mod commands;
 mod events;

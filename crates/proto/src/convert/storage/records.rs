@@ -542,6 +542,7 @@ pub fn encode_key(key: &core::Key) -> Vec<u8> {
     use core::Key;
     let (kind, name) = match key {
         Key::Cluster => ('c', String::new()),
+        Key::Backups => ('b', String::new()),
         Key::Node(id) => ('n', format!("{:020}", id.0)),
         Key::Fleet(name) => ('f', name.to_string()),
         Key::Agent(id) => ('a', id.to_string()),
@@ -618,6 +619,7 @@ pub fn encode_record(record: &core::Record) -> Vec<u8> {
         core::Record::Event(e) => Kind::Event(events::put_event(e)),
         core::Record::Purge(purge) => Kind::Purge(homes::put_purge(purge)),
         core::Record::Bundle(bundle) => Kind::Bundle(bundles::put_bundle(bundle)),
+        core::Record::Backups(it) => Kind::Backups(backups::put_backups(it)),
         core::Record::Home(home) => Kind::Home(put_home(home)),
         core::Record::Secret(secret) => Kind::Secret(put_secret(secret)),
     };
@@ -693,6 +695,7 @@ pub fn decode_record(bytes: &[u8]) -> Result<core::Record> {
         Kind::Event(e) => core::Record::Event(Box::new(events::get_event(e)?)),
         Kind::Purge(purge) => core::Record::Purge(homes::get_purge(purge)?),
         Kind::Bundle(bundle) => core::Record::Bundle(bundles::get_bundle(bundle)?),
+        Kind::Backups(it) => core::Record::Backups(Box::new(backups::get_backups(it)?)),
         Kind::Home(home) => core::Record::Home(get_home(&home)?),
         Kind::Secret(secret) => core::Record::Secret(get_secret(secret)?),
     })

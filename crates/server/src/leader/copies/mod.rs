@@ -216,6 +216,18 @@ impl Copies {
         self.first.notified().await;
     }
 
+    /// Returns all names of which a host has reported a HOME or a copy.
+    pub(super) fn names(&self) -> BTreeSet<AgentId> {
+        self.inner().hosts.values().flat_map(|host| host.homes.keys().cloned()).collect()
+    }
+
+    /// Returns those of `hosts` that have not reported since a time.
+    pub(super) fn silent_since(&self, hosts: &BTreeSet<NodeId>, since: Instant) -> Vec<NodeId> {
+        let inner = self.inner();
+        let is_silent = |node: &NodeId| inner.hosts.get(node).is_none_or(|it| it.at < since);
+        hosts.iter().copied().filter(is_silent).collect()
+    }
+
     /// Returns the reports on the HOME of an agent and its copies.
     pub(crate) fn of(&self, agent: &Agent) -> Vec<Found> {
         self.inner().of(&agent.id, agent.uid)

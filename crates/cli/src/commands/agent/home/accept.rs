@@ -44,7 +44,7 @@ async fn accept(client: &Client, now: &Agent) -> Result<()> {
 }
 
 /// Waits until an accepted agent runs, or until a stopped one has a node.
-async fn follow(client: &Client, now: &Agent, wait: Wait) -> Result<()> {
+pub async fn follow(client: &Client, now: &Agent, wait: Wait) -> Result<()> {
     let agent = display_agent(&now.name);
     if wait.no_wait {
         return Ok(());

@@ -18,6 +18,7 @@ use clap::Subcommand;
 use fleet_client::Client;
 use fleet_proto::v1::HomeCopy;
 
+pub use self::{accept::follow as follow_accepted, replace::replace as replace_home};
 use crate::{
     args::{Global, Wait},
     output::size,

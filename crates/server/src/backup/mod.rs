@@ -1,6 +1,10 @@
-//! The format of backups.
+//! The formats of backups.
 //!
-//! # Format
+//! This file has the format of a backup of the state. A backup at a target has such a file, a
+//! [`catalog`] of the HOMEs, and the HOMEs. [`repository`] says how they lie in restic's snapshots,
+//! and [`retention`] which backups stay.
+//!
+//! # Format of the state
 //!
 //! 1. The line `fleet-cluster backup FORMAT SHA256`, with the hash of the next line.
 //! 2. A line of JSON, the [`Description`].
@@ -9,7 +13,11 @@
 //! So `head -2` tells a person what a file is. Every change of the description needs a new number
 //! of the format, because the encrypted keys open only with the exact text of the description.
 //!
-//! This file may import the folders before it and `data_dir`.
+//! This folder may import the folders before it and `data_dir`.
+
+pub mod catalog;
+pub mod repository;
+pub mod retention;
 
 use std::{
     fs::File,

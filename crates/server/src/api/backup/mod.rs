@@ -1,15 +1,27 @@
 //! `fleet.v1.BackupService`.
+//!
+//! `target.rs` checks and sets the target, and `stored.rs` reads the backups there.
+
+mod stored;
+mod target;
 
 use std::{
     fs::File,
     io::{Cursor, Read},
 };
 
-use fleet_core::{NoteBackup, Operation};
+use fleet_core::{
+    NoteBackup, Operation,
+    commands::{RequestBackup, SetBackupTarget},
+};
 use fleet_proto::{
     error::{invalid_field, status},
     v1::{
-        ConfirmBackupRequest, ConfirmBackupResponse, CreateBackupRequest, CreateBackupResponse,
+        ClearBackupTargetRequest, ClearBackupTargetResponse, ConfirmBackupRequest,
+        ConfirmBackupResponse, CreateBackupRequest, CreateBackupResponse, GetBackupStatusRequest,
+        GetBackupStatusResponse, ListBackupsRequest, ListBackupsResponse,
+        RestoreHomeFromBackupRequest, RestoreHomeFromBackupResponse, SetBackupTargetRequest,
+        SetBackupTargetResponse, StartBackupRequest, StartBackupResponse,
         backup_service_server::BackupService,
     },
 };
@@ -19,6 +31,8 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Request, Response, Status};
 
+pub(super) use self::target::show;
+use self::target::ticket;
 use super::Api;
 use crate::backup::{Subject, head};
 
@@ -53,6 +67,55 @@ fn send(head: Vec<u8>, state: File, pieces: &Pieces) {
 
 #[tonic::async_trait]
 impl BackupService for Api {
+    async fn set_backup_target(
+        &self,
+        request: Request<SetBackupTargetRequest>,
+    ) -> Result<Response<SetBackupTargetResponse>, Status> {
+        Ok(Response::new(self.set_target(request.into_inner()).await?))
+    }
+
+    async fn clear_backup_target(
+        &self,
+        request: Request<ClearBackupTargetRequest>,
+    ) -> Result<Response<ClearBackupTargetResponse>, Status> {
+        let request = request.into_inner();
+        let operation = Operation::SetBackupTarget(SetBackupTarget { target: None });
+        self.change(&request.request_id, &request, operation).await?;
+        Ok(Response::new(ClearBackupTargetResponse {}))
+    }
+
+    async fn get_backup_status(
+        &self,
+        _: Request<GetBackupStatusRequest>,
+    ) -> Result<Response<GetBackupStatusResponse>, Status> {
+        Ok(Response::new(GetBackupStatusResponse { status: Some(self.read(show).await?) }))
+    }
+
+    async fn start_backup(
+        &self,
+        request: Request<StartBackupRequest>,
+    ) -> Result<Response<StartBackupResponse>, Status> {
+        let request = request.into_inner();
+        self.repository().await?;
+        let operation = Operation::RequestBackup(RequestBackup);
+        let outcome = self.change(&request.request_id, &request, operation).await?;
+        Ok(Response::new(StartBackupResponse { ticket: ticket(outcome) }))
+    }
+
+    async fn list_backups(
+        &self,
+        _: Request<ListBackupsRequest>,
+    ) -> Result<Response<ListBackupsResponse>, Status> {
+        Ok(Response::new(self.list_stored().await?))
+    }
+
+    async fn restore_home_from_backup(
+        &self,
+        request: Request<RestoreHomeFromBackupRequest>,
+    ) -> Result<Response<RestoreHomeFromBackupResponse>, Status> {
+        Ok(Response::new(self.restore_stored(request.into_inner()).await?))
+    }
+
     type CreateBackupStream = ReceiverStream<Result<CreateBackupResponse, Status>>;
 
     async fn create_backup(

@@ -1,0 +1,102 @@
+//! Reads a backup straight from its target, for the command `restore`.
+
+use std::io::{IsTerminal, stdin};
+
+use anyhow::{Context as _, Result, bail, ensure};
+use fleet_proto::{convert::api::timestamp, host::Repository, v1};
+use fleet_server::{
+    auth::recovery_code::RecoveryCode,
+    backup::{
+        Backup,
+        catalog::Catalog,
+        repository::{Listing, Restic, ResticError, Stored, fetch_state, short_id, work_directory},
+    },
+};
+
+use super::{Credentials, stored::table};
+use crate::{commands::secret::ask, output::number_of};
+
+/// A backup at a target, whose state is downloaded.
+pub struct Source {
+    /// The way to the target.
+    pub restic: Restic,
+    /// The HOMEs in the backup.
+    pub catalog: Catalog,
+    /// The code that opens the keys in the state.
+    pub code: RecoveryCode,
+}
+
+fn read_password() -> Result<String> {
+    let mut text = String::new();
+    if stdin().is_terminal() {
+        text = ask("Password of the backups (by default, the recovery code): ")?;
+    } else {
+        stdin().read_line(&mut text)?;
+    }
+    ensure!(!text.trim().is_empty(), "nobody can restore a backup without its password");
+    Ok(text.trim().to_owned())
+}
+
+fn open(location: &str, mut credentials: v1::BackupCredentials) -> Result<Restic, ResticError> {
+    let open = |credentials: &v1::BackupCredentials| {
+        let credentials = Some(credentials.clone());
+        let repository = Repository { location: location.into(), credentials };
+        let restic = Restic::new(repository, Default::default())?;
+        restic.id().map(|_| restic)
+    };
+    match (open(&credentials), credentials.password.parse::<RecoveryCode>()) {
+        // People copy the code from paper, in any case and with any spaces.
+        (Err(ResticError::WrongPassword), Ok(code)) => {
+            credentials.password = code.reveal();
+            open(&credentials)
+        }
+        (opened, _) => opened,
+    }
+}
+
+/// Returns the backup with an id, or else the latest backup of the only cluster.
+fn choose(listing: &Listing, id: Option<&str>) -> Result<Stored> {
+    let all = listing.backups();
+    let Some(latest) = all.first() else { bail!("the repository has no backup of a cluster") };
+    let why = match id.map(|id| (id, listing.backup(id))) {
+        Some((_, Some(backup))) => return Ok(backup),
+        Some((id, None)) => format!("there is no backup {id:?}"),
+        None if all.iter().all(|backup| backup.cluster == latest.cluster) => {
+            return Ok(latest.clone());
+        }
+        None => "the repository has backups of several clusters".to_owned(),
+    };
+    let show = |backup: &Stored| v1::Backup {
+        id: short_id(&backup.snapshot),
+        create_time: Some(timestamp(backup.time)),
+        cluster_id: backup.cluster.clone(),
+        homes: backup.homes,
+        failed_homes: backup.failed,
+    };
+    let all: Vec<v1::Backup> = all.iter().map(show).collect();
+    bail!("{why}: choose one of these with --backup ID\n{}", table(&all))
+}
+
+/// Downloads the state of a backup.
+///
+/// # Errors
+/// When the target cannot be read, or has no such backup.
+pub fn fetch(location: &str, id: Option<&str>, given: &Credentials) -> Result<(Backup, Source)> {
+    let mut credentials = given.read(location)?;
+    if credentials.password.is_empty() {
+        credentials.password = read_password()?;
+    }
+    let restic = open(location, credentials).context("nothing was changed")?;
+    let stored = choose(&Listing::read(&restic)?, id)?;
+    let (backup, code, catalog) = fetch_state(&restic, &stored, &work_directory("downloads"))?;
+    let homes = number_of(catalog.homes.len(), "HOME");
+    eprintln!("backup {} has {homes}", short_id(&stored.snapshot));
+    for (name, why) in &catalog.failed {
+        let instead = match catalog.homes.get(name).map(|entry| entry.time_ms) {
+            Some(at) => format!("its HOME of {}", timestamp(fleet_types::Timestamp(at))),
+            None => "no HOME, and will wait".to_owned(),
+        };
+        eprintln!("warning: {name} has {instead}, because the backup failed: {why}");
+    }
+    Ok((backup, Source { restic, catalog, code }))
+}

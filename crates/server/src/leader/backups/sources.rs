@@ -1,0 +1,131 @@
+//! Chooses for each HOME the node that stores it in a backup.
+//!
+//! A keeper's copy is consistent already, and reading it does not disturb the agent. So the keeper
+//! stores the HOME if its copy is newer than the start of the backup. Otherwise the agent's own node
+//! does. For a waiting or deleted agent, the node with the newest state does.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::{Duration, Instant},
+};
+
+use fleet_core::{Agent, Lifecycle, NodeStatus, State, scheduler::pending::waits_for_home};
+use fleet_proto::{convert::host::agent_key, host::WantedHome};
+use fleet_types::{AgentId, Generation, NodeId, Timestamp};
+
+use crate::leader::{Leader, copies::Found};
+
+/// Longest time to wait until the copies are newer than the start of the backup.
+const COPIES_MAX: Duration = Duration::from_secs(30);
+/// Pause between two looks at the copies.
+const COPIES_PAUSE: Duration = Duration::from_millis(500);
+
+/// The HOMEs of a backup.
+#[derive(Default)]
+pub(super) struct Sources {
+    /// The HOMEs that each node is to store.
+    pub(super) wanted: BTreeMap<NodeId, Vec<WantedHome>>,
+    /// The agents that have had a HOME, so that a backup without it is not complete.
+    pub(super) needed: BTreeSet<String>,
+    /// The agents whose HOME in use, or a current copy of it, goes into the backup.
+    pub(super) current: BTreeSet<String>,
+    /// Set while an update of a copy is worth waiting for.
+    awaits_copy: bool,
+}
+
+fn is_up(state: &State, node: NodeId) -> bool {
+    state.nodes().get(&node).is_some_and(|node| node.status == NodeStatus::Active)
+}
+
+/// Returns whether an agent may have a HOME although its node reports none.
+///
+/// A stopped agent that has never run has no HOME, and no backup must wait for one.
+fn had_home(state: &State, agent: &Agent) -> bool {
+    match &agent.placement {
+        Some(it) => {
+            !is_up(state, it.node)
+                || it.home.is_some()
+                || it.expects_home
+                || it.home_lost > Timestamp(0)
+        }
+        None => waits_for_home(agent) || agent.former.is_some_and(|(_, it)| it > Generation(0)),
+    }
+}
+
+impl Sources {
+    fn want(&mut self, node: NodeId, id: &AgentId, agent: Option<&Agent>) {
+        self.wanted.entry(node).or_default().push(WantedHome {
+            agent: Some(agent_key(id)),
+            uid: agent.map_or(u32::MAX, |agent| agent.uid),
+            runtime: agent.map_or_else(String::new, |agent| agent.spec.runtime.to_string()),
+        });
+    }
+
+    /// Returns the node with the present HOME of a placed agent, or with a copy that is at most
+    /// `age_max` old.
+    fn present(&mut self, agent: &Agent, found: &[Found], age_max: Duration) -> Option<NodeId> {
+        let placed = agent.placement.as_ref()?.node;
+        let present = found.iter().filter(|it| it.report.generation == agent.generation.0);
+        let mut copies = present.clone().filter(|it| it.report.is_copy && it.node != placed);
+        let is_new = |copy: &&Found| Duration::from_millis(copy.age_ms) <= age_max;
+        if let Some(copy) = copies.clone().find(is_new) {
+            return Some(copy.node);
+        }
+        present.clone().find(|it| !it.report.is_copy && it.node == placed)?;
+        let is_updated = |copy: &Found| {
+            copy.report.problem.is_empty() && Duration::from_millis(copy.age_ms) <= COPIES_MAX
+        };
+        self.awaits_copy |= copies.any(is_updated);
+        Some(placed)
+    }
+
+    fn choose(leader: &Leader, state: &State, age_max: Duration) -> Self {
+        let mut sources = Self::default();
+        let mut others = leader.copies.names();
+        for agent in state.agents().values() {
+            let mut found = leader.copies.of(agent);
+            found.retain(|found| is_up(state, found.node));
+            let is_live = agent.lifecycle == Lifecycle::Live;
+            let present = sources.present(agent, &found, age_max).filter(|_| is_live);
+            if is_live && (present.is_some() || had_home(state, agent)) {
+                sources.needed.insert(agent.id.to_string());
+            }
+            if let Some(node) = present {
+                sources.want(node, &agent.id, Some(agent));
+                sources.current.insert(agent.id.to_string());
+                others.remove(&agent.id);
+            }
+        }
+        let known = leader.copies.known(state, others.iter());
+        for id in &others {
+            if let Some((node, _)) = known.best_for(state, id) {
+                sources.want(node, id, state.agent(id));
+            }
+        }
+        sources
+    }
+
+    /// Waits for current copies, and chooses the nodes.
+    pub(super) async fn gather(leader: &Leader) -> Self {
+        let began = Instant::now();
+        loop {
+            let up = |state: &State| {
+                state.nodes().keys().copied().filter(|node| is_up(state, *node)).collect()
+            };
+            let hosts: BTreeSet<NodeId> = leader.raft.read(up);
+            leader.copies.refresh(hosts.clone()).await;
+            let mut sources =
+                leader.raft.read(|state| Self::choose(leader, state, began.elapsed()));
+            // A node that has not reported since the start may have HOMEs of which nobody knows.
+            let silent = leader.copies.silent_since(&hosts, began);
+            if began.elapsed() >= COPIES_MAX || !sources.awaits_copy && silent.is_empty() {
+                leader.raft.read(|state| {
+                    let unknown = silent.iter().flat_map(|node| state.placed_on(*node));
+                    sources.needed.extend(unknown.map(AgentId::to_string));
+                });
+                return sources;
+            }
+            tokio::time::sleep(COPIES_PAUSE).await;
+        }
+    }
+}
