@@ -99,3 +99,16 @@ SH
     die "OpenClaw does not run"
   touch "$into/openclaw-$openclaw_version"
 }
+
+# Installs the S3 and SSH servers of the slow backup tests into the build folder.
+#
+# They come from conda-forge, because Debian lacks SeaweedFS and would start its SSH server as a service.
+install_backup_servers() {
+  local into=${CARGO_TARGET_DIR:-$root/target}/backup-servers
+  [ -x "$into/bin/weed" ] && [ -x "$into/bin/sshd" ] && return
+  command -v micromamba >/dev/null 2>&1 ||
+    die "micromamba is missing, which installs the servers for the backup tests: see https://mamba.readthedocs.io"
+  say "installing SeaweedFS and OpenSSH into $into"
+  micromamba create --yes --quiet --prefix "$into" --override-channels --channel conda-forge \
+    seaweedfs=4.18 'openssh>=9.8' >&2 || die "micromamba did not install the servers"
+}

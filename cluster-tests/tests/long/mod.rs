@@ -1,5 +1,7 @@
 //! Tests that are too slow for every run. `scripts/test --long` runs them.
 
+mod backup_servers;
+mod backups;
 mod moving_in;
 mod sticky;
 mod upgrade;
