@@ -93,6 +93,8 @@ fn a_node_that_returns_with_an_empty_disk_empties_no_copy() {
     let advice = await_advice(&cluster, "f/exact");
     assert!(advice.contains("the copy on n"), "{advice}");
     assert_eq!(cluster.cli(&["status"]).code, 6);
+    let archive = cluster.ok(&["agent", "home", "export", "f/exact", "-"]);
+    assert!(archive.contains("exact\n"), "the export of a waiting agent lacks its copy");
     cluster.ok(&["agent", "home", "accept", "--node", "n1"]);
     assert_eq!(memory(&cluster, "f/exact"), "exact");
 }

@@ -112,7 +112,7 @@ pub fn amount(bytes: u64) -> String {
     let whole = |(size, _): &&(u64, char)| bytes > 0 && bytes.is_multiple_of(*size);
     match units.iter().find(whole) {
         Some((size, unit)) => format!("{}{unit}", bytes / size),
-        None => bytes.to_string(),
+        None => format!("{bytes}B"),
     }
 }
 

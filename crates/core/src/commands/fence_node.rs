@@ -116,7 +116,10 @@ impl Apply for FenceNode {
             }
         }
         for (id, source) in &self.homes.sources {
-            state.note_chosen_home(rules, id, *source, now);
+            state.note_chosen_home(rules, id, Some(*source), now);
+        }
+        for id in moves.into_keys().filter(|id| !self.homes.sources.contains_key(id)) {
+            state.note_chosen_home(rules, id, None, now);
         }
         Ok(Outcome::Done(revision))
     }

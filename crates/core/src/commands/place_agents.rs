@@ -36,9 +36,7 @@ impl Apply for PlaceAgents {
                 continue;
             }
             state.place(id, Some(*node), now);
-            if let Some(source) = self.homes.sources.get(id) {
-                state.note_chosen_home(context.rules, id, *source, now);
-            }
+            state.note_chosen_home(context.rules, id, self.homes.sources.get(id).copied(), now);
         }
         for (id, reason) in &self.homes.waiting {
             state.wait(id, *reason, now);

@@ -140,6 +140,11 @@ impl Homes {
         best(&self.reachable(state, id, None)).map(|(home, current)| (home.node, current))
     }
 
+    /// Returns the newest state of a name on a live node.
+    pub fn newest_of(&self, state: &State, id: &AgentId) -> Option<KnownHome> {
+        best(&self.reachable(state, id, None)).map(|(home, _)| *home)
+    }
+
     /// Returns whether an agent that is created `now` may start on `node` at once, because its name
     /// has no state or because that node has the newest state.
     ///

@@ -6,7 +6,7 @@
 use fleet_types::{AgentId, Generation, NodeId, Timestamp};
 
 use crate::{
-    model::{Agent, EventKind, HomeSource, PendingReason},
+    model::{Agent, EventKind, HomeMode, HomeSource, PendingReason},
     rules::RULES_OF_DESCENT,
     state::{Moment, State},
 };
@@ -29,14 +29,16 @@ impl State {
         }
     }
 
-    /// Like [`State::note_home_source`], for a state that its node has reported to the leader.
+    /// Records the leader's choice of a HOME for a newly placed agent: a state that its node has
+    /// reported, or none.
     pub(crate) fn note_chosen_home(
         &mut self,
         rules: u32,
         id: &AgentId,
-        source: HomeSource,
+        source: Option<HomeSource>,
         now: Moment,
     ) {
+        let Some(source) = source else { return self.note_without_home(rules, id, now) };
         self.note_home_source(id, source, now);
         let is_own =
             |agent: &Agent| agent.placement.as_ref().is_some_and(|it| it.node == source.node);
@@ -46,6 +48,18 @@ impl State {
         if let Some(placement) = self.tables.agents.get_mut(id).and_then(|it| it.placement.as_mut())
         {
             placement.expects_home = true;
+        }
+    }
+
+    /// Records that an agent starts without the HOME in which it has run on another node.
+    fn note_without_home(&mut self, rules: u32, id: &AgentId, now: Moment) {
+        let left_behind = self.agent(id).and_then(|agent| {
+            let (former, generation) = agent.former?;
+            let has_left = agent.placement.as_ref()?.node != former && generation > Generation(0);
+            (has_left && agent.spec.wants.home.mode() != HomeMode::Local).then_some(former)
+        });
+        if rules >= RULES_OF_DESCENT && left_behind.is_some() {
+            self.record_event(now, left_behind, Some(id.clone()), EventKind::HomeLeftBehind);
         }
     }
 

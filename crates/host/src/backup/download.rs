@@ -72,7 +72,7 @@ pub(crate) async fn download_home(
     let key = request.agent.unwrap_or_default();
     let agent = parse_agent(&key.fleet, &key.agent);
     let agent = agent.map_err(|error| Status::invalid_argument(error.to_string()))?;
-    let replacing = host.begin_replacing(&agent)?;
+    let replacing = host.begin_replacing(&agent).await?;
     if *replacing.homes().low_disk.borrow() {
         return Err(target_failed("the disk with the HOMEs is nearly full: make room there"));
     }

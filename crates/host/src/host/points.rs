@@ -1,6 +1,9 @@
 //! Lists, restores, exports and imports HOMEs for operators.
 
-use std::io::{self, Read, Write};
+use std::{
+    io::{self, Read, Write},
+    time::{Duration, Instant},
+};
 
 use fleet_home::{HomeLabel, Skip, Source, StoreError};
 use fleet_proto::{
@@ -25,6 +28,11 @@ use crate::{
 const PART_BYTES: usize = 256 << 10;
 /// Parts of an archive that wait for the disk or the network.
 const PARTS_WAITING: usize = 8;
+
+/// Longest time for which an import or a restore waits for the arrival of the HOME that it replaces,
+/// and the pause between two looks.
+const ARRIVAL_MAX: Duration = Duration::from_secs(30);
+const ARRIVAL_POLL: Duration = Duration::from_millis(50);
 
 fn agent_of(key: Option<AgentKey>) -> Result<AgentId, Status> {
     let key = key.unwrap_or_default();
@@ -91,12 +99,29 @@ async fn blocking<T: Send + 'static>(
 }
 
 impl Host {
+    /// Returns whether this node has yet to prepare the HOME with which an agent came here.
+    fn is_arriving(&self, agent: &AgentId) -> bool {
+        self.assigned(agent).is_some_and(|assigned| self.homes().is_awaited(agent, &assigned))
+    }
+
     /// Keeps a stopped agent from starting, so that the caller can replace its HOME.
-    pub(crate) fn begin_replacing(&self, agent: &AgentId) -> Result<Replacing, Status> {
+    pub(crate) async fn begin_replacing(&self, agent: &AgentId) -> Result<Replacing, Status> {
+        let not_changed = |why| status(Code::FailedPrecondition, "HOME_NOT_CHANGED", why, &[]);
+        // A HOME that is still on its way would arrive later, and take the place of the new HOME.
+        let began = Instant::now();
+        while self.is_arriving(agent) {
+            if began.elapsed() >= ARRIVAL_MAX {
+                return Err(not_changed(format!(
+                    "the HOME of agent {agent} has not arrived on its new node yet; try again in a moment"
+                )));
+            }
+            tokio::time::sleep(ARRIVAL_POLL).await;
+        }
         // Block starts first. Otherwise the agent could start right after the check below.
         let replacing = self.homes().begin_replacing(agent).ok_or_else(|| {
-            let why = format!("another import or restore of the HOME of agent {agent} is running");
-            status(Code::FailedPrecondition, "HOME_NOT_CHANGED", why, &[])
+            not_changed(format!(
+                "another import or restore of the HOME of agent {agent} is running"
+            ))
         })?;
         if self.resting(agent).is_none() {
             let why = format!("agent {agent} runs; stop it first");
@@ -120,7 +145,7 @@ impl Host {
         request: RestorePointRequest,
     ) -> Result<RestorePointResponse, Status> {
         let agent = agent_of(request.agent)?;
-        let replacing = self.begin_replacing(&agent)?;
+        let replacing = self.begin_replacing(&agent).await?;
         let (runtime, cancelled) = (Handle::current(), CancellationToken::new());
         // Ends the transfer if the caller gives up.
         let _cancel = cancelled.clone().drop_guard();
@@ -158,7 +183,7 @@ impl Host {
         tokio::task::spawn_blocking(move || {
             let export = || -> Result<(), Status> {
                 let open = homes.of(&agent).open(&state).map_err(|error| refused(&error))?;
-                let (uid, skip) = (open.point().uid, Skip::default());
+                let (uid, skip) = (open.owner(), Skip::default());
                 let mut parts = Parts { waiting: Vec::new(), stream: stream.clone() };
                 let source = Source::new(open.path(), &skip, uid);
                 let failed = |error: &dyn std::error::Error| {
@@ -183,7 +208,7 @@ impl Host {
         let missing = || Status::invalid_argument("the first message must name the agent");
         let first = requests.message().await?.ok_or_else(missing)?;
         let agent = agent_of(first.agent)?;
-        let replacing = self.begin_replacing(&agent)?;
+        let replacing = self.begin_replacing(&agent).await?;
         if *replacing.homes().low_disk.borrow() {
             let why = "the disk with the HOMEs is nearly full".to_owned();
             return Err(status(Code::ResourceExhausted, "DISK_LOW", why, &[]));

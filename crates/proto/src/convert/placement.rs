@@ -338,7 +338,7 @@ fn about_home(state: &State, event: &fleet_core::Event) -> (&'static str, String
     match &event.what {
         EventKind::HomeLeftBehind => {
             let home = event.node.map_or_else(String::new, |node| node_name(state, node));
-            let why = "the agent could not go there";
+            let why = "the agent could not go there, and no other node has a copy";
             ("HOME_LEFT_BEHIND", format!("its earlier HOME stays on {home}: {why}"))
         }
         EventKind::HomeCopyUsed { copy, former, behind_ms } => {

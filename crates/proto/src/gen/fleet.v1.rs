@@ -4334,6 +4334,9 @@ pub mod home_service_client {
             self.inner.unary(req, path, codec).await
         }
         /// Streams a HOME as a tar archive. Stop the agent first to get a consistent archive.
+        ///
+        /// For an agent that waits for a node or was deleted, the archive has the newest HOME or copy on a
+        /// node that is up.
         pub async fn export_home(
             &mut self,
             request: impl tonic::IntoRequest<super::ExportHomeRequest>,
@@ -4490,6 +4493,9 @@ pub mod home_service_server {
             + std::marker::Send
             + 'static;
         /// Streams a HOME as a tar archive. Stop the agent first to get a consistent archive.
+        ///
+        /// For an agent that waits for a node or was deleted, the archive has the newest HOME or copy on a
+        /// node that is up.
         async fn export_home(
             &self,
             request: tonic::Request<super::ExportHomeRequest>,

@@ -150,6 +150,16 @@ impl Api {
         Some(HostOf { node: node.id, name: node.name.to_string(), client })
     }
 
+    /// Returns the host with the newest state of a name that is on no node, and whether that state
+    /// is a copy.
+    fn left_behind(&self, state: &State, id: &AgentId) -> Option<(HostOf, bool)> {
+        if state.agent(id).is_some_and(|agent| agent.placement.is_some()) {
+            return None;
+        }
+        let newest = self.copies.known(state, [id].into_iter()).newest_of(state, id)?;
+        Some((self.host_of(state, newest.node)?, newest.is_copy))
+    }
+
     /// Returns an agent and the host of its node.
     async fn placed(&self, id: &AgentId) -> Result<(Agent, HostOf), Status> {
         let found = self.read(|state| {
@@ -324,8 +334,12 @@ impl HomeService for Api {
         request: Request<ExportHomeRequest>,
     ) -> Result<Response<Parts>, Status> {
         let id = resource::parse_agent("name", &request.into_inner().name)?;
-        let (_, mut host) = self.placed(&id).await?;
-        let export = host::ExportHomeRequest { agent: Some(agent_key(&id)), point: String::new() };
+        let (mut host, is_copy) = match self.read(|state| self.left_behind(state, &id)).await? {
+            Some(found) => found,
+            None => (self.placed(&id).await?.1, false),
+        };
+        let point = if is_copy { "copy".into() } else { String::new() };
+        let export = host::ExportHomeRequest { agent: Some(agent_key(&id)), point };
         let parts = host.client.export_home(export).await?.into_inner();
         let parts = parts.map(|part| part.map(|part| ExportHomeResponse { data: part.data }));
         Ok(Response::new(Box::pin(parts)))

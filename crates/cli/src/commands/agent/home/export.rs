@@ -13,7 +13,7 @@ use fleet_proto::v1::{
 };
 use futures::{Stream, TryStreamExt};
 use tempfile::NamedTempFile;
-use tonic::Status;
+use tonic::{Code, Status};
 
 use super::{archive::Progress, replace::interruptible};
 use crate::{
@@ -64,11 +64,16 @@ pub async fn run(client: &Client, agent: &str, file: &Path, force: bool) -> Resu
         "an archive on a terminal helps nobody: name a file, or pipe the output"
     );
     let new = if is_piped { None } else { Some(create(file, force)?) };
-    if get_agent(client, &name).await?.agent.is_some_and(|now| now.pid > 0) {
-        eprintln!(
+    match get_agent(client, &name).await.map(|answer| answer.agent.unwrap_or_default()) {
+        Ok(now) if now.pid > 0 => eprintln!(
             "agent {agent} runs, so the files of the archive may not fit together; stop the agent first \
              if they must"
-        );
+        ),
+        Ok(now) if now.placement.is_some() => {}
+        Err(status) if status.code() != Code::NotFound => return Err(status.into()),
+        _ => eprintln!(
+            "agent {agent} is on no node, so the archive gets the newest state that a live node has"
+        ),
     }
     let request = ExportHomeRequest { name };
     let parts = call!(client, HomeServiceClient::export_home, request).await?;

@@ -61,7 +61,12 @@ pub async fn replace(
     let (_, name) = parse_agent(agent)?;
     let now = get_agent(client, &name).await?.agent.unwrap_or_default();
     if now.placement.is_none() {
-        bail!("agent {agent} has no node, and so no HOME to replace: {}", ready::now(&now));
+        bail!(
+            "agent {agent} has no node, and so no HOME to replace: {}\nIf it waits for its HOME, give \
+             it a node without running it: `fleet-cluster agent stop {agent}`, then `fleet-cluster \
+             agent home accept {agent}`. Repeat this command, and start the agent",
+            ready::now(&now)
+        );
     }
     let should_run = now.desired_state() == DesiredState::Running;
     let act = async {
