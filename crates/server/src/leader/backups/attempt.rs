@@ -24,7 +24,7 @@ use crate::{
     leader::Leader,
 };
 
-/// Time between two prunes, in milliseconds. A prune downloads and rewrites parts of the repository.
+/// Time between two prunes, in milliseconds. A prune rewrites parts of the repository.
 const PRUNE_PAUSE_MS: u64 = 24 * 3_600_000;
 
 /// The answer of a node, or its failure in words.

@@ -3,7 +3,7 @@
 //! 1. `sources.rs` chooses for each HOME the node that stores it.
 //! 2. Each node stores its HOMEs in one snapshot.
 //! 3. The leader stores the state with the catalog of the HOMEs, which completes the backup.
-//! 4. After a backup with all HOMEs, the leader removes the backups that the retention does not name.
+//! 4. After a backup with all HOMEs, the leader removes old backups by the retention.
 //!
 //! An attempt ends when the leader or the target changes. The nodes notice that their caller has
 //! gone, and a later attempt removes their snapshots. `attempt.rs` has the steps 2 to 4.

@@ -1,8 +1,8 @@
 //! Chooses for each HOME the node that stores it in a backup.
 //!
 //! A keeper's copy is consistent already, and reading it does not disturb the agent. So the keeper
-//! stores the HOME if its copy is newer than the start of the backup. Otherwise the agent's own node
-//! does. For a waiting or deleted agent, the node with the newest state does.
+//! stores the HOME if its copy is newer than the start of the backup. Otherwise the agent's own
+//! node does. For a waiting or deleted agent, the node with the newest state does.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
