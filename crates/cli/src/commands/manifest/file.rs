@@ -45,7 +45,11 @@ impl File {
     /// Reads a manifest that counts together with the manifests in `totals`.
     fn parse_beside(text: &Text, totals: &mut Totals) -> Result<Self, TextError> {
         let mut decoded = Vec::new();
-        for document in documents::read(text)? {
+        let documents = documents::read(text)?;
+        for warning in super::numbers::warnings(text, &documents) {
+            eprintln!("{warning}");
+        }
+        for document in documents {
             let file: Self = document.decode()?;
             totals.add(&document, &file)?;
             decoded.push((document, file));
@@ -523,7 +527,8 @@ fleets:
     environment: {TZ: UTC}
     agents:
       a: {runtime: exec, command: ['yes', '1'], environment: {E: ''}, class: pinned, stopped: true}
-      c: {runtime: exec, command: ['yes'], secrets: [own], secret_environment: {HOOK: hook}, public_paths: {/in: 1}}
+      c: {runtime: exec, command: ['yes'], secret_environment: {HOOK: hook}, public_paths: {/in: 1}}
+      d: {runtime: exec, command: ['yes'], secrets: [own]}
       b:
         runtime: openclaw
         config: {models: {none: null, no: false}}

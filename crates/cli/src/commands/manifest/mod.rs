@@ -15,6 +15,7 @@ mod flow_tests;
 mod home;
 mod limits;
 mod lines;
+mod numbers;
 mod parts;
 pub mod plan;
 mod prune;
