@@ -19,7 +19,12 @@ fleets:
         command: [/bin/sleep, infinity]
         environment: {ROLE: own}
         files: {notes/SOUL.md: my own}
-      many: {runtime: exec, command: [/bin/sleep, infinity], count: 300, stopped: true, files: {big: {from: big}}}
+      many:
+        runtime: exec
+        command: [/bin/sleep, infinity]
+        count: 300
+        stopped: true
+        files: {big: {from: big}}
 ";
 
 fn shell(cluster: &Cluster, agent: &str, script: &str) -> String {

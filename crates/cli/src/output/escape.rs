@@ -2,8 +2,8 @@
 //!
 //! Such codes can hide lines, change the title or fill the clipboard. The filter writes a control
 //! character as `\u001b`, which leaves JSON valid and its texts unchanged. `main.rs` sends every
-//! `println!` and `eprintln!` through the filter. Only `agent exec`, archives and `agent logs --raw`
-//! pass bytes unchanged.
+//! `println!` and `eprintln!` through the filter. Only `agent exec`, archives and `agent logs
+//! --raw` pass bytes unchanged.
 
 /// Returns a text with visible control characters. Tabs and line breaks stay.
 pub fn visible(text: &str) -> String {

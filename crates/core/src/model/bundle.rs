@@ -5,9 +5,9 @@
 //! agents have the new files and some the previous ones.
 //!
 //! # Choice
-//! The state stores each content once, as a [`Bundle`], and specifications hold only its digest. The
-//! specification of an agent also has the digests of its fleet, so that new files of a fleet are
-//! rolled out and undone like every other new specification.
+//! The state stores each content once, as a [`Bundle`], and specifications hold only its digest.
+//! The specification of an agent also has the digests of its fleet, so that new files of a fleet
+//! are rolled out and undone like every other new specification.
 
 use alloc::{boxed::Box, string::String, sync::Arc, vec::Vec};
 

@@ -3,9 +3,9 @@
 //! The scheduler only reads the state. Its decisions become commands, which `apply` checks again,
 //! so that a new release may decide differently. `apply` never calls the scheduler.
 //!
-//! Read `planner.rs` first: it chooses a node for an agent. `failover.rs`, `pending.rs`, `drain.rs`,
-//! `shutdown.rs` and `rebalance.rs` decide which agents need a node, and `homes.rs` with which HOME
-//! they continue.
+//! Read `planner.rs` first: it chooses a node for an agent. `failover.rs`, `pending.rs`,
+//! `drain.rs`, `shutdown.rs` and `rebalance.rs` decide which agents need a node, and `homes.rs`
+//! with which HOME they continue.
 //! `loss_check.rs` refuses agents that the cluster could not keep running, `explain.rs`
 //! gives reasons to users, `versions.rs` chooses the version of a runtime for new agents, and
 //! `voters.rs` chooses voters.

@@ -1,7 +1,7 @@
 //! Receives the files and variables in a call, and returns stored files.
 //!
-//! A call first takes the contents out of its request, which leaves only digests there. Right before
-//! its own command, the call stores the contents. A dry run stores nothing.
+//! A call first takes the contents out of its request, which leaves only digests there. Right
+//! before its own command, the call stores the contents. A dry run stores nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,13 +1,13 @@
 //! Shares the connections and the memory of the entry among callers.
 //!
 //! # Problem
-//! Anybody on the internet can open connections and then send nothing, or half a request. With plain
-//! limits, such callers would use up the room, and the entry would refuse real webhooks.
+//! Anybody on the internet can open connections and then send nothing, or half a request. With
+//! plain limits, such callers would use up the room, and the entry would refuse real webhooks.
 //!
 //! # Choice
 //! A caller counts with the bytes that it has sent, not with those that it announces. When room is
-//! short, the entry closes a connection on which it waits for the caller. It chooses the machine with
-//! the most such connections, and there the connection that has been silent longest.
+//! short, the entry closes a connection on which it waits for the caller. It chooses the machine
+//! with the most such connections, and there the connection that has been silent longest.
 //!
 //! # Guarantees
 //! A request that has arrived completely keeps its connection until the answer has been sent.

@@ -65,14 +65,14 @@ impl Totals {
         } else if agents > MANIFEST_AGENTS_MAX {
             Err(format!(
                 "the manifests state {agents} agents; one command takes at most \
-                 {MANIFEST_AGENTS_MAX}, and a cluster has at most {AGENTS_MAX}: lower the counts, or \
-                 use several commands"
+                 {MANIFEST_AGENTS_MAX}, and a cluster has at most {AGENTS_MAX}: lower the \
+                 counts, or use several commands"
             ))
         } else if bytes > MANIFEST_AGENTS_BYTES_MAX {
             Err(format!(
                 "the definitions of all agents have {bytes} bytes, and one command takes at most \
-                 {MANIFEST_AGENTS_BYTES_MAX}: state what agents share in `config`, `environment` or \
-                 `files` of their fleet"
+                 {MANIFEST_AGENTS_BYTES_MAX}: state what agents share in `config`, \
+                 `environment` or `files` of their fleet"
             ))
         } else {
             Ok(())

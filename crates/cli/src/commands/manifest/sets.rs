@@ -1,7 +1,7 @@
 //! The sets of files of one fleet on their way between a manifest and the cluster.
 //!
-//! Fleets and agents hold only the digests of their files, so that ten thousand agents with the same
-//! files take the memory of one set. Each call states the contents of a set once.
+//! Fleets and agents hold only the digests of their files, so that ten thousand agents with the
+//! same files take the memory of one set. Each call states the contents of a set once.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
