@@ -52,6 +52,10 @@ fn value(text: &str) -> Result<(String, &str), &'static str> {
 /// # Errors
 /// When a line is no `NAME=VALUE`, or a name is there twice. The message names the line.
 pub fn variables(text: &Text) -> Result<Vec<(String, String)>, TextError> {
+    if text.text.contains('\r') {
+        let why = "a carriage return stands without a line feed: save the file with LF or CRLF";
+        return Err(Fault::new(why).of(&text.name));
+    }
     let mut all: Vec<(String, String)> = Vec::new();
     let mut names = std::collections::BTreeSet::new();
     let mut rest = text.text.trim_start();
@@ -110,6 +114,7 @@ mod tests {
             ("A='1\n2'\nB=\"sk-secret\n", "f, line 3: B has no closing quote"),
             ("A='sk-secret' x", "after its closing quote"),
             ("A=${B}sk-secret", "refers to another variable"),
+            ("A=sk-secret\rB=2", "carriage return"),
             ("A=1\nA=sk-secret", "line 2: A is there twice"),
         ] {
             let why = read(text).unwrap_err();
