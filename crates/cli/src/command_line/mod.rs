@@ -324,7 +324,7 @@ mod tests {
             ("agent lst", "'list'"),
             ("agnts", "'agent'"),
             ("agent delete demo/a1 --force", "leave this option out"),
-            ("logs demo/a1 --since 1m", "have no times"),
+            ("logs demo/a1 --until 1m", "have no times"),
             ("agent create demo/a1 --runtime exec sleep 5", "`-- sleep ...`"),
             ("agent get", "Usage: fleet-cluster agent get [OPTIONS] <FLEET/AGENT>"),
             ("--connect-timeout 3 fleet get", "Usage: fleet-cluster fleet get [OPTIONS] <NAME>"),

@@ -13,9 +13,9 @@ use clap::{
 /// tip.
 const FOREIGN: [(&[&str], &str, &str); 7] = [
     (
-        &["--since", "--timestamps", "-t", "--until"],
+        &["--timestamps", "-t", "--until"],
         "logs",
-        "logs have no times: use --lines COUNT, or `agent events`, which has --since",
+        "logs have no times: use --since TIME or --lines COUNT, or `agent events`",
     ),
     (
         &["--force", "-f", "--yes", "-y", "--now"],

@@ -180,10 +180,11 @@ fn a_secret_that_a_fleet_names_is_not_deleted() {
 #[test]
 fn the_values_of_one_fleet_have_a_common_limit() {
     let (mut state, _) = with_nodes(1);
-    let half = FLEET_SECRETS_BYTES_MAX / 2;
+    // The encryption adds 16 bytes to each value, which do not count.
+    let half = FLEET_SECRETS_BYTES_MAX / 2 + 16;
     set(&mut state, &fleet(0), "a", 1, half).unwrap();
     set(&mut state, &fleet(0), "b", 1, half).unwrap();
-    assert_eq!(set(&mut state, &fleet(0), "c", 1, 1).unwrap_err().reason(), "LIMIT_REACHED");
+    assert_eq!(set(&mut state, &fleet(0), "c", 1, 17).unwrap_err().reason(), "LIMIT_REACHED");
     set(&mut state, &fleet(1), "c", 1, 1).unwrap();
     set(&mut state, &fleet(0), "b", 2, half).expect("the old value makes room for the new one");
 }
