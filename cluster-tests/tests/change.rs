@@ -1,6 +1,6 @@
 //! Tests changes of agents that run, from the command line to the processes.
 
-use cluster_tests::{Cluster, SHORT_TRIAL, until};
+use cluster_tests::{Cluster, SHORT_TRIAL, Said, until};
 
 /// Returns a manifest of four agents that run `command`.
 fn manifest(command: &str) -> String {
@@ -39,7 +39,7 @@ fn a_manifest_changes_agents_one_after_the_other() {
     let changed = pids(&cluster).iter().zip(&before).filter(|(now, before)| now != before).count();
     assert!(changed <= 1, "{changed} agents were restarted");
     let planned = run(&["plan"], &manifest("/bin/false"));
-    assert!(planned.code == 1 && planned.out.contains("resume change"), "{planned:?}");
+    assert!(planned.code == 1 && planned.out.contains("stays stopped"), "{planned:?}");
     let undone = cluster.cli(&["change", "undo", "f"]);
     assert_eq!(undone.code, 0, "{undone:?}");
     let status = cluster.ok(&["change", "status", "f"]);
@@ -86,4 +86,91 @@ fn an_agent_changes_only_in_what_is_typed() {
     assert!(fixed.code == 5 && fixed.err.contains("FIELD_FIXED"), "{fixed:?}");
     let fleet = ["fleet", "update", "f", "--label", "team=a"];
     assert!(cluster.ok(&fleet).contains("go on as they are"));
+}
+
+/// Returns the number of starts of each agent of fleet `f`.
+fn starts(cluster: &Cluster) -> Vec<u64> {
+    let agents = cluster.json(&["agent", "list", "f"])["agents"].as_array().cloned().unwrap();
+    agents.iter().map(|agent| agent["starts"].as_u64().unwrap_or(0)).collect()
+}
+
+/// Runs a command whose words are separated by spaces.
+fn typed(cluster: &Cluster, line: &str) -> Said {
+    cluster.cli(&line.split(' ').collect::<Vec<_>>())
+}
+
+#[test]
+fn a_stopped_change_stays_stopped_until_somebody_means_it() {
+    let cluster = Cluster::hosts(1).timers("change_trial_ms = 300").form(1, "fast");
+    let file = |value: u8| {
+        manifest("/bin/sleep, infinity")
+            .replace("count", &format!("environment: {{V: {value}}}, count"))
+    };
+    assert_eq!(cluster.cli_with(&["apply", "-"], &file(1)).code, 0);
+    assert_eq!(cluster.cli_with(&["apply", "-", "--no-wait", "--trial", "1h"], &file(2)).code, 0);
+    until(30, "the first agent", || (starts(&cluster) == [2, 1, 1, 1]).then_some(()));
+    assert!(typed(&cluster, "change stop f").out.contains("change resume f 1"));
+    assert!(cluster.ok(&["events", "--fleet", "f"]).contains("an operator stopped it"));
+
+    let dry = typed(&cluster, "agent update f/web-2 --label note=x --dry-run");
+    assert_eq!(dry.out.trim(), "f/web-2: labels: no restart");
+    let label = typed(&cluster, "agent update f/web-2 --label note=x");
+    assert!(
+        label.code == 0 && label.err.contains("change 1 of fleet f stays stopped"),
+        "{label:?}"
+    );
+    assert_eq!(typed(&cluster, "fleet update f --label team=a").code, 0);
+    let same = typed(&cluster, "agent update f/web-3 --env V=2");
+    assert!(same.code == 1 && same.err.contains("change resume f 1"), "{same:?}");
+    let again = cluster.cli_with(&["apply", "-"], &file(2));
+    assert!(again.code == 1 && again.err.contains("change 1 of fleet f has stopped"), "{again:?}");
+    assert_eq!(starts(&cluster), [2, 1, 1, 1]);
+
+    let sheet = cluster.ok(&["agent", "get", "f/web-3"]);
+    assert!(sheet.contains("environment.V (change 1 has stopped)"), "{sheet}");
+    let export = typed(&cluster, "export f");
+    assert!(export.err.contains("not in force: environment.V for f/web-2, f/web-3"), "{export:?}");
+    let in_force = cluster.json(&["export", "f", "--in-force"]);
+    assert_eq!(in_force["fleets"]["f"]["agents"]["web-3"]["environment"]["V"], "1");
+
+    let restart = typed(&cluster, "fleet restart f --at-once 3");
+    assert!(restart.code == 0 && restart.out.contains("rolling restart: restarts"), "{restart:?}");
+    assert_eq!(starts(&cluster), [3, 2, 2, 2]);
+    assert_eq!(cluster.ok(&["agent", "exec", "f/web-3", "--", "printenv", "V"]), "1\n");
+    let dry = typed(&cluster, "change undo f --dry-run").out;
+    assert!(dry.contains("would take back change 1 of fleet f: environment.V"), "{dry}");
+    assert_eq!(typed(&cluster, "change undo f").code, 0);
+    assert_eq!(starts(&cluster), [4, 2, 2, 2]);
+    let history = cluster.ok(&["change", "history", "f"]);
+    assert!(history.contains("undone") && history.contains("undo of change 1"), "{history}");
+}
+
+#[test]
+fn a_new_key_passes_a_failed_edit() {
+    let cluster = Cluster::hosts(1).timers("change_trial_ms = 1000").form(1, "fast");
+    let set = |value: &str| cluster.cli_with(&["secret", "set", "f/k"], value);
+    let held =
+        |agent: &str| cluster.ok(&["agent", "exec", agent, "--", "sh", "-c", "cat $FLEET_SECRETS"]);
+    assert_eq!(set("old\n").code, 0);
+    cluster.ok(&["fleet", "create", "f", "--secret", "k"]);
+    ["f/a", "f/b"].into_iter().for_each(|agent| cluster.create_sleeper(agent));
+    let failed = typed(&cluster, "agent update f/a -- false");
+    assert!(failed.code == 1 && failed.err.contains("exit code 1"), "{failed:?}");
+    let new = set("new\n");
+    assert_eq!(new.code, 0, "{new:?}");
+    let undone = typed(&cluster, "change undo f");
+    assert!(undone.err.contains("taking back change 1 of fleet f: command of f/a"), "{undone:?}");
+    assert!(held("f/a").contains("new") && held("f/b").contains("new"));
+    let listed = cluster.json(&["secret", "list", "f"])["secrets"][0].clone();
+    assert_eq!(listed["agentsByVersion"], serde_json::json!({"2": 2}));
+
+    let before = pids(&cluster);
+    let same = set("new\n");
+    assert!(same.code == 0 && same.out.contains("is unchanged"), "{same:?}");
+    assert_eq!(pids(&cluster), before);
+
+    assert_eq!(typed(&cluster, "fleet update f --remove-secret k").code, 0);
+    cluster.ok(&["secret", "delete", "f/k"]);
+    let refused = typed(&cluster, "change undo f");
+    assert!(refused.code == 5 && refused.err.contains("secret set f/k"), "{refused:?}");
 }

@@ -306,7 +306,7 @@ fn a_manifest_larger_than_a_call_is_applied() {
     let variables: String = (0..60).map(|n| format!("V{n}: {large}, ")).collect();
     let agent = |n| {
         format!(
-            "      a{n}: {{runtime: exec, command: [/bin/true], environment: {{{variables}}}}}\n"
+            "      a{n}: {{runtime: exec, command: [sleep, 1d], environment: {{{variables}}}}}\n"
         )
     };
     let agents: String = (0..40).map(agent).collect();

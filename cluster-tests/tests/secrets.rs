@@ -164,7 +164,7 @@ fn a_secret_is_only_where_its_agents_are() {
 
     let refused = cluster.cli(&["fleet", "update", "f", "--remove-secret", "openai"]);
     assert!(
-        refused.code != 0 && refused.err.contains("agent f/b uses this secret in KEY"),
+        refused.code != 0 && refused.err.contains("agent f/b uses the secret openai in KEY"),
         "{refused:?}"
     );
     cluster.ok(&["agent", "delete", "f/a"]);
@@ -184,7 +184,7 @@ fn a_worker_refuses_a_value_and_plan_names_a_missing_secret() {
     let path = cluster.context();
     let refused = cluster.beside(async move {
         let (name, value) = ("fleets/f/secrets/openai".into(), VALUES[0].into());
-        let request = SetSecretRequest { name, value, request_id: String::new() };
+        let request = SetSecretRequest { name, value, ..Default::default() };
         SecretServiceClient::new(connect(&path, 2)).set_secret(request).await.unwrap_err()
     });
     assert_eq!(reason(&refused).as_deref(), Some("VOTER_NEEDED"), "{refused}");

@@ -10,6 +10,7 @@ use anyhow::{Context as _, Result};
 use fleet_client::{Client, Context};
 use fleet_proto::v1::{ListNodesRequest, node_service_client::NodeServiceClient};
 use rand::RngCore;
+use tonic::{Response, Status, transport::Channel};
 
 use crate::{args::Global, exit::TimedOut};
 
@@ -141,11 +142,30 @@ where
     }
 }
 
+/// Beginnings of the names of the methods that only read.
+const READING: [&str; 6] = ["get_", "list_", "explain_", "plan_", "watch_", "tail_"];
+
+/// Makes a call. The error of a call that changes something says if its outcome is unknown.
+pub async fn call_method<T, F>(
+    client: &Client,
+    method: &str,
+    call: impl FnMut(Channel) -> F,
+) -> Result<T, Status>
+where
+    F: Future<Output = Result<Response<T>, Status>>,
+{
+    if READING.iter().any(|prefix| method.starts_with(prefix)) {
+        client.call(call).await
+    } else {
+        client.change(call).await
+    }
+}
+
 /// Calls a method of a service. Each attempt takes a copy of `request`, because the client repeats
 /// the call at the next node when a node does not answer.
 macro_rules! call {
     ($client:expr, $service:ident::$method:ident, $request:ident) => {
-        $client.call(|channel| {
+        $crate::client::call_method(&$client, stringify!($method), |channel| {
             let request = $request.clone();
             async move { $service::new(channel).$method(request).await }
         })

@@ -115,7 +115,7 @@ async fn run(args: Args) -> anyhow::Result<ExitCode> {
             | Command::Delete(_)
             | Command::Export(_)
     );
-    let result = carry_out(args).await;
+    let result = Box::pin(carry_out(args)).await;
     if talks && result.is_ok() {
         client::learn_members(&global).await;
     }

@@ -48,6 +48,25 @@ fn broke_off(status: &Status) -> bool {
     status.source().is_some() && !causes.any(|it| it.to_string().contains("received fatal alert"))
 }
 
+/// Returns whether a failed attempt has certainly changed nothing.
+fn had_no_effect(status: &Status) -> bool {
+    let mut causes = successors(status.source(), |cause| (*cause).source());
+    let is_refused =
+        matches!(reason(status).as_deref(), Some("NO_LEADER" | "NOT_LEADER" | "OVERLOADED"));
+    is_refused || causes.any(|cause| cause.is::<tonic::ConnectError>())
+}
+
+/// Returns an error with the same code and reason, whose message says that the outcome is unknown.
+fn with_unknown_outcome(status: &Status) -> Status {
+    let message = format!(
+        "{}. It is unknown whether the cluster has carried out the call, and it may still do so: \
+         look at the result before you repeat the call",
+        status.message()
+    );
+    let details = status.details().to_vec().into();
+    Status::with_details_and_metadata(status.code(), message, details, status.metadata().clone())
+}
+
 /// Returns the status for a call that no endpoint answered.
 ///
 /// `silent` holds the address of each endpoint and the reason why it did not answer.
@@ -130,7 +149,35 @@ impl Client {
     /// # Errors
     /// Returns the error that an endpoint answered. When no endpoint answered in time, the error
     /// names the addresses that were tried.
-    pub async fn call<T, F>(&self, mut call: impl FnMut(Channel) -> F) -> Result<T, Status>
+    pub async fn call<T, F>(&self, call: impl FnMut(Channel) -> F) -> Result<T, Status>
+    where
+        F: Future<Output = Result<tonic::Response<T>, Status>>,
+    {
+        let mut may_have_arrived = false;
+        self.attempts(call, &mut may_have_arrived).await
+    }
+
+    /// Makes a call that changes something, in the same way as [`Client::call`].
+    ///
+    /// # Errors
+    /// As [`Client::call`]. The message also says if the cluster may have carried out the call.
+    pub async fn change<T, F>(&self, call: impl FnMut(Channel) -> F) -> Result<T, Status>
+    where
+        F: Future<Output = Result<tonic::Response<T>, Status>>,
+    {
+        let mut may_have_arrived = false;
+        let result = self.attempts(call, &mut may_have_arrived).await;
+        result
+            .map_err(|status| if may_have_arrived { with_unknown_outcome(&status) } else { status })
+    }
+
+    /// Repeats a call until an endpoint answers. Sets `may_have_arrived` if the last answer leaves
+    /// open whether an attempt has taken effect.
+    async fn attempts<T, F>(
+        &self,
+        mut call: impl FnMut(Channel) -> F,
+        may_have_arrived: &mut bool,
+    ) -> Result<T, Status>
     where
         F: Future<Output = Result<tonic::Response<T>, Status>>,
     {
@@ -148,16 +195,23 @@ impl Client {
                     }
                     Ok(Err(status)) => status,
                     Err(_) => {
+                        *may_have_arrived = true;
                         silent.push((address.as_str(), "no answer".to_owned()));
                         continue;
                     }
                 };
                 let is_unknown = reason(&status).is_some_and(|why| why == "OUTCOME_UNKNOWN");
+                *may_have_arrived |= !had_no_effect(&status);
                 if broke_off(&status) {
                     silent.push((address.as_str(), cause(&status)));
                 } else if status.code() == Code::Unavailable || is_unknown {
                     answered = Some(status);
                 } else {
+                    // A node that knows the request's id would have answered with its outcome.
+                    *may_have_arrived = matches!(
+                        status.code(),
+                        Code::DeadlineExceeded | Code::Cancelled | Code::Unknown
+                    );
                     return Err(status);
                 }
             }
@@ -172,6 +226,18 @@ impl Client {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_unknown_outcome_keeps_code_and_reason() {
+        let refusal =
+            |reason| fleet_proto::error::status(Code::Unavailable, reason, "no leader", &[]);
+        assert!(
+            had_no_effect(&refusal("NO_LEADER")) && !had_no_effect(&refusal("OUTCOME_UNKNOWN"))
+        );
+        let said = with_unknown_outcome(&refusal("NO_LEADER"));
+        assert_eq!((said.code(), reason(&said).as_deref()), (Code::Unavailable, Some("NO_LEADER")));
+        assert!(said.message().starts_with("no leader. It is unknown whether"), "{said}");
+    }
 
     #[test]
     fn the_error_names_silent_endpoints_and_each_reason_once() {

@@ -60,10 +60,9 @@ pub use commands::{
     ReportDoubleRun, ReportHomesLost, ReportParked, ReportRestarted, ReportVersions, Request,
     RestartAgent, Restarted, RevokeToken, RollAgents, RolledAgent, RunningVersion, SetAgentDesired,
     SetMovePolicy, SetNodeAddress, SetPlacementPolicy, SetRole, SetSchedulable, SetSecret,
-    SteerChange, apply, apply_by, are_ports_taken_anew, are_versions_new, check_change,
-    check_create, check_create_all, check_drafts, check_register, check_wants, is_parked_anew,
-    is_restarted_anew, is_without_version, keep_version, latest_change, older_versions,
-    waits_for_change,
+    SteerChange, apply, apply_by, are_ports_taken_anew, are_versions_new, check_create,
+    check_create_all, check_drafts, check_register, check_wants, is_parked_anew, is_restarted_anew,
+    is_without_version, keep_version, latest_change, older_versions,
 };
 pub use model::{
     Agent, AgentSpec, Cause, Change, ChangeState, Cluster, Cost, Desired, Drain, Event, EventKind,
@@ -82,6 +81,7 @@ pub use rules::{
 pub use state::{
     State,
     audit::{Violation, audit},
+    fleet_draft::{Definition, FleetDraft},
     headroom::{Headroom, headroom},
     placing::{is_failover_allowed, why_pending},
     recovery::{Circumstances, LEAP, NewVoter, recovered},

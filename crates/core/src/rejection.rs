@@ -223,6 +223,27 @@ pub enum Rejection {
     },
     /// The fleet has no such change, or a later one.
     ChangeUnknown(FleetName),
+    /// Nothing is left of a change that an undo could take back.
+    NothingToUndo {
+        /// Fleet of the change.
+        fleet: FleetName,
+        /// Number of the change.
+        number: u64,
+    },
+    /// An undo would give agents a secret that has no value.
+    UndoLacksSecret {
+        /// Fleet of the secret.
+        fleet: FleetName,
+        /// Name of the secret.
+        name: SecretName,
+    },
+    /// Agents still have a secret that their fleet no longer names.
+    SecretStillHeld {
+        /// Fleet of the secret.
+        fleet: FleetName,
+        /// Name of the secret.
+        name: SecretName,
+    },
     /// A port block size is not a power of two within the limit.
     BlockSize(u16),
     /// No program could run under the limit.
@@ -287,6 +308,9 @@ impl Rejection {
             | R::AgentDeleting(_)
             | R::FieldFixed { .. }
             | R::ChangeUnknown(_)
+            | R::NothingToUndo { .. }
+            | R::UndoLacksSecret { .. }
+            | R::SecretStillHeld { .. }
             | R::NotStopping(_) => Kind::FailedPrecondition,
             R::DefinitionChanged(_) | R::FleetChanged(_) => Kind::Aborted,
             R::LimitReached { .. } | R::NoRoomAfterLoss { .. } | R::NoPlaceAfterLoss { .. } => {
@@ -344,7 +368,9 @@ impl Rejection {
             R::FleetUnknown(_) => "FLEET_NOT_FOUND",
             R::FleetNotEmpty(_) => "FLEET_NOT_EMPTY",
             R::SecretUnknown { .. } => "SECRET_NOT_FOUND",
-            R::SecretInUse { .. } => "SECRET_IN_USE",
+            R::SecretInUse { .. } | R::SecretStillHeld { .. } => "SECRET_IN_USE",
+            R::NothingToUndo { .. } => "NOTHING_TO_UNDO",
+            R::UndoLacksSecret { .. } => "SECRET_MISSING",
             R::SecretChanged { .. } => "SECRET_CHANGED",
             R::NoAgents => "NO_AGENTS",
             R::AgentExists(_) => "AGENT_EXISTS",
@@ -369,6 +395,8 @@ impl Rejection {
             R::TokenExists(token) => token.to_string(),
             R::SecretUnknown { fleet, name }
             | R::SecretInUse { fleet, name }
+            | R::SecretStillHeld { fleet, name }
+            | R::UndoLacksSecret { fleet, name }
             | R::SecretChanged { fleet, name } => format!("{fleet}/{name}"),
             R::NodeNameTaken(name) => name.to_string(),
             R::NodeAddressTaken { address, .. } => address.clone(),
@@ -403,7 +431,7 @@ impl Rejection {
             | R::DefinitionChanged(a)
             | R::FieldFixed { agent: a, .. }
             | R::NotStopping(a) => a.to_string(),
-            R::ChangeUnknown(fleet) => fleet.to_string(),
+            R::ChangeUnknown(fleet) | R::NothingToUndo { fleet, .. } => fleet.to_string(),
             R::RequestIdReused(id) => id.to_string(),
             R::StaleGeneration { agent, .. } | R::NoPlaceAfterLoss { agent, .. } => {
                 agent.to_string()
@@ -620,8 +648,23 @@ impl fmt::Display for Rejection {
             ),
             R::ChangeUnknown(fleet) => write!(
                 f,
-                "fleet {fleet} has no such change any more: `fleet-cluster change status {fleet}` \
-                 shows the latest one"
+                "fleet {fleet} has no such change: `fleet-cluster change history {fleet}` lists its \
+                 changes"
+            ),
+            R::NothingToUndo { fleet, number } => write!(
+                f,
+                "nothing is left of change {number} of fleet {fleet} that an undo could take back: \
+                 `fleet-cluster change history {fleet}` lists the later changes"
+            ),
+            R::UndoLacksSecret { fleet, name } => write!(
+                f,
+                "the undo would give agents the secret {name}, which has no value any more: store one \
+                 first, with `fleet-cluster secret set {fleet}/{name}`"
+            ),
+            R::SecretStillHeld { fleet, name } => write!(
+                f,
+                "agents of fleet {fleet} still have the secret {name}, because the change that removes \
+                 it is not done: see `fleet-cluster change status {fleet}`"
             ),
             R::Limits(limit) => write!(f, "{limit}"),
             R::BlockSize(size) => write!(

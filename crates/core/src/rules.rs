@@ -62,6 +62,9 @@ pub const RULES_OF_BUNDLES: u32 = 9;
 pub const RULES_OF_AGENT_SECRETS: u32 = 9;
 /// First version that stores a target for backups.
 pub const RULES_OF_BACKUP_TARGETS: u32 = 9;
+/// First version in which each edit is a numbered change of its own, so that a fleet can have
+/// several unfinished changes. It can also read times of trial and rolling restarts.
+pub const RULES_OF_SEPARATE_CHANGES: u32 = 9;
 
 /// Returns the version that content needs: `rules` if the content `is_used`, and otherwise the
 /// version of the first release.

@@ -1,12 +1,13 @@
 //! Copies the fields that a field mask names from one API message to another.
 
 use prost::Message;
-use prost_reflect::{DynamicMessage, ReflectMessage, Value};
+use prost_reflect::{DynamicMessage, MapKey, ReflectMessage, Value};
 
 use crate::json::descriptor;
 
 /// Returns `old` with the fields in `paths` taken from `new`. `name` is the full protobuf name of
-/// the messages' type. Without paths, all fields come from `new`.
+/// the messages' type. Without paths, or with the path `*`, all fields come from `new`. A path
+/// that goes on after a map names one key of the map.
 ///
 /// # Errors
 /// Returns the path and its mistake in words, if a path names no field.
@@ -22,7 +23,7 @@ pub fn merge<M: Message + Default>(
             .expect("an encoded message decodes by its own descriptor")
     };
     let (mut merged, new) = (dynamic(old), dynamic(new));
-    if paths.is_empty() {
+    if paths.is_empty() || paths == ["*"] {
         merged = new;
     } else {
         for path in paths {
@@ -50,6 +51,16 @@ fn copy(into: &mut DynamicMessage, from: &DynamicMessage, path: &[&str]) -> Resu
         return Ok(());
     }
     let (old, new) = (into.get_field(&field).into_owned(), from.get_field(&field).into_owned());
+    if let (Value::Map(old), Value::Map(new)) = (&old, &new) {
+        let key = MapKey::String(rest.join(".").trim_matches('`').to_owned());
+        let mut map = old.clone();
+        match new.get(&key) {
+            Some(value) => map.insert(key, value.clone()),
+            None => map.remove(&key),
+        };
+        let set = into.try_set_field(&field, Value::Map(map));
+        return set.map_err(|_| format!("the keys of {name:?} are no texts"));
+    }
     let (Value::Message(mut old), Value::Message(new)) = (old, new) else {
         return Err(format!("{name:?} has no fields of its own"));
     };
@@ -82,5 +93,21 @@ mod tests {
         let (path, why) = merge(&["spec.prio"]).unwrap_err();
         assert!(path == "spec.prio" && why.contains("priority"), "{why}");
         assert!(merge(&["spec.priority.x"]).is_err());
+        assert_eq!(merge(&["*"]), Ok(agent(4, 5, 0)));
+    }
+
+    #[test]
+    fn a_path_can_name_one_key_of_a_map() {
+        let spec = |pairs: &[(&str, &str)]| AgentSpec {
+            environment: pairs
+                .iter()
+                .map(|(key, value)| ((*key).into(), (*value).into()))
+                .collect(),
+            ..AgentSpec::default()
+        };
+        let old = spec(&[("A", "1"), ("B", "1"), ("C", "1")]);
+        let paths = ["environment.A".to_owned(), "environment.B".to_owned()];
+        let merged = super::merge("fleet.v1.AgentSpec", &old, &spec(&[("A", "2")]), &paths);
+        assert_eq!(merged, Ok(spec(&[("A", "2"), ("C", "1")])));
     }
 }

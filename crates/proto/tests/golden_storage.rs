@@ -7,6 +7,8 @@
 
 #[path = "golden_storage/backups.rs"]
 mod backups;
+#[path = "golden_storage/changes.rs"]
+mod changes;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -250,6 +252,7 @@ fn records() -> Vec<core::Record> {
         inherits: None,
         asked: Some(Arc::new(spec())),
         before: Some(Arc::new(spec())),
+        edits: None,
         stated: Revision(6),
         rolled: Revision(5),
         base: Revision(4),
@@ -326,6 +329,7 @@ fn records() -> Vec<core::Record> {
             ports: 32,
             priority: 4,
             config_revision: Revision(6),
+            rollouts: None,
             old_configs: [(Revision(0), "{}".into())].into(),
             old_secrets: [(Revision(0), vec!["hook".parse().unwrap()])].into(),
             change: Some(Box::new(core::Change {
@@ -479,6 +483,8 @@ fn operations() -> Vec<Op> {
             version: 3,
             salt: vec![5; 32],
             sealed: vec![6; 20],
+            is_stored: false,
+            trial_ms: 0,
         }),
         Op::DeleteSecret(core::DeleteSecret {
             fleet: "shop".parse().unwrap(),
@@ -534,10 +540,14 @@ fn operations() -> Vec<Op> {
             at_once: 5,
             known: Some(Revision(7)),
             agents_only: true,
+            trial_ms: 0,
+            restart: false,
         }),
         Op::RollAgents(core::RollAgents {
             agents: vec![core::RolledAgent {
                 agent: agent(),
+                change: 0,
+                skips_trial: false,
                 stated: Revision(6),
                 cost: core::Cost::Move,
                 to: Some(node),
@@ -546,6 +556,8 @@ fn operations() -> Vec<Op> {
         Op::SteerChange(core::SteerChange {
             fleet: "shop".parse().unwrap(),
             since: Revision(6),
+            number: 0,
+            has_failed: false,
             step: core::ChangeStep::Stop {
                 why: "exit code 1".into(),
                 put_back: Some(agent()),
@@ -655,12 +667,13 @@ fn decoded(bytes: &[u8]) -> Result<Vec<core::Command>, Malformed> {
 #[test]
 fn stored_bytes_stay_what_they_are() {
     let mut lines = Vec::new();
-    for record in records() {
+    for record in records().into_iter().chain(changes::records()) {
         let bytes = encode_record(&record);
         assert_eq!(decode_record(&bytes).unwrap(), record);
         lines.push(format!("record {}", hex(&bytes)));
     }
     let all = operations().into_iter().chain(operations_of_rules_9()).enumerate();
+    let all = all.chain(changes::operations().into_iter().enumerate());
     for (number, operation) in all.chain(operations_with_bundles().into_iter().enumerate()) {
         let request =
             (number % 2 == 0).then(|| core::Request { id: "key".parse().unwrap(), fingerprint: 1 });
@@ -886,6 +899,7 @@ fn a_command_needs_newer_rules_exactly_if_a_release_cannot_read_it() {
             .chain(operations_with_one_new_field())
             .chain(operations_of_rules_9())
             .chain(operations_with_bundles())
+            .chain(changes::operations())
         {
             let read = Value::Message(stored_command(&pool, operation.clone()));
             let is_refused = operation.min_rules() > *rules;

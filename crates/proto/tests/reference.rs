@@ -210,6 +210,9 @@ fn the_page_of_limits_has_the_numbers_of_the_code() {
         row("agents that one call creates, plans or changes", &[AGENTS_PER_PLAN_MAX]),
         row("agents in `BatchCreateAgents` or `BatchDeleteAgents`", &[AGENTS_PER_CALL_MAX]),
         row("fleets that one call creates or plans", &[AGENTS_PER_CALL_MAX]),
+        row("finished changes that a fleet remembers", &[FINISHED_CHANGES_MAX]),
+        row("changes of a fleet that run or have stopped", &[UNFINISHED_CHANGES_MAX]),
+        row("time of trial of a change", &[TRIAL_SECONDS_MAX as usize]),
         row("size of a call", &[MESSAGE_BYTES_MAX]),
         row("length of a request id", &[REQUEST_ID_BYTES_MAX]),
         row(

@@ -26,6 +26,16 @@ pub struct Timers {
     /// Time for which a changed agent must be ready before its definition counts as good.
     #[serde(deserialize_with = "amount::milliseconds")]
     pub change_trial_ms: u64,
+    /// Time for which a new value of a secret waits for further values, so that one restart brings
+    /// all of them.
+    #[serde(deserialize_with = "amount::milliseconds")]
+    pub change_gather_ms: u64,
+    /// Time without progress, beyond the time of trial, after which `status` names a change.
+    #[serde(deserialize_with = "amount::milliseconds")]
+    pub change_stall_ms: u64,
+    /// Time without progress, beyond the time of trial, after which a change stops.
+    #[serde(deserialize_with = "amount::milliseconds")]
+    pub change_give_up_ms: u64,
     /// Time for which agents of lost nodes still wait after failover was last paused. Nodes that
     /// were lost together come back one after the other.
     #[serde(deserialize_with = "amount::milliseconds")]
@@ -50,6 +60,9 @@ impl Default for Timers {
     fn default() -> Self {
         Self {
             change_trial_ms: 10_000,
+            change_gather_ms: 700,
+            change_stall_ms: 120_000,
+            change_give_up_ms: 900_000,
             node_return_ms: 60_000,
             balance_calm_leases: 10,
             voter_steady_leases: 5,
@@ -68,6 +81,9 @@ impl Timers {
     pub fn check(&self) -> Result<(), ConfigError> {
         let Self {
             change_trial_ms,
+            change_gather_ms,
+            change_stall_ms,
+            change_give_up_ms,
             node_return_ms,
             balance_calm_leases,
             voter_steady_leases,
@@ -77,6 +93,9 @@ impl Timers {
         } = *self;
         let timers = [
             ("change_trial_ms", change_trial_ms, MILLISECONDS),
+            ("change_gather_ms", change_gather_ms, MILLISECONDS),
+            ("change_stall_ms", change_stall_ms, MILLISECONDS),
+            ("change_give_up_ms", change_give_up_ms, MILLISECONDS),
             ("node_return_ms", node_return_ms, MILLISECONDS),
             ("balance_calm_leases", balance_calm_leases, LEASES),
             ("voter_steady_leases", voter_steady_leases, LEASES),

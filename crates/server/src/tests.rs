@@ -72,6 +72,7 @@ pub(crate) fn agent(number: usize) -> Agent {
         inherits: None,
         asked: None,
         before: None,
+        edits: None,
         stated: Revision(0),
         rolled: Revision(0),
         base: Revision(0),

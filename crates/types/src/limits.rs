@@ -130,6 +130,12 @@ pub const AGENT_UIDS: core::ops::RangeInclusive<u32> = 1_879_048_192..=2_147_352
 /// Uids of agents in clusters that were created by versions older than [`AGENT_UIDS`]. People and
 /// containers may have some of them.
 pub const EARLIER_AGENT_UIDS: core::ops::RangeInclusive<u32> = 2_000_000..=1_879_048_191;
+/// Most finished changes that a fleet remembers.
+pub const FINISHED_CHANGES_MAX: usize = 20;
+/// Most changes of a fleet that run or have stopped. New values of secrets have twice this limit.
+pub const UNFINISHED_CHANGES_MAX: usize = 2_000;
+/// Longest time of trial of a change, in seconds.
+pub const TRIAL_SECONDS_MAX: u32 = 24 * 3_600;
 /// Maximum length of a text that is read as an address, in bytes. This is enough for a DNS name and
 /// a port, with blanks and `https://` around them.
 pub const ADDRESS_BYTES_MAX: usize = 300;

@@ -157,7 +157,7 @@ pub enum Command {
     /// Manage agents, the programs that the cluster runs
     #[command(subcommand, alias = "agents")]
     Agent(Agent),
-    /// Follow, stop, resume or undo the change of a fleet
+    /// Follow, list, stop, resume or undo the changes of a fleet
     ///
     /// `apply`, `fleet update` and `agent update` change definitions. One agent gets its new
     /// definition first, and then a tenth of the fleet at a time. When an agent does not become

@@ -6,8 +6,8 @@ use anyhow::Result;
 use clap::{Parser, Subcommand};
 use fleet_client::Client;
 use fleet_proto::v1::{
-    self, CreateFleetRequest, UpdateFleetRequest, change_service_client::ChangeServiceClient,
-    fleet_service_client::FleetServiceClient,
+    self, CreateFleetRequest, RestartFleetRequest, UpdateFleetRequest,
+    change_service_client::ChangeServiceClient, fleet_service_client::FleetServiceClient,
 };
 use prost_types::FieldMask;
 
@@ -17,7 +17,7 @@ use crate::{
     commands::{
         change::{
             Mask, effect,
-            follow::{Follow, until_done},
+            follow::{Follow, Followed, Trial, awaited, until_done},
         },
         manifest::delete,
         placement::{Wants, home_rule},
@@ -101,6 +101,28 @@ pub struct UpdateFleet {
     /// Change nothing; only show what the change would cost the agents
     #[arg(long)]
     dry_run: bool,
+    /// The time of trial.
+    #[command(flatten)]
+    trial: Trial,
+    /// Waiting for the result.
+    #[command(flatten)]
+    follow: Follow,
+}
+
+/// Arguments of `fleet restart`.
+#[derive(Parser)]
+pub struct RestartFleet {
+    /// Name of the fleet
+    name: String,
+    /// Largest number of agents that may be down at the same time [default: a tenth of the fleet]
+    #[arg(long, value_name = "COUNT")]
+    at_once: Option<u32>,
+    /// Restart nothing; only show which agents would be restarted
+    #[arg(long)]
+    dry_run: bool,
+    /// The time of trial.
+    #[command(flatten)]
+    trial: Trial,
     /// Waiting for the result.
     #[command(flatten)]
     follow: Follow,
@@ -129,6 +151,13 @@ pub enum Fleet {
     /// Example: `fleet-cluster fleet update shop --config-file models.json --at-once 5`
     #[command(alias = "set")]
     Update(Box<UpdateFleet>),
+    /// Restart the running agents of a fleet, one first and then a tenth at a time
+    ///
+    /// The restart is a change: it stops at an agent that does not become ready, and the `change`
+    /// commands steer it. Each agent keeps the definition that it has. Stopped agents stay stopped.
+    ///
+    /// Example: `fleet-cluster fleet restart shop --at-once 2`
+    Restart(RestartFleet),
     /// List the fleets
     #[command(alias = "ls")]
     List,
@@ -172,6 +201,13 @@ fn table(fleets: &[v1::Fleet]) -> String {
 
 /// Returns a line for each known fact about a fleet.
 fn sheet(fleet: &v1::Fleet) -> String {
+    let in_force = fleet.in_force.as_ref().map(|_| {
+        let name = last(&fleet.name);
+        format!(
+            "not all of these settings; `change status {name}` says which change is unfinished, and \
+             `export {name} --in-force` shows the others"
+        )
+    });
     let number = |value: i64| if value == 0 { String::new() } else { value.to_string() };
     let lines = [
         ("fleet", last(&fleet.name).to_owned()),
@@ -191,6 +227,7 @@ fn sheet(fleet: &v1::Fleet) -> String {
         ("environment", fleet.environment.keys().cloned().collect::<Vec<_>>().join(" ")),
         ("files", output::files(fleet.files.as_ref())),
         ("config", masked::yaml(&fleet.config_json)),
+        ("in force", in_force.unwrap_or_default()),
     ];
     output::sheet(&lines)
 }
@@ -215,7 +252,11 @@ pub(super) async fn update(global: &Global, client: &Client, args: UpdateFleet) 
     args.definition.write(&mut fleet, &mut mask)?;
     if let Some(version) = &args.version {
         name_missing(client, &name, &fleet.secrets).await?;
-        let options = Options { at_once: args.at_once.unwrap_or_default(), dry_run: args.dry_run };
+        let options = Options {
+            at_once: args.at_once.unwrap_or_default(),
+            trial_seconds: args.trial.seconds(),
+            dry_run: args.dry_run,
+        };
         return upgrade(global, client, fleet, version, options, args.follow).await;
     }
     mask.require_some()?;
@@ -227,19 +268,48 @@ pub(super) async fn update(global: &Global, client: &Client, args: UpdateFleet) 
         request_id: request_id(),
         validate_only: args.dry_run,
         at_once: args.at_once.unwrap_or_default(),
+        trial_seconds: args.trial.seconds(),
     };
     let answer = call!(client, ChangeServiceClient::update_fleet, request).await?;
     let effects = effect::lines(&answer.effects).join("\n");
+    let mut changes = awaited(&answer.unfinished, &mask.paths("fleet."), is_same);
     let text = match (is_same, effects.as_str()) {
+        (true, _) if !changes.is_empty() => {
+            "nothing would change: these settings are asked for already, and not in force yet"
+                .into()
+        }
         (true, _) => format!("nothing would change: fleet {name} has these settings already"),
         (_, "") => format!("the agents of fleet {name} go on as they are"),
         (_, effects) => effects.to_owned(),
     };
     print(global.output, "UpdateFleetResponse", &answer, |_| text)?;
+    if args.dry_run {
+        return Ok(());
+    }
+    if !answer.effects.is_empty() {
+        changes.push(Followed::new(&name, answer.change_number));
+    }
+    until_done(client, &changes, args.follow).await
+}
+
+/// Restarts the agents of a fleet one after the other.
+async fn restart(global: &Global, client: &Client, args: RestartFleet) -> Result<()> {
+    let request = RestartFleetRequest {
+        fleet: format!("fleets/{}", args.name),
+        request_id: request_id(),
+        validate_only: args.dry_run,
+        at_once: args.at_once.unwrap_or_default(),
+        trial_seconds: args.trial.seconds(),
+    };
+    let answer = call!(client, ChangeServiceClient::restart_fleet, request).await?;
+    print(global.output, "RestartFleetResponse", &answer, |_| match &answer.effects[..] {
+        [] => format!("fleet {} has no agents", args.name),
+        effects => effect::lines(effects).join("\n"),
+    })?;
     if args.dry_run || answer.effects.is_empty() {
         return Ok(());
     }
-    until_done(client, &[name], args.follow).await
+    until_done(client, &[Followed::new(&args.name, answer.change_number)], args.follow).await
 }
 
 /// Carries out a `fleet` command.
@@ -253,6 +323,7 @@ pub async fn run(global: &Global, command: Fleet) -> Result<ExitCode> {
             create(global, &client, name, fleet).await?;
         }
         Fleet::Update(args) => update(global, &client, *args).await?,
+        Fleet::Restart(args) => restart(global, &client, args).await?,
         Fleet::List => {
             let all = list_fleets(&client).await?;
             print(global.output, "ListFleetsResponse", &all, |_| table(&all.fleets))?;

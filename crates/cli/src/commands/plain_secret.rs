@@ -17,7 +17,7 @@ use crate::{
     commands::{
         change::{
             effect,
-            follow::{Follow, until_done},
+            follow::{Follow, Followed, until_done},
             forget_ignored_environment,
         },
         secret::{display, parse, voters},
@@ -188,7 +188,8 @@ pub async fn run(global: &Global, client: &Client, args: MoveSecret) -> Result<(
         }
     };
     let voters = voters(global, client).await?;
-    let set = SetSecretRequest { name: resource, value, request_id: request_id() };
+    let set =
+        SetSecretRequest { name: resource, value, request_id: request_id(), trial_seconds: 0 };
     call!(voters, SecretServiceClient::set_secret, set).await?;
     let request = UpdateFleetAndAgentsRequest {
         fleet: Some(fleet),
@@ -205,7 +206,7 @@ pub async fn run(global: &Global, client: &Client, args: MoveSecret) -> Result<(
          HOMEs: replace it at its provider, and store the new one with `fleet-cluster secret set \
          {secret}`"
     );
-    until_done(client, &[fleet_id.to_owned()], follow).await
+    until_done(client, &[Followed::new(fleet_id, answer.change_number)], follow).await
 }
 
 #[cfg(test)]

@@ -23,13 +23,13 @@ use crate::{
     args::Global,
     client::{call, client, client_to, request_id},
     commands::{
-        change::follow::{Follow, until_done},
+        change::follow::{Follow, Followed, Trial, until_done},
         plain_secret::{self, MoveSecret},
         secret_import::{self, ImportSecrets},
         secret_value,
     },
     lookup::{list_nodes, list_secrets},
-    output::{age, columns, print},
+    output::{age, columns, number_of, print},
 };
 
 /// The `secret` commands.
@@ -51,6 +51,9 @@ pub enum Secret {
         /// Keep every byte, also a byte order mark and the line break after a single line
         #[arg(long)]
         exact: bool,
+        /// The time of trial.
+        #[command(flatten)]
+        trial: Trial,
         /// Waiting for the agents.
         #[command(flatten)]
         follow: Follow,
@@ -124,9 +127,41 @@ pub async fn voters(global: &Global, client: &Client) -> Result<Client> {
     client_to(global, voters.map(|node| node.api_address).collect())
 }
 
-/// Returns what a new value means for the agents.
-fn stored(stored: &v1::Secret) -> String {
+/// Returns whether a change is bringing the value of a secret to agents.
+pub fn is_on_its_way(secret: &v1::Secret) -> bool {
+    // A leader of an earlier release says neither which values agents have nor which change runs.
+    secret.change_number > 0 || secret.agents > 0 && secret.agents_by_version.is_empty()
+}
+
+/// Returns which values the agents have, like `2` or `2 (1 agent), 1 (3 agents)`.
+fn in_force(secret: &v1::Secret) -> String {
+    let value = |version: &u64| if *version == 0 { "none".into() } else { version.to_string() };
+    let with_count = |(version, agents): (&u64, &u32)| {
+        format!("{} ({})", value(version), number_of(*agents as usize, "agent"))
+    };
+    let mut text = match secret.agents_by_version.first_key_value() {
+        None => "-".into(),
+        Some((version, _)) if secret.agents_by_version.len() == 1 => value(version),
+        Some(_) => {
+            secret.agents_by_version.iter().rev().map(with_count).collect::<Vec<_>>().join(", ")
+        }
+    };
+    if secret.change_number > 0 {
+        let state = if secret.change_stopped { "has stopped" } else { "runs" };
+        text += &format!("; change {} {state}", secret.change_number);
+    }
+    text
+}
+
+/// Returns what a value means for the agents.
+fn stored(stored: &v1::Secret, is_unchanged: bool) -> String {
     let (name, version) = (display(&stored.name), stored.version);
+    if is_unchanged {
+        return format!("{name} is unchanged: this is its value number {version}");
+    }
+    if stored.agents > 0 && !is_on_its_way(stored) {
+        return format!("{name} has value number {version} again, which its agents have already");
+    }
     if stored.agents == 0 {
         return format!(
             "{name} is stored. Agents get it once they or their fleet name it: `--secret`, or \
@@ -146,9 +181,10 @@ fn table(secrets: &[v1::Secret]) -> String {
             secret.version.to_string(),
             age(secret.set_time.as_ref()),
             secret.agents.to_string(),
+            in_force(secret),
         ]
     });
-    columns(&["SECRET", "VERSION", "AGE", "AGENTS"], rows)
+    columns(&["SECRET", "VERSION", "AGE", "AGENTS", "IN FORCE"], rows)
 }
 
 /// Names the secrets that a fleet is to have and that have no value yet, with the command that
@@ -182,17 +218,20 @@ pub async fn name_missing(client: &Client, fleet: &str, names: &[String]) -> Res
 pub async fn run(global: &Global, command: Secret) -> Result<ExitCode> {
     let client = client(global)?;
     match command {
-        Secret::Set { secret, exact, follow } => {
+        Secret::Set { secret, exact, trial, follow } => {
             let name = parse(&secret)?;
             let (value, request_id) = (secret_value::read(&secret, exact)?, request_id());
             let voters = voters(global, &client).await?;
-            let request = SetSecretRequest { name, value, request_id };
+            let request =
+                SetSecretRequest { name, value, request_id, trial_seconds: trial.seconds() };
             let answer = call!(voters, SecretServiceClient::set_secret, request).await?;
             let shown = answer.secret.clone().unwrap_or_default();
-            print(global.output, "SetSecretResponse", &answer, |_| stored(&shown))?;
-            if shown.agents > 0 {
-                let fleet = secret.split('/').next().unwrap_or_default().to_owned();
-                until_done(&client, &[fleet], follow).await?;
+            print(global.output, "SetSecretResponse", &answer, |_| {
+                stored(&shown, answer.unchanged)
+            })?;
+            if is_on_its_way(&shown) {
+                let fleet = secret.split('/').next().unwrap_or_default();
+                until_done(&client, &[Followed::new(fleet, shown.change_number)], follow).await?;
             }
         }
         Secret::Import(args) => secret_import::run(global, &client, args).await?,

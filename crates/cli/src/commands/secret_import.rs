@@ -12,8 +12,8 @@ use fleet_text::{Text, dotenv};
 use fleet_types::limits::{FLEET_SECRETS_BYTES_MAX, SECRET_BYTES_MAX, TEXT_BYTES_MAX};
 
 use super::{
-    change::follow::{Follow, until_done},
-    secret::{display, parse, voters},
+    change::follow::{Follow, Followed, until_done},
+    secret::{display, is_on_its_way, parse, voters},
     secret_value::described,
 };
 use crate::{
@@ -82,7 +82,7 @@ pub async fn run(global: &Global, client: &Client, args: ImportSecrets) -> Resul
     for (name, (variable, value)) in secrets {
         let row = vec![display(&name), variable.clone(), described(&value)];
         uses.push(format!("{variable}: {}", last(&name)));
-        let request = SetSecretRequest { name, value, request_id: request_id() };
+        let request = SetSecretRequest { name, value, request_id: request_id(), trial_seconds: 0 };
         let answer = call!(voters, SecretServiceClient::set_secret, request).await;
         let answer = answer.inspect_err(|_| {
             eprintln!(
@@ -105,8 +105,10 @@ pub async fn run(global: &Global, client: &Client, args: ImportSecrets) -> Resul
             uses.join(", ")
         );
     }
-    if stored.secrets.iter().any(|secret| secret.agents > 0) {
-        until_done(client, &[args.fleet], args.follow).await?;
-    }
-    Ok(())
+    let on_their_way = stored.secrets.iter().filter(|secret| is_on_its_way(secret));
+    let mut numbers: Vec<u64> = on_their_way.map(|secret| secret.change_number).collect();
+    numbers.dedup();
+    let changes: Vec<Followed> =
+        numbers.into_iter().map(|it| Followed::new(&args.fleet, it)).collect();
+    until_done(client, &changes, args.follow).await
 }

@@ -13,7 +13,7 @@ use crate::{
     client::{call, request_id},
     commands::change::{
         effect,
-        follow::{Follow, until_done},
+        follow::{Follow, Followed, awaited, until_done},
         forget_ignored_environment,
     },
     exit::Refused,
@@ -25,6 +25,8 @@ use crate::{
 pub struct Options {
     /// Largest number of agents that may be down at the same time; 0 for the default.
     pub at_once: u32,
+    /// Time of trial in seconds; 0 for the default.
+    pub trial_seconds: u32,
     /// Says whether the command only shows the effects.
     pub dry_run: bool,
 }
@@ -76,19 +78,27 @@ pub async fn upgrade(
         request_id: request_id(),
         validate_only: options.dry_run,
         at_once: options.at_once,
+        trial_seconds: options.trial_seconds,
+        fleet_mask: None,
     };
     let answer = call!(client, ChangeServiceClient::update_fleet_and_agents, request).await?;
     let lines = effect::lines(&answer.effects).into_iter();
     let lines = lines.chain(effect::replaced_homes(&answer.effects));
+    let stated = ["spec.version".to_owned()];
+    let mut changes = awaited(&answer.unfinished, &stated, answer.effects.is_empty());
     let text = match lines.collect::<Vec<_>>().join("\n") {
+        _ if !changes.is_empty() => format!("version {version} is asked for already"),
         lines if lines.is_empty() => format!("all agents of fleet {name} have version {version}"),
         lines => lines,
     };
     print(global.output, "UpdateFleetAndAgentsResponse", &answer, |_| text)?;
-    if options.dry_run || answer.effects.is_empty() {
+    if options.dry_run {
         return Ok(());
     }
-    until_done(client, &[name], follow).await
+    if !answer.effects.is_empty() {
+        changes.push(Followed::new(&name, answer.change_number));
+    }
+    until_done(client, &changes, follow).await
 }
 
 #[cfg(test)]

@@ -81,6 +81,7 @@ impl Known {
         let waiting = self.agents.values().filter(|it| it.change_pending).count();
         self.change = Some(Change {
             fleet: fleet.into(),
+            number: 1,
             state: change::State::Running.into(),
             waiting: u32::try_from(waiting).unwrap(),
             ..Change::default()
@@ -158,7 +159,7 @@ impl ChangeService for Cluster {
         let (name, fleet) = (agent.name.clone(), agent.name.rsplit_once("/agents").unwrap().0);
         let effect = known.update(fleet, vec![agent.clone()], request.validate_only).pop();
         let agent = known.agents.get(&name).cloned();
-        Ok(Response::new(UpdateAgentResponse { agent, effect }))
+        Ok(Response::new(UpdateAgentResponse { agent, effect, ..Default::default() }))
     }
 
     async fn update_fleet(
@@ -181,7 +182,7 @@ impl ChangeService for Cluster {
             known.agents.values_mut().for_each(|agent| agent.change_pending = true);
             known.begin(&fleet.name);
         }
-        Ok(Response::new(UpdateFleetResponse { fleet: Some(fleet), effects }))
+        Ok(Response::new(UpdateFleetResponse { fleet: Some(fleet), effects, ..Default::default() }))
     }
 
     async fn update_fleet_and_agents(
@@ -203,14 +204,24 @@ impl ChangeService for Cluster {
         if !request.validate_only {
             known.fleets.insert(fleet.name.clone(), fleet);
         }
-        Ok(Response::new(UpdateFleetAndAgentsResponse { effects, fleet_fields }))
+        let stopped = known.change.iter().filter(|it| it.state() == change::State::Stopped);
+        let unfinished = stopped.cloned().collect();
+        Ok(Response::new(UpdateFleetAndAgentsResponse {
+            effects,
+            fleet_fields,
+            unfinished,
+            change_number: 1,
+        }))
     }
 
     async fn get_change(
         &self,
         _: Request<GetChangeRequest>,
     ) -> Result<Response<GetChangeResponse>, Status> {
-        Ok(Response::new(GetChangeResponse { change: self.known().advance() }))
+        Ok(Response::new(GetChangeResponse {
+            change: self.known().advance(),
+            unfinished: Vec::new(),
+        }))
     }
 
     async fn resume_change(
@@ -226,6 +237,8 @@ impl ChangeService for Cluster {
     }
 
     unused! {
+        restart_fleet RestartFleetRequest RestartFleetResponse
+        list_changes ListChangesRequest ListChangesResponse
         stop_change StopChangeRequest StopChangeResponse
         undo_change UndoChangeRequest UndoChangeResponse
     }

@@ -8,8 +8,8 @@ use fleet_types::{Epoch, FleetName, NodeId, Revision, Timestamp};
 
 use crate::{
     commands::{
-        self, Admission, AgentDraft, ChangeFleet, Command, Context, CreateAgents, CreateAll,
-        InstalledRuntimes, RegisterNode,
+        self, Admission, AgentDraft, Command, Context, CreateAgents, CreateAll, InstalledRuntimes,
+        RegisterNode,
     },
     model::{Agent, Node, Role, Wants},
     rejection::Rejection,
@@ -108,14 +108,6 @@ pub fn is_parked_anew(state: &State, agent: &Agent, node: NodeId, since: Revisio
 /// Returns the [`Rejection`] that the creation of a fleet with these wishes would end in.
 pub fn check_wants(wants: &Wants) -> Result<(), Rejection> {
     commands::create_agents::check_wants(wants)
-}
-
-/// Checks whether a fleet and its agents could be changed now.
-///
-/// # Errors
-/// Returns the [`Rejection`] that the change would end in.
-pub fn check_change(state: &State, op: &ChangeFleet) -> Result<(), Rejection> {
-    commands::change_fleet::check(state, op)
 }
 
 /// Checks whether agents could be created now.

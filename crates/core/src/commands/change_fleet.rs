@@ -2,24 +2,25 @@
 //!
 //! The command only states the new definitions. The leader gives them to the agents one after the
 //! other, with [`RollAgents`](crate::RollAgents). Until then each agent keeps its specification and
-//! the configuration of its fleet with which it runs.
+//! the configuration of its fleet with which it runs. `edit.rs` decides how the command
+//! affects unfinished changes.
 
-use alloc::{boxed::Box, string::String, sync::Arc, vec::Vec};
+use alloc::{string::String, vec::Vec};
 
 use fleet_types::{
-    AgentId, AgentName, FleetName, Labels, Revision, SecretName, Timestamp,
+    AgentId, AgentName, FleetName, Labels, Revision, SecretName,
     limits::{AGENTS_PER_PLAN_MAX, CONFIG_BYTES_MAX},
 };
 
 use crate::{
-    commands::{Apply, Context, Outcome, create_agents, create_fleet},
+    commands::{Apply, Context, Outcome, create_agents, create_fleet, edit::Edit, single_change},
     model::{
-        Agent, AgentSpec, Change, ChangeState, FieldCost, Fleet, FleetDefinition, Lifecycle,
-        Shared, Wants,
+        Agent, AgentSpec, ChangeState, FieldCost, Fleet, FleetSpec, Lifecycle, Settings, Shared,
+        Wants,
     },
     rejection::Rejection,
-    rules::{RULES_OF_CHANGES, RULES_OF_JOINED_CHANGES, RULES_OF_SECRET_CHANGES, needed_if},
-    state::State,
+    rules::{RULES_OF_CHANGES, RULES_OF_JOINED_CHANGES, RULES_OF_SEPARATE_CHANGES, needed_if},
+    state::{Moment, State, fleet_draft::FleetDraft},
 };
 
 /// A new definition of an agent.
@@ -60,42 +61,28 @@ pub struct ChangeFleet {
     pub known: Option<Revision>,
     /// True if the fleet itself keeps its definition, whatever the fields above say.
     pub agents_only: bool,
+    /// Time for which a changed agent must stay ready, in milliseconds; 0 for the leader's timer.
+    pub trial_ms: u32,
+    /// True if all running agents are to be restarted.
+    pub restart: bool,
 }
 
 /// Returns the revision at which the latest change of a fleet began; 0 if there was none.
 pub fn latest_change(fleet: &Fleet) -> Revision {
-    fleet.change.as_ref().map_or(Revision(0), |change| change.since)
+    let numbered = fleet.rollouts.as_ref().and_then(|it| it.list.last()).map(|it| it.since);
+    numbered.or(fleet.change.as_ref().map(|change| change.since)).unwrap_or(Revision(0))
 }
 
-/// Returns the specification that the owner of an agent wants.
-pub(crate) fn wanted(agent: &Agent) -> &Arc<AgentSpec> {
-    agent.asked.as_ref().unwrap_or(&agent.spec)
-}
-
-/// Adds a version to a new specification that states none.
+/// Gives a new specification that states no version the one that is asked for already.
 ///
-/// While a change runs, the specification gets the version that the agent will have after the
-/// change. Otherwise, the specification gets the version that the agent runs, because the other
-/// version may be the reason why the change has stopped.
+/// If the single change of earlier rules has stopped, the specification gets the version that the
+/// agent runs, because those rules let the stopped change go on.
 pub fn keep_version(state: &State, agent: &Agent, spec: &mut AgentSpec) {
     if spec.wants.version.is_none() {
         let change = state.fleets().get(&agent.id.fleet).and_then(|fleet| fleet.change.as_ref());
-        let is_running = change.is_some_and(|change| change.state == ChangeState::Running);
-        let present = if is_running { wanted(agent) } else { &agent.spec };
+        let has_stopped = change.is_some_and(|change| change.state != ChangeState::Running);
+        let present = if has_stopped { &agent.spec } else { agent.wanted() };
         spec.wants.version.clone_from(&present.wants.version);
-    }
-}
-
-/// Returns the definition of a fleet.
-pub(crate) fn definition(fleet: &Fleet) -> FleetDefinition {
-    FleetDefinition {
-        config_revision: fleet.config_revision,
-        labels: fleet.labels.clone(),
-        wants: fleet.wants.clone(),
-        ports: fleet.ports,
-        priority: fleet.priority,
-        secrets: fleet.secrets.clone(),
-        shared: fleet.shared.clone(),
     }
 }
 
@@ -135,95 +122,81 @@ pub(crate) fn check(state: &State, op: &ChangeFleet) -> Result<(), Rejection> {
     Ok(())
 }
 
-/// Gives the settings of a fleet a new revision, which its agents get one after the other.
-pub(crate) fn renew_settings(rules: u32, fleet: &mut Fleet, revision: Revision, config: &str) {
-    let old = core::mem::replace(&mut fleet.config, config.into());
-    fleet.old_configs.insert(fleet.config_revision, old);
-    if rules >= RULES_OF_SECRET_CHANGES {
-        fleet.old_secrets.insert(fleet.config_revision, fleet.secrets.clone());
-    }
-    fleet.config_revision = revision;
+/// A fleet as a command would leave it.
+pub struct Rehearsed<'a> {
+    /// The fleet and its agents after the command.
+    pub draft: FleetDraft<'a>,
+    /// Number of the new change; none if the command changes nothing.
+    pub number: Option<u64>,
 }
 
-/// Begins a change of a fleet whose definition was `before`.
-///
-/// A change that has not reached all agents becomes a part of the new one. Otherwise nobody would
-/// put back an agent that is failing with the earlier definition.
-pub(crate) fn begin(
-    rules: u32,
-    state: &mut State,
-    fleet: &mut Fleet,
-    revision: Revision,
-    at: Timestamp,
-    at_once: u16,
-    before: FleetDefinition,
-) {
-    let unfinished = fleet
-        .change
-        .take()
-        .filter(|change| rules >= RULES_OF_JOINED_CHANGES && change.state != ChangeState::Done);
-    let before = unfinished.map_or(before, |unfinished| {
-        let is_reached =
-            |agent: &&Agent| agent.rolled >= unfinished.since && agent.before.is_some();
-        let reached: Vec<Agent> =
-            state.fleet_agents(&fleet.name).filter(is_reached).cloned().collect();
-        for agent in reached {
-            state.put_agent(Agent { rolled: revision, ..agent });
+impl ChangeFleet {
+    /// Returns the result of this command without changing the state.
+    ///
+    /// # Errors
+    /// Returns the [`Rejection`] that the command would end in.
+    pub fn rehearse<'a>(&self, state: &'a State) -> Result<Rehearsed<'a>, Rejection> {
+        self.draft(state, Moment::REHEARSAL)
+    }
+
+    fn draft<'a>(&self, state: &'a State, now: Moment) -> Result<Rehearsed<'a>, Rejection> {
+        check(state, self)?;
+        let mut draft = state.draft(state.require_fleet(&self.fleet)?);
+        let mut fleet = draft.asked();
+        if !self.agents_only {
+            let config = self.config.clone();
+            fleet = FleetSpec {
+                settings: Settings { config, secrets: self.secrets.clone(), ..fleet.settings },
+                shared: self.shared.clone(),
+                labels: self.labels.clone(),
+                wants: self.wants.clone(),
+                ports: self.ports,
+                priority: self.priority,
+            };
         }
-        unfinished.before
-    });
-    fleet.change = Some(Box::new(Change {
-        since: revision,
-        begun: at,
-        at_once,
-        state: ChangeState::Running,
-        why: String::new(),
-        before,
-    }));
-    fleet.revision = revision;
+        if self.restart {
+            fleet.settings.restart = draft.next_number();
+        }
+        let with_version = |ChangedAgent { name, spec, .. }: &ChangedAgent| {
+            let agent = state.agent(&AgentId { fleet: self.fleet.clone(), agent: name.clone() })?;
+            let mut spec = spec.clone();
+            keep_version(state, agent, &mut spec);
+            Some((name.clone(), spec))
+        };
+        let edit = Edit {
+            fleet: (self.restart || !self.agents_only).then_some(fleet),
+            agents: self.agents.iter().filter_map(with_version).collect(),
+            at_once: self.at_once,
+            trial_ms: self.trial_ms,
+            undoes: 0,
+        };
+        let number = draft.edit(&edit, now)?;
+        Ok(Rehearsed { draft, number })
+    }
 }
 
 impl Apply for ChangeFleet {
     fn min_rules(&self) -> u32 {
         let is_joined = self.known.is_some() || self.agents_only;
-        let of_fleet = [needed_if(is_joined, RULES_OF_JOINED_CHANGES), self.wants.min_rules()];
+        let of_fleet = [
+            needed_if(is_joined, RULES_OF_JOINED_CHANGES),
+            needed_if(self.trial_ms > 0 || self.restart, RULES_OF_SEPARATE_CHANGES),
+            self.wants.min_rules(),
+        ];
         let of_agents = self.agents.iter().map(|agent| agent.spec.min_rules());
         of_agents.chain(of_fleet).chain([self.shared.min_rules()]).fold(RULES_OF_CHANGES, u32::max)
     }
 
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
-        let Context { rules, revision, at } = context;
-        check(state, self)?;
-        let Some(mut fleet) = state.fleets().get(&self.fleet).cloned() else {
-            return Err(Rejection::FleetUnknown(self.fleet.clone()));
-        };
-        let before = definition(&fleet);
-        if !self.agents_only {
-            let has_new_secrets = rules >= RULES_OF_SECRET_CHANGES && fleet.secrets != self.secrets;
-            if fleet.config != self.config || has_new_secrets {
-                renew_settings(rules, &mut fleet, revision, &self.config);
-            }
-            fleet.labels = self.labels.clone();
-            fleet.wants = self.wants.clone();
-            (fleet.ports, fleet.priority) = (self.ports, self.priority);
-            fleet.secrets = self.secrets.clone();
-            fleet.shared = self.shared.clone();
+        if single_change::applies(state, &self.fleet, context) {
+            check(state, self)?;
+            return single_change::change_fleet(self, state, context);
         }
-        for ChangedAgent { name, spec, .. } in &self.agents {
-            let id = AgentId { fleet: self.fleet.clone(), agent: name.clone() };
-            let Some(mut agent) = state.agent(&id).cloned() else { continue };
-            let mut spec = AgentSpec { shared: fleet.shared.clone(), ..spec.clone() };
-            keep_version(state, &agent, &mut spec);
-            if **wanted(&agent) == spec {
-                continue;
-            }
-            agent.asked = (*agent.spec != spec).then(|| Arc::new(spec));
-            agent.stated = revision;
-            state.put_agent(agent);
+        let Rehearsed { draft, number } = self.draft(state, context.now())?;
+        if number.is_some() {
+            let drafted = draft.finish();
+            state.store(drafted, context.now());
         }
-        state.share_with_agents(&fleet, revision);
-        begin(rules, state, &mut fleet, revision, at, self.at_once, before);
-        state.put_fleet(fleet);
-        Ok(Outcome::Done(revision))
+        Ok(Outcome::Done(context.revision))
     }
 }

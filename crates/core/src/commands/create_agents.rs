@@ -10,8 +10,11 @@ use fleet_types::{
 };
 
 use crate::{
-    commands::{Admission, Apply, Context, Outcome, admission},
-    model::{Agent, AgentSpec, Desired, Evidence, HomeMode, Lifecycle, Wants},
+    commands::{Admission, Apply, Context, Outcome, admission, single_change},
+    model::{
+        Agent, AgentSpec, ChangeState, Desired, Evidence, HomeMode, Lifecycle, Rollout, Shared,
+        Wants,
+    },
     rejection::Rejection,
     rules::{RULES_OF_DESCENT, RULES_OF_FIRST_RELEASE},
     state::State,
@@ -56,6 +59,22 @@ impl Apply for CreateAgents {
     }
 }
 
+/// Returns the key of the settings, and the files and variables, with which new agents begin. They
+/// get nothing of a stopped change, because that change may be wrong.
+fn first_settings(state: &mut State, name: &FleetName, context: Context) -> (Revision, Shared) {
+    let Some(fleet) = state.fleets().get(name) else { return (Revision(0), Shared::default()) };
+    let has_stopped = |change: &Rollout| change.state == ChangeState::Stopped;
+    if single_change::applies(state, name, context) || !state.has_change(fleet, has_stopped) {
+        return (fleet.config_revision, fleet.shared.clone());
+    }
+    let mut draft = state.draft(fleet);
+    let first = state.fleet_without(fleet, has_stopped);
+    let key = draft.key_of(first.settings);
+    let drafted = draft.finish_keeping(key);
+    state.store(drafted, context.now());
+    (key, first.shared)
+}
+
 /// Creates checked agents of a fleet.
 pub(crate) fn make(
     state: &mut State,
@@ -66,13 +85,16 @@ pub(crate) fn make(
     let Context { rules, at, revision } = context;
     let mut cluster = state.cluster().ok_or(Rejection::NoCluster)?.clone();
     let shared = state.fleets().get(fleet).map(|fleet| fleet.shared.clone()).unwrap_or_default();
+    let (base, first_shared) = first_settings(state, fleet, context);
     for draft in drafts {
         let id = AgentId { fleet: fleet.clone(), agent: draft.name.clone() };
         let home = state.take_home(&id);
         let home_follows = draft.spec.wants.home.mode() != HomeMode::Local;
+        let with_shared =
+            |shared: &Shared| Arc::new(AgentSpec { shared: shared.clone(), ..draft.spec.clone() });
         let agent = Agent {
             id,
-            spec: Arc::new(AgentSpec { shared: shared.clone(), ..draft.spec.clone() }),
+            spec: with_shared(&first_shared),
             desired: draft.desired,
             lifecycle: Lifecycle::Live,
             restarts: 0,
@@ -87,12 +109,13 @@ pub(crate) fn make(
             inherits: home
                 .map(|home| home.last)
                 .filter(|_| rules >= RULES_OF_DESCENT && home_follows),
-            asked: None,
+            asked: (shared != first_shared).then(|| with_shared(&shared)),
             before: None,
+            edits: None,
             stated: Revision(0),
             rolled: Revision(0),
             upgraded: Timestamp(0),
-            base: state.fleets().get(fleet).map_or(Revision(0), |fleet| fleet.config_revision),
+            base,
             base_before: Revision(0),
             created: at,
             revision,

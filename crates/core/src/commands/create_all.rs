@@ -36,13 +36,13 @@ impl Apply for CreateAll {
     }
 
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
-        let Context { revision, at, .. } = context;
+        let Context { revision, .. } = context;
         check(state, self)?;
         if state.cluster().is_none() {
             return Err(Rejection::NoCluster);
         }
         for fleet in &self.fleets {
-            create_fleet::make(state, revision, at, fleet);
+            create_fleet::make(state, context, fleet);
         }
         for (fleet, drafts) in &self.agents {
             create_agents::make(state, context, fleet, drafts)?;

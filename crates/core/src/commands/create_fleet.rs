@@ -3,7 +3,7 @@
 use alloc::{collections::BTreeMap, string::String, vec::Vec};
 
 use fleet_types::{
-    FleetName, Labels, Revision, SecretName, Timestamp,
+    FleetName, Labels, Revision, SecretName,
     limits::{CONFIG_BYTES_MAX, FLEET_SECRETS_MAX, FLEETS_MAX},
 };
 
@@ -11,7 +11,7 @@ use crate::{
     commands::{Apply, Context, Outcome},
     model::{Fleet, Shared, Wants},
     rejection::Rejection,
-    rules::{RULES_OF_SECRETS, needed_if},
+    rules::{RULES_OF_SECRETS, RULES_OF_SEPARATE_CHANGES, needed_if},
     state::State,
 };
 
@@ -43,10 +43,9 @@ impl Apply for CreateFleet {
     }
 
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
-        let Context { revision, at, .. } = context;
         check(state, self)?;
-        make(state, revision, at, self);
-        Ok(Outcome::Done(revision))
+        make(state, context, self);
+        Ok(Outcome::Done(context.revision))
     }
 }
 
@@ -76,8 +75,9 @@ pub(crate) fn check_secrets(names: &[SecretName]) -> Result<(), Rejection> {
 }
 
 /// Creates a checked fleet.
-pub(crate) fn make(state: &mut State, revision: Revision, at: Timestamp, op: &CreateFleet) {
-    state.put_fleet(Fleet {
+pub(crate) fn make(state: &mut State, context: Context, op: &CreateFleet) {
+    let Context { rules, revision, at } = context;
+    let mut fleet = Fleet {
         name: op.fleet.clone(),
         config: op.config.clone(),
         labels: op.labels.clone(),
@@ -88,9 +88,19 @@ pub(crate) fn make(state: &mut State, revision: Revision, at: Timestamp, op: &Cr
         old_configs: BTreeMap::new(),
         old_secrets: BTreeMap::new(),
         change: None,
+        rollouts: None,
         secrets: op.secrets.clone(),
         shared: op.shared.clone(),
         created: at,
         revision,
-    });
+    };
+    if rules >= RULES_OF_SEPARATE_CHANGES {
+        let mut rollouts = state.rollouts(&fleet).into_owned();
+        let values =
+            state.fleet_secrets(&op.fleet).map(|it| (it.name.clone(), it.latest_version()));
+        let settings = rollouts.settings.entry(fleet.config_revision).or_default();
+        settings.secret_values = values.filter(|(_, version)| *version > 0).collect();
+        fleet.rollouts = Some(rollouts.into());
+    }
+    state.put_fleet(fleet);
 }

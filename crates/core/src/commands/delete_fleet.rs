@@ -1,9 +1,12 @@
 //! Deletes a fleet that has no agents.
 
-use fleet_types::FleetName;
+use alloc::vec::Vec;
+
+use fleet_types::{FleetName, Revision};
 
 use crate::{
     commands::{Apply, Context, Outcome},
+    model::{Secret, SecretValue},
     rejection::Rejection,
     rules::RULES_OF_FIRST_RELEASE,
     state::State,
@@ -14,6 +17,21 @@ use crate::{
 pub struct DeleteFleet {
     /// The fleet.
     pub fleet: FleetName,
+}
+
+/// Notes in the secrets which of their values the fleet asked for, so that a value that was taken
+/// back does not return with the next fleet of this name.
+fn keep_asked_values(state: &mut State, name: &FleetName, revision: Revision) {
+    let Some(fleet) = state.fleets().get(name).filter(|it| it.rollouts.is_some()) else { return };
+    let asked = state.settings(fleet, fleet.config_revision);
+    let noted = |secret: &Secret| {
+        let version = *asked.secret_values.get(&secret.name)?;
+        let value = secret.with_version(version).filter(|_| version != secret.latest_version())?;
+        let earlier = [SecretValue { revision, ..value.value() }].into();
+        Some(Secret { earlier, ..secret.clone() })
+    };
+    let secrets: Vec<Secret> = state.fleet_secrets(name).filter_map(noted).collect();
+    secrets.into_iter().for_each(|secret| state.put_secret(secret));
 }
 
 impl Apply for DeleteFleet {
@@ -28,6 +46,7 @@ impl Apply for DeleteFleet {
         if state.fleet_agents(&self.fleet).next().is_some() {
             return Err(Rejection::FleetNotEmpty(self.fleet.clone()));
         }
+        keep_asked_values(state, &self.fleet, context.revision);
         state.remove_fleet(&self.fleet);
         state.remove_bundles(&self.fleet);
         Ok(Outcome::Done(context.revision))

@@ -3,7 +3,7 @@
 use fleet_types::{FleetName, SecretName};
 
 use crate::{
-    commands::{Apply, Context, Outcome},
+    commands::{Apply, Context, Outcome, single_change},
     rejection::Rejection,
     rules::RULES_OF_SECRETS,
     state::State,
@@ -30,6 +30,16 @@ impl Apply for DeleteSecret {
         }
         if state.fleets().get(&fleet).is_some_and(|of| state.is_secret_named(of, &name)) {
             return Err(Rejection::SecretInUse { fleet, name });
+        }
+        let of = state.fleets().get(&fleet);
+        if let Some(of) = of.filter(|_| !single_change::applies(state, &fleet, context)) {
+            let mut draft = state.draft(of);
+            if draft.is_secret_used(&name) {
+                return Err(Rejection::SecretStillHeld { fleet, name });
+            }
+            draft.set_unused_secret(&name, None);
+            let drafted = draft.finish();
+            state.store(drafted, context.now());
         }
         state.remove_secret(&fleet, &name);
         Ok(Outcome::Done(context.revision))

@@ -24,6 +24,7 @@ pub(crate) mod delete_agent;
 pub(crate) mod delete_agents;
 pub(crate) mod delete_fleet;
 pub(crate) mod delete_secret;
+pub(crate) mod edit;
 pub(crate) mod evict_agents;
 pub(crate) mod fence_node;
 pub(crate) mod hold_node;
@@ -51,6 +52,7 @@ pub(crate) mod set_role;
 pub(crate) mod set_schedulable;
 pub(crate) mod set_secret;
 pub(crate) mod shut_down_node;
+pub(crate) mod single_change;
 pub(crate) mod steer_change;
 pub(crate) mod store_bundles;
 
@@ -58,12 +60,12 @@ pub use accept_home::AcceptHome;
 pub use admission::Admission;
 pub use admit_node::AdmitNode;
 pub use apply::{
-    Outcome, apply, apply_by, are_ports_taken_anew, are_versions_new, check_change, check_create,
+    Outcome, apply, apply_by, are_ports_taken_anew, are_versions_new, check_create,
     check_create_all, check_drafts, check_register, check_wants, is_parked_anew, is_restarted_anew,
     is_without_version,
 };
 pub use backups::{NoteBackupRun, RequestBackup, SetBackupTarget};
-pub use change_fleet::{ChangeFleet, ChangedAgent, keep_version, latest_change};
+pub use change_fleet::{ChangeFleet, ChangedAgent, Rehearsed, keep_version, latest_change};
 pub(crate) use command::{Apply, Context};
 pub use command::{Command, Request};
 pub use confirm_stopped::ConfirmStopped;
@@ -93,7 +95,7 @@ pub use report_restarted::{ReportRestarted, Restarted};
 pub use report_versions::{InstalledRuntimes, ReportVersions, RunningVersion, older_versions};
 pub use restart_agent::RestartAgent;
 pub use revoke_token::RevokeToken;
-pub use roll_agents::{RollAgents, RolledAgent, waits_for_change};
+pub use roll_agents::{RollAgents, RolledAgent};
 pub use set_agent_desired::SetAgentDesired;
 pub use set_move_policy::SetMovePolicy;
 pub use set_node_address::SetNodeAddress;

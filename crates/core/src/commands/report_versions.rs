@@ -109,6 +109,9 @@ impl Apply for ReportVersions {
             // Definitions that wait or that an undo brings back must not take the version away.
             agent.asked = agent.asked.map(|asked| pinned(&asked, version));
             agent.before = agent.before.map(|before| pinned(&before, version));
+            if let Some(edits) = &mut agent.edits {
+                edits.undo = edits.undo.as_ref().map(|undo| pinned(undo, version));
+            }
             state.put_agent(agent);
             state.respecify(id, spec, context.now());
         }

@@ -8,19 +8,16 @@
 use alloc::{collections::BTreeSet, vec::Vec};
 
 use fleet_types::{
-    FleetName, Revision, SecretName,
+    FleetName, SecretName,
     limits::{FLEET_SECRETS_BYTES_MAX, SECRETS_MAX},
 };
 
 use crate::{
-    commands::{
-        Apply, Context, Outcome,
-        change_fleet::{begin, definition, renew_settings},
-    },
-    model::{ChangeState, Fleet, Secret, SecretValue},
+    commands::{Apply, Context, Outcome, edit::Edit, single_change},
+    model::Secret,
     rejection::Rejection,
-    rules::{RULES_OF_AGENT_SECRETS, RULES_OF_SECRET_CHANGES, RULES_OF_SECRETS},
-    state::State,
+    rules::{RULES_OF_AGENT_SECRETS, RULES_OF_SECRETS, RULES_OF_SEPARATE_CHANGES, needed_if},
+    state::{State, fleet_draft::FleetDraft},
 };
 
 /// Number of bytes that the encryption adds to a value.
@@ -39,32 +36,21 @@ pub struct SetSecret {
     pub salt: Vec<u8>,
     /// The encrypted value.
     pub sealed: Vec<u8>,
+    /// True if the secret goes back to the stored value with the number `version`. The command has
+    /// no value of its own then. Agents that still run with that value need no restart.
+    pub is_stored: bool,
+    /// Time for which an agent must stay ready, in milliseconds; 0 for the leader's timer.
+    pub trial_ms: u32,
 }
 
-/// Returns the values of a secret with which agents still run.
-fn earlier(state: &State, fleet: &Fleet, known: Option<&Secret>) -> Vec<SecretValue> {
-    let nothing =
-        SecretValue { version: 0, salt: Vec::new(), sealed: Vec::new(), revision: Revision(0) };
-    let mut values = known.map_or_else(Vec::new, |known| known.earlier.clone());
-    values.push(known.map_or(nothing, Secret::value));
-    let used = state.fleet_agents(&fleet.name).map(|agent| agent.base);
-    // An undo goes back to the settings from before an unfinished change.
-    let unfinished = fleet.change.as_ref().filter(|it| it.state != ChangeState::Done);
-    let back = unfinished.map(|it| it.before.config_revision);
-    let used = used.chain([fleet.config_revision]).chain(back);
-    let version = |settings| known.map_or(0, |known| known.version_at(settings));
-    let used: BTreeSet<u64> = used.map(version).collect();
-    values.retain(|value| used.contains(&value.version));
-    values
-}
-
-impl Apply for SetSecret {
-    fn min_rules(&self) -> u32 {
-        RULES_OF_SECRETS
-    }
-
-    fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
-        let Context { rules, revision, at } = context;
+impl SetSecret {
+    fn check(&self, state: &State, rules: u32) -> Result<(), Rejection> {
+        if self.is_stored {
+            let known = state.secret(&self.fleet, &self.name);
+            let (fleet, name) = (self.fleet.clone(), self.name.clone());
+            let stored = known.and_then(|known| known.with_version(self.version));
+            return stored.map(drop).ok_or(Rejection::SecretChanged { fleet, name });
+        }
         let (fleet, name) = (self.fleet.clone(), self.name.clone());
         let version = state.secret(&fleet, &name).map_or(0, |secret| secret.version);
         // The encryption covers the number, so the value was made for exactly this number.
@@ -82,18 +68,58 @@ impl Apply for SetSecret {
             let (what, limit) = ("bytes of secrets in a fleet", FLEET_SECRETS_BYTES_MAX);
             return Err(Rejection::LimitReached { what, limit });
         }
-        let of = state.fleets().get(&fleet).filter(|of| state.is_secret_named(of, &name)).cloned();
-        let of = of.filter(|_| rules >= RULES_OF_SECRET_CHANGES);
-        let known = state.secret(&fleet, &name);
-        let earlier = of.as_ref().map_or_else(Vec::new, |of| self::earlier(state, of, known));
-        let (version, salt, sealed) = (self.version, self.salt.clone(), self.sealed.clone());
-        state.put_secret(Secret { fleet, name, version, salt, sealed, set: at, revision, earlier });
-        if let Some(mut of) = of {
-            let (before, config) = (definition(&of), of.config.clone());
-            renew_settings(rules, &mut of, revision, &config);
-            begin(rules, state, &mut of, revision, at, 0, before);
-            state.put_fleet(of);
+        Ok(())
+    }
+
+    /// Returns the secret with its new value, and with the earlier values that `draft` still needs.
+    fn secret(&self, state: &State, draft: Option<&FleetDraft<'_>>, context: Context) -> Secret {
+        let settings = draft.iter().flat_map(|draft| draft.rollouts.settings.values());
+        let used: BTreeSet<&u64> =
+            settings.filter_map(|it| it.secret_values.get(&self.name)).collect();
+        let known = state.secret(&self.fleet, &self.name).into_iter();
+        let values = known.flat_map(|it| it.earlier.iter().cloned().chain([it.value()]));
+        Secret {
+            fleet: self.fleet.clone(),
+            name: self.name.clone(),
+            version: self.version,
+            salt: self.salt.clone(),
+            sealed: self.sealed.clone(),
+            set: context.at,
+            revision: context.revision,
+            earlier: values.filter(|value| used.contains(&value.version)).collect(),
         }
-        Ok(Outcome::Done(revision))
+    }
+}
+
+impl Apply for SetSecret {
+    fn min_rules(&self) -> u32 {
+        let is_numbered = self.is_stored || self.trial_ms > 0;
+        RULES_OF_SECRETS.max(needed_if(is_numbered, RULES_OF_SEPARATE_CHANGES))
+    }
+
+    fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
+        self.check(state, context.rules)?;
+        if single_change::applies(state, &self.fleet, context) {
+            return Ok(single_change::set_secret(self, state, context));
+        }
+        let mut draft = state.fleets().get(&self.fleet).map(|fleet| state.draft(fleet));
+        match &mut draft {
+            Some(draft) if draft.is_secret_used(&self.name) => {
+                let mut fleet = draft.asked();
+                fleet.settings.secret_values.insert(self.name.clone(), self.version);
+                let edit = Edit { fleet: Some(fleet), trial_ms: self.trial_ms, ..Edit::default() };
+                draft.edit(&edit, context.now())?;
+            }
+            Some(draft) => draft.set_unused_secret(&self.name, Some(self.version)),
+            None => {}
+        }
+        let secret = (!self.is_stored).then(|| self.secret(state, draft.as_ref(), context));
+        if let Some(drafted) = draft.map(FleetDraft::finish) {
+            state.store(drafted, context.now());
+        }
+        if let Some(secret) = secret {
+            state.put_secret(secret);
+        }
+        Ok(Outcome::Done(context.revision))
     }
 }

@@ -1,15 +1,18 @@
-//! Stops, resumes, ends or undoes the change of a fleet.
+//! Stops, resumes, ends or undoes a change of a fleet.
 
-use alloc::{boxed::Box, collections::BTreeSet, string::String, vec::Vec};
+use alloc::{format, string::String, sync::Arc};
 
-use fleet_types::{AgentId, FleetName, Revision};
+use fleet_types::{AgentId, FleetName, Revision, SecretName, Timestamp};
 
 use crate::{
-    commands::{Apply, Context, Outcome, change_fleet::definition, evict_agents},
-    model::{Agent, Cause, Change, ChangeState, EventKind, Fleet, SecretValue},
+    commands::{Apply, Context, Outcome, Rehearsed, edit::Edit, evict_agents, single_change},
+    model::{Agent, AgentSpec, Cause, ChangeState, EventKind, Fleet, Parts, Rollout},
     rejection::Rejection,
-    rules::{RULES_OF_CHANGES, RULES_OF_LIVE_CHANGES, RULES_OF_SECRET_CHANGES},
-    state::{Moment, State},
+    rules::{RULES_OF_CHANGES, RULES_OF_SEPARATE_CHANGES, needed_if},
+    state::{
+        Moment, State,
+        fleet_draft::{EARLIER_CHANGE, FleetDraft},
+    },
 };
 
 /// Step of a change.
@@ -32,90 +35,202 @@ pub enum ChangeStep {
     Undo,
 }
 
-/// Steers the change of a fleet.
+/// Steers a change of a fleet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SteerChange {
     /// The fleet.
     pub fleet: FleetName,
-    /// Revision at which the change began. If there is a later change by now, this one is refused.
+    /// Revision at which the change began. Identifies the change if `number` is 0.
     pub since: Revision,
+    /// Number of the change; 0 for the single change of earlier rules.
+    pub number: u64,
+    /// True if the leader stops the change, and not an operator.
+    pub has_failed: bool,
     /// The step.
     pub step: ChangeStep,
+}
+
+impl SteerChange {
+    /// Returns an operator's command for a change of a fleet, in a form that the rules of the fleet
+    /// know.
+    pub fn of(fleet: &Fleet, change: &Rollout, step: ChangeStep) -> Self {
+        let number = if fleet.rollouts.is_some() { change.number } else { 0 };
+        Self { fleet: fleet.name.clone(), since: change.since, number, has_failed: false, step }
+    }
+
+    /// Returns the result of an undo of the change without changing the state.
+    ///
+    /// # Errors
+    /// Returns the [`Rejection`] that the undo would end in.
+    pub fn rehearse_undo<'a>(&self, state: &'a State) -> Result<Rehearsed<'a>, Rejection> {
+        let (mut draft, change) = self.find(state)?;
+        let number = draft.undo(state, &change, Moment::REHEARSAL)?;
+        Ok(Rehearsed { draft, number: Some(number) })
+    }
+
+    fn find<'a>(&self, state: &'a State) -> Result<(FleetDraft<'a>, Rollout), Rejection> {
+        let draft = state.draft(state.require_fleet(&self.fleet)?);
+        let change = draft.rollouts.get(self.number.max(EARLIER_CHANGE));
+        let change = change.filter(|change| self.number > 0 || change.since == self.since).cloned();
+        Ok((draft, change.ok_or_else(|| Rejection::ChangeUnknown(self.fleet.clone()))?))
+    }
 }
 
 impl Apply for SteerChange {
     fn min_rules(&self) -> u32 {
         // Older rules ignore `goes_on`, so their voters need not read that field.
-        RULES_OF_CHANGES
+        let is_numbered = self.number > 0 || self.has_failed;
+        RULES_OF_CHANGES.max(needed_if(is_numbered, RULES_OF_SEPARATE_CHANGES))
     }
 
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
-        let Context { rules, revision, .. } = context;
-        let fleet = state.fleets().get(&self.fleet).cloned();
-        let mut fleet = fleet.ok_or_else(|| Rejection::FleetUnknown(self.fleet.clone()))?;
-        let Some(mut change) = fleet.change.take().filter(|change| change.since == self.since)
-        else {
-            return Err(Rejection::ChangeUnknown(self.fleet.clone()));
-        };
+        if single_change::applies(state, &self.fleet, context) {
+            return single_change::steer_change(self, state, context);
+        }
         let now = context.now();
-        if change.state == ChangeState::Done && self.step != ChangeStep::Undo {
-            // Only an undo concerns a change that every agent has.
-            return Ok(Outcome::Done(revision));
-        }
-        change.why.clear();
+        let (mut draft, change) = self.find(state)?;
+        let mut event = None;
         match &self.step {
+            ChangeStep::Undo => drop(draft.undo(state, &change, now)?),
+            _ if !change.is_unfinished() => return Ok(Outcome::Done(now.revision)),
             ChangeStep::Stop { why, put_back, goes_on } => {
-                (change.state, change.why) = (ChangeState::Stopped, why.clone());
-                if let Some(id) = put_back {
-                    // An agent that never got the new definition keeps its present one.
-                    let has_new = state.agent(id).is_some_and(|agent| agent.rolled >= change.since);
-                    if has_new || rules < RULES_OF_LIVE_CHANGES {
-                        self::put_back(rules, state, id, *goes_on, now);
-                    }
-                    let what = EventKind::ChangeStopped { why: why.clone() };
-                    state.record_event(now, None, Some(id.clone()), what);
-                }
+                let put_back = put_back.as_ref().map(|agent| (agent, *goes_on));
+                event = draft.stop(&change, why, self.has_failed, put_back, now);
             }
-            ChangeStep::Resume => change.state = ChangeState::Running,
-            ChangeStep::End => {
-                change.state = ChangeState::Done;
-                forget_configs(state, &mut fleet, &change);
-            }
-            ChangeStep::Undo => change = undo(rules, state, &mut fleet, &change, now),
+            ChangeStep::Resume => draft.resume(&change, now),
+            ChangeStep::End => draft.end(&change, now.at),
         }
-        fleet.change = Some(change);
-        fleet.revision = revision;
-        state.put_fleet(fleet);
-        Ok(Outcome::Done(revision))
+        let drafted = draft.finish();
+        state.store(drafted, now);
+        if let Some((id, what)) = event {
+            if matches!(what, EventKind::ChangeStopped { .. }) && !has_version(state, &id) {
+                // The agent moved to this node for its new version.
+                let former = state.agent(&id).and_then(|it| it.former).map(|(node, _)| node);
+                evict_agents::evict(state, &id, former, Cause::Operator, now);
+            }
+            state.record_event(now, None, Some(id), what);
+        }
+        Ok(Outcome::Done(now.revision))
     }
 }
 
-/// Gives an agent its previous definition back, and restarts it unless it `goes_on`. The new
-/// definition waits again.
-fn put_back(rules: u32, state: &mut State, id: &AgentId, goes_on: bool, now: Moment) {
-    let Some(mut agent) = state.agent(id).cloned() else { return };
-    let Some(before) = agent.before.take() else { return };
-    let is_changed = before != agent.spec;
-    let former = agent.former.map(|(node, _)| node);
-    agent.asked = is_changed.then(|| agent.spec.clone());
-    agent.base = agent.base_before;
-    agent.restarts += u64::from(!goes_on || rules < RULES_OF_LIVE_CHANGES);
-    if rules >= RULES_OF_LIVE_CHANGES {
-        agent.rolled = now.revision;
+impl FleetDraft<'_> {
+    /// Stops a change, and returns the event for that.
+    fn stop(
+        &mut self,
+        change: &Rollout,
+        why: &str,
+        has_failed: bool,
+        put_back: Option<(&AgentId, bool)>,
+        now: Moment,
+    ) -> Option<(AgentId, EventKind)> {
+        let number = change.number;
+        let was_running = change.state == ChangeState::Running;
+        if let Some(change) = self.rollouts.get_mut(number).filter(|_| was_running) {
+            (change.state, change.why) = (ChangeState::Stopped, why.into());
+            (change.has_failed, change.ended) = (has_failed, now.at);
+        }
+        if let Some((id, goes_on)) = put_back
+            && self.put_back(id, number, goes_on, now)
+        {
+            return Some((id.clone(), EventKind::ChangeStopped { why: why.into() }));
+        }
+        let waiting = || self.agents.iter().find(|agent| self.waits(agent, number));
+        let concerned = || self.agents.iter().find(|agent| self.concerns(agent, number));
+        let named = put_back.map(|(id, _)| id);
+        let agent = named.or_else(|| waiting().or_else(concerned).map(|agent| &agent.id))?;
+        was_running.then(|| (agent.clone(), EventKind::ChangeHeld { number, why: why.into() }))
     }
-    agent.revision = now.revision;
-    state.put_agent(agent);
-    if is_changed {
-        state.respecify(id, before, now);
-        if !has_version(state, id) {
-            // The agent moved to this node for its new version.
-            evict_agents::evict(state, id, former, Cause::Operator, now);
+
+    /// Takes the parts of a change from an agent again, and restarts the agent unless it `goes_on`.
+    /// Returns false if the agent had nothing to give back.
+    fn put_back(&mut self, id: &AgentId, number: u64, goes_on: bool, now: Moment) -> bool {
+        let Some(position) = self.position(id) else { return false };
+        let present = self.in_force(&self.agents[position]);
+        let previous = self.without_change(&self.agents[position], number);
+        let mut parts = present.spec.differing(&previous.spec);
+        parts.extend(present.settings.differing(&previous.settings));
+        if parts.is_empty() {
+            return false;
+        }
+        self.give(position, previous, now);
+        let agent = self.agents[position].to_mut();
+        agent.restarts += u64::from(!goes_on);
+        let edits = agent.edits.get_or_insert_default();
+        edits.on_trial.retain(|part| !parts.contains(part));
+        edits.tried = now.revision;
+        true
+    }
+
+    /// Lets a stopped change go on. Its agents begin their trials again, because an exit during the
+    /// pause may have had a cause that is repaired.
+    fn resume(&mut self, change: &Rollout, now: Moment) {
+        let stopped = self.rollouts.get_mut(change.number);
+        let Some(stopped) = stopped.filter(|it| it.state == ChangeState::Stopped) else { return };
+        (stopped.state, stopped.why) = (ChangeState::Running, String::new());
+        (stopped.has_failed, stopped.ended) = (false, Timestamp(0));
+        for position in 0..self.agents.len() {
+            if self.trials(&self.agents[position]).contains(&change.number) {
+                let agent = self.agents[position].to_mut();
+                (agent.rolled, agent.revision) = (now.revision, now.revision);
+                agent.edits.get_or_insert_default().tried = now.revision;
+            }
         }
     }
+
+    /// Ends a change, unless an agent waits for it or an operator has just stopped it.
+    fn end(&mut self, change: &Rollout, at: Timestamp) {
+        let number = change.number;
+        if !self.owns_anything(number) {
+            self.close(number, ChangeState::Done, "its agents were deleted".into(), at);
+            return;
+        }
+        let is_held = change.state == ChangeState::Stopped && !change.has_failed;
+        if !is_held && !self.agents.iter().any(|agent| self.waits(agent, number)) {
+            let why = match change.why.as_str() {
+                "" => String::new(),
+                why => format!("no agent waits any more; it had stopped: {why}"),
+            };
+            self.close(number, ChangeState::Done, why, at);
+        }
+    }
+
+    /// Begins the change that takes another change back, and returns the new change's number.
+    fn undo(&mut self, state: &State, change: &Rollout, now: Moment) -> Result<u64, Rejection> {
+        let number = change.number;
+        let asked = self.asked();
+        let is_chosen = |part: &str| self.rollouts.owners.get(part) == Some(&number);
+        let fleet = asked.with(&self.undone(), is_chosen);
+        let mut edit = Edit { at_once: change.at_once, undoes: number, ..Edit::default() };
+        let lacks_value = |name: &SecretName| state.secret(&self.fleet.name, name).is_none();
+        let mut added =
+            fleet.settings.secrets.iter().filter(|it| !asked.settings.secrets.contains(it));
+        let mut missing = added.find(|name| lacks_value(name)).cloned();
+        for agent in &self.agents {
+            let Some(undo) = undo_spec(agent) else { continue };
+            let spec = agent.wanted().with(undo, |part| self.owner(agent, part) == number);
+            if spec != **agent.wanted() {
+                let had = asked.settings.secrets_of(agent.wanted());
+                let mut gets = fleet.settings.secrets_of(&spec).into_keys();
+                missing = missing.or(gets.find(|it| !had.contains_key(it) && lacks_value(it)));
+                edit.agents.insert(agent.id.agent.clone(), spec);
+            }
+        }
+        let name = self.fleet.name.clone();
+        if let Some(missing) = missing {
+            return Err(Rejection::UndoLacksSecret { fleet: name, name: missing });
+        }
+        edit.fleet = Some(fleet);
+        self.edit(&edit, now)?.ok_or(Rejection::NothingToUndo { fleet: name, number })
+    }
+}
+
+fn undo_spec(agent: &Agent) -> Option<&Arc<AgentSpec>> {
+    agent.edits.as_ref()?.undo.as_ref()
 }
 
 /// Returns whether the node of an agent has the version of the runtime that the agent runs.
-fn has_version(state: &State, id: &AgentId) -> bool {
+pub(crate) fn has_version(state: &State, id: &AgentId) -> bool {
     let has = || {
         let agent = state.agent(id)?;
         let node = state.nodes().get(&agent.placement.as_ref()?.node)?;
@@ -124,75 +239,4 @@ fn has_version(state: &State, id: &AgentId) -> bool {
         Some(versions.any(|version| version == exact.as_str()))
     };
     has().unwrap_or(true)
-}
-
-/// Forgets configurations that no agent has, and that an undo would not bring back.
-fn forget_configs(state: &State, fleet: &mut Fleet, change: &Change) {
-    let mut used: BTreeSet<Revision> = state.fleet_agents(&fleet.name).map(|it| it.base).collect();
-    used.insert(change.before.config_revision);
-    fleet.old_configs.retain(|revision, _| used.contains(revision));
-    fleet.old_secrets.retain(|revision, _| used.contains(revision));
-}
-
-/// Lets the earlier values of secrets hold again, also for settings that the fleet gets later.
-fn withdraw_secrets(state: &mut State, fleet: &Fleet, change: &Change, revision: Revision) {
-    let names = state.fleet_secrets(&fleet.name).map(|secret| secret.name.clone());
-    let names: Vec<_> = names.filter(|name| state.is_secret_named(fleet, name)).collect();
-    for name in &names {
-        let Some(secret) = state.secret(&fleet.name, name) else { continue };
-        let Some(value) = secret.value_at(change.before.config_revision) else { continue };
-        if value.version != secret.version_at(revision) {
-            let mut secret = secret.clone();
-            secret.earlier.push(SecretValue { revision, ..value });
-            state.put_secret(secret);
-        }
-    }
-}
-
-/// Swaps the definition of a fleet with the previous one, and returns the change that gives the
-/// agents their previous definitions.
-fn undo(
-    rules: u32,
-    state: &mut State,
-    fleet: &mut Fleet,
-    change: &Change,
-    now: Moment,
-) -> Box<Change> {
-    let latest = definition(fleet);
-    let before = &change.before;
-    if before.config_revision != fleet.config_revision
-        && let Some(config) = fleet.old_configs.remove(&before.config_revision)
-    {
-        let new = core::mem::replace(&mut fleet.config, config);
-        fleet.old_configs.insert(fleet.config_revision, new);
-        fleet.old_secrets.remove(&before.config_revision);
-        if rules >= RULES_OF_SECRET_CHANGES {
-            fleet.old_secrets.insert(fleet.config_revision, fleet.secrets.clone());
-        }
-        fleet.config_revision = before.config_revision;
-    }
-    (fleet.labels, fleet.wants) = (before.labels.clone(), before.wants.clone());
-    (fleet.ports, fleet.priority) = (before.ports, before.priority);
-    fleet.secrets = before.secrets.clone();
-    fleet.shared = before.shared.clone();
-    withdraw_secrets(state, fleet, change, now.revision);
-    let agents: Vec<Agent> = state.fleet_agents(&fleet.name).cloned().collect();
-    for mut agent in agents {
-        let has_new = agent.rolled >= change.since;
-        let asked = agent.before.clone().filter(|before| has_new && *before != agent.spec);
-        if asked.is_some() || agent.asked.is_some() {
-            (agent.asked, agent.stated) = (asked, now.revision);
-            agent.revision = now.revision;
-            state.put_agent(agent);
-        }
-    }
-    state.share_with_agents(fleet, now.revision);
-    Box::new(Change {
-        since: now.revision,
-        begun: now.at,
-        at_once: change.at_once,
-        state: ChangeState::Running,
-        why: String::new(),
-        before: latest,
-    })
 }

@@ -8,7 +8,7 @@ use fleet_types::{
 };
 
 use crate::{
-    model::{Shared, Wants},
+    model::{Edits, Fleet, Shared, Wants},
     rules::{
         RULES_OF_AGENT_SECRETS, RULES_OF_BUNDLES, RULES_OF_PUBLIC_PATHS,
         RULES_OF_SECRET_ENVIRONMENT, needed_if,
@@ -252,8 +252,10 @@ pub struct Agent {
     pub spec: Arc<AgentSpec>,
     /// New specification that the agent does not have yet.
     pub asked: Option<Arc<AgentSpec>>,
-    /// Specification before the latest change, for an undo.
+    /// Specification that the agent gets back if its trial of a change fails.
     pub before: Option<Arc<AgentSpec>>,
+    /// Its share in the changes of its fleet; none if it has no share.
+    pub edits: Option<Box<Edits>>,
     /// Revision at which its owner last changed the definition; 0 if that never happened.
     pub stated: Revision,
     /// Revision at which it got its present definition; 0 for the first one.
@@ -298,6 +300,18 @@ pub struct Agent {
 }
 
 impl Agent {
+    /// Returns the specification that the owner asks for.
+    pub fn wanted(&self) -> &Arc<AgentSpec> {
+        self.asked.as_ref().unwrap_or(&self.spec)
+    }
+
+    /// Returns false if the agent certainly has everything that its owner asks for, or is being
+    /// deleted.
+    pub(crate) fn may_be_behind(&self, fleet: &Fleet) -> bool {
+        let is_old = self.asked.is_some() || self.base != fleet.config_revision;
+        is_old && self.lifecycle == Lifecycle::Live
+    }
+
     /// Returns the last HOME of an agent without a node: its own, or else the HOME that it inherits.
     pub(crate) fn last_home(&self) -> Predecessor {
         match self.former.filter(|(_, generation)| *generation > Generation(0)) {

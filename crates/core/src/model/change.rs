@@ -15,6 +15,10 @@ pub enum ChangeState {
     Done,
     /// An agent did not become ready, or an operator stopped the change.
     Stopped,
+    /// Later changes have taken over everything that the change stated.
+    Replaced,
+    /// An operator took the change back.
+    Undone,
 }
 
 /// Cost of a new definition for an agent.
@@ -49,7 +53,7 @@ pub struct FleetDefinition {
     pub shared: Shared,
 }
 
-/// The latest change of a fleet.
+/// The only change of a fleet under rules before version 9.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Change {
     /// Revision at which the change began. It identifies the change.

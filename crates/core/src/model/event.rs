@@ -129,6 +129,13 @@ pub enum EventKind {
         /// Description of the reason.
         why: String,
     },
+    /// A change stopped without a failed trial. The event names an agent of the change.
+    ChangeHeld {
+        /// Number of the change.
+        number: u64,
+        /// Description of the reason.
+        why: String,
+    },
     /// The node was admitted.
     NodeAdmitted {
         /// Role of the node.
@@ -225,6 +232,7 @@ impl EventKind {
             | Self::HomeLost
             | Self::AgentChanged { .. }
             | Self::ChangeStopped { .. }
+            | Self::ChangeHeld { .. }
             | Self::AgentRunsTwice { .. }
             | Self::AgentParked { .. }
             | Self::PortsQuarantined { .. } => EventGroup::Agent,

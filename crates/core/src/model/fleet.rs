@@ -7,7 +7,7 @@ use fleet_types::{
 };
 
 use crate::{
-    model::{AgentSpec, Change, HomePolicy, Shared},
+    model::{AgentSpec, Change, FleetDefinition, HomePolicy, Rollouts, Shared},
     rules::{RULES_OF_HOME_COPIES, RULES_OF_VERSIONS, needed_if},
 };
 
@@ -26,9 +26,11 @@ pub struct Fleet {
     pub ports: u16,
     /// Priority for agents that do not state one, or state 0.
     pub priority: i32,
-    /// Identifies `config` and the values of the secrets: the revision at which the agents were to
-    /// get them, or 0 for the first ones.
+    /// Key of the settings that are asked for: `config`, `secrets` and the values of the secrets.
     pub config_revision: Revision,
+    /// The changes, with the settings that agents still run with. Rules before version 9 use the
+    /// next three fields instead. `State::rollouts` reads both forms.
+    pub rollouts: Option<Box<Rollouts>>,
     /// Earlier configurations with which agents still run, by their revisions.
     pub old_configs: BTreeMap<Revision, String>,
     /// Names of the secrets that belong to these configurations.
@@ -46,8 +48,21 @@ pub struct Fleet {
 }
 
 impl Fleet {
+    /// Returns the definition that the owner asks for.
+    pub(crate) fn definition(&self) -> FleetDefinition {
+        FleetDefinition {
+            config_revision: self.config_revision,
+            labels: self.labels.clone(),
+            wants: self.wants.clone(),
+            ports: self.ports,
+            priority: self.priority,
+            secrets: self.secrets.clone(),
+            shared: self.shared.clone(),
+        }
+    }
+
     /// Returns the names of the secrets that belong to a revision of the fleet's configuration.
-    pub fn secrets_at(&self, settings: Revision) -> &[SecretName] {
+    pub(crate) fn secrets_at(&self, settings: Revision) -> &[SecretName] {
         let old = self.old_secrets.get(&settings).filter(|_| settings != self.config_revision);
         old.unwrap_or(&self.secrets)
     }

@@ -13,7 +13,9 @@ mod event;
 mod fleet;
 mod home;
 mod node;
+mod parts;
 mod request;
+mod rollout;
 mod secret;
 mod spec_fields;
 mod token;
@@ -33,7 +35,12 @@ pub use node::{
     Drain, Hold, Node, NodeAddress, NodeReport, NodeStatus, Quarantine, QuarantineCause, Role,
     Schedulable, accepts_agents,
 };
+pub(crate) use parts::may_fail;
+pub use parts::{
+    Chooser, FleetSpec, Parts, RESTART_PART, Settings, field_of, is_secret_value, secret_value_part,
+};
 pub use request::RequestRecord;
+pub use rollout::{Edits, Rollout, Rollouts};
 pub use secret::{Secret, SecretValue};
 pub(crate) use spec_fields::FieldCost;
 pub use token::JoinToken;

@@ -61,11 +61,14 @@ impl Secret {
         self.value_at(settings).map_or(self.version, |value| value.version)
     }
 
-    /// Returns the secret with the value that belongs to a revision of the fleet's settings; none
-    /// if the secret had no value then.
+    /// Returns the number of the value that a new fleet of this name gets.
+    pub fn latest_version(&self) -> u64 {
+        self.version_at(Revision(u64::MAX))
+    }
+
+    /// Returns the secret with the value of this number; none if there is no such value.
     #[must_use]
-    pub fn at(&self, settings: Revision) -> Option<Self> {
-        let version = self.version_at(settings);
+    pub fn with_version(&self, version: u64) -> Option<Self> {
         if version == self.version {
             return Some(self.clone());
         }

@@ -20,6 +20,16 @@ pub(crate) enum FieldCost {
 }
 
 impl AgentSpec {
+    /// Returns whether a field with this cost has another value in `new`.
+    pub(crate) fn differs_at(&self, new: &Self, cost: FieldCost) -> bool {
+        self.differences(new).any(|(_, of_field)| of_field == cost)
+    }
+
+    /// Returns whether the agent's process notices a difference to `new`.
+    pub(crate) fn concerns_process(&self, new: &Self) -> bool {
+        self.differs_at(new, FieldCost::Reload) || self.differs_at(new, FieldCost::Restart)
+    }
+
     /// Returns the API name and the cost of each field that has another value in `new`.
     #[deny(unused_variables, reason = "each field needs a row")]
     pub(crate) fn differences(

@@ -1,11 +1,11 @@
-//! Keeps the files and variables of all fleets, and gives the agents those of their fleet.
+//! Keeps the files and variables of all fleets.
 
 use alloc::{collections::BTreeSet, string::String, sync::Arc, vec::Vec};
 
-use fleet_types::{FleetName, Revision, Timestamp};
+use fleet_types::{FleetName, Timestamp};
 
 use crate::{
-    model::{Agent, AgentSpec, Bundle, Fleet},
+    model::{AgentSpec, Bundle},
     state::State,
 };
 
@@ -27,9 +27,12 @@ impl State {
     /// Returns the digests that a fleet and its agents have, wait for, or would get by an undo.
     pub fn used_digests(&self, name: &FleetName) -> BTreeSet<&str> {
         let Some(fleet) = self.fleets().get(name) else { return BTreeSet::new() };
-        let previous = fleet.change.as_ref().map(|change| &change.before.shared);
+        let previous = fleet.rollouts.as_ref().map(|rollouts| &rollouts.undo.shared);
         let specs = self.fleet_agents(name).flat_map(|agent| {
-            [Some(&agent.spec), agent.asked.as_ref(), agent.before.as_ref()].into_iter().flatten()
+            let undo = agent.edits.as_ref().and_then(|edits| edits.undo.as_ref());
+            [Some(&agent.spec), agent.asked.as_ref(), agent.before.as_ref(), undo]
+                .into_iter()
+                .flatten()
         });
         let mut used = BTreeSet::new();
         for shared in previous.into_iter().chain([&fleet.shared]) {
@@ -67,22 +70,5 @@ impl State {
         let keys = self.tables.bundles.keys().filter(|(of, _)| of == fleet);
         let keys: Vec<(FleetName, String)> = keys.cloned().collect();
         keys.iter().for_each(|key| self.remove_bundle(key));
-    }
-
-    /// Lets every agent of a fleet wait for the files and variables that the fleet has now.
-    pub(crate) fn share_with_agents(&mut self, fleet: &Fleet, revision: Revision) {
-        let renewed = |agent: &Agent| {
-            let wanted = agent.asked.as_ref().unwrap_or(&agent.spec);
-            if wanted.shared == fleet.shared {
-                return None;
-            }
-            let spec = AgentSpec { shared: fleet.shared.clone(), ..AgentSpec::clone(wanted) };
-            let asked = (spec != *agent.spec).then(|| Arc::new(spec));
-            Some(Agent { asked, stated: revision, ..agent.clone() })
-        };
-        let agents: Vec<Agent> = self.fleet_agents(&fleet.name).filter_map(renewed).collect();
-        for agent in agents {
-            self.put_agent(agent);
-        }
     }
 }

@@ -1,20 +1,32 @@
-//! Gives an agent another specification while it has a placement.
+//! Tells which settings an agent runs with, and gives a placed agent another specification.
 
-use alloc::sync::Arc;
+use alloc::{borrow::Cow, sync::Arc};
 
-use fleet_types::AgentId;
+use fleet_types::{AgentId, Revision};
 
 use crate::{
-    model::{Agent, AgentSpec, Fleet},
+    model::{AgentSpec, Fleet, Settings},
     state::{Moment, State},
 };
 
 impl State {
-    /// Returns the fleet configuration that an agent runs with. During a change, this may be an
-    /// earlier one.
-    pub fn base_config<'a>(&self, fleet: &'a Fleet, agent: &Agent) -> &'a str {
-        let old = fleet.old_configs.get(&agent.base);
-        old.filter(|_| agent.base != fleet.config_revision).unwrap_or(&fleet.config)
+    /// Returns the settings of a fleet by their key, which is `Agent::base` for the settings that
+    /// an agent runs with.
+    pub fn settings<'a>(&self, fleet: &'a Fleet, key: Revision) -> Cow<'a, Settings> {
+        if let Some(rollouts) = &fleet.rollouts {
+            let known = rollouts.settings.get(&key);
+            let known = known.or_else(|| rollouts.settings.get(&fleet.config_revision));
+            return known.map_or_else(Cow::default, Cow::Borrowed);
+        }
+        let old = fleet.old_configs.get(&key).filter(|_| key != fleet.config_revision);
+        let values =
+            self.fleet_secrets(&fleet.name).map(|it| (it.name.clone(), it.version_at(key)));
+        Cow::Owned(Settings {
+            config: old.unwrap_or(&fleet.config).clone(),
+            secrets: fleet.secrets_at(key).to_vec(),
+            secret_values: values.filter(|(_, version)| *version > 0).collect(),
+            restart: 0,
+        })
     }
 
     /// Replaces the specification of an agent, whose ports stay the same.

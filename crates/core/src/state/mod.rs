@@ -16,6 +16,7 @@ mod bundles;
 pub(crate) mod changes;
 pub(crate) mod digest;
 pub(crate) mod events;
+pub(crate) mod fleet_draft;
 pub mod headroom;
 pub(crate) mod home_source;
 pub(crate) mod homes;

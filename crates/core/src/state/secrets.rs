@@ -5,7 +5,7 @@
 
 use alloc::collections::BTreeMap;
 
-use fleet_types::{FleetName, Revision, SecretName};
+use fleet_types::{FleetName, SecretName};
 
 use crate::{
     model::{Agent, Fleet, Secret},
@@ -29,20 +29,6 @@ impl State {
         let of_fleet = fleet.clone();
         let all = self.tables.secrets.range((fleet.clone(), first)..).map(|(_, secret)| secret);
         all.take_while(move |secret| secret.fleet == of_fleet)
-    }
-
-    /// Returns the secrets that a fleet names, with the numbers of the values that belong to a
-    /// revision of its configuration. A secret without a value has number 0.
-    pub fn secret_versions(
-        &self,
-        fleet: &FleetName,
-        names: &[SecretName],
-        settings: Revision,
-    ) -> BTreeMap<SecretName, u64> {
-        let version = |name: &SecretName| {
-            self.secret(fleet, name).map_or(0, |secret| secret.version_at(settings))
-        };
-        names.iter().map(|name| (name.clone(), version(name))).collect()
     }
 
     /// Returns the agents that name a secret as their own, now or after their next change.

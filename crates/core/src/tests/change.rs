@@ -2,8 +2,9 @@
 
 use fleet_types::{AgentId, Labels, Revision};
 
+use super::fixed_hosts::{FixedHosts, next_commands, steer_latest};
 use crate::{
-    scheduler::change::{Health, NextStep, next},
+    scheduler::change::{Report, effects},
     tests::fixtures::{PLAIN, asking, command, create, fleet, with_nodes},
     *,
 };
@@ -14,6 +15,10 @@ fn id(number: usize) -> AgentId {
 
 /// Returns a fleet of 20 agents on three nodes.
 fn with_fleet() -> State {
+    with_fleet_by(RULES)
+}
+
+fn with_fleet_by(rules: u32) -> State {
     let (mut state, nodes) = with_nodes(3);
     let (config, labels, wants) = (String::new(), Default::default(), Wants::default());
     let make = CreateFleet {
@@ -26,7 +31,7 @@ fn with_fleet() -> State {
         priority: 0,
         secrets: Vec::new(),
     };
-    apply(&mut state, 1_500, &command(Operation::CreateFleet(make))).unwrap();
+    apply_by(rules, &mut state, 1_500, &command(Operation::CreateFleet(make))).unwrap();
     for number in 0..20 {
         let node = Some(nodes[number % 3]);
         let name = id(number).agent.to_string();
@@ -53,34 +58,48 @@ fn change(config: &str, agents: Vec<ChangedAgent>) -> Operation {
         at_once,
         known: None,
         agents_only: false,
+        trial_ms: 0,
+        restart: false,
     })
 }
 
-/// Carries out the next step, and returns it. The agents take no configuration while they run.
-fn step(state: &mut State, index: u64, health: impl FnMut(&Agent) -> Health) -> NextStep {
-    step_of(state, index, health, false)
+/// The last thing that the leader did in one look.
+#[derive(Debug, PartialEq)]
+enum NextStep {
+    Roll(Vec<RolledAgent>),
+    PutBack { agent: AgentId, goes_on: bool },
+    End,
+    Wait,
 }
 
-/// Carries out the next step, and returns it.
+/// Carries out the next step, and returns it. The agents take no configuration while they run.
+fn step(state: &mut State, index: u64, report: impl Fn(&Agent) -> Report) -> NextStep {
+    step_of(state, index, report, false)
+}
+
+/// Carries out the next step, and returns it. A fleet without numbered changes keeps its rules.
 fn step_of(
     state: &mut State,
     index: u64,
-    health: impl FnMut(&Agent) -> Health,
+    report: impl Fn(&Agent) -> Report,
     takes_live: bool,
 ) -> NextStep {
-    let of = state.fleets()[&fleet(0)].clone();
-    let next = next(state, &of, health, |_, _| takes_live).unwrap();
-    let since = of.change.as_ref().unwrap().since;
-    let steer = |step| Operation::SteerChange(SteerChange { fleet: fleet(0), since, step });
-    let operation = match next.clone() {
-        NextStep::Roll(agents) => Operation::RollAgents(RollAgents { agents }),
-        NextStep::PutBack { agent, why, goes_on } => {
-            steer(ChangeStep::Stop { why, put_back: Some(agent), goes_on })
-        }
-        NextStep::End => steer(ChangeStep::End),
-        NextStep::Wait => return next,
-    };
-    apply(state, index, &command(operation)).unwrap();
+    let rules =
+        if state.fleets()[&fleet(0)].rollouts.is_some() { RULES } else { RULES_OF_JOINED_CHANGES };
+    let reload = if takes_live { Cost::Live } else { Cost::Restart };
+    let mut next = NextStep::Wait;
+    for operation in next_commands(state, &fleet(0), report, reload) {
+        assert!(operation.min_rules() <= rules, "{operation:?}");
+        apply_by(rules, state, index, &command(operation.clone())).unwrap();
+        next = match operation {
+            Operation::RollAgents(roll) => NextStep::Roll(roll.agents),
+            Operation::SteerChange(SteerChange {
+                step: ChangeStep::Stop { put_back: Some(agent), goes_on, .. },
+                ..
+            }) => NextStep::PutBack { agent, goes_on },
+            _ => NextStep::End,
+        };
+    }
     assert_eq!(audit(state), vec![]);
     assert!(
         State::restore(state.records()) == {
@@ -101,35 +120,41 @@ fn rolled(step: NextStep) -> usize {
 fn one_agent_is_first_and_a_tenth_follows() {
     let mut state = with_fleet();
     apply(&mut state, 2_000, &command(change(r#"{"a":1}"#, vec![]))).unwrap();
-    assert_eq!(rolled(step(&mut state, 2_001, |_| Health::Well)), 1);
+    assert_eq!(rolled(step(&mut state, 2_001, |_| Report::Ready)), 1);
     assert_eq!(step(&mut state, 2_002, new_ones_start), NextStep::Wait);
     let sizes: Vec<usize> =
-        (0..10).map(|n| rolled(step(&mut state, 2_010 + n, |_| Health::Well))).collect();
+        (0..10).map(|n| rolled(step(&mut state, 2_010 + n, |_| Report::Ready))).collect();
     assert_eq!(sizes, [2, 2, 2, 2, 2, 2, 2, 2, 2, 1]);
-    assert_eq!(step(&mut state, 2_030, |_| Health::Well), NextStep::End);
+    assert_eq!(step(&mut state, 2_030, |_| Report::Ready), NextStep::End);
     let of = &state.fleets()[&fleet(0)];
-    assert_eq!(of.change.as_ref().unwrap().state, ChangeState::Done);
+    assert_eq!(state.rollouts(of).state_of(1), ChangeState::Done);
     assert!(state.agents().values().all(|agent| agent.restarts == 1));
-    assert!(state.agents().values().all(|agent| state.base_config(of, agent) == r#"{"a":1}"#));
+    assert!(
+        state.agents().values().all(|agent| state.settings(of, agent.base).config == r#"{"a":1}"#)
+    );
 }
 
-fn new_ones_start(agent: &Agent) -> Health {
-    if agent.rolled.0 > 0 { Health::Starting } else { Health::Well }
+fn new_ones_start(agent: &Agent) -> Report {
+    if agent.rolled.0 > 0 { Report::NotReady(String::new()) } else { Report::Ready }
 }
 
 #[test]
 fn a_bad_definition_is_taken_back_from_the_first_agent() {
     let mut state = with_fleet();
     apply(&mut state, 2_000, &command(change("{}", vec![]))).unwrap();
-    assert_eq!(rolled(step(&mut state, 2_001, |_| Health::Well)), 1);
+    assert_eq!(rolled(step(&mut state, 2_001, |_| Report::Ready)), 1);
     let failed = |agent: &Agent| match agent.rolled.0 {
-        0 => Health::Well,
-        _ => Health::Failed("exit code 1".into()),
+        0 => Report::Ready,
+        _ => Report::Parked("exit code 1".into()),
     };
     assert!(matches!(step(&mut state, 2_002, failed), NextStep::PutBack { .. }));
     let of = state.fleets()[&fleet(0)].clone();
-    assert_eq!(next(&state, &of, |_| Health::Well, |_, _| false), None, "the change has stopped");
-    assert!(state.agents().values().all(|agent| state.base_config(&of, agent).is_empty()));
+    assert_eq!(
+        step(&mut state, 2_003, |_| Report::Ready),
+        NextStep::Wait,
+        "the change has stopped"
+    );
+    assert!(state.agents().values().all(|agent| state.settings(&of, agent.base).config.is_empty()));
     let restarts: u64 = state.agents().values().map(|agent| agent.restarts).sum();
     assert_eq!(restarts, 2, "the first agent got the new definition and the old one");
 }
@@ -142,17 +167,18 @@ fn an_undo_brings_all_definitions_back() {
     let agents = vec![ChangedAgent { name: id(3).agent, stated: None, spec: spec.clone() }];
     apply(&mut state, 2_000, &command(change("{}", agents.clone()))).unwrap();
     for index in 2_001..2_012 {
-        step(&mut state, index, |_| Health::Well);
+        step(&mut state, index, |_| Report::Ready);
     }
     assert_eq!(state.agent(&id(3)).unwrap().spec.command, ["new"]);
-    let (fleet, since) = (fleet(0), state.fleets()[&fleet(0)].change.as_ref().unwrap().since);
-    let undo = SteerChange { fleet: fleet.clone(), since, step: ChangeStep::Undo };
-    apply(&mut state, 2_100, &command(Operation::SteerChange(undo.clone()))).unwrap();
-    assert!(apply(&mut state, 2_101, &command(Operation::SteerChange(undo))).is_err());
-    while step(&mut state, 2_102, |_| Health::Well) != NextStep::End {}
+    step(&mut state, 2_012, |_| Report::Ready);
+    let fleet = fleet(0);
+    let undo = steer_latest(&state, &fleet, ChangeStep::Undo).unwrap();
+    apply(&mut state, 2_100, &command(undo.clone())).unwrap();
+    assert!(apply(&mut state, 2_101, &command(undo)).is_err());
+    while step(&mut state, 2_102, |_| Report::Ready) != NextStep::End {}
     let of = &state.fleets()[&fleet];
     assert!(of.config.is_empty() && state.agent(&id(3)).unwrap().spec.command.is_empty());
-    assert!(state.agents().values().all(|agent| state.base_config(of, agent).is_empty()));
+    assert!(state.agents().values().all(|agent| state.settings(of, agent.base).config.is_empty()));
 }
 
 #[test]
@@ -165,7 +191,7 @@ fn only_the_first_of_two_changes_with_one_etag_counts() {
     };
     apply(&mut state, 2_000, &changed(1)).unwrap();
     assert_eq!(apply(&mut state, 2_001, &changed(2)), Err(Rejection::DefinitionChanged(id(1))));
-    let NextStep::Roll(agents) = step(&mut state, 2_002, |_| Health::Well) else { panic!() };
+    let NextStep::Roll(agents) = step(&mut state, 2_002, |_| Report::Ready) else { panic!() };
     assert_eq!((agents.len(), agents[0].cost), (1, Cost::None));
     assert_eq!(state.agent(&id(1)).unwrap().spec.priority, 1);
 }
@@ -177,7 +203,7 @@ fn an_agent_moves_if_its_node_no_longer_suits() {
     spec.wants.node_labels = Labels::new([("rack".into(), "nowhere".into())]).unwrap();
     let agents = vec![ChangedAgent { name: id(1).agent, stated: None, spec }];
     apply(&mut state, 2_000, &command(change("", agents))).unwrap();
-    let stopped = step(&mut state, 2_001, |_| Health::Well);
+    let stopped = step(&mut state, 2_001, |_| Report::Ready);
     assert!(matches!(stopped, NextStep::PutBack { .. }), "no node has the label: {stopped:?}");
 }
 
@@ -186,7 +212,7 @@ fn agents_that_take_a_configuration_while_they_run_are_not_restarted() {
     let mut state = with_fleet();
     apply(&mut state, 2_000, &command(change(r#"{"a":1}"#, vec![]))).unwrap();
     let live = |state: &mut State, index| {
-        let NextStep::Roll(agents) = step_of(state, index, |_| Health::Well, true) else {
+        let NextStep::Roll(agents) = step_of(state, index, |_| Report::Ready, true) else {
             panic!()
         };
         assert!(agents.iter().all(|agent| agent.cost == Cost::Live));
@@ -194,8 +220,8 @@ fn agents_that_take_a_configuration_while_they_run_are_not_restarted() {
     };
     assert_eq!((live(&mut state, 2_001), live(&mut state, 2_002)), (1, 2), "one agent is first");
     let refused = |agent: &Agent| match agent.rolled.0 {
-        2_002 => Health::Refused("no such model".into()),
-        _ => Health::Well,
+        2_002 => Report::Refused("no such model".into()),
+        _ => Report::Ready,
     };
     let NextStep::PutBack { agent, goes_on: true, .. } = step_of(&mut state, 2_003, refused, true)
     else {
@@ -203,7 +229,10 @@ fn agents_that_take_a_configuration_while_they_run_are_not_restarted() {
     };
     assert!(state.agents().values().all(|agent| agent.restarts == 0));
     let (of, agent) = (&state.fleets()[&fleet(0)], state.agent(&agent).unwrap());
-    assert_eq!((state.base_config(of, agent), agent.rolled), ("", Revision(2_003)));
+    assert_eq!(
+        (state.settings(of, agent.base).config.as_str(), agent.rolled),
+        ("", Revision(2_003))
+    );
 }
 
 #[test]
@@ -215,12 +244,12 @@ fn an_agent_that_never_got_the_new_definition_is_not_put_back() {
     };
     let first = AgentSpec { command: vec!["first".into()], ..asking(PLAIN) };
     apply(&mut state, 2_000, &changed(first.clone())).unwrap();
-    step(&mut state, 2_001, |_| Health::Well);
-    assert_eq!(step(&mut state, 2_002, |_| Health::Well), NextStep::End);
+    step(&mut state, 2_001, |_| Report::Ready);
+    assert_eq!(step(&mut state, 2_002, |_| Report::Ready), NextStep::End);
     let mut second = first.clone();
     second.wants.node_labels = Labels::new([("rack".into(), "nowhere".into())]).unwrap();
     apply(&mut state, 2_003, &changed(second)).unwrap();
-    assert!(matches!(step(&mut state, 2_004, |_| Health::Well), NextStep::PutBack { .. }));
+    assert!(matches!(step(&mut state, 2_004, |_| Report::Ready), NextStep::PutBack { .. }));
     let agent = state.agent(&id(1)).unwrap();
     assert_eq!((&*agent.spec, agent.restarts), (&first, 1));
 }
@@ -238,26 +267,26 @@ fn commands(agents: impl IntoIterator<Item = usize>, other: usize) -> Command {
 fn an_agent_without_a_new_process_proves_nothing() {
     let mut state = with_fleet();
     apply(&mut state, 2_000, &commands(2..10, 1)).unwrap();
-    let NextStep::Roll(agents) = step(&mut state, 2_001, |_| Health::Well) else { panic!() };
+    let NextStep::Roll(agents) = step(&mut state, 2_001, |_| Report::Ready) else { panic!() };
     assert_eq!(agents.iter().map(|it| it.cost).collect::<Vec<_>>(), [Cost::None, Cost::Restart]);
     let starting = |agent: &Agent| match agent.id == id(2) {
-        true => Health::Starting,
-        false => Health::Well,
+        true => Report::NotReady(String::new()),
+        false => Report::Ready,
     };
     assert_eq!(step(&mut state, 2_002, starting), NextStep::Wait);
 }
 
 #[test]
-fn a_later_change_takes_over_an_unfinished_one() {
+fn a_running_change_is_judged_beside_a_later_one() {
     let mut state = with_fleet();
     let new = |state: &State| state.agent(&id(2)).unwrap().spec.command.clone();
     apply(&mut state, 2_000, &commands([2], 3)).unwrap();
-    step(&mut state, 2_001, |_| Health::Well);
+    step(&mut state, 2_001, |_| Report::Ready);
     assert_eq!(new(&state), ["new"]);
     apply(&mut state, 2_002, &commands([], 4)).unwrap();
     let failed = |agent: &Agent| match agent.id == id(2) {
-        true => Health::Failed("exit code 1".into()),
-        false => Health::Well,
+        true => Report::Parked("exit code 1".into()),
+        false => Report::Ready,
     };
     let NextStep::PutBack { agent, .. } = step(&mut state, 2_003, failed) else { panic!() };
     assert_eq!(agent, id(2));
@@ -276,10 +305,119 @@ fn a_change_of_an_outdated_fleet_is_refused() {
 
 #[test]
 fn under_earlier_rules_a_later_change_stands_alone() {
-    let mut state = with_fleet();
     let old = RULES_OF_JOINED_CHANGES - 1;
+    let mut state = with_fleet_by(old);
     apply_by(old, &mut state, 2_000, &commands([2], 3)).unwrap();
-    step(&mut state, 2_001, |_| Health::Well);
+    step(&mut state, 2_001, |_| Report::Ready);
     apply_by(old, &mut state, 2_002, &commands([], 4)).unwrap();
     assert_eq!(state.agent(&id(2)).unwrap().rolled, Revision(2_001));
+}
+
+#[test]
+fn under_rules_8_a_later_change_takes_over_an_unfinished_one() {
+    let old = RULES_OF_JOINED_CHANGES;
+    let mut state = with_fleet_by(old);
+    apply_by(old, &mut state, 2_000, &commands([2], 3)).unwrap();
+    step(&mut state, 2_001, |_| Report::Ready);
+    apply_by(old, &mut state, 2_002, &commands([], 4)).unwrap();
+    assert_eq!(state.agent(&id(2)).unwrap().rolled, Revision(2_002));
+    let step = step(&mut state, 2_003, new_commands_fail);
+    assert_eq!(step, NextStep::PutBack { agent: id(2), goes_on: false });
+    assert!(state.agent(&id(2)).unwrap().spec.command.is_empty());
+    assert!(state.fleets()[&fleet(0)].rollouts.is_none());
+}
+
+fn new_commands_fail(agent: &Agent) -> Report {
+    if agent.spec.command == ["new"] { Report::Parked("exit code 1".into()) } else { Report::Ready }
+}
+
+/// Returns a fleet in which the new command of the agents 2 to 5 has failed.
+fn with_failed_change(rules: u32) -> State {
+    let mut state = with_fleet_by(rules);
+    apply_by(rules, &mut state, 2_000, &commands(2..6, 1)).unwrap();
+    step(&mut state, 2_001, new_commands_fail);
+    assert!(matches!(step(&mut state, 2_002, new_commands_fail), NextStep::PutBack { .. }));
+    state
+}
+
+/// Carries out an edit to its end. Returns the agents that it has restarted, after checking that
+/// its dry run named exactly these.
+fn restarted_by(state: &mut State, index: u64, edit: Operation) -> Vec<AgentId> {
+    let Operation::ChangeFleet(op) = &edit else { panic!() };
+    let hosts = FixedHosts { report: new_commands_fail, reload: Cost::Restart };
+    let announced = effects(state, &op.rehearse(state).unwrap(), &hosts).into_iter();
+    let announced = announced.filter(|it| it.cost == Cost::Restart).map(|it| it.agent);
+    let announced: Vec<AgentId> = announced.collect();
+    let before = state.clone();
+    apply(state, index, &command(edit)).unwrap();
+    (1..30).for_each(|n| drop(step(state, index + n, new_commands_fail)));
+    let restarted =
+        state.agents().values().filter(|it| it.restarts > before.agents()[&it.id].restarts);
+    let restarted: Vec<AgentId> = restarted.map(|agent| agent.id.clone()).collect();
+    assert_eq!(restarted, announced);
+    restarted
+}
+
+/// Returns an edit of what is asked for some agents.
+fn edit(state: &State, agents: &[usize], write: impl Fn(usize, &mut AgentSpec)) -> Operation {
+    let changed = |number: &usize| {
+        let mut spec = AgentSpec::clone(state.agent(&id(*number)).unwrap().wanted());
+        write(*number, &mut spec);
+        ChangedAgent { name: id(*number).agent, stated: None, spec }
+    };
+    change("", agents.iter().map(changed).collect())
+}
+
+#[test]
+fn other_edits_leave_a_failed_change_stopped() {
+    for rules in [RULES_OF_JOINED_CHANGES, RULES] {
+        let mut state = with_failed_change(rules);
+        let priority = edit(&state, &[2], |_, spec| spec.priority = 9);
+        assert_eq!(restarted_by(&mut state, 2_100, priority), []);
+        let variable =
+            edit(&state, &[3], |_, it| it.environment = [("A".into(), "b".into())].into());
+        assert_eq!(restarted_by(&mut state, 2_200, variable), [id(3)]);
+        let same = edit(&state, &[2, 3, 4, 5], |_, _| {});
+        assert_eq!(restarted_by(&mut state, 2_300, same), []);
+        assert_eq!(restarted_by(&mut state, 2_400, change("{}", vec![])).len(), 20);
+        assert!(state.agents().values().all(|agent| agent.spec.command.is_empty()));
+        let rollouts = state.rollouts(&state.fleets()[&fleet(0)]);
+        assert_eq!(rollouts.next_to_undo().unwrap().state, ChangeState::Stopped);
+        assert_eq!(rollouts.list.len(), 4, "an edit without a difference is no change");
+    }
+}
+
+#[test]
+fn a_correction_takes_over_the_agents_that_it_names() {
+    let mut state = with_failed_change(RULES);
+    let correct = |_, spec: &mut AgentSpec| spec.command = vec!["good".into()];
+    let one = edit(&state, &[2], correct);
+    assert_eq!(restarted_by(&mut state, 2_100, one), [id(2)]);
+    let state_of = |state: &State| state.rollouts(&state.fleets()[&fleet(0)]).state_of(1);
+    assert_eq!(state_of(&state), ChangeState::Stopped);
+    let rest = edit(&state, &[1, 3, 4, 5], |n, spec| {
+        if n > 1 {
+            correct(n, spec)
+        }
+    });
+    assert_eq!(restarted_by(&mut state, 2_200, rest), [id(3), id(4), id(5)]);
+    assert_eq!(state_of(&state), ChangeState::Replaced);
+    let undo = steer_latest(&state, &fleet(0), ChangeStep::Undo).unwrap();
+    apply(&mut state, 2_300, &command(undo)).unwrap();
+    assert!(state.agent(&id(3)).unwrap().wanted().command.is_empty(), "not the failed command");
+}
+
+#[test]
+fn a_new_agent_gets_nothing_of_a_stopped_change() {
+    let mut state = with_fleet();
+    apply(&mut state, 2_000, &command(change("{}", vec![]))).unwrap();
+    let stop = ChangeStep::Stop { why: "an operator".into(), put_back: None, goes_on: true };
+    let stop = steer_latest(&state, &fleet(0), stop).unwrap();
+    apply(&mut state, 2_001, &command(stop)).unwrap();
+    let held = |it: &Event| matches!(it.what, EventKind::ChangeHeld { number: 1, .. });
+    assert!(state.events().values().any(|event| held(event)));
+    create(&mut state, 2_002, fleet(0), "a20", None, asking(PLAIN), Admission::Overcommit).unwrap();
+    let (of, new) = (&state.fleets()[&fleet(0)], state.agent(&id(20)).unwrap());
+    let waits = ("fleet.config_json".to_owned(), 1, ChangeState::Stopped);
+    assert_eq!(state.pending_parts(of, new), [waits]);
 }

@@ -6,6 +6,7 @@
 mod change;
 pub(crate) mod drain;
 pub(crate) mod explain;
+mod fixed_hosts;
 pub(crate) mod fixtures;
 pub(crate) mod fleet_distribution;
 mod home_choice;

@@ -155,13 +155,16 @@ fn check_fencing_tokens(state: &State, before: &FencingTokens) -> TestCaseResult
 fn check_settings(state: &State) -> TestCaseResult {
     for agent in state.agents().values() {
         let fleet = &state.fleets()[&agent.id.fleet];
-        let is_current = agent.base == fleet.config_revision;
-        let is_known = is_current || fleet.old_configs.contains_key(&agent.base);
-        prop_assert!(is_known, "the configuration of {} is forgotten", agent.id);
-        let names = fleet.secrets_at(agent.base).iter();
-        for secret in names.filter_map(|name| state.secret(&fleet.name, name)) {
-            let has_value = secret.version_at(agent.base) > 0;
-            prop_assert_eq!(secret.at(agent.base).is_some(), has_value, "{}", agent.id);
+        let rollouts = state.rollouts(fleet);
+        let settings = rollouts.settings.get(&agent.base);
+        // An agent that is being deleted is never started again.
+        let Some(settings) = settings.filter(|_| agent.lifecycle == Lifecycle::Live) else {
+            prop_assert!(agent.lifecycle != Lifecycle::Live, "{} has no settings", agent.id);
+            continue;
+        };
+        for (name, version) in settings.secrets_of(&agent.spec) {
+            let value = state.secret(&fleet.name, &name).and_then(|it| it.with_version(version));
+            prop_assert_eq!(value.is_some(), version > 0, "{}", agent.id);
         }
     }
     Ok(())

@@ -1,9 +1,10 @@
 //! Secrets keep their number, their limits, and the fleets that need them.
 
-use fleet_types::{FleetName, Labels, Revision, SecretName, limits::FLEET_SECRETS_BYTES_MAX};
+use fleet_types::{FleetName, Labels, SecretName, limits::FLEET_SECRETS_BYTES_MAX};
 
+use super::fixed_hosts::{next_commands, steer_latest};
 use crate::{
-    scheduler::change::{Health, NextStep, next},
+    scheduler::change::Report,
     tests::fixtures::{PLAIN, asking, command, create, fleet, with_nodes},
     *,
 };
@@ -31,7 +32,15 @@ fn set_at(
     bytes: usize,
 ) -> Result<Outcome, Rejection> {
     let (fleet, name, salt) = (of.clone(), name(secret), vec![1]);
-    let set = SetSecret { fleet, name, version, salt, sealed: vec![2; bytes] };
+    let set = SetSecret {
+        fleet,
+        name,
+        version,
+        salt,
+        sealed: vec![2; bytes],
+        is_stored: false,
+        trial_ms: 0,
+    };
     apply(state, index, &command(Operation::SetSecret(set)))
 }
 
@@ -78,27 +87,19 @@ fn make_fleet(state: &mut State) -> FleetName {
 /// Returns the number of the value that each agent of the fleet has.
 fn versions(state: &State) -> Vec<u64> {
     let of = &state.fleets()[&fleet(0)];
-    let version = |agent: &Agent| {
-        state.secret_versions(&of.name, of.secrets_at(agent.base), agent.base)[&name("key")]
-    };
+    let version =
+        |agent: &Agent| state.settings(of, agent.base).secrets_of(&agent.spec)[&name("key")];
     state.agents().values().map(|agent| version(agent)).collect()
 }
 
 /// Carries out the next step of the fleet's change.
-fn step(state: &mut State, index: u64, health: Health) {
-    let of = state.fleets()[&fleet(0)].clone();
-    let since = of.change.as_ref().unwrap().since;
-    let steer = |step| Operation::SteerChange(SteerChange { fleet: fleet(0), since, step });
-    let health = |agent: &Agent| if agent.rolled < since { Health::Well } else { health.clone() };
-    let operation = match next(state, &of, health, |_, _| true).unwrap() {
-        NextStep::Roll(agents) => Operation::RollAgents(RollAgents { agents }),
-        NextStep::PutBack { agent, why, goes_on } => {
-            steer(ChangeStep::Stop { why, put_back: Some(agent), goes_on })
-        }
-        NextStep::End => steer(ChangeStep::End),
-        NextStep::Wait => panic!("nothing is due"),
-    };
-    apply(state, index, &command(operation)).unwrap();
+fn step(state: &mut State, index: u64, on_trial: Report) {
+    let since = latest_change(&state.fleets()[&fleet(0)]);
+    let report =
+        |agent: &Agent| if agent.rolled < since { Report::Ready } else { on_trial.clone() };
+    for operation in next_commands(state, &fleet(0), report, Cost::Live) {
+        apply(state, index, &command(operation)).unwrap();
+    }
     state.take_changed();
     assert_eq!(State::restore(state.records()), *state);
 }
@@ -120,42 +121,41 @@ fn a_new_value_reaches_one_agent_first_and_can_be_taken_back() {
     assert_eq!(versions(&state), [0, 0], "the agents began without a value");
     let well = [(1, [1, 0]), (2, [1, 1]), (3, [1, 1])];
     for (index, expected) in well {
-        step(&mut state, 2_100 + index, Health::Well);
+        step(&mut state, 2_100 + index, Report::Ready);
         assert_eq!(versions(&state), expected);
     }
 
     key(&mut state, 2_200, 2);
-    step(&mut state, 2_201, Health::Well);
+    step(&mut state, 2_201, Report::Ready);
     assert_eq!(versions(&state), [2, 1]);
-    step(&mut state, 2_202, Health::Refused("wrong".into()));
+    step(&mut state, 2_202, Report::Refused("wrong".into()));
     assert_eq!(versions(&state), [1, 1], "the agent has the earlier value again");
-    let undo = |since| {
-        let step = ChangeStep::Undo;
-        let undo = SteerChange { fleet: fleet(0), since: Revision(since), step };
-        command(Operation::SteerChange(undo))
+    let undo = |state: &mut State, index| {
+        let undo = steer_latest(state, &fleet(0), ChangeStep::Undo).unwrap();
+        apply(state, index, &command(undo)).unwrap();
     };
-    apply(&mut state, 2_210, &undo(2_200)).unwrap();
-    step(&mut state, 2_211, Health::Well);
+    undo(&mut state, 2_210);
+    step(&mut state, 2_211, Report::Ready);
 
     key(&mut state, 2_300, 3);
     assert_eq!(versions(&state), [1, 1], "nobody gets the wrong value");
-    (2_301..2_304).for_each(|index| step(&mut state, index, Health::Well));
+    (2_301..2_304).for_each(|index| step(&mut state, index, Report::Ready));
     assert_eq!(versions(&state), [3, 3]);
 
-    apply(&mut state, 2_400, &undo(2_300)).unwrap();
-    (2_401..2_404).for_each(|index| step(&mut state, index, Health::Well));
+    undo(&mut state, 2_400);
+    (2_401..2_404).for_each(|index| step(&mut state, index, Report::Ready));
     assert_eq!(versions(&state), [1, 1]);
-    apply(&mut state, 2_500, &undo(2_400)).unwrap();
-    (2_501..2_504).for_each(|index| step(&mut state, index, Health::Well));
+    undo(&mut state, 2_500);
+    (2_501..2_504).for_each(|index| step(&mut state, index, Report::Ready));
     assert_eq!(versions(&state), [3, 3], "a second undo brings the newer value back");
-    let stored = state.secret(&of, &name("key")).unwrap();
-    assert_eq!(stored.version_at(Revision(9_000)), 3, "later settings have this value, too");
+    let asked = state.fleet_spec(&state.fleets()[&of]).settings;
+    assert_eq!(asked.secret_values[&name("key")], 3, "later settings have this value, too");
 
     key(&mut state, 2_600, 4);
-    (2_601..2_603).for_each(|index| step(&mut state, index, Health::Well));
+    (2_601..2_603).for_each(|index| step(&mut state, index, Report::Ready));
     key(&mut state, 2_700, 5);
-    step(&mut state, 2_701, Health::Well);
-    step(&mut state, 2_702, Health::Refused("wrong".into()));
+    step(&mut state, 2_701, Report::Ready);
+    step(&mut state, 2_702, Report::Refused("wrong".into()));
     assert_eq!(versions(&state), [3, 4], "the value from before both changes is still there");
     assert!(state.agents().values().all(|agent| agent.restarts == 0));
 }
@@ -187,4 +187,20 @@ fn the_values_of_one_fleet_have_a_common_limit() {
     assert_eq!(set(&mut state, &fleet(0), "c", 1, 17).unwrap_err().reason(), "LIMIT_REACHED");
     set(&mut state, &fleet(1), "c", 1, 1).unwrap();
     set(&mut state, &fleet(0), "b", 2, half).expect("the old value makes room for the new one");
+}
+
+#[test]
+fn a_value_that_was_taken_back_does_not_return_with_a_new_fleet() {
+    let (mut state, _) = with_nodes(1);
+    let of = make_fleet(&mut state);
+    set(&mut state, &of, "key", 1, 20).unwrap();
+    set(&mut state, &of, "key", 2, 20).unwrap();
+    let undo = steer_latest(&state, &of, ChangeStep::Undo).unwrap();
+    apply(&mut state, 2_010, &command(undo)).unwrap();
+    let remove = DeleteFleet { fleet: of.clone() };
+    apply(&mut state, 2_011, &command(Operation::DeleteFleet(remove))).unwrap();
+    make_fleet(&mut state);
+    let asked = state.fleet_spec(&state.fleets()[&of]).settings;
+    assert_eq!(asked.secret_values[&name("key")], 1);
+    assert!(state.secret(&of, &name("key")).unwrap().with_version(1).is_some());
 }

@@ -8,15 +8,11 @@ use fleet_types::{
 };
 use proptest::prelude::*;
 
+use super::fixed_hosts::{next_commands, steer_latest};
 use crate::{
     commands::{NoteBackupRun, RequestBackup, SetBackupTarget},
     model::{BackupRun, BackupTarget},
-    scheduler::{
-        change::{self, Health, NextStep},
-        drain, failover, pending,
-        planner::Planner,
-        rebalance,
-    },
+    scheduler::{change::Report, drain, failover, pending, planner::Planner, rebalance},
     tests::fixtures::{NOW, address, command, fleet, report, spec},
     *,
 };
@@ -188,26 +184,16 @@ fn change_of_agents(state: &State, fleet: &Fleet, count: usize, number: usize) -
         at_once: 5,
         known: number.is_multiple_of(3).then(|| latest_change(fleet)),
         agents_only: number.is_multiple_of(5),
+        trial_ms: 0,
+        restart: number.is_multiple_of(7),
     }
-}
-
-fn steer(fleet: &Fleet, step: ChangeStep) -> Operation {
-    let since = latest_change(fleet);
-    Operation::SteerChange(SteerChange { fleet: fleet.name.clone(), since, step })
 }
 
 /// Returns the leader's next command for a change, if all agents are well or every agent `fails`.
 fn next_of_change(state: &State, fleet: &Fleet, fails: bool, number: usize) -> Option<Operation> {
-    let health = |_: &Agent| if fails { Health::Failed("it ends".into()) } else { Health::Well };
-    let takes_live = |_: &Agent, _: &AgentSpec| number.is_multiple_of(2);
-    match change::next(state, fleet, health, takes_live)? {
-        NextStep::Roll(agents) => Some(Operation::RollAgents(RollAgents { agents })),
-        NextStep::PutBack { agent, why, goes_on } => {
-            Some(steer(fleet, ChangeStep::Stop { why, put_back: Some(agent), goes_on }))
-        }
-        NextStep::End => Some(steer(fleet, ChangeStep::End)),
-        NextStep::Wait => None,
-    }
+    let report = |_: &Agent| if fails { Report::Parked("it ends".into()) } else { Report::Ready };
+    let reload = if number.is_multiple_of(2) { Cost::Live } else { Cost::Restart };
+    next_commands(state, &fleet.name, report, reload).pop()
 }
 
 /// Returns the command for a step, as a leader with this state would propose it.
@@ -477,7 +463,15 @@ pub(super) fn propose(state: &State, number: usize, step: &Step) -> Option<Comma
             let present = state.secret(&fleet, &name).map_or(0, |secret| secret.version);
             let version = if stale { present } else { present + 1 };
             let sealed = number.to_le_bytes().to_vec();
-            Operation::SetSecret(SetSecret { fleet, name, version, salt: vec![5], sealed })
+            Operation::SetSecret(SetSecret {
+                fleet,
+                name,
+                version,
+                salt: vec![5],
+                sealed,
+                is_stored: false,
+                trial_ms: 0,
+            })
         }
         Step::Bundle { fleet: name, content } => {
             let bundle = crate::model::Bundle {
@@ -505,7 +499,7 @@ pub(super) fn propose(state: &State, number: usize, step: &Step) -> Option<Comma
                 1 => ChangeStep::Resume,
                 _ => ChangeStep::Undo,
             };
-            steer(known_fleet(n)?, step)
+            steer_latest(state, &known_fleet(n)?.name, step)?
         }
     };
     let mut command = command(operation);

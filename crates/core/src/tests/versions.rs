@@ -4,9 +4,10 @@ use alloc::collections::BTreeMap;
 
 use fleet_types::{ExactVersion, NodeId};
 
+use super::fixed_hosts::{next_commands, steer_latest};
 use crate::{
     scheduler::{
-        change::{Health, NextStep, next},
+        change::Report,
         explain::{Obstacle, Verdict, explain},
         planner::Planner,
         versions,
@@ -118,6 +119,8 @@ fn change(state: &mut State, index: u64, spec: AgentSpec) -> Result<Outcome, Rej
         at_once: 0,
         known: None,
         agents_only: false,
+        trial_ms: 0,
+        restart: false,
     };
     apply(state, index, &command(Operation::ChangeFleet(change)))
 }
@@ -129,10 +132,8 @@ fn an_agent_that_moved_for_a_bad_version_goes_back() {
     create(&mut state, 2_600, fleet(0), "a", on, of_version("1.0"), Admission::Unchecked).unwrap();
     let id = "f0/a".parse().unwrap();
     change(&mut state, 2_601, of_version("2.0")).unwrap();
-    let of = state.fleets()[&fleet(0)].clone();
-    let Some(NextStep::Roll(agents)) = next(&state, &of, |_| Health::Well, |_, _| false) else {
-        panic!()
-    };
+    let next = next_commands(&state, &fleet(0), |_| Report::Ready, Cost::Restart).pop();
+    let Some(Operation::RollAgents(RollAgents { agents })) = next else { panic!() };
     assert_eq!((agents[0].cost, agents[0].to), (Cost::Move, Some(nodes[0])));
     apply(&mut state, 2_602, &command(Operation::RollAgents(RollAgents { agents }))).unwrap();
     assert!(state.agent(&id).unwrap().upgraded.0 > 0);
@@ -141,11 +142,10 @@ fn an_agent_that_moved_for_a_bad_version_goes_back() {
 
     // The node loses the older version, so that the agent has to leave it again.
     report(&mut state, nodes[0], &["2.0"], &[]);
-    let since = of.change.unwrap().since;
     let stop =
         ChangeStep::Stop { why: "exit code 1".into(), put_back: Some(id.clone()), goes_on: false };
-    let steer = SteerChange { fleet: fleet(0), since, step: stop };
-    apply(&mut state, 3_010, &command(Operation::SteerChange(steer))).unwrap();
+    let steer = steer_latest(&state, &fleet(0), stop).unwrap();
+    apply(&mut state, 3_010, &command(steer)).unwrap();
     let agent = state.agent(&id).unwrap().clone();
     let placement = agent.placement.as_ref().unwrap();
     assert_eq!((placement.evicting, placement.next), (true, Some(nodes[1])));
@@ -153,10 +153,12 @@ fn an_agent_that_moved_for_a_bad_version_goes_back() {
 
     // A definition without a version does not try the bad one again.
     change(&mut state, 3_011, AgentSpec { priority: 5, ..asking(PLAIN) }).unwrap();
-    let asked = state.agent(&id).unwrap().asked.clone().unwrap();
-    assert_eq!((asked.priority, &asked.wants.version), (5, &Some(version("1.0"))));
+    let roll = next_commands(&state, &fleet(0), |_| Report::Ready, Cost::Restart).pop().unwrap();
+    apply(&mut state, 3_012, &command(roll)).unwrap();
+    let spec = &state.agent(&id).unwrap().spec;
+    assert_eq!((spec.priority, &spec.wants.version), (5, &Some(version("1.0"))));
     let mut newer = asking(PLAIN);
-    newer.wants.runtime_version = Some("2".parse().unwrap());
-    let refused = change(&mut state, 3_012, newer);
+    newer.wants.runtime_version = Some("3".parse().unwrap());
+    let refused = change(&mut state, 3_013, newer);
     assert!(matches!(refused, Err(Rejection::Contradiction(_))), "{refused:?}");
 }

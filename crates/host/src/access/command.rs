@@ -1,6 +1,6 @@
 //! Runs a command beside an agent, for a person or program elsewhere.
 
-use std::io;
+use std::{io, time::Duration};
 
 use fleet_process::{
     AgentProcess, BesideAgent, Input, LaunchSpec, LeaseCheck, Output, TerminalSize,
@@ -25,6 +25,10 @@ use crate::{
 
 /// Parts of the output that wait for the network.
 const PARTS_WAITING: usize = 16;
+/// Exit code of a command that got SIGKILL, as all processes of an agent do when the agent ends.
+const KILLED: i32 = 137;
+/// Time that the task of an agent gets to report the end of the agent.
+const REPORT_WAIT: Duration = Duration::from_millis(50);
 
 fn check(start: &ExecStart) -> Result<(), Status> {
     let words = &start.command;
@@ -66,11 +70,14 @@ async fn pass_on(mut requests: Streaming<ExecRequest>, mut input: Input) {
     }
 }
 
+/// Says what has happened to the agent of a command; none if the agent still runs.
+type Interruption = Box<dyn FnOnce() -> Option<String> + Send>;
+
 type Sender = mpsc::Sender<Result<ExecResponse, Status>>;
 
 /// Sends the output of a command, and then its exit code.
-async fn answer(command: &mut BesideAgent, answers: &Sender) {
-    let send = |part| answers.send(Ok(ExecResponse { part: Some(part) }));
+async fn answer(command: &mut BesideAgent, interruption: Interruption, answers: &Sender) {
+    let send = |part| answers.send(Ok(ExecResponse { part: Some(part), ..Default::default() }));
     while let Some(output) = command.output().await {
         let part = match output {
             Output::Normal(data) => Part::Output(data.into()),
@@ -81,6 +88,12 @@ async fn answer(command: &mut BesideAgent, answers: &Sender) {
         }
     }
     let sent = match command.wait().await {
+        Ok(code @ KILLED) => {
+            tokio::time::sleep(REPORT_WAIT).await;
+            let (part, interruption) =
+                (Some(Part::ExitCode(code)), interruption().unwrap_or_default());
+            answers.send(Ok(ExecResponse { part, interruption })).await
+        }
         Ok(code) => send(Part::ExitCode(code)).await,
         Err(error) => answers.send(Err(Status::unknown(error.to_string()))).await,
     };
@@ -91,17 +104,18 @@ async fn answer(command: &mut BesideAgent, answers: &Sender) {
 pub struct Running {
     command: BesideAgent,
     input: Input,
+    interruption: Interruption,
 }
 
 impl Running {
     /// Carries input and output. `requests` lacks the first request, which named the command.
     pub fn carry(self, requests: Streaming<ExecRequest>) -> Answers<ExecResponse> {
-        let Self { mut command, input } = self;
+        let Self { mut command, input, interruption } = self;
         let (answers, receiver) = mpsc::channel(PARTS_WAITING);
         let input = tokio::spawn(pass_on(requests, input));
         tokio::spawn(async move {
             tokio::select! {
-                () = answer(&mut command, &answers) => {}
+                () = answer(&mut command, interruption, &answers) => {}
                 // The caller has gone, so the command ends as well.
                 () = answers.closed() => {}
             }
@@ -146,6 +160,8 @@ impl Host {
         let key = StartKey::of_helper(&id, &assignment).to_string();
         let started = BesideAgent::start(class.launcher.clone(), key, spec, agent, terminal);
         let (command, input) = started.await?;
-        Ok(Running { command, input })
+        let host = self.clone();
+        let interruption = Box::new(move || host.interruption(&id, &assignment, pid));
+        Ok(Running { command, input, interruption })
     }
 }

@@ -61,6 +61,9 @@ impl Host {
     /// Finds an agent that runs on this node.
     fn reach(&self, id: &AgentId) -> Result<Target, Status> {
         let assignment = self.assigned(id).ok_or_else(|| self.moved(id))?;
+        if assignment.is_moving {
+            return Err(self.away(id, "it is moving to another node; try again in a moment"));
+        }
         if !assignment.run {
             let why = "is stopped: start it with `agent start`";
             return Err(refused(Code::FailedPrecondition, "AGENT_STOPPED", id, why));
@@ -73,6 +76,22 @@ impl Host {
             return Err(self.away(id, why));
         }
         Ok(Target { id: id.clone(), assignment, pid })
+    }
+
+    /// Returns what has ended the process of an agent that ran with the assignment `was`; none if
+    /// the process still runs.
+    fn interruption(&self, id: &AgentId, was: &Assignment, pid: u32) -> Option<String> {
+        let node = &self.node().node_name;
+        let now = self.assigned(id).filter(|now| now.generation == was.generation);
+        let what = match now {
+            None => format!("has left {node}"),
+            Some(now) if now.is_moving => format!("is moving from {node} to another node"),
+            Some(now) if !now.run => "was stopped or deleted".into(),
+            Some(now) if now.restarts != was.restarts => "was restarted".into(),
+            Some(_) if self.observed().of(id).is_some_and(|seen| seen.pid == pid) => return None,
+            Some(_) => "has ended".into(),
+        };
+        Some(format!("agent {id} {what}"))
     }
 
     /// Returns the definition of an agent's runtime, and the values for its variables.

@@ -411,9 +411,16 @@ impl Task {
             tracing::debug!(agent = %self.id, from = ?was.0, to = ?now, message, "agent changed");
         }
         if self.life.comes_again() {
-            let repaired = if self.life.repair_is_due() { "; repaired first" } else { "" };
+            let is_for_repair = self.life.repair_is_due();
+            let repaired = if is_for_repair { "; repaired first" } else { "" };
             let why = format!("{}{repaired}", self.life.message());
-            self.restarted = Some(Restarted { start: self.starts, at_ms: clock::now().0, why });
+            self.restarted = Some(Restarted {
+                start: self.starts,
+                at_ms: clock::now().0,
+                why,
+                definition: self.assignment.definition,
+                is_for_repair,
+            });
         }
         for action in actions {
             self.carry_out(action);

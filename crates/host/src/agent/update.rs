@@ -123,7 +123,9 @@ impl Task {
             update.stage != Stage::Settled
                 || (update.state, update.definition) == (Update::Refused, latest)
         };
-        let has_latest = self.given.definition() == Some(latest);
+        // A change of both parts has given everything while its last answer is still unreported.
+        let is_unreported = self.update.as_ref().is_some_and(|it| it.state == Update::Pending);
+        let has_latest = self.given.definition() == Some(latest) && !is_unreported;
         let is_busy = self.updating.is_some() || self.update.as_deref().is_some_and(is_busy);
         if has_latest || is_busy || self.child.is_none() || !self.life.probed() {
             return;

@@ -156,26 +156,48 @@ pub fn count(length: usize) -> u32 {
 
 /// Returns a fleet as an API message.
 pub fn fleet(state: &core::State, fleet: &core::Fleet) -> v1::Fleet {
-    let shared = state.bundle(&fleet.name, &fleet.shared.environment);
+    let is_unfinished = core::model::Rollout::is_unfinished;
+    let asked = fleet_definition(state, fleet, &state.fleet_spec(fleet));
+    let in_force = state.has_change(fleet, is_unfinished);
+    let in_force = in_force
+        .then(|| fleet_definition(state, fleet, &state.fleet_without(fleet, is_unfinished)));
     v1::Fleet {
-        name: resource::fleet(&fleet.name),
-        config_json: fleet.config.clone(),
-        labels: labels(&fleet.labels),
         agents: count(state.fleet_agents(&fleet.name).count()),
         create_time: Some(timestamp(fleet.created)),
         revision: fleet.revision.0,
-        requests: placement::stated(fleet.wants.requests),
-        node_labels: labels(&fleet.wants.node_labels),
-        runtime_version: placement::version(&fleet.wants),
-        apart: fleet.wants.distinct_nodes,
-        spread_by: fleet.wants.spread_by.clone().unwrap_or_default(),
-        home: placement::home_policy(fleet.wants.home),
-        ports: fleet.ports.into(),
-        priority: fleet.priority,
-        secrets: fleet.secrets.iter().map(ToString::to_string).collect(),
-        files: files::reference(&fleet.shared.files),
-        environment: shared.iter().flat_map(|bundle| &bundle.environment).cloned().collect(),
         etag: core::latest_change(fleet).0.to_string(),
+        in_force: in_force.filter(|in_force| *in_force != asked).map(Box::new),
+        ..asked
+    }
+}
+
+/// Returns a definition of a fleet as an API message without the fields for output.
+fn fleet_definition(
+    state: &core::State,
+    fleet: &core::Fleet,
+    spec: &core::model::FleetSpec,
+) -> v1::Fleet {
+    let shared = state.bundle(&fleet.name, &spec.shared.environment);
+    v1::Fleet {
+        name: resource::fleet(&fleet.name),
+        config_json: spec.settings.config.clone(),
+        labels: labels(&spec.labels),
+        requests: placement::stated(spec.wants.requests),
+        node_labels: labels(&spec.wants.node_labels),
+        runtime_version: placement::version(&spec.wants),
+        apart: spec.wants.distinct_nodes,
+        spread_by: spec.wants.spread_by.clone().unwrap_or_default(),
+        home: placement::home_policy(spec.wants.home),
+        ports: spec.ports.into(),
+        priority: spec.priority,
+        secrets: spec.settings.secrets.iter().map(ToString::to_string).collect(),
+        files: files::reference(&spec.shared.files),
+        environment: shared.iter().flat_map(|bundle| &bundle.environment).cloned().collect(),
+        agents: 0,
+        create_time: None,
+        revision: 0,
+        etag: String::new(),
+        in_force: None,
     }
 }
 
@@ -414,23 +436,14 @@ pub fn agent_state(state: &core::State, agent: &core::Agent) -> v1::agent::State
     }
 }
 
-/// Returns an agent as an API message, without the observations of its host.
-pub fn agent(state: &core::State, agent: &core::Agent) -> v1::Agent {
+/// Returns why no host reports on an agent, in words.
+pub fn why_unreported(state: &core::State, agent: &core::Agent) -> String {
     let name = |node| state.nodes().get(&node).map_or_else(String::new, |n| n.name.to_string());
-    let placement = agent.placement.as_ref().map(|p| v1::Placement {
-        node: format!("nodes/{}", p.node),
-        node_display_name: name(p.node),
-        port_block: Some(port_block(p.block)),
-        place_time: Some(timestamp(p.placed)),
-        evidence: evidence(&p.evidence),
-        evicting: p.evicting,
-        next_node: p.next.map(|node| format!("nodes/{node}")).unwrap_or_default(),
-    });
     let lost = matches!(
         agent.evidence,
         core::Evidence::LeaseExpired { .. } | core::Evidence::Asserted { .. }
     );
-    let message = match (core::scheduler::pending::waits_for(state, agent), agent.former) {
+    match (core::scheduler::pending::waits_for(state, agent), agent.former) {
         (Some(reason), Some((node, _))) if lost => {
             let (why, proof) = (pending(reason, &agent.spec), evidence(&agent.evidence));
             format!("{why}; it was on {}: {proof}", name(node))
@@ -443,16 +456,31 @@ pub fn agent(state: &core::State, agent: &core::Agent) -> v1::Agent {
                 None => "its node has not reported yet".into(),
             }
         }
-    };
+    }
+}
+
+/// Returns an agent as an API message, without the observations of its host.
+pub fn agent(state: &core::State, agent: &core::Agent) -> v1::Agent {
+    let name = |node| state.nodes().get(&node).map_or_else(String::new, |n| n.name.to_string());
+    let placement = agent.placement.as_ref().map(|p| v1::Placement {
+        node: format!("nodes/{}", p.node),
+        node_display_name: name(p.node),
+        port_block: Some(port_block(p.block)),
+        place_time: Some(timestamp(p.placed)),
+        evidence: evidence(&p.evidence),
+        evicting: p.evicting,
+        next_node: p.next.map(|node| format!("nodes/{node}")).unwrap_or_default(),
+    });
     // Generation 0 tells clients that a HOME stays behind, which an inherited HOME does not.
     let former =
         agent.former.filter(|(_, generation)| generation.0 > 0 || agent.inherits.is_none());
+    let pending_fields = super::change::pending_fields(state, agent);
     v1::Agent {
         name: resource::agent(&agent.id),
-        spec: Some(agent_spec(agent.asked.as_ref().unwrap_or(&agent.spec))),
+        spec: Some(agent_spec(agent.wanted())),
         desired_state: desired_state(agent.desired).into(),
         state: agent_state(state, agent).into(),
-        state_message: message,
+        state_message: why_unreported(state, agent),
         placement,
         generation: agent.generation.0,
         uid: agent.uid,
@@ -468,10 +496,9 @@ pub fn agent(state: &core::State, agent: &core::Agent) -> v1::Agent {
         home_copies: Vec::new(),
         waits_for_home: core::scheduler::pending::waits_for_home(agent),
         etag: agent.stated.0.to_string(),
-        change_pending: state
-            .fleets()
-            .get(&agent.id.fleet)
-            .is_some_and(|fleet| core::waits_for_change(fleet, agent)),
+        change_pending: !pending_fields.is_empty(),
+        spec_in_force: (*agent.wanted() != agent.spec).then(|| agent_spec(&agent.spec)),
+        pending_fields,
         former_placement: former.map(|(node, generation)| v1::FormerPlacement {
             node: format!("nodes/{node}"),
             node_display_name: name(node),
@@ -746,7 +773,9 @@ mod tests {
         assert_eq!(agent_spec(&parsed), stated);
 
         let bare = core::AgentSpec::new("exec".parse().unwrap(), 1);
-        let named = BTreeSet::from_iter(core::scheduler::change::changed_fields(&bare, &parsed));
+        let parts = core::model::Parts::differing(&bare, &parsed);
+        let named =
+            BTreeSet::from_iter(parts.iter().map(|it| core::model::field_of(it).to_owned()));
         let message = crate::json::descriptor("fleet.v1.AgentSpec");
         let fields = message.fields().map(|field| format!("spec.{}", field.name()));
         assert_eq!(named, fields.collect());

@@ -43,7 +43,8 @@ pub fn assignment(
     home_source: Option<host::HomeSource>,
 ) -> Option<host::Assignment> {
     let placement = agent.placement.as_ref()?;
-    let live = agent.lifecycle == core::Lifecycle::Live && !placement.evicting;
+    let is_wanted =
+        agent.lifecycle == core::Lifecycle::Live && agent.desired == core::Desired::Running;
     let mut spec = super::api::agent_spec(&agent.spec);
     spec.config_json = config;
     let file_sets = [&agent.spec.shared.files, &agent.spec.files].into_iter();
@@ -52,7 +53,8 @@ pub fn assignment(
         fleet: agent.id.fleet.to_string(),
         agent: agent.id.agent.to_string(),
         generation: agent.generation.0,
-        run: live && agent.desired == core::Desired::Running,
+        run: is_wanted && !placement.evicting,
+        is_moving: placement.evicting && is_wanted,
         restarts: agent.restarts,
         uid: agent.uid,
         block: Some(super::api::port_block(placement.block)),

@@ -4,6 +4,7 @@
 //! [`host`] to and from the messages of the agent hosts.
 
 pub mod api;
+pub mod change;
 mod config_text;
 pub mod files;
 pub mod host;

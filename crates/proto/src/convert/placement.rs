@@ -373,8 +373,15 @@ fn about_change(event: &fleet_core::Event) -> (&'static str, String) {
         EventKind::ChangeStopped { why } => {
             ("CHANGE_STOPPED", format!("has its previous definition again: {why}"))
         }
+        EventKind::ChangeHeld { number, why } => {
+            ("CHANGE_STOPPED", format!("change {number} of its fleet has stopped: {why}"))
+        }
         _ => ("", String::new()),
     }
+}
+
+fn asked_to_leave(why: fleet_core::Cause) -> String {
+    format!("asked to leave: {}", cause(why))
 }
 
 /// Returns the stable code of an event and its description in words.
@@ -386,16 +393,16 @@ fn told(state: &State, event: &fleet_core::Event) -> (&'static str, String) {
         EventKind::AgentPending { reason } => {
             ("AGENT_PENDING", format!("has no place: {}", was_pending(*reason)))
         }
-        EventKind::AgentEvicted { cause: why } => {
-            ("AGENT_EVICTED", format!("asked to leave: {}", cause(*why)))
-        }
+        EventKind::AgentEvicted { cause: why } => ("AGENT_EVICTED", asked_to_leave(*why)),
         EventKind::AgentKept => ("AGENT_KEPT", "stays after all".into()),
         EventKind::AgentDeleted => ("AGENT_DELETED", "deleted".into()),
         EventKind::HomeLeftBehind
         | EventKind::HomeCopyUsed { .. }
         | EventKind::HomeAccepted
         | EventKind::HomeLost => about_home(state, event),
-        EventKind::AgentChanged { .. } | EventKind::ChangeStopped { .. } => about_change(event),
+        EventKind::AgentChanged { .. }
+        | EventKind::ChangeStopped { .. }
+        | EventKind::ChangeHeld { .. } => about_change(event),
         EventKind::NodeAdmitted { role: as_role } => {
             ("NODE_ADMITTED", format!("admitted as {}", role_name(*as_role)))
         }

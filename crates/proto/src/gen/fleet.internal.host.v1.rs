@@ -105,6 +105,12 @@ pub struct FindAgentResponse {
     /// Address of the node's public API listener.
     #[prost(string, tag = "3")]
     pub api_address: ::prost::alloc::string::String,
+    /// True if the owner has stopped the agent. The node may know nothing of such an agent.
+    #[prost(bool, tag = "90")]
+    pub is_stopped: bool,
+    /// True if the agent is about to leave the node, and is to run elsewhere.
+    #[prost(bool, tag = "91")]
+    pub is_moving: bool,
 }
 impl ::prost::Name for FindAgentResponse {
     const NAME: &'static str = "FindAgentResponse";
@@ -175,6 +181,9 @@ pub struct Assignment {
     /// Digests of the file sets that the agent gets. A later set wins over an earlier one.
     #[prost(string, repeated, tag = "80")]
     pub file_sets: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// True if `run` is false only because the agent moves to another node.
+    #[prost(bool, tag = "90")]
+    pub is_moving: bool,
 }
 impl ::prost::Name for Assignment {
     const NAME: &'static str = "Assignment";
@@ -590,6 +599,12 @@ pub struct Restarted {
     /// Description of the exit, in words.
     #[prost(string, tag = "3")]
     pub why: ::prost::alloc::string::String,
+    /// `Assignment.definition` at the exit. 0 from a host of an earlier release.
+    #[prost(uint64, tag = "90")]
+    pub definition: u64,
+    /// True if the runtime asked for its repair with this exit, which is a normal step of an upgrade.
+    #[prost(bool, tag = "91")]
+    pub is_for_repair: bool,
 }
 impl ::prost::Name for Restarted {
     const NAME: &'static str = "Restarted";

@@ -609,6 +609,9 @@ pub struct FleetRecord {
     /// Files and variables that the fleet gives all its agents.
     #[prost(message, optional, tag = "80")]
     pub shared: ::core::option::Option<Shared>,
+    /// The numbered changes. If they are present, `old_configs` and `change` are absent.
+    #[prost(message, optional, tag = "90")]
+    pub rollouts: ::core::option::Option<Rollouts>,
 }
 impl ::prost::Name for FleetRecord {
     const NAME: &'static str = "FleetRecord";
@@ -1124,6 +1127,9 @@ pub struct AgentRecord {
     /// The deleted agent of its name whose HOME the agent continues, on whichever node.
     #[prost(message, optional, tag = "24")]
     pub inherits: ::core::option::Option<Predecessor>,
+    /// The agent's share in the numbered changes of its fleet. Absent if it has none.
+    #[prost(message, optional, tag = "90")]
+    pub edits: ::core::option::Option<Edits>,
 }
 impl ::prost::Name for AgentRecord {
     const NAME: &'static str = "AgentRecord";
@@ -1309,7 +1315,7 @@ pub struct EventRecord {
     /// The kind of event, with its details.
     #[prost(
         oneof = "event_record::What",
-        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34"
+        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 90"
     )]
     pub what: ::core::option::Option<event_record::What>,
 }
@@ -1399,6 +1405,9 @@ pub mod event_record {
         /// The node no longer has the agent's HOME.
         #[prost(bool, tag = "34")]
         HomeLost(bool),
+        /// A change stopped without a failed trial.
+        #[prost(message, tag = "90")]
+        ChangeHeld(super::ChangeHeld),
     }
 }
 impl ::prost::Name for EventRecord {
@@ -1860,6 +1869,169 @@ impl ::prost::Name for BackupRunRecord {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "/fleet.internal.storage.v1.BackupRunRecord".into()
+    }
+}
+/// A change that stopped without a failed trial.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ChangeHeld {
+    /// Number of the change.
+    #[prost(uint64, tag = "1")]
+    pub number: u64,
+    /// Reason, in words.
+    #[prost(string, tag = "2")]
+    pub why: ::prost::alloc::string::String,
+}
+impl ::prost::Name for ChangeHeld {
+    const NAME: &'static str = "ChangeHeld";
+    const PACKAGE: &'static str = "fleet.internal.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.storage.v1.ChangeHeld".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.storage.v1.ChangeHeld".into()
+    }
+}
+/// The numbered changes of a fleet.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Rollouts {
+    /// All unfinished changes and the latest finished ones, sorted by number.
+    #[prost(message, repeated, tag = "1")]
+    pub list: ::prost::alloc::vec::Vec<Rollout>,
+    /// Number of the change that last wrote a part of the fleet, by the name of the part.
+    #[prost(btree_map = "string, uint64", tag = "2")]
+    pub owners: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        u64,
+    >,
+    /// Values that an undo gives these parts.
+    #[prost(message, optional, tag = "3")]
+    pub undo: ::core::option::Option<FleetDefinition>,
+    /// Settings that are asked for or that agents have, by their keys.
+    #[prost(btree_map = "uint64, message", tag = "4")]
+    pub settings: ::prost::alloc::collections::BTreeMap<u64, SharedSettings>,
+}
+impl ::prost::Name for Rollouts {
+    const NAME: &'static str = "Rollouts";
+    const PACKAGE: &'static str = "fleet.internal.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.storage.v1.Rollouts".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.storage.v1.Rollouts".into()
+    }
+}
+/// Settings of a fleet that reach its running agents.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SharedSettings {
+    /// Configuration: a JSON object or empty.
+    #[prost(string, tag = "1")]
+    pub config: ::prost::alloc::string::String,
+    /// Names of the secrets that all agents get.
+    #[prost(string, repeated, tag = "2")]
+    pub secrets: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Numbers of the values of secrets, by name.
+    #[prost(btree_map = "string, uint64", tag = "3")]
+    pub secret_values: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        u64,
+    >,
+    /// Number of the change that last asked for a restart of all agents; 0 for none.
+    #[prost(uint64, tag = "4")]
+    pub restart: u64,
+}
+impl ::prost::Name for SharedSettings {
+    const NAME: &'static str = "SharedSettings";
+    const PACKAGE: &'static str = "fleet.internal.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.storage.v1.SharedSettings".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.storage.v1.SharedSettings".into()
+    }
+}
+/// One numbered change.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Rollout {
+    /// Number of the change within its fleet, from 1.
+    #[prost(uint64, tag = "1")]
+    pub number: u64,
+    /// Revision of the edit.
+    #[prost(uint64, tag = "2")]
+    pub since: u64,
+    /// Time of the edit, in milliseconds since 1970.
+    #[prost(uint64, tag = "3")]
+    pub begun_ms: u64,
+    /// Time at which the change stopped or ended, in milliseconds since 1970; 0 while it runs.
+    #[prost(uint64, tag = "4")]
+    pub ended_ms: u64,
+    /// Largest number of agents that may be down at the same time. 0 for a tenth of the fleet.
+    #[prost(uint32, tag = "5")]
+    pub at_once: u32,
+    /// Time of trial in milliseconds; 0 for the leader's timer.
+    #[prost(uint32, tag = "6")]
+    pub trial_ms: u32,
+    /// State: 1 running, 2 done, 3 stopped, 4 replaced, 5 undone.
+    #[prost(uint32, tag = "7")]
+    pub state: u32,
+    /// Reason for the state, in words.
+    #[prost(string, tag = "8")]
+    pub why: ::prost::alloc::string::String,
+    /// True if the leader has stopped the change.
+    #[prost(bool, tag = "9")]
+    pub has_failed: bool,
+    /// True if the change consists only of values of secrets.
+    #[prost(bool, tag = "10")]
+    pub is_secret: bool,
+    /// Number of the change that this change takes back; 0 for none.
+    #[prost(uint64, tag = "11")]
+    pub undoes: u64,
+    /// The first parts that the edit stated.
+    #[prost(string, repeated, tag = "12")]
+    pub parts: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The first agents whose own definitions the edit changed.
+    #[prost(string, repeated, tag = "13")]
+    pub agents: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Number of agents that the edit concerned.
+    #[prost(uint32, tag = "14")]
+    pub agent_count: u32,
+}
+impl ::prost::Name for Rollout {
+    const NAME: &'static str = "Rollout";
+    const PACKAGE: &'static str = "fleet.internal.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.storage.v1.Rollout".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.storage.v1.Rollout".into()
+    }
+}
+/// The share of one agent in the numbered changes of its fleet.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Edits {
+    /// Number of the change that last wrote a part of the definition, by the name of the part.
+    #[prost(btree_map = "string, uint64", tag = "1")]
+    pub owners: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        u64,
+    >,
+    /// Values that an undo gives these parts.
+    #[prost(message, optional, tag = "2")]
+    pub undo: ::core::option::Option<AgentSpec>,
+    /// Parts that the running agent got from unfinished changes.
+    #[prost(string, repeated, tag = "3")]
+    pub on_trial: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Revision at which the present trial began.
+    #[prost(uint64, tag = "4")]
+    pub tried: u64,
+}
+impl ::prost::Name for Edits {
+    const NAME: &'static str = "Edits";
+    const PACKAGE: &'static str = "fleet.internal.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.storage.v1.Edits".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.storage.v1.Edits".into()
     }
 }
 /// The commands of one log entry. Nodes apply them in order.
@@ -2531,6 +2703,12 @@ pub struct ChangeFleet {
     /// True if the fleet itself keeps its definition.
     #[prost(bool, tag = "7")]
     pub agents_only: bool,
+    /// Time of trial in milliseconds; 0 for the leader's timer.
+    #[prost(uint32, tag = "90")]
+    pub trial_ms: u32,
+    /// True if all running agents are to be restarted.
+    #[prost(bool, tag = "91")]
+    pub restart: bool,
 }
 impl ::prost::Name for ChangeFleet {
     const NAME: &'static str = "ChangeFleet";
@@ -2597,6 +2775,12 @@ pub struct RolledAgent {
     /// Number of the node that the agent should move to; 0 for any node.
     #[prost(uint64, tag = "4")]
     pub to: u64,
+    /// Number of the change whose parts the agent gets; 0 for the single change of earlier rules.
+    #[prost(uint64, tag = "90")]
+    pub change: u64,
+    /// True if the agent gets the change without a trial.
+    #[prost(bool, tag = "91")]
+    pub skips_trial: bool,
 }
 impl ::prost::Name for RolledAgent {
     const NAME: &'static str = "RolledAgent";
@@ -2630,6 +2814,12 @@ pub struct SteerChange {
     /// True if that agent needs no restart, because it never took the new definition.
     #[prost(bool, tag = "6")]
     pub goes_on: bool,
+    /// Number of the change; 0 for the single change of earlier rules.
+    #[prost(uint64, tag = "90")]
+    pub number: u64,
+    /// True if the leader stops the change, and not an operator.
+    #[prost(bool, tag = "91")]
+    pub has_failed: bool,
 }
 impl ::prost::Name for SteerChange {
     const NAME: &'static str = "SteerChange";
@@ -2676,6 +2866,12 @@ pub struct SetSecret {
     /// The encrypted value.
     #[prost(bytes = "vec", tag = "4")]
     pub sealed: ::prost::alloc::vec::Vec<u8>,
+    /// True if the secret goes back to its stored value with the number `version`.
+    #[prost(bool, tag = "90")]
+    pub is_stored: bool,
+    /// Time of trial in milliseconds; 0 for the leader's timer.
+    #[prost(uint32, tag = "91")]
+    pub trial_ms: u32,
 }
 impl ::prost::Name for SetSecret {
     const NAME: &'static str = "SetSecret";

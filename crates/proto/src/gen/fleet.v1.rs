@@ -196,6 +196,10 @@ pub struct Fleet {
         ::prost::alloc::string::String,
         ::prost::alloc::string::String,
     >,
+    /// The definition without the changes that run or have stopped. Absent if it is the same as this
+    /// one. Output only.
+    #[prost(message, optional, boxed, tag = "90")]
+    pub in_force: ::core::option::Option<::prost::alloc::boxed::Box<Fleet>>,
 }
 impl ::prost::Name for Fleet {
     const NAME: &'static str = "Fleet";
@@ -1157,7 +1161,7 @@ pub struct Agent {
     /// Resource name: "fleets/{fleet}/agents/{agent}". Output only.
     #[prost(string, tag = "1")]
     pub name: ::prost::alloc::string::String,
-    /// The agent's definition. The caller sets it when the agent is created.
+    /// The definition that is asked for. The caller sets it when the agent is created.
     #[prost(message, optional, tag = "2")]
     pub spec: ::core::option::Option<AgentSpec>,
     /// The state that the owner wants: running or stopped. Default: running.
@@ -1235,6 +1239,12 @@ pub struct Agent {
     /// HomeService.AcceptHome ends the wait. Output only.
     #[prost(bool, tag = "30")]
     pub waits_for_home: bool,
+    /// The definition that the agent runs with. Absent if it is the same as `spec`. Output only.
+    #[prost(message, optional, tag = "90")]
+    pub spec_in_force: ::core::option::Option<AgentSpec>,
+    /// Fields of the agent or of its fleet that the agent does not have yet. Output only.
+    #[prost(message, repeated, tag = "91")]
+    pub pending_fields: ::prost::alloc::vec::Vec<PendingField>,
 }
 /// Nested message and enum types in `Agent`.
 pub mod agent {
@@ -2438,6 +2448,29 @@ impl ::prost::Name for NodeVerdict {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "/fleet.v1.NodeVerdict".into()
+    }
+}
+/// A field that is asked for and that an agent does not have yet.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PendingField {
+    /// The field, as in `Change.fields`.
+    #[prost(string, tag = "1")]
+    pub field: ::prost::alloc::string::String,
+    /// Number of the change that brings the field.
+    #[prost(uint64, tag = "2")]
+    pub change_number: u64,
+    /// True if that change has stopped.
+    #[prost(bool, tag = "3")]
+    pub change_stopped: bool,
+}
+impl ::prost::Name for PendingField {
+    const NAME: &'static str = "PendingField";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.PendingField".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.PendingField".into()
     }
 }
 /// Generated client implementations.
@@ -6968,6 +7001,10 @@ impl ::prost::Name for TerminalSize {
 /// Part of a response of AccessService.Exec.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ExecResponse {
+    /// Set together with `exit_code` if the command was killed because its agent stopped, restarted or
+    /// moved. Says what happened to the agent, in words.
+    #[prost(string, tag = "90")]
+    pub interruption: ::prost::alloc::string::String,
     /// The last message is `exit_code`.
     #[prost(oneof = "exec_response::Part", tags = "1, 2, 3")]
     pub part: ::core::option::Option<exec_response::Part>,
@@ -7840,7 +7877,7 @@ pub struct Change {
     /// State of the change.
     #[prost(enumeration = "change::State", tag = "2")]
     pub state: i32,
-    /// Reason why the change has stopped, in words. Empty otherwise.
+    /// Reason why the change has stopped, or has ended otherwise than planned, in words.
     #[prost(string, tag = "3")]
     pub message: ::prost::alloc::string::String,
     /// Number of agents that still wait for their new definition.
@@ -7858,6 +7895,35 @@ pub struct Change {
     /// Time at which the change began.
     #[prost(message, optional, tag = "8")]
     pub begin_time: ::core::option::Option<::prost_types::Timestamp>,
+    /// Number of the change within its fleet, from 1.
+    #[prost(uint64, tag = "90")]
+    pub number: u64,
+    /// The first fields that the change states, such as "spec.command", "spec.environment.TZ",
+    /// "fleet.config_json", "fleet.secret_values.openai" or "fleet.restart".
+    #[prost(string, repeated, tag = "91")]
+    pub fields: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Resource names of the first agents whose own definitions the change states.
+    #[prost(string, repeated, tag = "92")]
+    pub agents: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Number of agents that the change concerned when it began.
+    #[prost(uint32, tag = "93")]
+    pub agent_count: u32,
+    /// Number of the change that this change takes back; 0 for none.
+    #[prost(uint64, tag = "94")]
+    pub undoes: u64,
+    /// Time for which a changed agent must stay ready, in seconds. 0 stands for the cluster's value.
+    #[prost(uint32, tag = "95")]
+    pub trial_seconds: u32,
+    /// Says what a running change waits for, in words. May be empty.
+    #[prost(string, tag = "96")]
+    pub waits_for: ::prost::alloc::string::String,
+    /// Time at which the change stopped or ended. Absent while it runs.
+    #[prost(message, optional, tag = "97")]
+    pub end_time: ::core::option::Option<::prost_types::Timestamp>,
+    /// Number of agents that have the change and that are to run, but are not ready and on no trial.
+    /// New values of secrets do not wait for agents that were unwell before.
+    #[prost(uint32, tag = "98")]
+    pub unready: u32,
 }
 /// Nested message and enum types in `Change`.
 pub mod change {
@@ -7883,6 +7949,10 @@ pub mod change {
         Done = 2,
         /// An agent did not become ready, or somebody stopped the change.
         Stopped = 3,
+        /// Later changes have taken over everything that the change stated.
+        Replaced = 90,
+        /// Somebody took the change back.
+        Undone = 91,
     }
     impl State {
         /// String value of the enum field names used in the ProtoBuf definition.
@@ -7895,6 +7965,8 @@ pub mod change {
                 Self::Running => "STATE_RUNNING",
                 Self::Done => "STATE_DONE",
                 Self::Stopped => "STATE_STOPPED",
+                Self::Replaced => "STATE_REPLACED",
+                Self::Undone => "STATE_UNDONE",
             }
         }
         /// Creates an enum from field names used in the ProtoBuf definition.
@@ -7904,6 +7976,8 @@ pub mod change {
                 "STATE_RUNNING" => Some(Self::Running),
                 "STATE_DONE" => Some(Self::Done),
                 "STATE_STOPPED" => Some(Self::Stopped),
+                "STATE_REPLACED" => Some(Self::Replaced),
+                "STATE_UNDONE" => Some(Self::Undone),
                 _ => None,
             }
         }
@@ -8009,7 +8083,8 @@ pub struct UpdateAgentRequest {
     #[prost(message, optional, tag = "1")]
     pub agent: ::core::option::Option<Agent>,
     /// Fields to change, such as "spec.priority" or "spec.limits.memory_bytes". Empty for all of
-    /// `spec`.
+    /// `spec`, as is "\*". "spec.environment.TZ" sets or removes one key of a map. A path outside of
+    /// `spec` is refused; AgentService starts and stops agents.
     #[prost(message, optional, tag = "2")]
     pub update_mask: ::core::option::Option<::prost_types::FieldMask>,
     /// Idempotency key; see CreateAgentRequest.
@@ -8018,6 +8093,10 @@ pub struct UpdateAgentRequest {
     /// If true, the server only checks the request and returns its effect. Default: false.
     #[prost(bool, tag = "4")]
     pub validate_only: bool,
+    /// Time for which a changed agent must stay ready, in seconds, at most 86,400. 0 stands for the
+    /// cluster's value.
+    #[prost(uint32, tag = "90")]
+    pub trial_seconds: u32,
 }
 impl ::prost::Name for UpdateAgentRequest {
     const NAME: &'static str = "UpdateAgentRequest";
@@ -8038,6 +8117,12 @@ pub struct UpdateAgentResponse {
     /// Effect on the agent.
     #[prost(message, optional, tag = "2")]
     pub effect: ::core::option::Option<ChangeEffect>,
+    /// Number of the new change. 0 if the request changes nothing, or only validates.
+    #[prost(uint64, tag = "90")]
+    pub change_number: u64,
+    /// Earlier changes of the agent's definition that are still unfinished after this call.
+    #[prost(message, repeated, tag = "91")]
+    pub unfinished: ::prost::alloc::vec::Vec<Change>,
 }
 impl ::prost::Name for UpdateAgentResponse {
     const NAME: &'static str = "UpdateAgentResponse";
@@ -8070,6 +8155,10 @@ pub struct UpdateFleetRequest {
     /// Largest number of agents that may be down at the same time. 0 stands for a tenth of the fleet.
     #[prost(uint32, tag = "5")]
     pub at_once: u32,
+    /// Time for which a changed agent must stay ready, in seconds, at most 86,400. 0 stands for the
+    /// cluster's value.
+    #[prost(uint32, tag = "90")]
+    pub trial_seconds: u32,
 }
 impl ::prost::Name for UpdateFleetRequest {
     const NAME: &'static str = "UpdateFleetRequest";
@@ -8090,6 +8179,12 @@ pub struct UpdateFleetResponse {
     /// Effects on its agents. Agents without an entry are not affected.
     #[prost(message, repeated, tag = "2")]
     pub effects: ::prost::alloc::vec::Vec<ChangeEffect>,
+    /// Number of the new change. 0 if the request changes nothing, or only validates.
+    #[prost(uint64, tag = "90")]
+    pub change_number: u64,
+    /// Earlier changes of the fleet's definition that are still unfinished after this call.
+    #[prost(message, repeated, tag = "91")]
+    pub unfinished: ::prost::alloc::vec::Vec<Change>,
 }
 impl ::prost::Name for UpdateFleetResponse {
     const NAME: &'static str = "UpdateFleetResponse";
@@ -8121,6 +8216,14 @@ pub struct UpdateFleetAndAgentsRequest {
     /// Largest number of agents that may be down at the same time. 0 stands for a tenth of the fleet.
     #[prost(uint32, tag = "5")]
     pub at_once: u32,
+    /// Time for which a changed agent must stay ready, in seconds, at most 86,400. 0 stands for the
+    /// cluster's value.
+    #[prost(uint32, tag = "90")]
+    pub trial_seconds: u32,
+    /// Fields of `fleet` to change, as in UpdateFleetRequest. Empty for all fields, so that a field
+    /// that `fleet` lacks is cleared. The mask "name" leaves the fleet as it is.
+    #[prost(message, optional, tag = "91")]
+    pub fleet_mask: ::core::option::Option<::prost_types::FieldMask>,
 }
 impl ::prost::Name for UpdateFleetAndAgentsRequest {
     const NAME: &'static str = "UpdateFleetAndAgentsRequest";
@@ -8141,6 +8244,13 @@ pub struct UpdateFleetAndAgentsResponse {
     /// Names of the fleet's fields that change.
     #[prost(string, repeated, tag = "2")]
     pub fleet_fields: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Number of the new change. 0 if the request changes nothing, or only validates.
+    #[prost(uint64, tag = "90")]
+    pub change_number: u64,
+    /// Earlier changes that have parts of the fleet or of the named agents, and that are still
+    /// unfinished after this call. Changes of the values of secrets are left out.
+    #[prost(message, repeated, tag = "91")]
+    pub unfinished: ::prost::alloc::vec::Vec<Change>,
 }
 impl ::prost::Name for UpdateFleetAndAgentsResponse {
     const NAME: &'static str = "UpdateFleetAndAgentsResponse";
@@ -8158,6 +8268,9 @@ pub struct GetChangeRequest {
     /// Resource name of the fleet: "fleets/{fleet}". Required.
     #[prost(string, tag = "1")]
     pub fleet: ::prost::alloc::string::String,
+    /// Number of the change; 0 for the latest one.
+    #[prost(uint64, tag = "90")]
+    pub number: u64,
 }
 impl ::prost::Name for GetChangeRequest {
     const NAME: &'static str = "GetChangeRequest";
@@ -8170,11 +8283,14 @@ impl ::prost::Name for GetChangeRequest {
     }
 }
 /// Response of ChangeService.GetChange.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct GetChangeResponse {
-    /// The latest change. Absent if the fleet was never changed.
+    /// The change. Absent if the fleet was never changed.
     #[prost(message, optional, tag = "1")]
     pub change: ::core::option::Option<Change>,
+    /// The other changes that run or have stopped, if the request has no number.
+    #[prost(message, repeated, tag = "90")]
+    pub unfinished: ::prost::alloc::vec::Vec<Change>,
 }
 impl ::prost::Name for GetChangeResponse {
     const NAME: &'static str = "GetChangeResponse";
@@ -8195,6 +8311,9 @@ pub struct StopChangeRequest {
     /// Idempotency key; see CreateAgentRequest.
     #[prost(string, tag = "2")]
     pub request_id: ::prost::alloc::string::String,
+    /// Number of the change; 0 for all changes that run.
+    #[prost(uint64, tag = "90")]
+    pub number: u64,
 }
 impl ::prost::Name for StopChangeRequest {
     const NAME: &'static str = "StopChangeRequest";
@@ -8232,6 +8351,9 @@ pub struct ResumeChangeRequest {
     /// Idempotency key; see CreateAgentRequest.
     #[prost(string, tag = "2")]
     pub request_id: ::prost::alloc::string::String,
+    /// Number of the change; 0 for the newest change that has stopped.
+    #[prost(uint64, tag = "90")]
+    pub number: u64,
 }
 impl ::prost::Name for ResumeChangeRequest {
     const NAME: &'static str = "ResumeChangeRequest";
@@ -8269,6 +8391,13 @@ pub struct UndoChangeRequest {
     /// Idempotency key; see CreateAgentRequest.
     #[prost(string, tag = "2")]
     pub request_id: ::prost::alloc::string::String,
+    /// Number of the change. 0 stands for the newest change that runs or has stopped, or else for the
+    /// newest change that did more than restart agents.
+    #[prost(uint64, tag = "90")]
+    pub number: u64,
+    /// If true, the server only checks the request and returns its effects. Default: false.
+    #[prost(bool, tag = "91")]
+    pub validate_only: bool,
 }
 impl ::prost::Name for UndoChangeRequest {
     const NAME: &'static str = "UndoChangeRequest";
@@ -8289,6 +8418,9 @@ pub struct UndoChangeResponse {
     /// Effects on the agents. Agents without an entry are not affected.
     #[prost(message, repeated, tag = "2")]
     pub effects: ::prost::alloc::vec::Vec<ChangeEffect>,
+    /// The change that is taken back.
+    #[prost(message, optional, tag = "90")]
+    pub undone: ::core::option::Option<Change>,
 }
 impl ::prost::Name for UndoChangeResponse {
     const NAME: &'static str = "UndoChangeResponse";
@@ -8298,6 +8430,90 @@ impl ::prost::Name for UndoChangeResponse {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "/fleet.v1.UndoChangeResponse".into()
+    }
+}
+/// Request for ChangeService.RestartFleet.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RestartFleetRequest {
+    /// Resource name of the fleet: "fleets/{fleet}". Required.
+    #[prost(string, tag = "1")]
+    pub fleet: ::prost::alloc::string::String,
+    /// Idempotency key; see CreateAgentRequest.
+    #[prost(string, tag = "2")]
+    pub request_id: ::prost::alloc::string::String,
+    /// If true, the server only checks the request and returns its effects. Default: false.
+    #[prost(bool, tag = "3")]
+    pub validate_only: bool,
+    /// Largest number of agents that may be down at the same time. 0 stands for a tenth of the fleet.
+    #[prost(uint32, tag = "4")]
+    pub at_once: u32,
+    /// Time for which a changed agent must stay ready, in seconds, at most 86,400. 0 stands for the
+    /// cluster's value.
+    #[prost(uint32, tag = "5")]
+    pub trial_seconds: u32,
+}
+impl ::prost::Name for RestartFleetRequest {
+    const NAME: &'static str = "RestartFleetRequest";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.RestartFleetRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.RestartFleetRequest".into()
+    }
+}
+/// Response of ChangeService.RestartFleet.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RestartFleetResponse {
+    /// Effects on the agents. A stopped agent stays stopped.
+    #[prost(message, repeated, tag = "1")]
+    pub effects: ::prost::alloc::vec::Vec<ChangeEffect>,
+    /// Number of the new change. 0 if the request only validates.
+    #[prost(uint64, tag = "2")]
+    pub change_number: u64,
+}
+impl ::prost::Name for RestartFleetResponse {
+    const NAME: &'static str = "RestartFleetResponse";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.RestartFleetResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.RestartFleetResponse".into()
+    }
+}
+/// Request for ChangeService.ListChanges.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListChangesRequest {
+    /// Resource name of the fleet: "fleets/{fleet}". Required.
+    #[prost(string, tag = "1")]
+    pub fleet: ::prost::alloc::string::String,
+}
+impl ::prost::Name for ListChangesRequest {
+    const NAME: &'static str = "ListChangesRequest";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.ListChangesRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.ListChangesRequest".into()
+    }
+}
+/// Response of ChangeService.ListChanges.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListChangesResponse {
+    /// The changes, sorted by number.
+    #[prost(message, repeated, tag = "1")]
+    pub changes: ::prost::alloc::vec::Vec<Change>,
+}
+impl ::prost::Name for ListChangesResponse {
+    const NAME: &'static str = "ListChangesResponse";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.ListChangesResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.ListChangesResponse".into()
     }
 }
 /// Generated client implementations.
@@ -8313,9 +8529,13 @@ pub mod change_service_client {
     use tonic::codegen::http::Uri;
     /// Changes fleets and agents that run.
     ///
-    /// A change reaches one agent of the fleet first, and then a tenth of them at a time. An agent that
-    /// does not become ready gets its previous definition back, and the change stops with a reason.
-    /// Agents that the change does not affect go on without a restart.
+    /// Each edit that changes something becomes a change with a number. A change reaches one agent first,
+    /// and then a tenth of the fleet at a time. An agent that ends or does not become ready gets its
+    /// previous definition back, and the change stops with a reason. Agents that the change does not
+    /// affect go on without a restart.
+    ///
+    /// A stopped change stays stopped until a caller resumes it, undoes it, or corrects it with a new
+    /// value for one of its fields. Other edits pass it.
     #[derive(Debug, Clone)]
     pub struct ChangeServiceClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -8473,7 +8693,32 @@ pub mod change_service_client {
                 );
             self.inner.unary(req, path, codec).await
         }
-        /// Returns the latest change of a fleet.
+        /// Restarts the running agents of a fleet one after the other, as a change.
+        pub async fn restart_fleet(
+            &mut self,
+            request: impl tonic::IntoRequest<super::RestartFleetRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RestartFleetResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.v1.ChangeService/RestartFleet",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("fleet.v1.ChangeService", "RestartFleet"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Returns one change of a fleet, by default the latest one.
         pub async fn get_change(
             &mut self,
             request: impl tonic::IntoRequest<super::GetChangeRequest>,
@@ -8496,6 +8741,31 @@ pub mod change_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.ChangeService", "GetChange"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Lists all unfinished changes of a fleet and its last 20 finished ones.
+        pub async fn list_changes(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListChangesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListChangesResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.v1.ChangeService/ListChanges",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("fleet.v1.ChangeService", "ListChanges"));
             self.inner.unary(req, path, codec).await
         }
         /// Stops a change. Agents that have it already keep it.
@@ -8548,7 +8818,7 @@ pub mod change_service_client {
                 .insert(GrpcMethod::new("fleet.v1.ChangeService", "ResumeChange"));
             self.inner.unary(req, path, codec).await
         }
-        /// Gives the fleet and its agents the definitions back that they had before the latest change.
+        /// Takes one change back, with a new change. Everything that other changes have stated stays.
         pub async fn undo_change(
             &mut self,
             request: impl tonic::IntoRequest<super::UndoChangeRequest>,
@@ -8612,12 +8882,28 @@ pub mod change_service_server {
             tonic::Response<super::UpdateFleetAndAgentsResponse>,
             tonic::Status,
         >;
-        /// Returns the latest change of a fleet.
+        /// Restarts the running agents of a fleet one after the other, as a change.
+        async fn restart_fleet(
+            &self,
+            request: tonic::Request<super::RestartFleetRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RestartFleetResponse>,
+            tonic::Status,
+        >;
+        /// Returns one change of a fleet, by default the latest one.
         async fn get_change(
             &self,
             request: tonic::Request<super::GetChangeRequest>,
         ) -> std::result::Result<
             tonic::Response<super::GetChangeResponse>,
+            tonic::Status,
+        >;
+        /// Lists all unfinished changes of a fleet and its last 20 finished ones.
+        async fn list_changes(
+            &self,
+            request: tonic::Request<super::ListChangesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListChangesResponse>,
             tonic::Status,
         >;
         /// Stops a change. Agents that have it already keep it.
@@ -8636,7 +8922,7 @@ pub mod change_service_server {
             tonic::Response<super::ResumeChangeResponse>,
             tonic::Status,
         >;
-        /// Gives the fleet and its agents the definitions back that they had before the latest change.
+        /// Takes one change back, with a new change. Everything that other changes have stated stays.
         async fn undo_change(
             &self,
             request: tonic::Request<super::UndoChangeRequest>,
@@ -8647,9 +8933,13 @@ pub mod change_service_server {
     }
     /// Changes fleets and agents that run.
     ///
-    /// A change reaches one agent of the fleet first, and then a tenth of them at a time. An agent that
-    /// does not become ready gets its previous definition back, and the change stops with a reason.
-    /// Agents that the change does not affect go on without a restart.
+    /// Each edit that changes something becomes a change with a number. A change reaches one agent first,
+    /// and then a tenth of the fleet at a time. An agent that ends or does not become ready gets its
+    /// previous definition back, and the change stops with a reason. Agents that the change does not
+    /// affect go on without a restart.
+    ///
+    /// A stopped change stays stopped until a caller resumes it, undoes it, or corrects it with a new
+    /// value for one of its fields. Other edits pass it.
     #[derive(Debug)]
     pub struct ChangeServiceServer<T> {
         inner: Arc<T>,
@@ -8865,6 +9155,51 @@ pub mod change_service_server {
                     };
                     Box::pin(fut)
                 }
+                "/fleet.v1.ChangeService/RestartFleet" => {
+                    #[allow(non_camel_case_types)]
+                    struct RestartFleetSvc<T: ChangeService>(pub Arc<T>);
+                    impl<
+                        T: ChangeService,
+                    > tonic::server::UnaryService<super::RestartFleetRequest>
+                    for RestartFleetSvc<T> {
+                        type Response = super::RestartFleetResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::RestartFleetRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as ChangeService>::restart_fleet(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = RestartFleetSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
                 "/fleet.v1.ChangeService/GetChange" => {
                     #[allow(non_camel_case_types)]
                     struct GetChangeSvc<T: ChangeService>(pub Arc<T>);
@@ -8895,6 +9230,51 @@ pub mod change_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = GetChangeSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.v1.ChangeService/ListChanges" => {
+                    #[allow(non_camel_case_types)]
+                    struct ListChangesSvc<T: ChangeService>(pub Arc<T>);
+                    impl<
+                        T: ChangeService,
+                    > tonic::server::UnaryService<super::ListChangesRequest>
+                    for ListChangesSvc<T> {
+                        type Response = super::ListChangesResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ListChangesRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as ChangeService>::list_changes(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ListChangesSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
@@ -11755,7 +12135,8 @@ pub struct Problem {
     /// One of NODE_FENCED, NODE_JOINING, NODE_DRAINING, NODE_HELD, NODE_REFUSED, NODE_UNREACHABLE,
     /// NODE_COPIED, NODE_RESTLESS, NODE_UNFIT, NODE_DEGRADED, NODE_DISK_LOW, NO_SPARE_VOTER,
     /// NODES_AWAITED, BACKUP_OLD, BACKUP_FAILING, BACKUP_STALE, CERTIFICATES_END, MOVES_PAUSED,
-    /// CHANGE_STOPPED, HOME_BEHIND, HOME_UNKEPT, AGENT_PENDING, AGENT_UNREADY, AGENT_UNKNOWN,
+    /// CHANGE_STOPPED,
+    /// CHANGE_STALLED, HOME_BEHIND, HOME_UNKEPT, AGENT_PENDING, AGENT_UNREADY, AGENT_UNKNOWN,
     /// AGENT_CRASH_LOOPING, WEBHOOKS_DOWN, WEBHOOK_CERTIFICATE_ENDS, AGENT_RUNS_TWICE or
     /// AGENTS_UNWELL, which sums up many agents. Later releases may add codes.
     #[prost(string, tag = "1")]
@@ -12826,20 +13207,30 @@ pub mod event_service_server {
     }
 }
 /// A secret without its value. The server sets all fields.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Secret {
     /// Resource name: "fleets/{fleet}/secrets/{secret}".
     #[prost(string, tag = "1")]
     pub name: ::prost::alloc::string::String,
-    /// Number of the present value. The first value has number 1.
+    /// Number of the value that is asked for. The first value has number 1.
     #[prost(uint64, tag = "2")]
     pub version: u64,
-    /// Time at which the present value was set.
+    /// Time at which the newest value was set.
     #[prost(message, optional, tag = "3")]
     pub set_time: ::core::option::Option<::prost_types::Timestamp>,
     /// Number of agents that get the secret. 0 if no fleet names it.
     #[prost(uint32, tag = "4")]
     pub agents: u32,
+    /// Number of agents that have each value, by the number of the value. Number 0 stands for agents
+    /// that run without a value.
+    #[prost(btree_map = "uint64, uint32", tag = "90")]
+    pub agents_by_version: ::prost::alloc::collections::BTreeMap<u64, u32>,
+    /// Number of the unfinished change that brings the value to the agents; 0 for none.
+    #[prost(uint64, tag = "91")]
+    pub change_number: u64,
+    /// True if that change has stopped.
+    #[prost(bool, tag = "92")]
+    pub change_stopped: bool,
 }
 impl ::prost::Name for Secret {
     const NAME: &'static str = "Secret";
@@ -12867,6 +13258,10 @@ pub struct SetSecretRequest {
     /// The server carries out a request only once, however often it is sent with the same key.
     #[prost(string, tag = "3")]
     pub request_id: ::prost::alloc::string::String,
+    /// Time for which a changed agent must stay ready, in seconds, at most 86,400. 0 stands for the
+    /// cluster's value.
+    #[prost(uint32, tag = "90")]
+    pub trial_seconds: u32,
 }
 impl ::prost::Name for SetSecretRequest {
     const NAME: &'static str = "SetSecretRequest";
@@ -12879,13 +13274,16 @@ impl ::prost::Name for SetSecretRequest {
     }
 }
 /// Response of SecretService.SetSecret.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct SetSecretResponse {
     /// The secret without its value.
     ///
     /// Absent if the request is a retry and the secret no longer exists.
     #[prost(message, optional, tag = "1")]
     pub secret: ::core::option::Option<Secret>,
+    /// True if the secret had this value already, so that the call has changed nothing.
+    #[prost(bool, tag = "90")]
+    pub unchanged: bool,
 }
 impl ::prost::Name for SetSecretResponse {
     const NAME: &'static str = "SetSecretResponse";

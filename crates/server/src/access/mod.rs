@@ -43,11 +43,13 @@ use tonic::{
     service::RoutesBuilder, transport::Channel,
 };
 
-use self::route::{Place, RouteAnswers};
+use self::route::{Place, RouteAnswers, with_known_reason};
 use crate::auth::gate::{HOPS_HEADER, hops};
 
 /// Attempts to reach an agent that moves.
 const ATTEMPTS: usize = 20;
+/// Attempts to reach an agent that only one of two nodes knows as stopped.
+const ATTEMPTS_IF_STOPPED: usize = 4;
 /// Pause between these attempts.
 const PAUSE: Duration = Duration::from_millis(100);
 
@@ -110,18 +112,24 @@ impl Agents {
         Self { host, routes }
     }
 
-    async fn answering(&self, id: &AgentId, is_forwarded: bool) -> Result<Answering, Status> {
+    /// Returns the node that answers a call, and the place of the agent unless another node has
+    /// looked that up.
+    async fn answering(
+        &self,
+        id: &AgentId,
+        is_forwarded: bool,
+    ) -> Result<(Answering, Place), Status> {
         if is_forwarded {
-            return Ok(Answering::Here);
+            return Ok((Answering::Here, Place::default()));
         }
         let place = self.routes.find(id).await?;
         let node = NodeId(place.node_id);
         if node == self.routes.own {
-            return Ok(Answering::Here);
+            return Ok((Answering::Here, place));
         }
         let client = AccessServiceClient::new(self.routes.link(node, &place.api_address)?);
         let client = client.max_decoding_message_size(4 * limits::MESSAGE_BYTES_MAX);
-        Ok(Answering::There(Box::new(client), place))
+        Ok((Answering::There(Box::new(client), place.clone()), place))
     }
 
     /// Makes a call at the agent's node, and again if the agent has just left that node.
@@ -135,18 +143,19 @@ impl Agents {
         let is_forwarded = hops(headers.as_ref()) > 0;
         let mut attempt = 1;
         loop {
-            let answering = self.answering(&id, is_forwarded).await?;
-            let place = match &answering {
-                Answering::Here => Place::default(),
-                Answering::There(_, place) => place.clone(),
-            };
+            let (answering, place) = self.answering(&id, is_forwarded).await?;
             let refusal = match call(id.clone(), answering).await {
                 Ok(answer) => return Ok(answer),
                 Err(refusal) => explained(refusal, &place),
             };
-            let has_moved = reason(&refusal).as_deref() == Some("AGENT_MOVED");
-            if is_forwarded || !has_moved || attempt == ATTEMPTS {
-                return Err(refusal);
+            // This node and the agent's node may hear of a start or a move a moment apart.
+            let is_in_doubt = match reason(&refusal).as_deref() {
+                Some("AGENT_MOVED") => !place.is_stopped || attempt < ATTEMPTS_IF_STOPPED,
+                Some("AGENT_STOPPED") => !place.is_stopped && attempt < ATTEMPTS_IF_STOPPED,
+                _ => false,
+            };
+            if is_forwarded || !is_in_doubt || attempt == ATTEMPTS {
+                return Err(with_known_reason(refusal, &id, &place));
             }
             attempt += 1;
             tokio::time::sleep(PAUSE).await;

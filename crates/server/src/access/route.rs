@@ -14,10 +14,10 @@ use std::{
 };
 
 use fleet_client::{Identity, connect_for_one_call, connect_to_agents};
-use fleet_core::{Desired, Rejection, State};
+use fleet_core::{Desired, Lifecycle, Rejection, State};
 use fleet_proto::{
     convert::host::{agent_key, parse_agent},
-    error::{from_rejection, status},
+    error::{from_rejection, reason, status},
     host::{
         FindAgentRequest, FindAgentResponse, route_service_client::RouteServiceClient,
         route_service_server::RouteService,
@@ -54,9 +54,13 @@ pub struct Routes {
 }
 
 fn place(state: &State, id: &AgentId) -> Option<Place> {
-    let node = state.nodes().get(&state.agent(id)?.placement.as_ref()?.node)?;
+    let agent = state.agent(id)?;
+    let placement = agent.placement.as_ref()?;
+    let node = state.nodes().get(&placement.node)?;
+    let is_stopped = agent.desired == Desired::Stopped;
+    let is_moving = placement.evicting && !is_stopped && agent.lifecycle == Lifecycle::Live;
     let (node_display_name, api_address) = (node.name.to_string(), node.address.api.clone());
-    Some(Place { node_id: node.id.0, node_display_name, api_address })
+    Some(Place { node_id: node.id.0, node_display_name, api_address, is_stopped, is_moving })
 }
 
 /// Returns why an agent has no node.
@@ -64,16 +68,36 @@ fn nowhere(state: &State, id: &AgentId) -> Status {
     let Some(agent) = state.agent(id) else {
         return from_rejection(&Rejection::AgentUnknown(id.clone()));
     };
+    match agent.desired {
+        Desired::Stopped => stopped(id),
+        Desired::Running => away(id, "waits for a node; `agent explain` says why"),
+    }
+}
+
+/// Returns the refusal for an agent that its owner has stopped.
+fn stopped(id: &AgentId) -> Status {
+    let why = format!("agent {id} is stopped: start it with `agent start`");
+    status(Code::FailedPrecondition, "AGENT_STOPPED", why, &[("subject", &id.to_string())])
+}
+
+/// Returns the refusal for an agent that is to run and cannot be reached now.
+fn away(id: &AgentId, why: &str) -> Status {
     let subject = id.to_string();
-    let (code, reason, why) = match agent.desired {
-        Desired::Stopped => {
-            (Code::FailedPrecondition, "AGENT_STOPPED", "is stopped: start it with `agent start`")
+    status(Code::Unavailable, "AGENT_AWAY", format!("agent {id} {why}"), &[("subject", &subject)])
+}
+
+/// Returns the refusal of an agent's node with the reason that the cluster knows.
+///
+/// A node has no assignment of an agent that was never to run there, and a node of an earlier
+/// release takes a move for a stop.
+pub(super) fn with_known_reason(refusal: Status, id: &AgentId, place: &Place) -> Status {
+    match reason(&refusal).as_deref() {
+        Some("AGENT_MOVED") if place.is_stopped => stopped(id),
+        Some("AGENT_STOPPED") if place.is_moving => {
+            away(id, "is moving to another node; try again in a moment")
         }
-        Desired::Running => {
-            (Code::Unavailable, "AGENT_AWAY", "waits for a node; `agent explain` says why")
-        }
-    };
-    status(code, reason, format!("agent {id} {why}"), &[("subject", &subject)])
+        _ => refusal,
+    }
 }
 
 impl Routes {

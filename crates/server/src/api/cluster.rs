@@ -101,6 +101,7 @@ impl Api {
                         .flat_map(|it| problems::of_target(it, clock::now())),
                 )
                 .chain(problems::of_changes(state))
+                .chain(problems::of_stalled_changes(&self.observed))
                 .chain(problems::of_copies(&self.copies.lagging(state)))
                 .chain(counts.problems)
                 .collect(),

@@ -39,7 +39,7 @@ use fleet_core::{Operation, Outcome, Request as Idempotency, State};
 use fleet_host::runtimes::Runtimes;
 use fleet_proto::{host::shutdown_service_server::ShutdownServiceServer, resource, v1};
 use fleet_raft::{Node, ReadError};
-use fleet_types::limits;
+use fleet_types::{Revision, limits};
 use prost::Name;
 use sha2::{Digest, Sha256};
 use tokio::sync::watch;
@@ -81,6 +81,8 @@ pub struct Api {
     /// The last term in which this node led and had applied all entries of earlier leaders; 0
     /// before the first.
     pub settled: AtomicU64,
+    /// Locks for the calls that begin changes.
+    pub change_turns: change::ChangeTurns,
 }
 
 /// Returns a call's idempotency key with the fingerprint of its content. The fingerprint covers the
@@ -102,12 +104,21 @@ impl Api {
     /// Returns whether a request was carried out before. The things that such a request names may
     /// be gone.
     async fn is_done(&self, request_id: &str, content: &impl Name) -> Result<bool, Status> {
-        let Some(key) = idempotency(request_id, content)? else { return Ok(false) };
+        Ok(self.done_at(request_id, content).await?.is_some())
+    }
+
+    /// Returns the revision at which a request was carried out; none for a new request.
+    async fn done_at(
+        &self,
+        request_id: &str,
+        content: &impl Name,
+    ) -> Result<Option<Revision>, Status> {
+        let Some(key) = idempotency(request_id, content)? else { return Ok(None) };
         let known = |state: &State| {
             let known = state.requests().get(&key.id)?;
-            (known.fingerprint == key.fingerprint).then_some(())
+            (known.fingerprint == key.fingerprint).then_some(known.revision)
         };
-        Ok(self.read(known).await?.is_some())
+        self.read(known).await
     }
 
     /// Returns once reads see the state as it is now or later.

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use fleet_core::{
     Agent, ChangeState, Cluster, Desired, MoveRule, Node, NodeStatus, PendingReason, Role,
     Schedulable, State,
-    model::Backups,
+    model::{Backups, Rollout},
     scheduler::pending::{waits_for, waits_for_its_node},
 };
 use fleet_proto::{
@@ -161,27 +161,42 @@ pub(super) fn of_target(backups: &Backups, now: Timestamp) -> Vec<Problem> {
     failing.into_iter().chain(stale).collect()
 }
 
-/// Describes the fleets whose latest change has stopped.
+/// Describes the running changes that make no progress.
+pub(super) fn of_stalled_changes(observed: &Observed) -> Option<Problem> {
+    let stalled = observed.stalled_changes();
+    let ((fleet, number), progress) = stalled.first()?;
+    let (seconds, why) = (progress.stalled_ms / 1_000, &progress.waits_for);
+    let more = and_more_changes(stalled.len() - 1);
+    let message = format!(
+        "change {number} of fleet {fleet} has made no progress for {seconds} s: {why}{more}"
+    );
+    let action = format!(
+        "repair the cause, or `fleet-cluster change undo {fleet} {number}`; otherwise the change \
+         stops by itself"
+    );
+    Some(problem("CHANGE_STALLED", message, &action))
+}
+
+fn and_more_changes(count: usize) -> String {
+    if count == 0 { String::new() } else { format!(" (and {count} more changes)") }
+}
+
+/// Describes the changes that have stopped.
 pub(super) fn of_changes(state: &State) -> Option<Problem> {
-    let changes = state.fleets().values().filter_map(|fleet| {
-        let change = fleet.change.as_ref().filter(|it| it.state == ChangeState::Stopped)?;
-        Some((&fleet.name, &change.why))
-    });
-    let (mut names, mut first) = (Vec::new(), None);
-    for (name, why) in changes {
-        names.push(name);
-        first.get_or_insert(why);
+    let has_stopped = |change: &Rollout| change.state == ChangeState::Stopped;
+    let mut stopped = Vec::new();
+    for fleet in state.fleets().values().filter(|fleet| state.has_change(fleet, has_stopped)) {
+        let rollouts = state.rollouts(fleet);
+        let changes = rollouts.list.iter().filter(|change| has_stopped(change));
+        stopped.extend(changes.map(|change| (&fleet.name, change.number, change.why.clone())));
     }
-    let message = match names[..] {
-        [] => return None,
-        [fleet] => format!("the change of fleet {fleet} has stopped: {}", first?),
-        [fleet, ..] => {
-            let more = names.len() - 1;
-            format!("the changes of fleet {fleet} and {more} more have stopped")
-        }
-    };
-    let action = "`fleet-cluster change status FLEET` says why; `change resume` goes on, and \
-                  `change undo` brings the previous definitions back";
+    let (fleet, number, why) = stopped.first()?;
+    let more = and_more_changes(stopped.len() - 1);
+    let message = format!("change {number} of fleet {fleet} has stopped: {why}{more}");
+    let action = &format!(
+        "correct the definition, or go on with `fleet-cluster change resume {fleet} {number}`, or go \
+         back with `fleet-cluster change undo {fleet} {number}`"
+    );
     Some(problem("CHANGE_STOPPED", message, action))
 }
 

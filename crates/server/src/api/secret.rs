@@ -5,8 +5,9 @@
 use std::ops::Bound;
 
 use fleet_core::{
-    DeleteSecret, Operation, RULES_OF_SECRETS, Rejection, Request as Idempotency, Secret,
-    SetSecret, State,
+    ChangeState, DeleteSecret, Lifecycle, Operation, RULES_OF_SECRETS, Rejection,
+    Request as Idempotency, Secret, SetSecret, State, model::secret_value_part,
+    rules::RULES_OF_SEPARATE_CHANGES,
 };
 use fleet_proto::{
     convert::api as convert,
@@ -20,25 +21,49 @@ use fleet_proto::{
 use fleet_types::{SecretName, limits::SECRET_BYTES_MAX};
 use tonic::{Request, Response, Status};
 
-use super::{Api, paging::Page};
+use super::{Api, change::parse_trial, paging::Page};
 use crate::{
-    auth::sealing::{Sealed, fingerprint, seal},
+    auth::sealing::{Sealed, fingerprint, open, seal},
     proposer::{Build, SMALL},
 };
 
+/// Returns the number of the value that the owner of a secret asks for; 0 for no value.
+fn asked_version(state: &State, secret: &Secret) -> u64 {
+    let Some(fleet) = state.fleets().get(&secret.fleet) else { return secret.latest_version() };
+    let settings = state.settings(fleet, fleet.config_revision);
+    settings.secret_values.get(&secret.name).copied().unwrap_or(0)
+}
+
 fn show(state: &State, secret: &Secret) -> v1::Secret {
-    let fleet = state.fleets().get(&secret.fleet);
-    let is_named = fleet.is_some_and(|fleet| fleet.secrets.contains(&secret.name));
-    let agents = match is_named {
-        true => state.fleet_agents(&secret.fleet).count(),
-        false => state.agents_naming(&secret.fleet, &secret.name).count(),
-    };
-    v1::Secret {
+    let mut shown = v1::Secret {
         name: resource::secret(&secret.fleet, &secret.name),
-        version: secret.version,
+        version: asked_version(state, secret),
         set_time: Some(convert::timestamp(secret.set)),
-        agents: convert::count(agents),
+        ..v1::Secret::default()
+    };
+    let Some(fleet) = state.fleets().get(&secret.fleet) else { return shown };
+    let rollouts = state.rollouts(fleet);
+    let version = |key, spec| rollouts.settings.get(key)?.value_for(spec, &secret.name);
+    for agent in state.fleet_agents(&fleet.name).filter(|it| it.lifecycle == Lifecycle::Live) {
+        shown.agents += u32::from(version(&fleet.config_revision, agent.wanted()).is_some());
+        if let Some(version) = version(&agent.base, &agent.spec) {
+            *shown.agents_by_version.entry(version).or_default() += 1;
+        }
     }
+    let owner = rollouts.owners.get(&secret_value_part(&secret.name));
+    if let Some(change) = owner.and_then(|it| rollouts.get(*it)).filter(|it| it.is_unfinished()) {
+        shown.change_number = change.number;
+        shown.change_stopped = change.state == ChangeState::Stopped;
+    }
+    shown
+}
+
+/// Returns the number of a value that is asked for or that agents have, if it equals `value`.
+fn stored_version(state: &State, root: &[u8; 32], secret: &Secret, value: &str) -> Option<u64> {
+    let shown = show(state, secret);
+    let mut versions = [shown.version].into_iter().chain(shown.agents_by_version.into_keys());
+    let text = |version| open(root, &secret.with_version(version)?);
+    versions.find(|version| text(*version).is_some_and(|text| text == value))
 }
 
 /// Checks a value. An error never repeats the value.
@@ -92,7 +117,7 @@ impl SecretService for Api {
         &self,
         request: Request<SetSecretRequest>,
     ) -> Result<Response<SetSecretResponse>, Status> {
-        let SetSecretRequest { name, value, request_id } = request.into_inner();
+        let SetSecretRequest { name, value, request_id, trial_seconds } = request.into_inner();
         let (fleet, name) = resource::parse_secret("name", &name)?;
         check_value(&value)?;
         let root = self.secrets.agent_token_key;
@@ -100,19 +125,39 @@ impl SecretService for Api {
             let fingerprint = fingerprint(&root, &fleet, &name, &value);
             Idempotency { id, fingerprint }
         });
-        self.read_to_commit(|_| ()).await?;
+        let trial_ms = parse_trial(trial_seconds)?;
+        let _turn = self.change_turns.of(&fleet).lock().await;
+        let stored = self.read(|state| {
+            // A repeated request gets its earlier outcome from the state machine.
+            let is_new = key.as_ref().is_none_or(|key| !state.requests().contains_key(&key.id));
+            let secret = state.secret(&fleet, &name).filter(|_| is_new)?;
+            let version = stored_version(state, &root, secret, &value)?;
+            Some((version, version == asked_version(state, secret)))
+        });
+        let stored = stored.await?;
         self.check_secret_rules()?;
+        let unchanged = stored.is_some_and(|(_, is_asked)| is_asked);
+        let stored = stored.filter(|_| self.raft.rules() >= RULES_OF_SEPARATE_CHANGES);
         let bytes = value.len() + SMALL;
         let (of, secret) = (fleet.clone(), name.clone());
         let build: Build = Box::new(move |draft| {
             let known = draft.planner.state().secret(&of, &secret);
-            let version = known.map_or(0, |known| known.version) + 1;
-            let Sealed { salt, bytes: sealed } = seal(&root, &of, &secret, version, &value);
-            Ok(Operation::SetSecret(SetSecret { fleet: of, name: secret, version, salt, sealed }))
+            let (version, Sealed { salt, bytes: sealed }) = match stored {
+                Some((version, _)) => (version, Sealed { salt: Vec::new(), bytes: Vec::new() }),
+                None => {
+                    let version = known.map_or(0, |known| known.version) + 1;
+                    (version, seal(&root, &of, &secret, version, &value))
+                }
+            };
+            let (fleet, name, is_stored) = (of, secret, stored.is_some());
+            let set = SetSecret { fleet, name, version, salt, sealed, is_stored, trial_ms };
+            Ok(Operation::SetSecret(set))
         });
-        self.proposer.commit(key, bytes, build).await?;
+        if !unchanged {
+            self.proposer.commit(key, bytes, build).await?;
+        }
         let shown = |state: &State| state.secret(&fleet, &name).map(|secret| show(state, secret));
-        Ok(Response::new(SetSecretResponse { secret: self.read(shown).await? }))
+        Ok(Response::new(SetSecretResponse { secret: self.read(shown).await?, unchanged }))
     }
 
     async fn list_secrets(

@@ -80,6 +80,7 @@ impl Daemon {
             unreached: self.unreached.subscribe(),
             finished_nodes: FinishedNodes::default(),
             settled: AtomicU64::new(0),
+            change_turns: Default::default(),
         });
         Ok(VoterServices { raft, proposer, api })
     }

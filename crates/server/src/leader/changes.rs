@@ -1,7 +1,7 @@
 //! Gives the agents of changed fleets their new definitions, one after the other.
 //!
-//! The scheduler decides; this task knows how long the agents have been well. A new leader begins
-//! to count again, so that a change takes a little longer then.
+//! The scheduler decides. This task gives it the clocks and the hosts' reports, proposes its
+//! commands, and publishes the progress for the API.
 
 use std::{
     collections::BTreeMap,
@@ -9,132 +9,77 @@ use std::{
 };
 
 use fleet_core::{
-    Agent, AgentSpec, ChangeState, ChangeStep, Desired, Operation, RollAgents, RolledAgent, State,
-    SteerChange,
-    scheduler::change::{Health, NextStep, is_test, next},
+    ChangeState, Fleet, State,
+    model::Rollout,
+    scheduler::change::{Times, Watch, next},
 };
-use fleet_proto::{host::observation::Update, v1::agent::State as Seen};
-use fleet_types::{AgentId, FleetName, Revision};
+use fleet_runtime::clock;
+use fleet_types::{FleetName, Timestamp};
 
-use super::{Leader, LiveSettings, RETRY};
+use super::{HostView, Leader, RETRY};
 
 /// Pause between two looks at running changes.
-const POLL: Duration = Duration::from_millis(500);
-/// Number of exits after which an agent counts as failed.
-const EXITS_MAX: u32 = 2;
+const POLL: Duration = Duration::from_millis(250);
+/// A fleet whose changes have all stopped gets only one of this many looks.
+const LOOKS_FOR_STOPPED: u64 = 8;
 
-/// Observations of an agent since it got its definition.
-struct Progress {
-    /// Revision at which the agent got its definition.
-    rolled: Revision,
-    /// Number of starts at the first report.
-    starts: u32,
-    /// Time since which the agent is ready.
-    ready: Option<Instant>,
+/// Returns the fleets with unfinished changes, with their times of creation, and whether a change
+/// runs.
+fn changing(state: &State) -> BTreeMap<(FleetName, Timestamp), bool> {
+    let runs = |change: &Rollout| change.state == ChangeState::Running;
+    let entry =
+        |fleet: &Fleet| ((fleet.name.clone(), fleet.created), state.has_change(fleet, runs));
+    let fleets = state.fleets().values();
+    fleets.filter(|fleet| state.has_change(fleet, Rollout::is_unfinished)).map(entry).collect()
 }
 
-/// Progress of all agents of running changes.
-#[derive(Default)]
-struct Watched(BTreeMap<AgentId, Progress>);
-
-impl Watched {
-    /// Returns how an agent is with its present definition.
-    fn health(&mut self, state: &State, leader: &Leader, agent: &Agent) -> Health {
-        let observed = &leader.observed;
-        if agent.desired == Desired::Stopped {
-            return Health::Well;
-        }
-        let seen = observed.state(state, agent);
-        let said = observed.report_on(agent, Clone::clone);
-        let Some(said) = said.filter(|_| seen != Seen::Unknown) else {
-            return Health::Starting;
-        };
-        let starts = said.starts;
-        let first = || Progress { rolled: agent.rolled, starts, ready: None };
-        let progress = self.0.entry(agent.id.clone()).or_insert_with(first);
-        if progress.rolled != agent.rolled {
-            *progress = first();
-        }
-        if seen == Seen::CrashLooping || starts >= progress.starts + EXITS_MAX {
-            return Health::Failed(said.message);
-        }
-        if said.update() == Update::Refused {
-            return Health::Refused(said.refusal);
-        }
-        if seen != Seen::Ready || said.update() == Update::Pending {
-            progress.ready = None;
-            return Health::Starting;
-        }
-        let since = *progress.ready.get_or_insert_with(Instant::now);
-        // An agent without a definition that could be bad need not prove anything, and an agent
-        // that has taken a new configuration has said so.
-        let has_proof = !is_test(agent) || said.update() == Update::Taken;
-        let trial = Duration::from_millis(leader.timers.change_trial_ms);
-        let is_well = has_proof || since.elapsed() >= trial;
-        if is_well { Health::Well } else { Health::Starting }
+fn times(leader: &Leader, began: Instant) -> Times {
+    Times {
+        now: clock::now(),
+        steady_ms: u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX),
+        trial_ms: leader.timers.change_trial_ms,
+        gather_ms: leader.timers.change_gather_ms,
+        stall_ms: leader.timers.change_stall_ms,
+        give_up_ms: leader.timers.change_give_up_ms,
     }
 }
 
-/// Returns the fleets with a running change, and the revisions at which the changes began.
-fn running(state: &State) -> Vec<(FleetName, Revision)> {
-    let changes = state.fleets().values().filter_map(|fleet| {
-        let change = fleet.change.as_ref().filter(|it| it.state == ChangeState::Running)?;
-        Some((fleet.name.clone(), change.since))
-    });
-    changes.collect()
-}
-
-/// Returns whether the next node of an agent has a copy of the agent's HOME, or cannot make one.
-fn may_leave(leader: &Leader, state: &State, rolled: &RolledAgent) -> bool {
-    let Some((agent, to)) = state.agent(&rolled.agent).zip(rolled.to) else { return true };
-    leader.copies.is_ready(agent, to) || !leader.copies.is_coming(agent, to)
-}
-
 pub(super) async fn run(leader: Leader) {
-    let mut watched = Watched::default();
+    let mut watches: BTreeMap<(FleetName, Timestamp), Watch> = BTreeMap::new();
     let pulse = leader.watchdog.watch("changes of fleets");
-    loop {
+    let began = Instant::now();
+    for look in 0_u64.. {
         pulse.beat();
-        let fleets = leader.raft.read(running);
-        if fleets.is_empty() {
-            watched = Watched::default();
-        }
-        for (fleet, since) in fleets {
-            let live = LiveSettings { runtimes: &leader.runtimes, rules: leader.raft.rules() };
-            let step = leader.raft.read(|state| {
-                let fleet = state.fleets().get(&fleet)?;
-                let health = |agent: &Agent| watched.health(state, &leader, agent);
-                let takes_live =
-                    |agent: &Agent, new: &AgentSpec| live.takes(state, agent, new, fleet.into());
-                next(state, fleet, health, takes_live)
+        let fleets = leader.raft.read(changing);
+        watches.retain(|key, _| fleets.contains_key(key));
+        let due = fleets.into_iter().filter(|(_, runs)| *runs || look % LOOKS_FOR_STOPPED == 0);
+        for (key, _) in due {
+            let (fleet, rules) = (key.0.clone(), leader.raft.rules());
+            let watch = watches.entry(key).or_default();
+            let operations = leader.raft.read(|state| {
+                let Leader { observed, copies, runtimes, .. } = &leader;
+                let hosts = HostView { state, observed, copies, runtimes, rules };
+                let fleet = state.fleets().get(&fleet);
+                fleet.map(|fleet| next(state, fleet, watch, &hosts, &times(&leader, began)))
             });
-            let steer =
-                |step| Operation::SteerChange(SteerChange { fleet: fleet.clone(), since, step });
-            let operation = match step {
-                None | Some(NextStep::Wait) => continue,
-                Some(NextStep::Roll(mut agents)) => {
-                    // An agent that has to move goes on until its next node has its HOME.
-                    leader.raft.read(|state| agents.retain(|it| may_leave(&leader, state, it)));
-                    if agents.is_empty() {
-                        continue;
-                    }
-                    Operation::RollAgents(RollAgents { agents })
+            for operation in operations.into_iter().flatten() {
+                if !leader.proposer.allows(&operation) {
+                    continue;
                 }
-                Some(NextStep::End) => steer(ChangeStep::End),
-                Some(NextStep::PutBack { agent, why, goes_on }) => {
-                    let why = format!("agent {agent}: {why}");
-                    tracing::warn!(%fleet, why, "a change stops");
-                    steer(ChangeStep::Stop { why, put_back: Some(agent), goes_on })
+                if let Err(status) = pulse.wait(leader.proposer.submit(operation)).await {
+                    tracing::warn!(%fleet, %status, "a change does not go on yet");
+                    tokio::time::sleep(RETRY).await;
+                    break;
                 }
-            };
-            if !leader.proposer.allows(&operation) {
-                continue;
-            }
-            if let Err(status) = pulse.wait(leader.proposer.submit(operation)).await {
-                tracing::warn!(%fleet, %status, "a change does not go on yet");
-                tokio::time::sleep(RETRY).await;
             }
         }
+        let all = watches.iter().flat_map(|((fleet, _), watch)| {
+            watch.progress().map(|(number, progress)| {
+                let is_stalled = progress.stalled_ms >= leader.timers.change_stall_ms;
+                ((fleet.clone(), number), (progress.clone(), is_stalled))
+            })
+        });
+        leader.observed.note_progress(all.collect());
         tokio::time::sleep(POLL).await;
     }
 }

@@ -10,7 +10,7 @@
 //! - `backups/` makes backups to the target.
 //! - `hosts/` assigns agents to the hosts, and receives their reports.
 //!
-//! `copies/` decides which nodes keep copies of the HOMEs, `live_settings.rs` which agents take
+//! `copies/` decides which nodes keep copies of the HOMEs, `host_view.rs` which agents take
 //! new settings while they run. `meeting.rs` finds the nodes after a recovery.
 //!
 //! Each task polls the state, calls a pure function of `fleet_core`, and proposes the result as a
@@ -23,8 +23,8 @@ mod changes;
 pub(crate) mod copies;
 mod evictions;
 mod fencing;
+mod host_view;
 mod hosts;
-mod live_settings;
 mod meeting;
 mod placing;
 mod raft_members;
@@ -41,8 +41,8 @@ use tokio::{sync::watch, task::JoinSet};
 
 pub use copies::Copies;
 pub(crate) use evictions::count_moving;
+pub(crate) use host_view::HostView;
 pub use hosts::observations::Observed;
-pub(crate) use live_settings::{FleetSettings, LiveSettings};
 
 use crate::{data_dir::VoterSecrets, lease::table::Leases, proposer::Proposer};
 

@@ -27,7 +27,7 @@ use hyper::{
     client::conn::http1,
 };
 use hyper_util::rt::TokioIo;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, timeout, timeout_at};
 use tokio_util::bytes::BytesMut;
 use tonic::{Code, Status};
 
@@ -53,6 +53,8 @@ const PAUSE: Duration = Duration::from_millis(250);
 const BODY_BYTES_MAX: usize = 25 << 20;
 /// Longest time in which a caller must have sent a small body.
 const SENDING_MAX: Duration = Duration::from_secs(30);
+/// Longest time in which a body without a length must have ended to count as small.
+const CHUNKS_MAX: Duration = Duration::from_secs(2);
 /// Longest time in which the agent must begin its answer.
 const ANSWERING_MAX: Duration = Duration::from_secs(110);
 /// Time after which a caller should try again, in seconds.
@@ -164,6 +166,36 @@ impl Entry {
         timeout(SENDING_MAX, whole).await.unwrap_or(Err(slow))
     }
 
+    /// Reads the beginning of a body without a stated length. Returns the whole body, and whether
+    /// the body is small and in memory, so that its request can wait for the agent.
+    async fn read_chunked(
+        caller: &Arc<Caller>,
+        mut body: Incoming,
+    ) -> Result<(Body, bool), Response<Body>> {
+        let end = Instant::now() + CHUNKS_MAX;
+        let mut begin = BytesMut::new();
+        while begin.len() <= WAITING_BYTES_MAX {
+            match timeout_at(end, body.frame()).await {
+                Ok(Some(Ok(part))) => {
+                    begin.extend_from_slice(part.data_ref().map_or(&[], |data| data))
+                }
+                Ok(Some(Err(_))) => {
+                    return Err(said(StatusCode::BAD_REQUEST, "the request is incomplete\n"));
+                }
+                Ok(None) => {
+                    caller.note(true);
+                    let whole = Full::new(begin.freeze()).map_err(|never| match never {});
+                    return Ok((whole.boxed_unsync(), true));
+                }
+                Err(_) => break,
+            }
+            if !caller.hold(begin.len()) {
+                return Err(away());
+            }
+        }
+        Ok((streamed(begin.freeze(), body, caller.clone()), false))
+    }
+
     /// Connects to an agent, and waits for the agent if the request `may_wait`.
     async fn open(
         &self,
@@ -213,7 +245,7 @@ impl Entry {
         let whole = request.uri().path().to_owned();
         let Some((id, path)) = addressee(&whole) else { return nothing_here() };
         let stated = length(&request);
-        let is_small = match stated {
+        let mut is_small = match stated {
             Some(length) if length > BODY_BYTES_MAX => {
                 return said(StatusCode::PAYLOAD_TOO_LARGE, "the request is too large\n");
             }
@@ -231,8 +263,15 @@ impl Entry {
                 Ok(body) => Full::new(body).map_err(|never| match never {}).boxed_unsync(),
                 Err(refusal) => return refusal,
             }
+        } else if stated.is_none() {
+            let chunked;
+            (chunked, is_small) = match Self::read_chunked(caller, body).await {
+                Ok(read) => read,
+                Err(refusal) => return refusal,
+            };
+            chunked
         } else {
-            streamed(body, caller.clone())
+            streamed(Bytes::new(), body, caller.clone())
         };
         let connection = match self.open(&id, path, is_small).await {
             Ok(connection) => connection,
@@ -269,14 +308,17 @@ impl Entry {
     }
 }
 
-/// Returns a large body, which passes on to the agent while the caller sends it.
-fn streamed(mut body: Incoming, caller: Arc<Caller>) -> Body {
+/// Returns a large body, which passes on to the agent while the caller sends it. `begin` is
+/// the part that was read already.
+fn streamed(begin: Bytes, mut body: Incoming, caller: Arc<Caller>) -> Body {
     use hyper::body::Body as _;
     let frames = futures::stream::poll_fn(move |context| {
         let frame = std::task::ready!(std::pin::Pin::new(&mut body).poll_frame(context));
         caller.note(frame.is_none() || body.is_end_stream());
         std::task::Poll::Ready(frame)
     });
+    let begin = (!begin.is_empty()).then(|| Ok(hyper::body::Frame::data(begin)));
+    let frames = futures::StreamExt::chain(futures::stream::iter(begin), frames);
     Limited::new(http_body_util::StreamBody::new(frames), BODY_BYTES_MAX).boxed_unsync()
 }
 

@@ -146,7 +146,7 @@ pub async fn run(client: &Client, args: Exec) -> Result<ExitCode> {
         }
     };
     let (requests, mut answers) = client.call(begin).await?;
-    let _terminal = (has_terminal && reads_keys).then(Terminal::take).transpose()?;
+    let terminal = (has_terminal && reads_keys).then(Terminal::take).transpose()?;
     if has_terminal {
         send_sizes(requests.clone())?;
     }
@@ -169,6 +169,10 @@ pub async fn run(client: &Client, args: Exec) -> Result<ExitCode> {
             }
             Some(exec_response::Part::ErrorOutput(data)) => io::stderr().write_all(&data)?,
             Some(exec_response::Part::ExitCode(code)) => {
+                if !answer.interruption.is_empty() {
+                    drop(terminal);
+                    eprintln!("{}, which ends the command; run it again", answer.interruption);
+                }
                 return Ok(ExitCode::from(u8::try_from(code).unwrap_or(u8::MAX)));
             }
             None => {}

@@ -30,6 +30,7 @@ use fleet_proto::v1::{
 
 pub use change::Named;
 pub use create::{CreateAgent, home_left_behind};
+pub use ready::{failure, now as state_in_words};
 
 pub use self::home::{follow_accepted, replace_home};
 use crate::{

@@ -48,6 +48,16 @@ fn quoted(lines: &str) -> String {
     if lines.is_empty() { lines } else { format!("; the last it wrote:{lines}") }
 }
 
+/// Describes an agent that has ended, with the last lines of its log.
+pub async fn failure(client: &Client, agent: &v1::Agent) -> String {
+    let lines = quoted(&last_lines(client, &agent.name, LINES).await);
+    let why = match agent.state_message.as_str() {
+        "" => "ended by itself, and was started again",
+        why => why,
+    };
+    format!("agent {}: {why}{lines}", display_agent(&agent.name))
+}
+
 /// Messages that were already printed about an agent, and its last observed state.
 #[derive(Default)]
 struct Said {

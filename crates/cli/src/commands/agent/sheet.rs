@@ -1,5 +1,7 @@
 //! The command `agent get`: shows one agent, with a line for each fact.
 
+use std::collections::BTreeMap;
+
 use fleet_proto::v1::{Agent, AgentSpec, HomePolicy, ResourceLimits, home_policy::Mode};
 
 use super::{
@@ -7,6 +9,7 @@ use super::{
     ready::message,
 };
 use crate::{
+    commands::change::words::field,
     commands::placement::home_rule,
     lookup::display_agent,
     output::{self, age, amount, cores, labels, masked, requests, short},
@@ -95,6 +98,33 @@ fn stated(spec: &AgentSpec) -> Vec<(&'static str, String)> {
     ]
 }
 
+/// Returns a value that is in force, followed by the value that is asked for if that differs.
+fn with_asked(in_force: String, asked: &str) -> String {
+    let or_none = |text: &str| if text.is_empty() { "none".to_owned() } else { text.to_owned() };
+    match in_force == asked {
+        true => in_force,
+        false => format!("{}\nasked for: {}", or_none(in_force.trim_end()), or_none(asked)),
+    }
+}
+
+/// Returns the fields that an agent does not have yet, with a line for each change.
+fn pending(agent: &Agent) -> String {
+    if agent.change_pending && agent.pending_fields.is_empty() {
+        // The leader is of an earlier release, which names no fields.
+        return "the agent still runs with its previous definition".into();
+    }
+    let mut changes: BTreeMap<(u64, bool), Vec<String>> = BTreeMap::new();
+    for pending in &agent.pending_fields {
+        let fields = changes.entry((pending.change_number, pending.change_stopped)).or_default();
+        fields.push(field(&pending.field));
+    }
+    let line = |((number, has_stopped), fields): ((u64, bool), Vec<String>)| {
+        let state = if has_stopped { "has stopped" } else { "runs" };
+        format!("{} (change {number} {state})", fields.join(", "))
+    };
+    changes.into_iter().map(line).collect::<Vec<_>>().join("\n")
+}
+
 /// Returns a line for each known fact about an agent.
 pub fn sheet(agent: &Agent) -> String {
     let placement = agent.placement.clone().unwrap_or_default();
@@ -121,14 +151,16 @@ pub fn sheet(agent: &Agent) -> String {
         ("not copied", left_out(&agent.home_copies)),
         ("age", age(agent.create_time.as_ref())),
     ];
-    if agent.change_pending {
-        let version = match agent.running_version.as_str() {
-            "" => String::new(),
-            version => format!(", and version {version}"),
-        };
-        lines.push(("definition", format!("the agent still runs with the previous one{version}")));
+    let asked = stated(&agent.spec.clone().unwrap_or_default());
+    let Some(in_force) = agent.spec_in_force.as_ref().map(stated) else {
+        lines.extend(asked);
+        lines.push(("not in force", pending(agent)));
+        return output::sheet(&lines);
+    };
+    for ((key, in_force), (_, asked)) in in_force.into_iter().zip(asked) {
+        lines.push((key, with_asked(in_force, &asked)));
     }
-    lines.extend(stated(&agent.spec.clone().unwrap_or_default()));
+    lines.push(("not in force", pending(agent)));
     output::sheet(&lines)
 }
 

@@ -15,7 +15,7 @@ use crate::{
     client::{call, request_id},
     commands::change::{
         Mask, effect,
-        follow::{Follow, until_done},
+        follow::{Follow, Followed, Trial, awaited, until_done},
         forget_ignored_environment,
     },
     exit::{Refused, code_of, describe},
@@ -50,6 +50,9 @@ pub struct UpdateAgent {
     /// Change nothing; only show what the change would cost
     #[arg(long)]
     pub dry_run: bool,
+    /// The time of trial.
+    #[command(flatten)]
+    pub trial: Trial,
     /// Waiting for the result.
     #[command(flatten)]
     pub wait: Wait,
@@ -75,21 +78,28 @@ fn request(args: UpdateAgent, mut agent: v1::Agent) -> Result<UpdateAgentRequest
         update_mask: Some(FieldMask { paths: mask.paths("spec.") }),
         request_id: request_id(),
         validate_only: args.dry_run,
+        trial_seconds: args.trial.seconds(),
     })
 }
 
 /// Waits until the agent is ready with its new definition.
-async fn wait_changed(client: &Client, agent: &str, wait: Wait) -> Result<v1::Agent> {
-    let (id, name) = parse_agent(agent)?;
+async fn wait_changed(
+    client: &Client,
+    agent: &str,
+    changes: &[Followed],
+    wait: Wait,
+) -> Result<v1::Agent> {
+    let (_, name) = parse_agent(agent)?;
     let follow = Follow { no_wait: false, timeout: wait.timeout };
-    if let Err(error) = until_done(client, &[id.fleet.to_string()], follow).await {
-        // An agent that did not become ready has its previous definition again.
-        let now = get_agent(client, &name).await?.agent.unwrap_or_default();
-        if !now.change_pending {
+    if let Err(error) = until_done(client, changes, follow).await {
+        // An agent that has failed its trial has its previous definition again.
+        let exit = code_of(&error);
+        let now = get_agent(client, &name).await.ok().and_then(|answer| answer.agent);
+        if exit != 1 || !now.is_some_and(|now| now.change_pending) {
             return Err(error);
         }
-        let text = format!("agent {agent} has its previous definition: {}", describe(&error));
-        return Err(Refused { text, exit: code_of(&error) }.into());
+        let text = format!("agent {agent} has its previous definition\n{}", describe(&error));
+        return Err(Refused { text, exit }.into());
     }
     let now = get_agent(client, &name).await?.agent.unwrap_or_default();
     match now.desired_state() {
@@ -102,6 +112,9 @@ async fn wait_changed(client: &Client, agent: &str, wait: Wait) -> Result<v1::Ag
 fn result(agent: &str, now: &v1::Agent) -> String {
     let node = now.placement.as_ref().map(|placement| &placement.node_display_name);
     match (now.desired_state(), node) {
+        _ if now.change_pending => {
+            format!("agent {agent} has the new values, and still lacks those of another change")
+        }
         (DesiredState::Stopped, _) => {
             format!("agent {agent} has its new definition, and stays stopped")
         }
@@ -113,20 +126,32 @@ fn result(agent: &str, now: &v1::Agent) -> String {
 /// Changes the definition of an agent, and waits until the agent is ready with it.
 pub async fn run(global: &Global, client: &Client, args: UpdateAgent) -> Result<()> {
     let (agent, wait, dry_run) = (args.agent.clone(), args.wait, args.dry_run);
-    let (_, name) = parse_agent(&agent)?;
+    let (id, name) = parse_agent(&agent)?;
     let now = get_agent(client, &name).await?.agent.unwrap_or_default();
     let request = request(args, v1::Agent { name, ..now })?;
     let mut answer = call!(client, ChangeServiceClient::update_agent, request).await?;
     let effect: ChangeEffect = answer.effect.clone().unwrap_or_default();
+    let stated = request.update_mask.unwrap_or_default().paths;
+    let mut changes = awaited(&answer.unfinished, &stated, effect.fields.is_empty());
     let text = match effect.fields.as_slice() {
-        [] => format!("nothing would change: agent {agent} has this definition already"),
+        [] if changes.is_empty() => {
+            format!("nothing would change: agent {agent} has these values already")
+        }
+        [] if dry_run || wait.no_wait => format!(
+            "nothing would change: these values are asked for already, and agent {agent} does not \
+             have them yet; see `fleet-cluster change status {}`",
+            changes[0]
+        ),
         _ if dry_run => format!("{agent}: {}", effect::words(&effect)),
-        _ => {
-            eprintln!("{agent}: {}", effect::words(&effect));
+        fields => {
+            if !fields.is_empty() {
+                eprintln!("{agent}: {}", effect::words(&effect));
+                changes.push(Followed::new(id.fleet.as_str(), answer.change_number));
+            }
             if wait.no_wait {
                 format!("agent {agent} will get its new definition")
             } else {
-                let now = wait_changed(client, &agent, wait).await?;
+                let now = wait_changed(client, &agent, &changes, wait).await?;
                 let text = result(&agent, &now);
                 answer.agent = Some(now);
                 text

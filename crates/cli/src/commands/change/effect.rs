@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use fleet_proto::v1::{ChangeEffect, change_effect::Cost};
 
+use super::words::field;
 use crate::{
-    keys::key_of,
     lookup::display_agent,
     output::{since, some_of},
 };
@@ -21,11 +21,7 @@ pub fn cost(effect: &ChangeEffect) -> &'static str {
 
 /// Returns the fields that change, as the keys of a manifest.
 pub fn keys(effect: &ChangeEffect) -> Vec<String> {
-    let key = |field: &String| match field.strip_prefix("fleet.") {
-        Some(field) => format!("{} of the fleet", key_of(field)),
-        None => key_of(field),
-    };
-    effect.fields.iter().map(key).collect()
+    effect.fields.iter().map(|it| field(it)).collect()
 }
 
 /// Returns the fields that change and the cost, like `command, priority: restarts`.

@@ -3,7 +3,7 @@
 use clap::Parser;
 use fleet_proto::v1::{Agent, AgentSpec, Fleet, Placement, agent::State, change};
 
-use super::{Change, carry_out, follow::Follow};
+use super::{Change, Named, carry_out, follow::Follow};
 use crate::{
     args::Global,
     commands::{agent::update, fleet},
@@ -68,7 +68,7 @@ async fn an_agent_that_was_put_back_has_its_reason() {
     assert_eq!(code_of(&stopped), 1);
     let follow = Follow { no_wait: false, timeout: 60 };
     cluster.known().is_faulty = false;
-    let resume = Change::Resume { fleet: "f".into(), follow };
+    let resume = Change::Resume { named: Named { fleet: "f".into(), number: None }, follow };
     carry_out(&global(), &cluster.serve(), resume).await.unwrap();
     assert!(!cluster.known().agents["fleets/f/agents/a"].change_pending);
 }
@@ -88,6 +88,6 @@ async fn a_command_that_waits_too_long_leaves_the_change_running() {
     assert!(late.to_string().contains("`fleet-cluster change status f --follow`"), "{late}");
     assert_eq!(cluster.calls(), ["update f: config_json, 2"]);
     assert_eq!(cluster.known().change.as_ref().unwrap().state(), change::State::Running);
-    let status = Change::Status { fleet: "f".into(), follow: true };
+    let status = Change::Status { named: Named { fleet: "f".into(), number: None }, follow: true };
     carry_out(&global(), &cluster.serve(), status).await.unwrap();
 }

@@ -1,6 +1,6 @@
 //! Waits until the agents of changed fleets have their new definitions.
 
-use std::{io, time::Duration};
+use std::{fmt, io, time::Duration};
 
 use anyhow::Result;
 use clap::Parser;
@@ -9,9 +9,11 @@ use fleet_proto::v1::{
     Change, GetChangeRequest, GetChangeResponse, change::State,
     change_service_client::ChangeServiceClient,
 };
+use fleet_types::limits::TRIAL_SECONDS_MAX;
 use futures::{StreamExt, stream};
 use tokio::time::{Instant, sleep};
 
+use super::words::{name, progress, stopped, what};
 use crate::{
     args::seconds,
     client::call,
@@ -32,6 +34,62 @@ pub struct Follow {
     pub timeout: u64,
 }
 
+/// The option that sets the time of trial.
+#[derive(Parser, Clone, Copy, Default)]
+pub struct Trial {
+    /// Time for which a changed agent must stay ready, like 30s or 5m [default: the cluster's, 10s]
+    ///
+    /// An agent that ends within this time gets its previous definition back, and the change stops.
+    #[arg(long, value_parser = trial_seconds, value_name = "TIME")]
+    pub trial: Option<u32>,
+}
+
+impl Trial {
+    /// Returns the time as a request states it.
+    pub fn seconds(self) -> u32 {
+        self.trial.unwrap_or_default()
+    }
+}
+
+fn trial_seconds(text: &str) -> Result<u32, String> {
+    let stated = u32::try_from(seconds(text).map_err(|error| error.to_string())?).ok();
+    let allowed = stated.filter(|it| (1..=TRIAL_SECONDS_MAX).contains(it));
+    allowed.ok_or_else(|| "a trial lasts from 1s to 24h".into())
+}
+
+/// A change that a command follows.
+#[derive(Clone)]
+pub struct Followed {
+    /// Name of the fleet.
+    pub fleet: String,
+    /// Number of the change. A leader of an earlier release gives no numbers, so 0 stands for the
+    /// latest change.
+    pub number: u64,
+}
+
+impl Followed {
+    /// Returns a change of a fleet.
+    pub fn new(fleet: &str, number: u64) -> Self {
+        Self { fleet: fleet.into(), number }
+    }
+}
+
+impl From<&Change> for Followed {
+    fn from(change: &Change) -> Self {
+        Self::new(last(&change.fleet), change.number)
+    }
+}
+
+impl fmt::Display for Followed {
+    /// Writes the arguments that name the change in a `change` command.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.number {
+            0 => f.write_str(&self.fleet),
+            number => write!(f, "{} {number}", self.fleet),
+        }
+    }
+}
+
 /// Pause between two polls of a change.
 const POLL: Duration = Duration::from_millis(300);
 /// Shortest pause between two messages about the progress of a change.
@@ -41,59 +99,39 @@ const SILENCE: Duration = Duration::from_secs(30);
 /// Most fleets that a command follows at the same time.
 const AT_ONCE: usize = 16;
 
-/// Returns the latest change of a fleet.
-pub async fn latest(client: &Client, fleet: &str) -> Result<GetChangeResponse> {
-    let request = GetChangeRequest { fleet: format!("fleets/{fleet}") };
+/// Returns a change of a fleet.
+pub async fn get(client: &Client, followed: &Followed) -> Result<GetChangeResponse> {
+    let fleet = format!("fleets/{}", followed.fleet);
+    let request = GetChangeRequest { fleet, number: followed.number };
     Ok(call!(client, ChangeServiceClient::get_change, request).await?)
 }
 
-/// Returns how many agents of a change have their new definition, in words.
-pub fn progress(change: &Change) -> String {
-    let all = change.changed + change.starting + change.waiting;
-    if all == 0 {
-        return "no agent waits for another definition".into();
-    }
-    let mut text = format!("{} of {all} agents changed", change.changed);
-    for (count, what) in [(change.starting, "starting"), (change.waiting, "waiting")] {
-        if count > 0 {
-            text.push_str(&format!(", {count} {what}"));
-        }
-    }
-    if change.changed == all && change.state() == State::Running {
-        text.push_str(", and must stay ready for some seconds");
-    }
-    text
-}
-
-/// Returns the explanation for a change that has stopped, with all ways to go on.
-pub fn stopped(change: &Change) -> String {
-    let fleet = last(&change.fleet);
-    format!(
-        "the change of fleet {fleet} has stopped: {}\n{}. Correct the definition, or:\n  \
-         fleet-cluster change resume {fleet}   to go on\n  \
-         fleet-cluster change undo {fleet}     to go back",
-        change.message,
-        progress(change),
-    )
-}
-
-/// Says that a change does not need the command any more.
-pub fn goes_on(fleets: &[String]) -> String {
-    let one = fleets.first().map_or("FLEET", String::as_str);
+/// Says that changes do not need the command any more.
+pub fn goes_on(changes: &[Followed]) -> String {
+    let mut fleets: Vec<String> = changes.iter().map(|change| change.fleet.clone()).collect();
+    fleets.dedup();
+    let one = changes.first().map_or("FLEET".into(), ToString::to_string);
     format!(
         "the change of {} goes on by itself. `fleet-cluster change status {one} --follow` follows it, \
          and `fleet-cluster change stop {one}` stops it",
-        some_of(fleets)
+        some_of(&fleets)
     )
 }
 
-/// Waits for the change of one fleet, and prints the progress.
-async fn one(client: &Client, fleet: &str, timeout: Duration) -> Result<()> {
+/// Waits for one change, and prints the progress.
+async fn one(client: &Client, followed: &Followed, timeout: Duration) -> Result<()> {
     let begin = Instant::now();
     let (mut said, mut told) = (String::new(), begin);
+    let fleet = &followed.fleet;
     loop {
+        let answer = get(client, followed).await.map_err(|error| {
+            let goes_on = goes_on(std::slice::from_ref(followed));
+            let text =
+                format!("{}\nthe cluster had accepted the change; {goes_on}", describe(&error));
+            Refused { text, exit: code_of(&error) }
+        });
         // A fleet without agents may have no change.
-        let Some(change) = latest(client, fleet).await?.change else { return Ok(()) };
+        let Some(change) = answer?.change else { return Ok(()) };
         let now = progress(&change);
         match change.state() {
             State::Done => {
@@ -103,54 +141,77 @@ async fn one(client: &Client, fleet: &str, timeout: Duration) -> Result<()> {
                 return Ok(());
             }
             State::Stopped => return Err(Refused { text: stopped(&change), exit: 1 }.into()),
+            State::Replaced | State::Undone => {
+                let text = format!("{} did not reach its end: {}", name(&change), change.message);
+                return Err(Refused { text, exit: 1 }.into());
+            }
             State::Running | State::Unspecified => {}
         }
         let is_news = said != now && (said.is_empty() || told.elapsed() >= PAUSE);
         if is_news || told.elapsed() >= SILENCE {
-            eprintln!("fleet {fleet}: {now}");
-            (said, told) = (now, Instant::now());
+            let why = if is_news { String::new() } else { waits_for(&change) };
+            eprintln!("fleet {fleet}: {now}{why}");
+            (said, told) = (now.clone(), Instant::now());
         }
         if begin.elapsed() >= timeout {
-            let fleets = [fleet.to_owned()];
-            let (now, after) = (progress(&change), timeout.as_secs());
-            let text = format!("{now} after {after} s; {}", goes_on(&fleets));
+            let (why, goes_on) = (waits_for(&change), goes_on(std::slice::from_ref(followed)));
+            let text = format!("{now} after {} s{why}; {goes_on}", timeout.as_secs());
             return Err(TimedOut(text).into());
         }
         sleep(POLL).await;
     }
 }
 
-/// Waits until the changes of some fleets have ended.
+fn waits_for(change: &Change) -> String {
+    if change.waits_for.is_empty() { String::new() } else { format!(" ({})", change.waits_for) }
+}
+
+/// Deals with the earlier changes that an edit has left unfinished.
+///
+/// Returns the changes that have one of the `stated` fields if the edit itself `is_empty`, because
+/// the user has then asked for the values that these changes bring. Names the other changes that
+/// have stopped.
+pub fn awaited(unfinished: &[Change], stated: &[String], is_empty: bool) -> Vec<Followed> {
+    let is_stated = |part: &String| stated.iter().any(|field| part.starts_with(field.as_str()));
+    let (awaited, others): (Vec<&Change>, _) =
+        unfinished.iter().partition(|change| is_empty && change.fields.iter().any(is_stated));
+    for change in others.into_iter().filter(|change| change.state() == State::Stopped) {
+        eprintln!("{} stays stopped: {}", name(change), what(change));
+    }
+    awaited.into_iter().map(Followed::from).collect()
+}
+
+/// Waits until some changes have ended.
 ///
 /// # Errors
 /// When a change has stopped, the time is over or the user presses Ctrl+C. The changes go on in the
 /// last two cases.
-pub async fn until_done(client: &Client, fleets: &[String], follow: Follow) -> Result<()> {
-    if fleets.is_empty() {
+pub async fn until_done(client: &Client, changes: &[Followed], follow: Follow) -> Result<()> {
+    if changes.is_empty() {
         return Ok(());
     }
     if follow.no_wait {
-        eprintln!("{}", goes_on(fleets));
+        eprintln!("{}", goes_on(changes));
         return Ok(());
     }
     let timeout = Duration::from_secs(follow.timeout);
-    until_ended(client, fleets, timeout, tokio::signal::ctrl_c()).await
+    until_ended(client, changes, timeout, tokio::signal::ctrl_c()).await
 }
 
 /// Follows the changes until they have ended, or until the user interrupts the command.
 async fn until_ended(
     client: &Client,
-    fleets: &[String],
+    changes: &[Followed],
     timeout: Duration,
     interrupted: impl Future<Output = io::Result<()>>,
 ) -> Result<()> {
-    let all = stream::iter(fleets).map(|fleet| one(client, fleet, timeout));
+    let all = stream::iter(changes).map(|change| one(client, change, timeout));
     let all = all.buffer_unordered(AT_ONCE).filter_map(async |ended| ended.err());
     let mut errors: Vec<anyhow::Error> = tokio::select! {
         errors = all.collect() => errors,
         pressed = interrupted => {
             pressed?;
-            let text = format!("interrupted; {}", goes_on(fleets));
+            let text = format!("interrupted; {}", goes_on(changes));
             return Err(Refused { text, exit: INTERRUPTED }.into());
         }
     };
@@ -171,33 +232,15 @@ mod tests {
 
     #[tokio::test]
     async fn an_interrupted_command_leaves_the_change_running() {
-        let (fleets, timeout) = (["shop".to_owned(), "f".to_owned()], Duration::from_secs(60));
+        let (fleets, timeout) =
+            ([Followed::new("shop", 3), Followed::new("f", 0)], Duration::from_secs(60));
         let client = Cluster::default().serve();
         let left = until_ended(&client, &fleets, timeout, ready(Ok(()))).await.unwrap_err();
         assert_eq!(code_of(&left), INTERRUPTED);
         let said = left.to_string();
-        for expected in ["shop, f goes on", "change status shop --follow`", "change stop shop`"] {
+        for expected in ["shop, f goes on", "change status shop 3 --follow`", "change stop shop 3`"]
+        {
             assert!(said.contains(expected), "{expected}: {said}");
         }
-    }
-
-    #[test]
-    fn a_stopped_change_has_a_reason_and_ways_to_go_on() {
-        let change = Change {
-            fleet: "fleets/shop".into(),
-            message: "agent shop/a: exit code 3".into(),
-            changed: 2,
-            waiting: 18,
-            ..Change::default()
-        };
-        let said = stopped(&change);
-        for expected in [
-            "fleet shop has stopped: agent shop/a: exit code 3\n2 of 20 agents changed, 18 waiting. ",
-            "fleet-cluster change resume shop ",
-            "fleet-cluster change undo shop ",
-        ] {
-            assert!(said.contains(expected), "{expected}: {said}");
-        }
-        assert!(!said.contains("starting"), "{said}");
     }
 }

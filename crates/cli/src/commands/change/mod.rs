@@ -8,129 +8,197 @@ pub mod effect;
 mod flow_tests;
 pub mod follow;
 mod mask;
+pub mod words;
 
 use std::process::ExitCode;
 
 use anyhow::Result;
-use clap::Subcommand;
+use clap::{Parser, Subcommand};
 use fleet_client::Client;
 use fleet_proto::v1::{
-    self, ResumeChangeRequest, StopChangeRequest, UndoChangeRequest, change::State,
+    ListChangesRequest, ResumeChangeRequest, StopChangeRequest, UndoChangeRequest,
     change_service_client::ChangeServiceClient,
 };
 
 pub use mask::{Mask, forget_ignored_environment};
 
 use crate::{
-    args::Global,
+    args::{Format, Global},
     client::{call, client, request_id},
-    output::{age, last, print, sheet, short},
+    output::{print, short},
 };
-use follow::{Follow, latest, progress, stopped, until_done};
+use follow::{Follow, Followed, get, until_done};
+
+/// Arguments that name a change.
+#[derive(Parser)]
+pub struct Named {
+    /// Name of the fleet
+    fleet: String,
+    /// Number of the change, as `change history` lists it
+    #[arg(value_parser = clap::value_parser!(u64).range(1..))]
+    number: Option<u64>,
+}
+
+impl Named {
+    fn resource(&self) -> String {
+        format!("fleets/{}", self.fleet)
+    }
+
+    fn number(&self) -> u64 {
+        self.number.unwrap_or_default()
+    }
+}
 
 /// The `change` commands.
 #[derive(Subcommand)]
 pub enum Change {
-    /// Show how far the latest change of a fleet is, or why it has stopped
+    /// Show how far the changes of a fleet are, or why they have stopped
+    ///
+    /// Without a number, the command shows the latest change and all that run or have stopped.
     ///
     /// Example: `fleet-cluster change status shop --follow`
     #[command(aliases = ["get", "show", "describe"])]
     Status {
-        /// Name of the fleet
-        fleet: String,
-        /// Keep running until the change has ended; exits with 1 if it has stopped
+        /// The change.
+        #[command(flatten)]
+        named: Named,
+        /// Keep running until the changes have ended; exits with 1 if one has stopped
         #[arg(short, long, alias = "watch")]
         follow: bool,
     },
-    /// Stop a change; agents that have their new definition keep it
-    #[command(alias = "pause")]
-    Stop {
+    /// List the last changes of a fleet, with their numbers
+    #[command(aliases = ["list", "ls", "log"])]
+    History {
         /// Name of the fleet
         fleet: String,
     },
+    /// Stop a change; agents that have their new definition keep it
+    ///
+    /// Without a number, the command stops all changes of the fleet that run.
+    #[command(alias = "pause")]
+    Stop(Named),
     /// Go on with a change that has stopped
+    ///
+    /// Without a number, the command resumes the newest change that has stopped.
     Resume {
-        /// Name of the fleet
-        fleet: String,
+        /// The change.
+        #[command(flatten)]
+        named: Named,
         /// Waiting for the result.
         #[command(flatten)]
         follow: Follow,
     },
-    /// Give a fleet and its agents the definitions back that they had before the latest change
+    /// Take one change back; everything that other changes have stated stays
     ///
-    /// The agents get them one after the other, as in every change. A second `undo` brings the
-    /// newer definitions back.
+    /// Without a number, the command takes back the newest change that runs or has stopped, or else
+    /// the latest change. The agents get their previous definitions one after the other, as in every
+    /// change. An undo of the undo brings the newer definitions back.
     #[command(alias = "rollback")]
     Undo {
-        /// Name of the fleet
-        fleet: String,
+        /// The change.
+        #[command(flatten)]
+        named: Named,
+        /// Change nothing; only show which change would be taken back, and at what cost
+        #[arg(long)]
+        dry_run: bool,
         /// Waiting for the result.
         #[command(flatten)]
         follow: Follow,
     },
 }
 
-/// Returns a line for each known fact about a change.
-fn table(fleet: &str, change: Option<&v1::Change>) -> String {
-    let Some(change) = change else { return format!("fleet {fleet} was never changed") };
-    let at_once = match change.at_once {
-        0 => "a tenth of the fleet".into(),
-        count => count.to_string(),
-    };
-    let facts = sheet(&[
-        ("fleet", last(&change.fleet).to_owned()),
-        ("state", short(change.state().as_str_name())),
-        ("progress", progress(change)),
-        ("at once", at_once),
-        ("age", age(change.begin_time.as_ref())),
-    ]);
-    match change.state() {
-        State::Stopped => format!("{facts}\n\n{}", stopped(change)),
-        _ => facts,
+async fn status(global: &Global, client: &Client, named: Named, follows: bool) -> Result<()> {
+    let answer = get(client, &Followed::new(&named.fleet, named.number())).await?;
+    let changes = answer.change.iter().chain(answer.unfinished.iter().rev());
+    if follows {
+        let changes: Vec<Followed> = changes.map(Followed::from).collect();
+        return until_done(client, &changes, Follow { no_wait: false, timeout: u64::MAX }).await;
     }
+    print(global.output, "GetChangeResponse", &answer, |_| match answer.change {
+        None => format!("fleet {} was never changed", named.fleet),
+        Some(_) => changes.map(words::facts).collect::<Vec<_>>().join("\n\n"),
+    })
 }
 
-/// Lets a change go on that has stopped.
-pub async fn resume(client: &Client, fleet: &str) -> Result<()> {
-    let request =
-        ResumeChangeRequest { fleet: format!("fleets/{fleet}"), request_id: request_id() };
-    call!(client, ChangeServiceClient::resume_change, request).await?;
+/// Fails if the leader is of a release that knows neither numbers of changes nor a dry run of an
+/// undo, because that leader would ignore both and act on its latest change.
+async fn require_numbers(client: &Client, named: &Named) -> Result<()> {
+    let answer = get(client, &Followed::new(&named.fleet, 0)).await?;
+    if answer.change.is_some_and(|change| change.number == 0) {
+        let why =
+            "the node that leads runs an older version without numbered changes: upgrade it first";
+        return Err(tonic::Status::failed_precondition(why).into());
+    }
     Ok(())
 }
 
+async fn undo(
+    global: &Global,
+    client: &Client,
+    named: Named,
+    dry_run: bool,
+    follow: Follow,
+) -> Result<()> {
+    if dry_run {
+        require_numbers(client, &named).await?;
+    }
+    let request = UndoChangeRequest {
+        fleet: named.resource(),
+        request_id: request_id(),
+        number: named.number(),
+        validate_only: dry_run,
+    };
+    let answer = call!(client, ChangeServiceClient::undo_change, request).await?;
+    let verb = if dry_run { "would take back" } else { "taking back" };
+    let undone = answer.undone.iter();
+    let mut lines: Vec<String> =
+        undone.map(|it| format!("{verb} {}: {}", words::name(it), words::what(it))).collect();
+    lines.extend(effect::lines(&answer.effects));
+    lines.extend(effect::replaced_homes(&answer.effects));
+    if dry_run || matches!(global.output, Format::Json | Format::Yaml) {
+        print(global.output, "UndoChangeResponse", &answer, |_| lines.join("\n"))?;
+    } else {
+        lines.iter().for_each(|line| eprintln!("{line}"));
+    }
+    let begun: Vec<Followed> = answer.change.iter().map(Followed::from).collect();
+    until_done(client, &begun, follow).await
+}
+
 async fn carry_out(global: &Global, client: &Client, command: Change) -> Result<()> {
+    if let Change::Stop(named) | Change::Resume { named, .. } | Change::Undo { named, .. } =
+        &command
+        && named.number.is_some()
+    {
+        require_numbers(client, named).await?;
+    }
     match command {
-        Change::Status { fleet, follow } => {
-            if follow {
-                let follow = Follow { no_wait: false, timeout: u64::MAX };
-                return until_done(client, &[fleet], follow).await;
-            }
-            let answer = latest(client, &fleet).await?;
-            print(global.output, "GetChangeResponse", &answer, |_| {
-                table(&fleet, answer.change.as_ref())
+        Change::Status { named, follow } => status(global, client, named, follow).await,
+        Change::History { fleet } => {
+            let request = ListChangesRequest { fleet: format!("fleets/{fleet}") };
+            let answer = call!(client, ChangeServiceClient::list_changes, request).await?;
+            print(global.output, "ListChangesResponse", &answer, |_| match &answer.changes[..] {
+                [] => format!("fleet {fleet} was never changed"),
+                changes => words::history(changes),
             })
         }
-        Change::Stop { fleet } => {
-            let request =
-                StopChangeRequest { fleet: format!("fleets/{fleet}"), request_id: request_id() };
+        Change::Stop(named) => {
+            let (fleet, number) = (named.resource(), named.number());
+            let request = StopChangeRequest { fleet, request_id: request_id(), number };
             let answer = call!(client, ChangeServiceClient::stop_change, request).await?;
-            print(global.output, "StopChangeResponse", &answer, |_| {
-                table(&fleet, answer.change.as_ref())
-            })
+            let facts = answer.change.as_ref().map(words::facts).unwrap_or_default();
+            print(global.output, "StopChangeResponse", &answer, |_| facts)
         }
-        Change::Resume { fleet, follow } => {
-            resume(client, &fleet).await?;
-            until_done(client, &[fleet], follow).await
+        Change::Resume { named, follow } => {
+            let (fleet, number) = (named.resource(), named.number());
+            let request = ResumeChangeRequest { fleet, request_id: request_id(), number };
+            let answer = call!(client, ChangeServiceClient::resume_change, request).await?;
+            let resumed = answer.change.unwrap_or_default();
+            let state = short(resumed.state().as_str_name());
+            eprintln!("{} is {state}: {}", words::name(&resumed), words::what(&resumed));
+            until_done(client, &[Followed::new(&named.fleet, resumed.number)], follow).await
         }
-        Change::Undo { fleet, follow } => {
-            let request =
-                UndoChangeRequest { fleet: format!("fleets/{fleet}"), request_id: request_id() };
-            let answer = call!(client, ChangeServiceClient::undo_change, request).await?;
-            let lines = effect::lines(&answer.effects).into_iter();
-            lines
-                .chain(effect::replaced_homes(&answer.effects))
-                .for_each(|line| eprintln!("{line}"));
-            until_done(client, &[fleet], follow).await
+        Change::Undo { named, dry_run, follow } => {
+            undo(global, client, named, dry_run, follow).await
         }
     }
 }

@@ -1,16 +1,17 @@
 //! The command `apply`: creates and changes fleets and agents, so that they are as a manifest says.
 //!
 //! The command first asks the cluster for a dry run of everything, and does nothing if one thing is
-//! refused.
+//! refused. It then goes from the least harmful step to the most harmful one, and ends at the first
+//! failure: it changes agents, creates agents, waits until they work, and deletes agents last.
 
-use std::process::ExitCode;
+use std::{collections::BTreeSet, process::ExitCode, time::Duration};
 
 use anyhow::Result;
 use clap::Parser;
 use fleet_client::Client;
 use fleet_proto::v1::{
-    CreateFleetsAndAgentsRequest, StartAgentRequest, StopAgentRequest, agent::DesiredState,
-    agent_service_client::AgentServiceClient,
+    Agent, CreateFleetsAndAgentsRequest, StartAgentRequest, StopAgentRequest, agent::DesiredState,
+    agent_service_client::AgentServiceClient, change::State,
 };
 use fleet_types::limits::MESSAGE_BYTES_MAX;
 use tonic::Status;
@@ -18,21 +19,27 @@ use tonic::Status;
 use super::{
     Manifest,
     diff::Compared,
-    lines::{Line, placed},
+    lines::{Line, placed, show},
     plan::{Rehearsal, calls, counted, rehearse_all, service},
-    prune, update,
+    prune,
+    ready::Awaited,
+    update,
 };
 use crate::{
-    args::Global,
+    args::{Format, Global},
     client::{call, client, request_id},
     commands::change::{
-        self,
-        follow::{Follow, until_done},
+        follow::{Follow, Followed, Trial, until_done},
+        words::stopped,
     },
     exit,
     lookup::display_agent,
     output::some_of,
 };
+
+/// Time for which new agents must keep their processes before others are deleted, unless the user
+/// states one.
+const TRIAL_BEFORE_PRUNE: Duration = Duration::from_secs(5);
 
 /// Arguments of `apply`.
 #[derive(Parser)]
@@ -43,6 +50,9 @@ pub struct Apply {
     /// Largest number of agents of a fleet that may be down at the same time [default: a tenth]
     #[arg(long, value_name = "COUNT")]
     pub at_once: Option<u32>,
+    /// The time of trial.
+    #[command(flatten)]
+    pub trial: Trial,
     /// Waiting for the result.
     #[command(flatten)]
     pub follow: Follow,
@@ -64,8 +74,13 @@ fn interrupted(status: &Status, fleets: usize, agents: usize, missing: &str) -> 
     exit::Refused { text: format!("{}\n{is_there}", update::why(status)), exit }
 }
 
-/// Creates all missing fleets and agents.
-async fn create(client: &Client, rehearsal: &Rehearsal, allow_overcommit: bool) -> Result<()> {
+/// Creates all missing fleets and agents, and returns the agents.
+async fn create(
+    client: &Client,
+    rehearsal: &Rehearsal,
+    allow_overcommit: bool,
+) -> Result<Vec<Agent>> {
+    let mut created = Vec::new();
     let missing = rehearsal.missing();
     let mut there: Vec<String> =
         rehearsal.compared.iter().filter(|it| it.exists).map(|it| it.name.clone()).collect();
@@ -93,27 +108,82 @@ async fn create(client: &Client, rehearsal: &Rehearsal, allow_overcommit: bool) 
         agents_made += made.agents.len();
         there.extend(new);
         for agent in made.agents {
-            let Line { name, detail, .. } = placed(agent);
+            let Line { name, detail, .. } = placed(agent.clone());
             eprintln!("agent {name} created, {detail}");
+            created.push(agent);
         }
     }
-    Ok(())
+    Ok(created)
 }
 
-/// Changes the fleets and agents that exist. Returns the fleets whose agents get new definitions.
-async fn update_all(client: &Client, compared: &[Compared], at_once: u32) -> Result<Vec<String>> {
-    let mut changing = Vec::new();
+/// Changes the fleets and agents that exist. Returns the changes that bring values of the manifests
+/// to agents, without those that have stopped.
+async fn update_all(client: &Client, compared: &[Compared], args: &Apply) -> Result<Vec<Followed>> {
+    let mut changes = Vec::new();
     for fleet in compared {
         if !fleet.update.is_empty() {
-            update::carry_out(client, fleet, at_once).await?;
-        } else if fleet.is_stuck() {
-            change::resume(client, &fleet.name).await?;
+            let at_once = args.at_once.unwrap_or_default();
+            changes.extend(update::carry_out(client, fleet, at_once, args.trial.seconds()).await?);
         }
-        if !fleet.update.effects.is_empty() || fleet.change.is_some() {
-            changing.push(fleet.name.clone());
-        }
+        let running = fleet.update.unfinished.iter().filter(|it| it.state() == State::Running);
+        changes.extend(running.map(Followed::from));
     }
-    Ok(changing)
+    Ok(changes)
+}
+
+/// Fails if values of the manifests belong to an earlier change that stays stopped.
+fn check_none_stopped(compared: &[Compared]) -> Result<()> {
+    let unfinished = compared.iter().flat_map(|fleet| &fleet.update.unfinished);
+    let texts: Vec<String> =
+        unfinished.filter(|it| it.state() == State::Stopped).map(stopped).collect();
+    if texts.is_empty() {
+        return Ok(());
+    }
+    let text = format!("not everything in the file is in force, because {}", texts.join("\n"));
+    Err(exit::Refused { text, exit: 1 }.into())
+}
+
+/// Returns whether new agents of a fleet would get values that a change has not proved yet, as when
+/// `count` rises together with a new command.
+fn has_unproved_agents(fleet: &Compared) -> bool {
+    let update = &fleet.update;
+    let program = |agent: &Agent| agent.spec.clone().map(|spec| (spec.runtime, spec.command));
+    let is_changed =
+        |it: &&Agent| update.effects.contains_key(&it.name) || !update.unfinished.is_empty();
+    let changed: BTreeSet<_> = fleet.existing.iter().filter(is_changed).map(program).collect();
+    let is_shared = !update.fleet_fields.is_empty() && !update.effects.is_empty();
+    fleet.missing.iter().any(|(_, agent)| is_shared || changed.contains(&program(agent)))
+}
+
+/// Returns the agents that must work before the command succeeds, or deletes other agents.
+fn awaited(compared: &[Compared], created: &[Agent], args: &Apply, prunes: bool) -> Awaited {
+    let switched = compared.iter().flat_map(|fleet| &fleet.switched);
+    let started = switched.filter(|(_, desired)| *desired != DesiredState::Stopped);
+    let created = created.iter().filter(|it| it.desired_state() != DesiredState::Stopped);
+    let new = created.map(|agent| agent.name.clone()).chain(started.map(|(name, _)| name.clone()));
+    // An earlier call may have created the agents that are to replace the deleted ones.
+    let pruned = compared.iter().filter(|fleet| prunes && !fleet.unstated.is_empty());
+    let stated = args.trial.trial.map(|seconds| Duration::from_secs(seconds.into()));
+    Awaited {
+        new: new.collect(),
+        others: pruned.flat_map(|fleet| &fleet.existing).map(|agent| agent.name.clone()).collect(),
+        trial: stated.or(prunes.then_some(TRIAL_BEFORE_PRUNE)),
+    }
+}
+
+/// Adds to an error which steps were left out because of it.
+fn with_rest(error: &anyhow::Error, uncreated: &str, undeleted: usize) -> exit::Refused {
+    let mut text = exit::describe(error);
+    if !uncreated.is_empty() {
+        text += &format!("\nnot created, because they would get the same values: {uncreated}");
+    }
+    if undeleted > 0 {
+        text += &format!(
+            "\n--prune has deleted nothing; still there: {} that the file does not name",
+            counted(0, undeleted)
+        );
+    }
+    exit::Refused { text, exit: exit::code_of(error) }
 }
 
 /// Starts and stops the agents for which the manifests say so.
@@ -143,10 +213,10 @@ fn report_unstated(compared: &[Compared]) {
     }
 }
 
-/// Applies the manifests.
-pub(super) async fn carry_out(client: &Client, args: Apply) -> Result<()> {
-    let Apply { manifest, at_once, follow } = args;
-    let rehearsal = rehearse_all(client, &manifest).await?;
+/// Applies the manifests, and returns a line for each thing that was done.
+pub(super) async fn carry_out(client: &Client, args: Apply) -> Result<Vec<Line>> {
+    let manifest = &args.manifest;
+    let mut rehearsal = rehearse_all(client, manifest).await?;
     if let Some(mut refusal) = rehearsal.refusal() {
         refusal.text.push_str("\nnothing was created or changed");
         let missing = rehearsal.missing();
@@ -157,24 +227,53 @@ pub(super) async fn carry_out(client: &Client, args: Apply) -> Result<()> {
     }
     let compared = &rehearsal.compared;
     let is_pruned = manifest.prune.is_some();
-    if !is_pruned {
-        report_unstated(compared);
+    let surplus = if is_pruned { prune::count(compared) } else { 0 };
+    match is_pruned {
+        false => report_unstated(compared),
+        true if surplus == 0 => eprintln!(
+            "--prune finds no agent to delete. It looks only at the fleets that the file names; \
+             `fleet-cluster fleet delete` deletes another fleet"
+        ),
+        true => {}
     }
+    // Only success allows a deletion, so the command must see the result.
+    let follow = Follow { no_wait: args.follow.no_wait && surplus == 0, ..args.follow };
     // The settings of a fleet come before its new agents, because these take them over.
-    let changing = update_all(client, compared, at_once.unwrap_or_default()).await?;
-    create(client, &rehearsal, manifest.allow_overcommit).await?;
+    let changes = update_all(client, compared, &args).await?;
     switch(client, compared).await?;
-    let deleted = if is_pruned { prune::ask(client, compared).await? } else { Vec::new() };
-    if changing.is_empty() && deleted.is_empty() && rehearsal.is_empty() {
-        eprintln!("nothing would change");
-        return Ok(());
+    let creates_later = compared.iter().any(has_unproved_agents);
+    let mut created = Vec::new();
+    if !creates_later {
+        created = create(client, &rehearsal, manifest.allow_overcommit).await?;
     }
-    until_done(client, &changing, follow).await?;
-    prune::wait(client, compared, &deleted, follow).await
+    let uncreated = if creates_later { rehearsal.missing() } else { String::new() };
+    let changed = until_done(client, &changes, follow).await;
+    let changed = changed.and_then(|()| check_none_stopped(compared));
+    changed.map_err(|error| with_rest(&error, &uncreated, surplus))?;
+    if creates_later {
+        created = create(client, &rehearsal, manifest.allow_overcommit).await?;
+    }
+    if !follow.no_wait {
+        let awaited = awaited(compared, &created, &args, surplus > 0);
+        let ready = awaited.wait(client, Duration::from_secs(follow.timeout)).await;
+        ready.map_err(|error| with_rest(&error, "", surplus))?;
+    }
+    if surplus > 0 {
+        let deleted = prune::ask(client, compared).await?;
+        prune::wait(client, compared, &deleted, args.follow).await?;
+    } else if changes.is_empty() && rehearsal.is_empty() {
+        eprintln!("nothing would change");
+    }
+    rehearsal.agents = created.into_iter().map(placed).collect();
+    Ok(rehearsal.into_lines(is_pruned))
 }
 
 /// Carries out `apply`.
 pub async fn apply(global: &Global, args: Apply) -> Result<ExitCode> {
-    carry_out(&client(global)?, args).await?;
+    let done = carry_out(&client(global)?, args).await?;
+    // People have read the progress on standard error.
+    if matches!(global.output, Format::Json | Format::Yaml) {
+        show(global, &done)?;
+    }
     Ok(ExitCode::SUCCESS)
 }

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use anyhow::{Context as _, Result};
 use fleet_client::Client;
-use fleet_proto::v1::{self, Agent, AgentSpec, Fleet, agent::DesiredState, change::State};
+use fleet_proto::v1::{Agent, AgentSpec, Fleet, agent::DesiredState};
 
 use super::{
     Stated,
@@ -15,7 +15,7 @@ use super::{
     update::Update,
 };
 use crate::{
-    commands::change::{follow::latest, forget_ignored_environment},
+    commands::change::forget_ignored_environment,
     lookup::{display_agent, find_fleet, list_agents},
 };
 
@@ -56,8 +56,6 @@ pub struct Compared {
     pub deleting: Vec<String>,
     /// Agents that the manifest states wrongly, with the reason.
     pub wrong: Vec<(String, String)>,
-    /// An earlier change that has not reached all agents yet.
-    pub change: Option<v1::Change>,
     /// Changes that the manifest makes to the fleet and its existing agents.
     pub update: Update,
     /// Files that the manifest states for the fleet and its agents.
@@ -85,11 +83,6 @@ impl Compared {
         self.fleet.files.is_some()
             || !self.fleet.environment.is_empty()
             || self.specs().any(|(_, spec)| spec.files.is_some() || !spec.secrets.is_empty())
-    }
-
-    /// Returns whether an earlier change has stopped before all agents had it.
-    pub fn is_stuck(&self) -> bool {
-        self.change.as_ref().is_some_and(|change| change.state() == State::Stopped)
     }
 }
 
@@ -149,9 +142,6 @@ async fn compare_one(client: &Client, stated: &Stated) -> Result<Compared> {
         let files = files.with_context(|| format!("{}: fleet {}", stated.file, stated.name))?;
         compared.sets.compare(&stated.name, compared.fleet.files.as_ref(), files.as_ref());
         compared.fleet.files = files;
-    }
-    if there.values().any(|agent| agent.change_pending) {
-        compared.change = latest(client, &stated.name).await?.change;
     }
     for (id, entry) in &stated.entry.agents {
         let name = format!("{}/{id}", stated.name);

@@ -4,14 +4,15 @@ use std::{collections::BTreeMap, process::ExitCode};
 
 use anyhow::Result;
 use clap::Parser;
-use fleet_proto::v1::Fleet;
+use fleet_proto::v1::{Agent, Fleet, PendingField};
 
 use super::file::{File, FleetEntry};
 use crate::{
     args::{Format, Global},
     client::client,
+    commands::change::words::field,
     lookup::{display_agent, get_fleet, list_agents, list_fleets},
-    output::{last, yaml},
+    output::{last, some_of, yaml},
 };
 
 /// Arguments of `export`.
@@ -23,6 +24,50 @@ pub struct Export {
     /// The same without --fleet
     #[arg(value_name = "FLEET")]
     pub more: Vec<String>,
+    /// Write the definitions that the agents run with, without the changes that they do not have
+    ///
+    /// The default is the definitions that are asked for.
+    #[arg(long)]
+    pub in_force: bool,
+}
+
+/// Replaces the definitions that are asked for by those in force.
+fn keep_in_force(fleets: &mut [Fleet], agents: &mut [Agent]) {
+    for fleet in fleets {
+        if let Some(in_force) = fleet.in_force.take() {
+            *fleet = *in_force;
+        }
+    }
+    for agent in agents {
+        agent.spec = agent.spec_in_force.take().or(agent.spec.take());
+    }
+}
+
+/// Names the values in an export that agents do not have.
+fn warn_of_pending(agents: &[Agent]) {
+    let mut lacking: BTreeMap<_, Vec<String>> = BTreeMap::new();
+    for agent in agents {
+        let name = display_agent(&agent.name);
+        let fleet = name.split('/').next().unwrap_or_default().to_owned();
+        // A manifest has neither the values of secrets nor restarts.
+        let is_exported = |it: &&PendingField| {
+            !it.field.starts_with("fleet.secret_values") && it.field != "fleet.restart"
+        };
+        for pending in agent.pending_fields.iter().filter(is_exported) {
+            let key =
+                (fleet.clone(), pending.change_number, pending.change_stopped, &pending.field);
+            lacking.entry(key).or_default().push(name.clone());
+        }
+    }
+    for ((fleet, number, has_stopped, part), agents) in lacking {
+        let state = if has_stopped { "has stopped" } else { "runs" };
+        eprintln!(
+            "not in force: {} for {}, because change {number} of fleet {fleet} {state}; \
+             `export --in-force` writes what the agents have",
+            field(part),
+            some_of(&agents)
+        );
+    }
 }
 
 /// Carries out `export`.
@@ -40,6 +85,11 @@ pub async fn run(global: &Global, export: Export) -> Result<ExitCode> {
     }
     for name in &names {
         agents.extend(list_agents(&client, Some(name)).await?.agents);
+    }
+    if export.in_force {
+        keep_in_force(&mut fleets, &mut agents);
+    } else {
+        warn_of_pending(&agents);
     }
     let mut fleets: BTreeMap<String, FleetEntry> =
         fleets.into_iter().map(|it| (last(&it.name).to_owned(), it.into())).collect();

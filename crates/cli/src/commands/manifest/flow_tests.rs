@@ -41,7 +41,7 @@ impl Test {
     async fn apply(&self, text: &str, options: &[&str]) -> Result<()> {
         let path = self.directory.path().join("f.yaml");
         let args = Apply::try_parse_from(self.words(&path, text, options))?;
-        carry_out(&self.client, args).await
+        carry_out(&self.client, args).await.map(drop)
     }
 
     /// Returns the lines of the plan with their first two columns.
@@ -118,7 +118,7 @@ async fn other_agents_are_deleted_only_if_their_number_is_right() {
 }
 
 #[tokio::test]
-async fn a_change_that_has_stopped_goes_on_with_the_next_apply() {
+async fn a_change_that_has_stopped_stays_stopped_with_the_next_apply() {
     let cluster = Cluster::default();
     let test = Test::new(&cluster);
     test.apply(MANIFEST, &[]).await.unwrap();
@@ -128,12 +128,15 @@ async fn a_change_that_has_stopped_goes_on_with_the_next_apply() {
     assert_eq!(code_of(&stopped), 1);
     assert!(stopped.to_string().contains("agent f/a: exit code 3"), "{stopped}");
     let plan = test.plan(&changed).await;
-    assert!(plan[0].starts_with("resume change f: 3 agents wait"), "{plan:?}");
-    cluster.known().is_faulty = false;
+    assert!(plan[0].starts_with("stays stopped f: change 1"), "{plan:?}");
     cluster.calls();
-    test.apply(&changed, &[]).await.unwrap();
-    assert_eq!(cluster.calls(), ["resume"]);
-    assert!(test.plan(&changed).await.is_empty());
+    let more = changed.replace("count: 2", "count: 5");
+    let again = test.apply(&more, &[]).await.unwrap_err().to_string();
+    for expected in ["change resume f 1", "not created, because they would get the same values: 3"]
+    {
+        assert!(again.contains(expected), "{expected}: {again}");
+    }
+    assert!(cluster.calls().is_empty(), "nothing is resumed or created");
 }
 
 #[tokio::test]

@@ -1,7 +1,7 @@
 //! The lines of a plan: what `apply` would create, change and delete, and what it cannot do.
 
 use anyhow::Result;
-use fleet_proto::v1::{Agent, ChangeEffect, agent::DesiredState};
+use fleet_proto::v1::{Agent, ChangeEffect, agent::DesiredState, change::State};
 use serde_json::{Value, json};
 
 use super::diff::{Compared, Fixed};
@@ -9,7 +9,10 @@ use crate::{
     args::Global,
     commands::{
         agent::home_left_behind,
-        change::effect::{cost, keys, words},
+        change::{
+            effect::{cost, keys, words},
+            words::{progress, what},
+        },
     },
     keys::key_of,
     lookup::display_agent,
@@ -143,12 +146,20 @@ impl Compared {
             let line = Line::new("update agent", display_agent(&effect.agent), words(effect));
             Line { effect: Some(effect.clone()), ..line }
         }));
-        let is_resumed = self.is_stuck() && self.update.is_empty();
-        if let Some(change) = self.change.as_ref().filter(|_| is_resumed) {
-            let detail =
-                format!("{} agents wait since it stopped: {}", change.waiting, change.message);
-            lines.push(Line::new("resume change", self.name.clone(), detail));
-        }
+        lines.extend(self.update.unfinished.iter().map(|change| {
+            let (number, what) = (change.number, what(change));
+            let (kind, detail) = match change.state() {
+                State::Stopped => (
+                    "stays stopped",
+                    format!(
+                        "change {number} ({what}): {}; correct, resume or undo it",
+                        change.message
+                    ),
+                ),
+                _ => ("wait for", format!("change {number} ({what}): {}", progress(change))),
+            };
+            Line::new(kind, self.name.clone(), detail)
+        }));
         lines.extend(self.switched.iter().map(|(name, desired)| {
             let what = match desired {
                 DesiredState::Stopped => "stop agent",

@@ -50,7 +50,7 @@ struct Fault {
 pub(super) struct Rehearsal {
     pub(super) compared: Vec<Compared>,
     /// Lines for the agents that would be created.
-    agents: Vec<Line>,
+    pub(super) agents: Vec<Line>,
     faults: Vec<Fault>,
 }
 
@@ -277,7 +277,7 @@ impl Rehearsal {
 
     /// Returns the lines of the plan. `is_pruned` says whether agents are deleted that the
     /// manifests do not name.
-    fn into_lines(self, is_pruned: bool) -> Vec<Line> {
+    pub(super) fn into_lines(self, is_pruned: bool) -> Vec<Line> {
         let Self { compared, agents, .. } = self;
         let new = compared.iter().filter(|it| !it.exists);
         let new = new.map(|it| Line::new("create fleet", it.name.clone(), String::new()));

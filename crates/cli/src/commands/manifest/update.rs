@@ -7,8 +7,8 @@ use fleet_client::Client;
 use fleet_proto::{
     error::reason,
     v1::{
-        Agent, ChangeEffect, Fleet, UpdateFleetAndAgentsRequest, UpdateFleetAndAgentsResponse,
-        change_service_client::ChangeServiceClient,
+        Agent, Change, ChangeEffect, Fleet, UpdateFleetAndAgentsRequest,
+        UpdateFleetAndAgentsResponse, change_service_client::ChangeServiceClient,
     },
 };
 use fleet_types::limits::{AGENTS_PER_PLAN_MAX, MESSAGE_BYTES_MAX};
@@ -18,7 +18,7 @@ use tonic::{Code, Status};
 use super::diff::Compared;
 use crate::{
     client::request_id,
-    commands::change::effect::words,
+    commands::change::{effect::words, follow::Followed},
     exit::{self, Refused},
     keys::{key_of, message},
     lookup::display_agent,
@@ -34,6 +34,8 @@ pub struct Update {
     pub fleet_fields: Vec<String>,
     /// Effects on agents, by their resource names.
     pub effects: BTreeMap<String, ChangeEffect>,
+    /// Earlier changes that still have values of the manifest, and that the manifest does not correct.
+    pub unfinished: Vec<Change>,
 }
 
 impl Update {
@@ -113,6 +115,9 @@ pub(super) async fn rehearse(client: &Client, compared: &Compared) -> Result<Upd
         let named: BTreeSet<String> = request.agents.iter().map(|it| it.name.clone()).collect();
         let answer = call(client, request).await?;
         update.fleet_fields = answer.fleet_fields;
+        let is_known = |new: &Change| update.unfinished.iter().any(|it| it.number == new.number);
+        let new: Vec<Change> = answer.unfinished.into_iter().filter(|it| !is_known(it)).collect();
+        update.unfinished.extend(new);
         for effect in answer.effects {
             // Another call of this loop may name the agent, and know the effect better.
             if named.contains(&effect.agent) || !update.effects.contains_key(&effect.agent) {
@@ -123,16 +128,26 @@ pub(super) async fn rehearse(client: &Client, compared: &Compared) -> Result<Upd
     Ok(update)
 }
 
-/// Changes a fleet and its agents. They get their new definitions after this function has returned.
+/// Changes a fleet and its agents. Returns the changes that bring the agents their new definitions.
 ///
 /// # Errors
 /// When the cluster refuses a definition, or does not answer.
-pub(super) async fn carry_out(client: &Client, compared: &Compared, at_once: u32) -> Result<()> {
-    let Update { fleet_fields, effects } = &compared.update;
+pub(super) async fn carry_out(
+    client: &Client,
+    compared: &Compared,
+    at_once: u32,
+    trial_seconds: u32,
+) -> Result<Vec<Followed>> {
+    let mut begun = Vec::new();
+    let Update { fleet_fields, effects, .. } = &compared.update;
     let changed = compared.existing.iter().filter(|agent| effects.contains_key(&agent.name));
     for agents in parts(compared, changed) {
-        let request = UpdateFleetAndAgentsRequest { at_once, ..request(compared, agents) };
-        call(client, request).await.map_err(|status| interrupted(&status, &compared.name))?;
+        let request =
+            UpdateFleetAndAgentsRequest { at_once, trial_seconds, ..request(compared, agents) };
+        let answer = call(client, request).await.map_err(|it| interrupted(&it, &compared.name))?;
+        if !answer.effects.is_empty() {
+            begun.push(Followed::new(&compared.name, answer.change_number));
+        }
     }
     if !fleet_fields.is_empty() {
         let keys: Vec<String> = fleet_fields.iter().map(|field| key_of(field)).collect();
@@ -141,7 +156,7 @@ pub(super) async fn carry_out(client: &Client, compared: &Compared, at_once: u32
     for effect in effects.values() {
         eprintln!("agent {} changes: {}", display_agent(&effect.agent), words(effect));
     }
-    Ok(())
+    Ok(begun)
 }
 
 /// Explains why a call failed, and what it may have changed.

@@ -32,6 +32,8 @@ fn get_set_secret(o: wire::SetSecret) -> Result<core::SetSecret> {
         version: o.version,
         salt: o.salt,
         sealed: o.sealed,
+        is_stored: o.is_stored,
+        trial_ms: o.trial_ms,
     })
 }
 
@@ -190,6 +192,8 @@ fn put_operation(operation: &core::Operation) -> wire::command::Operation {
             version: o.version,
             salt: o.salt.clone(),
             sealed: o.sealed.clone(),
+            is_stored: o.is_stored,
+            trial_ms: o.trial_ms,
         }),
         Op::DeleteSecret(o) => Wire::DeleteSecret(put_secret_ref(&o.fleet, &o.name)),
         Op::StoreBundles(o) => Wire::StoreBundles(wire::StoreBundles {
@@ -438,6 +442,8 @@ fn put_change_fleet(o: &core::ChangeFleet) -> wire::ChangeFleet {
         at_once: o.at_once.into(),
         known: o.known.map_or(0, |known| known.0 + 1),
         agents_only: o.agents_only,
+        trial_ms: o.trial_ms,
+        restart: o.restart,
     }
 }
 
@@ -463,12 +469,16 @@ fn get_change_fleet(o: wire::ChangeFleet) -> Result<core::ChangeFleet> {
         at_once: port("agents at once", o.at_once)?,
         known: o.known.checked_sub(1).map(Revision),
         agents_only: o.agents_only,
+        trial_ms: o.trial_ms,
+        restart: o.restart,
     })
 }
 
 fn put_roll_agents(o: &core::RollAgents) -> wire::RollAgents {
     let rolled = |agent: &core::RolledAgent| wire::RolledAgent {
         agent: Some(put_agent_ref(&agent.agent)),
+        change: agent.change,
+        skips_trial: agent.skips_trial,
         stated: agent.stated.0,
         cost: put_cost(agent.cost),
         to: agent.to.map_or(0, |node| node.0),
@@ -480,6 +490,8 @@ fn get_roll_agents(o: wire::RollAgents) -> Result<core::RollAgents> {
     let rolled = |agent: wire::RolledAgent| -> Result<core::RolledAgent> {
         Ok(core::RolledAgent {
             agent: get_agent_ref(need("agent", agent.agent)?)?,
+            change: agent.change,
+            skips_trial: agent.skips_trial,
             stated: Revision(agent.stated),
             cost: get_cost(agent.cost)?,
             to: some_node(agent.to),
@@ -496,7 +508,15 @@ fn put_steer_change(o: &core::SteerChange) -> wire::SteerChange {
         core::ChangeStep::Undo => 4,
     };
     let (fleet, since) = (o.fleet.to_string(), o.since.0);
-    let steer = wire::SteerChange { fleet, since, step, ..wire::SteerChange::default() };
+    let (number, has_failed) = (o.number, o.has_failed);
+    let steer = wire::SteerChange {
+        fleet,
+        since,
+        number,
+        has_failed,
+        step,
+        ..wire::SteerChange::default()
+    };
     let core::ChangeStep::Stop { why, put_back, goes_on } = &o.step else { return steer };
     let (why, put_back) = (why.clone(), put_back.as_ref().map(put_agent_ref));
     wire::SteerChange { why, put_back, goes_on: *goes_on, ..steer }
@@ -514,7 +534,13 @@ fn get_steer_change(o: wire::SteerChange) -> Result<core::SteerChange> {
         4 => core::ChangeStep::Undo,
         _ => return Err(Malformed::Field("step of a change")),
     };
-    Ok(core::SteerChange { fleet: parse("fleet", &o.fleet)?, since: Revision(o.since), step })
+    Ok(core::SteerChange {
+        fleet: parse("fleet", &o.fleet)?,
+        since: Revision(o.since),
+        number: o.number,
+        has_failed: o.has_failed,
+        step,
+    })
 }
 
 fn put_hold(o: &core::HoldNode) -> wire::HoldNode {

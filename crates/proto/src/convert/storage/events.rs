@@ -29,6 +29,9 @@ fn put_kind(kind: &EventKind) -> wire::event_record::What {
         EventKind::HomeLost => Wire::HomeLost(true),
         EventKind::AgentChanged { cost } => Wire::AgentChanged(put_cost(*cost)),
         EventKind::ChangeStopped { why } => Wire::ChangeStopped(why.clone()),
+        EventKind::ChangeHeld { number, why } => {
+            Wire::ChangeHeld(wire::ChangeHeld { number: *number, why: why.clone() })
+        }
         EventKind::NodeAdmitted { role } => Wire::NodeAdmitted(put_role(*role)),
         EventKind::NodeRegistered { epoch } => Wire::NodeRegistered(epoch.0),
         EventKind::NodeFenced { evidence, agents } => Wire::NodeFenced(wire::NodeFenced {
@@ -110,6 +113,7 @@ pub(super) fn get_event(e: wire::EventRecord) -> Result<Event> {
         Wire::HomeLost(_) => EventKind::HomeLost,
         Wire::AgentChanged(cost) => EventKind::AgentChanged { cost: get_cost(cost)? },
         Wire::ChangeStopped(why) => EventKind::ChangeStopped { why },
+        Wire::ChangeHeld(w) => EventKind::ChangeHeld { number: w.number, why: w.why },
         Wire::NodeAdmitted(role) => EventKind::NodeAdmitted { role: get_role(role)? },
         Wire::NodeRegistered(epoch) => EventKind::NodeRegistered { epoch: Epoch(epoch) },
         Wire::NodeFenced(w) => {

@@ -9,6 +9,7 @@ mod commands;
 mod events;
 mod homes;
 mod records;
+mod rollouts;
 
 use fleet_core as core;
 use fleet_types::{AgentClass, Labels, NodeId, PortBlock, SecretName};
@@ -96,7 +97,8 @@ coded!(put_pending, get_pending, core::PendingReason, "pending reason",
     13 => core::PendingReason::HomeAway, 14 => core::PendingReason::NodesAwaited,
     15 => core::PendingReason::NoVersion);
 coded!(put_change_state, get_change_state, core::ChangeState, "state of a change",
-    1 => core::ChangeState::Running, 2 => core::ChangeState::Done, 3 => core::ChangeState::Stopped);
+    1 => core::ChangeState::Running, 2 => core::ChangeState::Done, 3 => core::ChangeState::Stopped,
+    4 => core::ChangeState::Replaced, 5 => core::ChangeState::Undone);
 coded!(put_cost, get_cost, core::Cost, "cost of a change",
     1 => core::Cost::None, 2 => core::Cost::Restart, 3 => core::Cost::Move,
     4 => core::Cost::Live);

@@ -253,7 +253,7 @@ pub(super) fn get_spec(s: Option<wire::AgentSpec>) -> Result<core::AgentSpec> {
     })
 }
 
-fn some_spec(spec: Option<wire::AgentSpec>) -> Result<Option<Arc<core::AgentSpec>>> {
+pub(super) fn some_spec(spec: Option<wire::AgentSpec>) -> Result<Option<Arc<core::AgentSpec>>> {
     spec.map(|spec| Ok(Arc::new(get_spec(Some(spec))?))).transpose()
 }
 
@@ -390,6 +390,7 @@ fn put_agent(a: &core::Agent) -> wire::AgentRecord {
         stated: a.stated.0,
         asked: a.asked.as_deref().map(put_spec),
         before: a.before.as_deref().map(put_spec),
+        edits: a.edits.as_deref().map(rollouts::put_edits),
         base: a.base.0,
         base_before: a.base_before.0,
         upgraded_ms: a.upgraded.0,
@@ -433,6 +434,7 @@ fn get_agent(a: wire::AgentRecord) -> Result<core::Agent> {
         stated: Revision(a.stated),
         asked: some_spec(a.asked)?,
         before: some_spec(a.before)?,
+        edits: a.edits.map(rollouts::get_edits).transpose()?,
         base: Revision(a.base),
         base_before: Revision(a.base_before),
         upgraded: Timestamp(a.upgraded_ms),
@@ -601,6 +603,7 @@ pub fn encode_record(record: &core::Record) -> Vec<u8> {
                 })
                 .collect(),
             change: f.change.as_deref().map(put_change),
+            rollouts: f.rollouts.as_deref().map(rollouts::put_rollouts),
             secrets: f.secrets.iter().map(ToString::to_string).collect(),
             shared: bundles::put_shared(&f.shared),
             created_ms: f.created.0,
@@ -669,6 +672,7 @@ pub fn decode_record(bytes: &[u8]) -> Result<core::Record> {
                 .map(|old| (Revision(old.revision), old.config))
                 .collect(),
             change: f.change.map(get_change).transpose()?,
+            rollouts: f.rollouts.map(rollouts::get_rollouts).transpose()?,
             secrets: secret_names(&f.secrets)?,
             shared: bundles::get_shared(f.shared),
             created: Timestamp(f.created_ms),

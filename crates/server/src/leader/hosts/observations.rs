@@ -7,13 +7,13 @@ use std::{
     time::{Duration, Instant},
 };
 
-use fleet_core::{self as core, Agent, Desired};
+use fleet_core::{self as core, Agent, Desired, scheduler::change::Progress};
 use fleet_proto::{
     convert::api::agent_state,
     host::{Observation, Pace},
     v1::{self, agent::State},
 };
-use fleet_types::{AgentId, NodeId};
+use fleet_types::{AgentId, FleetName, NodeId};
 
 /// The last report on each agent, with the node that sent the report.
 #[derive(Default)]
@@ -29,7 +29,12 @@ pub struct Observed {
     /// The agents whose state was unknown when a caller asked, with the time of the first such
     /// call.
     unknown: Mutex<BTreeMap<AgentId, Instant>>,
+    /// The progress of the changes that run.
+    progress: Mutex<AllProgress>,
 }
+
+/// The progress of each running change, by fleet and number, and whether the change is stalled.
+type AllProgress = BTreeMap<(FleetName, u64), (Progress, bool)>;
 
 /// A node that has not answered the leader's calls for this long is reported as unreachable.
 const UNREACHABLE_AFTER: Duration = Duration::from_secs(10);
@@ -62,6 +67,25 @@ impl Observed {
         self.reported.lock().expect("no holder panics").clear();
         self.unreachable.lock().expect("no holder panics").clear();
         self.unknown.lock().expect("no holder panics").clear();
+        self.progress.lock().expect("no holder panics").clear();
+    }
+
+    /// Replaces the progress of all running changes.
+    pub(crate) fn note_progress(&self, all: AllProgress) {
+        *self.progress.lock().expect("no holder panics") = all;
+    }
+
+    /// Returns the progress of a running change; none before the leader's first look.
+    pub(crate) fn progress(&self, fleet: &FleetName, number: u64) -> Option<Progress> {
+        let all = self.progress.lock().expect("no holder panics");
+        all.get(&(fleet.clone(), number)).map(|(progress, _)| progress.clone())
+    }
+
+    /// Returns the changes that make no progress, by fleet and number.
+    pub(crate) fn stalled_changes(&self) -> Vec<((FleetName, u64), Progress)> {
+        let all = self.progress.lock().expect("no holder panics");
+        let stalled = all.iter().filter(|(_, (_, is_stalled))| *is_stalled);
+        stalled.map(|(key, (progress, _))| (key.clone(), progress.clone())).collect()
     }
 
     /// Forgets the reports on a deleted agent.

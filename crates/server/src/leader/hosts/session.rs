@@ -9,7 +9,7 @@
 //! When a call fails, the session starts again with step 1.
 
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering},
@@ -240,7 +240,8 @@ impl Session {
 
     fn assignment(&self, state: &State, agent: &Agent) -> Option<Assignment> {
         let fleet = state.fleets().get(&agent.id.fleet)?;
-        let overlays = [state.base_config(fleet, agent), agent.spec.config.as_str()];
+        let settings = state.settings(fleet, agent.base);
+        let overlays = [settings.config.as_str(), agent.spec.config.as_str()];
         let config = config_merge::combine(overlays).ok()?.to_string();
         let token = agent_token(&self.leader.agent_token_key, &agent.id, agent.uid);
         let home = agent.placement.as_ref().and_then(|placement| placement.home);
@@ -248,39 +249,36 @@ impl Session {
         let home = home.and_then(|source| home_source(state, secret, agent, source, self.node));
         let mut assignment = assignment(agent, config, token, home)?;
         add_environment(state, agent, &mut assignment);
-        let secrets = self.secrets(state, fleet, agent, assignment.run);
+        let secrets = self.secrets(state, fleet, settings.secrets_of(&agent.spec), assignment.run);
         let purged_below_uid = state.purges().get(&agent.id).map_or(0, |purge| purge.below_uid);
         // A purged agent is being deleted, and keeps its files until it has stopped.
         let purged_below_uid = if agent.uid < purged_below_uid { 0 } else { purged_below_uid };
         Some(Assignment { secrets, purged_below_uid, ..assignment })
     }
 
-    /// Returns the secrets of an agent; none if neither the agent nor its fleet names any.
-    /// Only an agent that is to run gets the values.
+    /// Returns the secrets with these numbers of values; none if there are none. Only an agent that
+    /// is to run gets the values.
     fn secrets(
         &self,
         state: &State,
         fleet: &Fleet,
-        agent: &Agent,
+        versions: BTreeMap<SecretName, u64>,
         runs: bool,
     ) -> Option<AgentSecrets> {
-        let settings = agent.base;
-        let names = &agent.spec.all_secrets(fleet.secrets_at(settings));
-        if names.is_empty() {
+        if versions.is_empty() {
             return None;
         }
-        let value = |name: &SecretName| {
-            let secret = state.secret(&fleet.name, name)?.at(settings)?;
+        let value = |(name, version): (&SecretName, &u64)| {
+            let secret = state.secret(&fleet.name, name)?.with_version(*version)?;
             let value = open(&self.leader.agent_token_key, &secret);
             if value.is_none() {
                 tracing::error!(fleet = %fleet.name, secret = %name, "cannot decrypt a secret; set it again");
             }
             Some((name.to_string(), value?))
         };
-        let versions = state.secret_versions(&fleet.name, names, settings).into_iter();
         Some(AgentSecrets {
-            values: names.iter().filter(|_| runs).filter_map(value).collect(),
-            versions: versions.map(|(name, version)| (name.to_string(), version)).collect(),
+            values: versions.iter().filter(|_| runs).filter_map(value).collect(),
+            versions: versions.iter().map(|(name, version)| (name.to_string(), *version)).collect(),
         })
     }
 

@@ -1,0 +1,181 @@
+//! Chooses the agents that get a running change next.
+
+use alloc::{collections::BTreeSet, format, string::String, vec::Vec};
+
+use super::{Hosts, Report, Tally, cost::cost, has_node, watch::Health};
+use crate::{
+    commands::RolledAgent,
+    model::{Agent, Cost, Desired, Rollout, may_fail},
+    scheduler::planner::Planner,
+    state::{State, fleet_draft::FleetDraft},
+};
+
+/// Part of a fleet that may be down at the same time, unless the owner states a number.
+const PART_AT_ONCE: usize = 10;
+
+/// Chooses agents for all running changes of a fleet, in one look at the fleet.
+pub(super) struct Batch<'a, H> {
+    pub(super) state: &'a State,
+    pub(super) draft: &'a FleetDraft<'a>,
+    pub(super) hosts: &'a H,
+    pub(super) planner: Planner<'a>,
+    /// True if the fleet has numbered changes.
+    pub(super) is_numbered: bool,
+    /// Positions of the agents that are down for a running change.
+    pub(super) down: BTreeSet<usize>,
+    /// Positions of the agents that cannot get a further edit now, because they are on
+    /// trial for another change. A failure could otherwise blame the wrong edit.
+    pub(super) busy: BTreeSet<usize>,
+    /// Positions of the agents in `rolled`.
+    pub(super) chosen: BTreeSet<usize>,
+    /// The result.
+    pub(super) rolled: Vec<RolledAgent>,
+}
+
+/// Reason why agents of a change were left waiting.
+#[derive(Default)]
+pub(super) struct Left {
+    /// True if they wait for another change.
+    pub(super) is_queued: bool,
+    /// Description of another reason; empty if there is none.
+    pub(super) why: String,
+}
+
+/// An agent for whose new definition no node suits.
+pub(super) struct NoNode(pub(super) usize);
+
+/// Order in which agents get a change.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Turn {
+    /// The agent shows quickly whether the change is good.
+    First,
+    /// The agent can show whether the change is good.
+    Later,
+    /// The agent has no node, so that its trial keeps the others waiting.
+    Last,
+    /// The agent shows nothing, so it gets the change without a trial once the change has proved
+    /// good.
+    Untried,
+}
+
+impl<H: Hosts> Batch<'_, H> {
+    fn turn(&self, agent: &Agent, change: &Rollout, has_first: bool) -> Turn {
+        if agent.desired == Desired::Stopped {
+            return Turn::Untried;
+        }
+        let report = self.hosts.report(agent);
+        let is_up = matches!(report, Report::Ready | Report::Taken);
+        if !change.is_secret {
+            // Agents that are down anyway come first, because the edit may be their cure.
+            return match (has_node(self.state, agent), is_up) {
+                (false, _) => Turn::Last,
+                (true, false) => Turn::First,
+                (true, true) => Turn::Later,
+            };
+        }
+        // An agent that is broken for another reason must not keep a new key from anybody.
+        let has_ended = self.hosts.last_exit(agent).is_some_and(|it| it.definition >= agent.rolled);
+        match report {
+            _ if !has_node(self.state, agent) => Turn::Untried,
+            Report::Parked(_) => Turn::Untried,
+            Report::NotReady(_) if has_first || has_ended => Turn::Untried,
+            _ if is_up && self.draft.trials(agent).is_empty() => Turn::First,
+            _ if is_up => Turn::Later,
+            _ => Turn::Last,
+        }
+    }
+
+    /// Chooses the next agents of a running change.
+    pub(super) fn choose(&mut self, change: &Rollout, tally: &Tally) -> Result<Left, NoNode> {
+        let draft = self.draft;
+        let most = match usize::from(change.at_once) {
+            0 => draft.agents.len().div_ceil(PART_AT_ONCE),
+            most => most,
+        };
+        let own_most = if tally.has_first { most } else { 1 };
+        let turn = |at: &usize| (self.turn(&draft.agents[*at], change, tally.has_first), *at);
+        let mut waiting: Vec<(Turn, usize)> = tally.waiting.iter().map(turn).collect();
+        waiting.sort_unstable();
+        let (mut own_down, mut left) = (tally.unproven.len(), Left::default());
+        for (turn, position) in waiting {
+            let agent: &Agent = &draft.agents[position];
+            let is_untried = turn == Turn::Untried;
+            let is_own_turn = match is_untried {
+                true => tally.has_first || own_down == 0 && !left.is_queued,
+                false => own_down < own_most,
+            };
+            // A new key waits for no other change.
+            let has_room = self.down.len() < most || self.down.contains(&position);
+            let is_free_of_others =
+                change.is_secret || is_untried || has_room && !self.busy.contains(&position);
+            let is_harmless = || {
+                let mut pending = draft.pending(agent).into_iter();
+                pending.all(|(part, owner)| owner != change.number || !may_fail(&part))
+            };
+            if self.chosen.contains(&position)
+                || !(is_own_turn && is_free_of_others || is_harmless())
+            {
+                left.is_queued |= own_down == 0;
+                continue;
+            }
+            let Some(rolled) = self.step(position, change, is_untried)? else {
+                left.why = format!("agent {} waits until its next node has its HOME", agent.id);
+                own_down += 1;
+                continue;
+            };
+            if rolled.cost != Cost::None && !is_untried {
+                own_down += 1;
+                self.down.insert(position);
+            }
+            self.chosen.insert(position);
+            self.rolled.push(rolled);
+        }
+        Ok(left)
+    }
+
+    /// Returns the step that gives an agent a change; none while the agent may not leave its node.
+    fn step(
+        &mut self,
+        position: usize,
+        change: &Rollout,
+        is_untried: bool,
+    ) -> Result<Option<RolledAgent>, NoNode> {
+        let agent: &Agent = &self.draft.agents[position];
+        let new = self.draft.with_change(agent, change.number);
+        let cost = cost(self.state, self.hosts, agent, &self.draft.in_force(agent), &new);
+        let mut to = None;
+        if cost == Cost::Move {
+            let node = self.planner.choose(&agent.id.fleet, &new.spec).ok_or(NoNode(position))?;
+            if !self.hosts.may_leave(agent, node) {
+                return Ok(None);
+            }
+            to = Some(node);
+        }
+        let (number, stated) = match self.is_numbered {
+            true => (change.number, agent.stated.max(change.since)),
+            false => (0, agent.stated),
+        };
+        let skips_trial = is_untried && self.is_numbered;
+        Ok(Some(RolledAgent {
+            agent: agent.id.clone(),
+            change: number,
+            skips_trial,
+            stated,
+            cost,
+            to,
+        }))
+    }
+}
+
+/// Returns what a change waits for, in words.
+pub(super) fn waits_for(draft: &FleetDraft<'_>, tally: &Tally, left: &Left) -> String {
+    let starting = tally.unproven.iter().find(|(_, health)| *health != Health::Proving);
+    match starting.or(tally.unproven.first()) {
+        Some((at, Health::Starting(why))) => {
+            format!("agent {} is not ready: {why}", draft.agents[*at].id)
+        }
+        Some((at, _)) => format!("agent {} must stay ready for its trial", draft.agents[*at].id),
+        None if left.is_queued => "another change of the fleet goes first".into(),
+        None => left.why.clone(),
+    }
+}

@@ -1,0 +1,122 @@
+//! Tells what a new definition costs an agent. Dry runs and the leader ask the same function.
+
+use alloc::{
+    collections::BTreeSet,
+    string::{String, ToString},
+    vec::Vec,
+};
+
+use fleet_types::{AgentId, Timestamp};
+
+use super::{Hosts, Report};
+use crate::{
+    capacity::asked,
+    commands::Rehearsed,
+    constraints::matches,
+    model::{Agent, AgentSpec, Cost, Desired, FieldCost, Parts, field_of},
+    state::{State, fleet_draft::Definition},
+};
+
+/// Effect of a change on one agent.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Effect {
+    /// The agent.
+    pub agent: AgentId,
+    /// Fields that change, as paths of an update mask.
+    pub fields: Vec<String>,
+    /// Cost for the agent.
+    pub cost: Cost,
+    /// True if the agent gets an older version of its runtime, and the HOME that it had then.
+    pub older_home: bool,
+    /// Time of that HOME, if the time is known.
+    pub home_time: Option<Timestamp>,
+}
+
+/// Returns whether the node of an agent does not suit its new specification.
+fn must_move(state: &State, agent: &Agent, new: &AgentSpec) -> bool {
+    let Some(placement) = agent.placement.as_ref().filter(|_| agent.spec.wants != new.wants) else {
+        return false;
+    };
+    let Some(node) = state.nodes().get(&placement.node) else { return false };
+    let has_room = state.room(placement.node).cloned().is_some_and(|mut room| {
+        room.disown(&agent.spec, placement.block);
+        room.has(asked(new))
+    });
+    !matches(node, new.into()) || !has_room
+}
+
+/// Returns what the step from one definition to another costs an agent that stays on its node.
+pub(super) fn cost_in_place(
+    hosts: &impl Hosts,
+    agent: &Agent,
+    old: &Definition,
+    new: &Definition,
+) -> Cost {
+    // A stopped agent has its new definition at its next start.
+    if agent.desired == Desired::Stopped {
+        return Cost::None;
+    }
+    if old.spec.differs_at(&new.spec, FieldCost::Restart)
+        || new.settings.restart > old.settings.restart
+    {
+        return Cost::Restart;
+    }
+    let must_read = old.spec.differs_at(&new.spec, FieldCost::Reload)
+        || old.settings.config != new.settings.config
+        || old.settings.secrets_of(&old.spec) != new.settings.secrets_of(&new.spec);
+    match if must_read { hosts.reload_cost(agent, old, new) } else { Cost::None } {
+        // A parked agent has no process that could take new settings.
+        Cost::Live if matches!(hosts.report(agent), Report::Parked(_)) => Cost::Restart,
+        cost => cost,
+    }
+}
+
+/// Returns what the step from one definition to another costs an agent.
+pub(super) fn cost(
+    state: &State,
+    hosts: &impl Hosts,
+    agent: &Agent,
+    old: &Definition,
+    new: &Definition,
+) -> Cost {
+    if must_move(state, agent, &new.spec) {
+        Cost::Move
+    } else {
+        cost_in_place(hosts, agent, old, new)
+    }
+}
+
+/// Returns the effects of a command on the agents. Agents without an entry are not affected.
+///
+/// The effects include everything that the command takes over from unfinished changes.
+pub fn effects(state: &State, rehearsed: &Rehearsed<'_>, hosts: &impl Hosts) -> Vec<Effect> {
+    let Rehearsed { draft, number: Some(number) } = rehearsed else { return Vec::new() };
+    let effect = |agent: &Agent| {
+        let old = draft.in_force(agent);
+        let new = draft.with_change(agent, *number);
+        let own = agent.edits.iter().flat_map(|edits| &edits.owners);
+        let own = own.filter(|(_, owner)| *owner == number).map(|(part, _)| part.clone());
+        let mut parts: Vec<String> = own.chain(old.spec.differing(&new.spec)).collect();
+        parts.extend(old.settings.differing(&new.settings));
+        let fields: BTreeSet<&str> = parts.iter().map(|part| field_of(part)).collect();
+        let version = &new.spec.wants.version;
+        let older_home = *version < agent.spec.wants.version;
+        // The HOME was saved when the agent left exactly this version.
+        let undo = state.agent(&agent.id).and_then(|it| it.edits.as_ref()?.undo.as_ref());
+        let undo = undo.or(agent.before.as_ref());
+        let is_previous = older_home && undo.is_some_and(|undo| undo.wants.version == *version);
+        (!fields.is_empty()).then(|| Effect {
+            agent: agent.id.clone(),
+            // The agent's own fields come first.
+            fields: ["spec.", "fleet."]
+                .iter()
+                .flat_map(|prefix| fields.iter().filter(move |field| field.starts_with(prefix)))
+                .map(ToString::to_string)
+                .collect(),
+            cost: cost(state, hosts, agent, &old, &new),
+            older_home,
+            home_time: Some(agent.upgraded).filter(|time| is_previous && time.0 > 0),
+        })
+    };
+    draft.agents.iter().filter_map(|agent| effect(agent)).collect()
+}

@@ -1,0 +1,280 @@
+//! `fleet.v1.ChangeService`: new definitions for fleets and agents that run.
+//!
+//! This file reads the requests. `update.rs` carries out edits, `steer.rs` stops, resumes and undoes
+//! changes, and `view.rs` shows them.
+
+mod steer;
+mod update;
+mod view;
+
+use fleet_core::{Operation, Outcome, Rejection};
+use fleet_proto::{
+    convert::api as convert,
+    error::{from_rejection, invalid_field},
+    mask, resource,
+    v1::{
+        self, Agent, GetChangeRequest, GetChangeResponse, ListChangesRequest, ListChangesResponse,
+        RestartFleetRequest, RestartFleetResponse, ResumeChangeRequest, ResumeChangeResponse,
+        StopChangeRequest, StopChangeResponse, UndoChangeRequest, UndoChangeResponse,
+        UpdateAgentRequest, UpdateAgentResponse, UpdateFleetAndAgentsRequest,
+        UpdateFleetAndAgentsResponse, UpdateFleetRequest, UpdateFleetResponse,
+        change_service_server::ChangeService,
+    },
+};
+use fleet_types::{AgentId, FleetName};
+use prost::Name;
+use prost_types::FieldMask;
+use tonic::{Request, Response, Status};
+
+pub(super) use self::update::parse_trial;
+
+use self::update::{Options, Updated};
+use super::Api;
+
+/// Fields of a fleet that only the server sets.
+const FLEET_OUTPUT: [&str; 4] = ["agents", "create_time", "revision", "in_force"];
+
+fn parse_mask(mask: Option<&FieldMask>) -> Vec<String> {
+    mask.map(|mask| mask.paths.clone()).unwrap_or_default()
+}
+
+fn bad_mask((path, why): (String, String)) -> Status {
+    invalid_field("MASK_INVALID", "update_mask", &path, why)
+}
+
+/// Reads the mask of an agent, and refuses the fields that an update would ignore.
+fn agent_mask(mask: Option<&FieldMask>) -> Result<Vec<String>, Status> {
+    let paths = parse_mask(mask);
+    if paths.is_empty() || paths == ["*"] {
+        return Ok(vec!["spec".into()]);
+    }
+    // A path that names no field gets the list of the fields as its answer.
+    mask::merge("fleet.v1.Agent", &Agent::default(), &Agent::default(), &paths)
+        .map_err(bad_mask)?;
+    let is_read = |path: &str| matches!(path.split('.').next(), Some("spec" | "name" | "etag"));
+    match paths.iter().find(|path| !is_read(path)) {
+        None => Ok(paths),
+        Some(path) => {
+            let why = match path.as_str() {
+                "desired_state" => {
+                    "an update starts or stops no agent: call StartAgent or StopAgent"
+                }
+                _ => "only the server sets this field: name a field below `spec`",
+            };
+            Err(bad_mask((path.clone(), why.into())))
+        }
+    }
+}
+
+impl Api {
+    /// Commits a command that begins a change, and returns the number of the change.
+    async fn commit_change(
+        &self,
+        fleet: &FleetName,
+        request_id: &str,
+        content: &impl Name,
+        operation: Operation,
+    ) -> Result<u64, Status> {
+        Ok(match self.change(request_id, content, operation).await? {
+            Outcome::Done(revision) | Outcome::Repeated(revision) => {
+                self.raft.read(|state| view::number_at(state, fleet, revision))
+            }
+            Outcome::NodeAdmitted { .. } | Outcome::NodeRegistered { .. } => 0,
+        })
+    }
+
+    /// Returns the fleet of a request, with the present values of the fields outside of the mask.
+    async fn masked_fleet(
+        &self,
+        new: Option<v1::Fleet>,
+        mask: Option<&FieldMask>,
+    ) -> Result<v1::Fleet, Status> {
+        let (new, paths) = (new.unwrap_or_default(), parse_mask(mask));
+        if paths.is_empty() {
+            return Ok(new);
+        }
+        let is_output =
+            |path: &&String| FLEET_OUTPUT.contains(&path.split('.').next().unwrap_or(""));
+        if let Some(path) = paths.iter().find(is_output) {
+            return Err(bad_mask((path.clone(), "only the server sets this field".into())));
+        }
+        let old = self.fleet(resource::parse_fleet("fleet.name", &new.name)?).await?;
+        let merged = mask::merge("fleet.v1.Fleet", &old, &new, &paths).map_err(bad_mask)?;
+        Ok(v1::Fleet { name: new.name, etag: new.etag, ..merged })
+    }
+}
+
+fn fleet_name(fleet: Option<&v1::Fleet>) -> Result<FleetName, Status> {
+    resource::parse_fleet("fleet.name", fleet.map_or("", |fleet| &fleet.name))
+}
+
+/// Lets the calls that begin changes of one fleet take turns.
+///
+/// A call reads the definitions, tells its effects and then commits. Another edit in between would
+/// make the effects wrong, and a call with a mask would write outdated values back.
+pub struct ChangeTurns([tokio::sync::Mutex<()>; 32]);
+
+impl Default for ChangeTurns {
+    fn default() -> Self {
+        Self(std::array::from_fn(|_| tokio::sync::Mutex::new(())))
+    }
+}
+
+impl ChangeTurns {
+    /// Returns the lock of a fleet, which some other fleets share.
+    pub(super) fn of(&self, fleet: &FleetName) -> &tokio::sync::Mutex<()> {
+        &self.0[fleet.as_str().bytes().map(usize::from).sum::<usize>() % self.0.len()]
+    }
+}
+
+#[tonic::async_trait]
+impl ChangeService for Api {
+    async fn update_agent(
+        &self,
+        request: Request<UpdateAgentRequest>,
+    ) -> Result<Response<UpdateAgentResponse>, Status> {
+        let request = request.into_inner();
+        let new = request.agent.clone().unwrap_or_default();
+        let id: AgentId = resource::parse_agent("agent.name", &new.name)?;
+        let _turn = self.change_turns.of(&id.fleet).lock().await;
+        let found = self.read(|state| {
+            let fleet = state.fleets().get(&id.fleet)?;
+            let agent = state.agent(&id)?;
+            Some((convert::fleet(state, fleet), convert::agent(state, agent)))
+        });
+        let unknown = || from_rejection(&Rejection::AgentUnknown(id.clone()));
+        let (fleet, old) = found.await?.ok_or_else(unknown)?;
+        let paths = agent_mask(request.update_mask.as_ref())?;
+        let mut merged = mask::merge("fleet.v1.Agent", &old, &new, &paths).map_err(bad_mask)?;
+        if let Some(spec) = &mut merged.spec
+            && !paths.iter().any(|path| path == "spec" || path == "spec.version")
+        {
+            // The request states no version, so the agent keeps the one that it is to have.
+            spec.version.clear();
+        }
+        let agent = Agent { name: new.name, spec: merged.spec, etag: new.etag, ..Agent::default() };
+        let options = Options {
+            request_id: &request.request_id,
+            agents_only: true,
+            validate_only: request.validate_only,
+            trial_seconds: request.trial_seconds,
+            ..Options::default()
+        };
+        let Updated { effects, number, unfinished, .. } =
+            self.update(fleet, vec![agent], &request, options).await?;
+        let effect = effects.into_iter().next();
+        let agent = Some(self.agent(id).await?);
+        Ok(Response::new(UpdateAgentResponse { agent, effect, change_number: number, unfinished }))
+    }
+
+    async fn update_fleet(
+        &self,
+        request: Request<UpdateFleetRequest>,
+    ) -> Result<Response<UpdateFleetResponse>, Status> {
+        let request = request.into_inner();
+        let name = fleet_name(request.fleet.as_ref())?;
+        let _turn = self.change_turns.of(&name).lock().await;
+        let fleet = self.masked_fleet(request.fleet.clone(), request.update_mask.as_ref()).await?;
+        let options = Options {
+            request_id: &request.request_id,
+            validate_only: request.validate_only,
+            at_once: request.at_once,
+            trial_seconds: request.trial_seconds,
+            ..Options::default()
+        };
+        let Updated { effects, number, unfinished, .. } =
+            self.update(fleet, Vec::new(), &request, options).await?;
+        let fleet = Some(self.fleet(name).await?);
+        Ok(Response::new(UpdateFleetResponse { fleet, effects, change_number: number, unfinished }))
+    }
+
+    async fn update_fleet_and_agents(
+        &self,
+        request: Request<UpdateFleetAndAgentsRequest>,
+    ) -> Result<Response<UpdateFleetAndAgentsResponse>, Status> {
+        let request = request.into_inner();
+        let _turn = self.change_turns.of(&fleet_name(request.fleet.as_ref())?).lock().await;
+        let fleet = self.masked_fleet(request.fleet.clone(), request.fleet_mask.as_ref()).await?;
+        let options = Options {
+            request_id: &request.request_id,
+            validate_only: request.validate_only,
+            at_once: request.at_once,
+            trial_seconds: request.trial_seconds,
+            ..Options::default()
+        };
+        let Updated { effects, fleet_fields, number: change_number, unfinished } =
+            self.update(fleet, request.agents.clone(), &request, options).await?;
+        let response =
+            UpdateFleetAndAgentsResponse { effects, fleet_fields, change_number, unfinished };
+        Ok(Response::new(response))
+    }
+
+    async fn restart_fleet(
+        &self,
+        request: Request<RestartFleetRequest>,
+    ) -> Result<Response<RestartFleetResponse>, Status> {
+        let request = request.into_inner();
+        let name = resource::parse_fleet("fleet", &request.fleet)?;
+        let _turn = self.change_turns.of(&name).lock().await;
+        let options = Options {
+            request_id: &request.request_id,
+            agents_only: true,
+            restart: true,
+            validate_only: request.validate_only,
+            at_once: request.at_once,
+            trial_seconds: request.trial_seconds,
+        };
+        let updated = self.update(self.fleet(name).await?, Vec::new(), &request, options).await?;
+        let Updated { effects, number: change_number, .. } = updated;
+        Ok(Response::new(RestartFleetResponse { effects, change_number }))
+    }
+
+    async fn get_change(
+        &self,
+        request: Request<GetChangeRequest>,
+    ) -> Result<Response<GetChangeResponse>, Status> {
+        let GetChangeRequest { fleet, number } = request.into_inner();
+        let name = resource::parse_fleet("fleet", &fleet)?;
+        if number > 0 {
+            let unknown = || from_rejection(&Rejection::ChangeUnknown(name.clone()));
+            let change = Some(self.find_change(&name, number).await?.ok_or_else(unknown)?);
+            return Ok(Response::new(GetChangeResponse { change, unfinished: Vec::new() }));
+        }
+        let shown =
+            self.find_changes(&name, |change, is_latest| is_latest || change.is_unfinished());
+        let mut unfinished = shown.await?;
+        Ok(Response::new(GetChangeResponse { change: unfinished.pop(), unfinished }))
+    }
+
+    async fn list_changes(
+        &self,
+        request: Request<ListChangesRequest>,
+    ) -> Result<Response<ListChangesResponse>, Status> {
+        let name = resource::parse_fleet("fleet", &request.into_inner().fleet)?;
+        let changes = self.find_changes(&name, |_, _| true).await?;
+        Ok(Response::new(ListChangesResponse { changes }))
+    }
+
+    async fn stop_change(
+        &self,
+        request: Request<StopChangeRequest>,
+    ) -> Result<Response<StopChangeResponse>, Status> {
+        Ok(Response::new(StopChangeResponse { change: self.stop(request.get_ref()).await? }))
+    }
+
+    async fn resume_change(
+        &self,
+        request: Request<ResumeChangeRequest>,
+    ) -> Result<Response<ResumeChangeResponse>, Status> {
+        Ok(Response::new(ResumeChangeResponse { change: self.resume(request.get_ref()).await? }))
+    }
+
+    async fn undo_change(
+        &self,
+        request: Request<UndoChangeRequest>,
+    ) -> Result<Response<UndoChangeResponse>, Status> {
+        let name = resource::parse_fleet("fleet", &request.get_ref().fleet)?;
+        let _turn = self.change_turns.of(&name).lock().await;
+        Ok(Response::new(self.undo(request.get_ref()).await?))
+    }
+}
