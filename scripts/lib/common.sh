@@ -3,7 +3,10 @@
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
 # An older OpenClaw may need an older Node.js: NODE_VERSION=22.23.3 scripts/install --openclaw 2026.2.1
 node_version=${NODE_VERSION:-24.21.0}
+npm_version=11.21.3
 openclaw_version=2026.9.6
+# Channels that every installation gets. OpenClaw itself has Telegram.
+openclaw_plugins=(whatsapp slack discord)
 # Tests keep OpenClaw in the build folder, so that a fresh clone does not install it again.
 openclaw_of_tests=${CARGO_TARGET_DIR:-$root/target}/openclaw-$openclaw_version
 
@@ -69,10 +72,71 @@ build_programs() {
   built=${CARGO_TARGET_DIR:-$root/target}/$profile
 }
 
-# Installs Node.js and OpenClaw into a folder of their own, never globally: install_openclaw FOLDER [VERSION].
+# Installs Node.js, npm, OpenClaw and its plugins into a folder of their own, never globally:
+# install_openclaw FOLDER [VERSION [PLUGIN...]].
+#
+# An existing installation gets the parts that it lacks, and its gateways may run meanwhile.
 install_openclaw() {
-  local into=$1 openclaw_version=${2:-$openclaw_version}
-  [ -f "$into/openclaw-$openclaw_version" ] && return
+  local into=$1 version=${2:-$openclaw_version} plugin
+  [ -f "$into/openclaw-$version" ] || install_gateway "$into" "$version"
+  [ -e "$into/npm" ] || install_npm "$into"
+  for plugin in "${openclaw_plugins[@]}" "${@:3}"; do
+    [ -d "$into/node_modules/openclaw/dist/extensions/$plugin" ] || install_plugin "$into" "$version" "$plugin"
+  done
+}
+
+# Unpacks a package of the registry, and runs none of its scripts: unpack PACKAGE FOLDER.
+unpack() {
+  local package=$1 folder=$2
+  need npm npm
+  rm -rf "$folder"
+  mkdir -p "$folder"
+  (cd "$folder" && npm pack --ignore-scripts --loglevel=error "$package" >/dev/null &&
+    tar --extract --no-same-owner --strip-components=1 --file ./*.tgz && rm ./*.tgz && chmod -R a+rX,go-w .) ||
+    { rm -rf "$folder"; return 1; }
+}
+
+# Adds an npm that suits the installation's Node.js, because a node need not have any other npm.
+install_npm() {
+  local into=$1
+  unpack "npm@$npm_version" "$into/packages/npm" || die "npm $npm_version could not be downloaded"
+  ln -sfn packages/npm/bin/npx-cli.js "$into/npx"
+  ln -sfn packages/npm/bin/npm-cli.js "$into/npm"
+}
+
+# Puts a plugin among OpenClaw's own: install_plugin FOLDER VERSION NAME.
+#
+# OpenClaw trusts a plugin there, and no gateway downloads the plugin into its HOME.
+install_plugin() {
+  local into=$1 version=$2 name=$3
+  local unpacked=$into/packages/.$name modules=$into/packages/$name/node_modules
+  say "installing the plugin $name"
+  unpack "@openclaw/$name@$version" "$unpacked" ||
+    die "the plugin @openclaw/$name could not be downloaded in version $version, and a plugin must have the version \
+of OpenClaw: check the name, and choose a version from \`npm view @openclaw/$name versions\`"
+  # Published plugins name their source files as entry points, which they do not contain.
+  "$into/node" --eval '
+    const fs = require("node:fs");
+    const [file, version] = process.argv.slice(1);
+    const about = JSON.parse(fs.readFileSync(file, "utf8"));
+    if (about.version !== version || !about.openclaw?.extensions) process.exit(1);
+    about.openclaw.extensions = about.openclaw.runtimeExtensions ?? about.openclaw.extensions;
+    fs.writeFileSync(file, JSON.stringify(about, null, 2));
+  ' "$unpacked/package.json" "$version" || die "@openclaw/$name is no plugin for OpenClaw $version: leave it out"
+  # OpenClaw would treat libraries below its `dist` as its own code.
+  if [ -d "$unpacked/node_modules" ]; then
+    rm -rf "$modules"
+    mkdir -p "$into/packages/$name"
+    mv -T "$unpacked/node_modules" "$modules"
+    ln -s "../../../../../packages/$name/node_modules" "$unpacked/node_modules"
+  fi
+  # One rename, so that gateways and the daemon see a whole plugin or none.
+  mv -T "$unpacked" "$into/node_modules/openclaw/dist/extensions/$name"
+}
+
+# Installs Node.js and OpenClaw without plugins: install_gateway FOLDER VERSION.
+install_gateway() {
+  local into=$1 openclaw_version=$2
   need npm npm
   local machine
   case $(uname -m) in
@@ -87,7 +151,7 @@ install_openclaw() {
     "node-linux-$machine@$node_version" "openclaw@$openclaw_version" >&2) ||
     die "npm did not install OpenClaw"
   ln -sfn "node_modules/node-linux-$machine/bin/node" "$into/node"
-  # For people, who may call it as one of the agents: fleet-cluster agent exec.
+  # Agents have this folder in their PATH.
   cat >"$into/openclaw" <<'SH'
 #!/bin/sh
 here=$(dirname "$(readlink -f "$0")")

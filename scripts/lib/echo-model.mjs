@@ -1,5 +1,6 @@
 // A model provider that repeats what it is told, in the shape of the OpenAI chat completions API. It also says how
-// the conversation began, which shows that the agent remembers it.
+// the conversation began, which shows that the agent remembers it. It signs with the name in a system prompt's
+// "Sign as NAME.", and names a key that begins with "key-".
 // Usage: node echo-model.mjs HOST PORT
 import { createServer } from "node:http";
 
@@ -30,7 +31,10 @@ createServer((request, response) => {
     const texts = said(messages);
     const first = texts.length > 1 ? ` (you began with: ${texts[0]})` : "";
     const name = model === "echo-1" ? "echo" : model;
-    const content = `${name}: ${texts.at(-1) ?? ""}${first}`;
+    const instructions = JSON.stringify(messages.filter(({ role }) => role === "system" || role === "developer"));
+    const marks = [/Sign as (\w+)\./.exec(instructions), /^Bearer (key-\w+)$/.exec(request.headers.authorization)];
+    const ending = marks.filter(Boolean).map((mark) => ` / ${mark[1]}`).join("");
+    const content = `${name}: ${texts.at(-1) ?? ""}${first}${ending}`;
     const common = { id: "echo", created: 0, model };
     const usage = { prompt_tokens: 1, completion_tokens: 1, total_tokens: 2 };
     if (!stream) {
