@@ -54,8 +54,8 @@ send = { tool = "{tool}", arguments = "{arguments}" }
 reply = { when = { kind = "result" }, value = "/result" }
 "#;
 
-/// Program of a talker: a WebSocket server with just what a single caller needs.
-const SCRIPT: &str = r#"
+/// Beginning of a program in Python. `messages()` yields the messages of each caller in turn.
+pub const WEBSOCKET_SERVER: &str = r"
 import base64, hashlib, json, os, socket, struct
 def receive(f):
     first = f.read(2)
@@ -69,38 +69,44 @@ def send(f, **message):
     short = bytes([len(data)])
     f.write(b'\x81' + (short if len(data) < 126 else b'\x7e' + struct.pack('>H', len(data))) + data)
     f.flush()
-server = socket.create_server(('127.0.0.1', int(os.environ['PORT_BASE'])))
+def messages():
+    server = socket.create_server(('127.0.0.1', int(os.environ['PORT_BASE'])))
+    while True:
+        f = server.accept()[0].makefile('rwb')
+        key = None
+        while (line := f.readline().strip()):
+            if line.lower().startswith(b'sec-websocket-key:'): key = line.split(b': ')[1]
+        if not key: continue
+        accept = base64.b64encode(hashlib.sha1(key + b'258EAFA5-E914-47DA-95CA-C5AB0DC85B11').digest())
+        f.write(b'HTTP/1.1 101 Switching Protocols\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n')
+        f.write(b'Sec-WebSocket-Accept: ' + accept + b'\r\n\r\n')
+        send(f, hello=True)
+        while (message := receive(f)): yield f, message
+";
+
+/// Program of a talker, after [`WEBSOCKET_SERVER`].
+const SCRIPT: &str = r"
 seen = {}
 is_stuck = False
-while True:
-    f = server.accept()[0].makefile('rwb')
-    key = None
-    while (line := f.readline().strip()):
-        if line.lower().startswith(b'sec-websocket-key:'): key = line.split(b': ')[1]
-    if not key: continue
-    accept = base64.b64encode(hashlib.sha1(key + b'258EAFA5-E914-47DA-95CA-C5AB0DC85B11').digest())
-    f.write(b'HTTP/1.1 101 Switching Protocols\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n')
-    f.write(b'Sec-WebSocket-Accept: ' + accept + b'\r\n\r\n')
-    send(f, hello=True)
-    while (message := receive(f)):
-        if 'tools' in message: send(f, kind='tools', tools=[{'name': 'add', 'description': 'Adds'}])
-        elif 'tool' in message: send(f, kind='result', result=sum(message['arguments']['numbers']))
-        elif message['text'] == 'die': os._exit(1)
-        elif message['text'] == 'break': is_stuck = True; send(f, kind='reply', texts=['done'])
-        elif is_stuck:
-            print('error: my database is gone', flush=True)
-            send(f, kind='refusal', why='not now')
-        elif message['text'] == 'half':
-            send(f, kind='part', text='I ')
-            send(f, kind='refusal', why='not now')
-        elif message['text'] == 'no': send(f, kind='refusal', why='I would rather not')
-        else:
-            said = seen.setdefault(message['session'], [])
-            said.append(message['text'])
-            send(f, kind='part', text='I ')
-            texts = ['I heard ' + ', '.join(said), message.get('to', 'nobody')]
-            send(f, kind='reply', texts=texts)
-"#;
+for f, message in messages():
+    if 'tools' in message: send(f, kind='tools', tools=[{'name': 'add', 'description': 'Adds'}])
+    elif 'tool' in message: send(f, kind='result', result=sum(message['arguments']['numbers']))
+    elif message['text'] == 'die': os._exit(1)
+    elif message['text'] == 'break': is_stuck = True; send(f, kind='reply', texts=['done'])
+    elif is_stuck:
+        print('error: my database is gone', flush=True)
+        send(f, kind='refusal', why='not now')
+    elif message['text'] == 'half':
+        send(f, kind='part', text='I ')
+        send(f, kind='refusal', why='not now')
+    elif message['text'] == 'no': send(f, kind='refusal', why='I would rather not')
+    else:
+        said = seen.setdefault(message['session'], [])
+        said.append(message['text'])
+        send(f, kind='part', text='I ')
+        texts = ['I heard ' + ', '.join(said), message.get('to', 'nobody')]
+        send(f, kind='reply', texts=texts)
+";
 
 fn create(cluster: &Cluster, name: &str, command: &[&str]) {
     let create = ["agent", "create", name, "--runtime", "exec", "--"];
@@ -174,7 +180,7 @@ fn agents_take_messages_and_offer_tools_as_their_runtime_defines() {
     let mut cluster = Cluster::hosts(2);
     let (script, runtimes) =
         (cluster.shared().join("talker.py"), cluster.shared().join("runtimes"));
-    fs::write(&script, SCRIPT).unwrap();
+    fs::write(&script, [WEBSOCKET_SERVER, SCRIPT].concat()).unwrap();
     fs::create_dir(&runtimes).unwrap();
     let definition = TALKER.replace("SCRIPT", script.to_str().unwrap());
     fs::write(runtimes.join("talker.toml"), definition).unwrap();

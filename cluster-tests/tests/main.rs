@@ -39,6 +39,7 @@ mod recovery;
 mod rolling;
 mod runtimes;
 mod secrets;
+mod serving;
 mod shutdown;
 mod stored_data;
 mod tutorial;

@@ -66,6 +66,10 @@ pub const RULES_OF_BACKUP_TARGETS: u32 = 9;
 /// several unfinished changes. It can also read times of trial and rolling restarts.
 pub const RULES_OF_SEPARATE_CHANGES: u32 = 9;
 
+/// First version whose hosts read the key `fleet-cluster` of a configuration. Earlier hosts would
+/// pass the key on to the agent.
+pub const RULES_OF_DIRECTIVES: u32 = 9;
+
 /// Returns the version that content needs: `rules` if the content `is_used`, and otherwise the
 /// version of the first release.
 pub(crate) fn needed_if(is_used: bool, rules: u32) -> u32 {

@@ -14,7 +14,6 @@ use fleet_proto::{
         TailLogsRequest, TailLogsResponse, WatchObservedRequest, WatchObservedResponse,
         agent_host_service_server::AgentHostService,
     },
-    v1::InstalledRuntime,
 };
 use fleet_types::{Epoch, NodeId, PortBlock, Principal};
 use futures::{Stream, StreamExt, stream};
@@ -28,6 +27,7 @@ use tokio::{
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Request, Response, Status, Streaming};
 
+use crate::host::versions::Software;
 use crate::{
     access::{
         Answers,
@@ -99,11 +99,11 @@ fn message(
 /// Returns a message about the node itself: its unused ports and its runtimes.
 fn about_node(
     ports: &mut watch::Receiver<Vec<PortBlock>>,
-    installed: &mut watch::Receiver<Vec<InstalledRuntime>>,
+    installed: &mut watch::Receiver<Software>,
 ) -> Result<WatchObservedResponse, Status> {
     let unused = ports.borrow_and_update().iter().map(|block| port_block(*block)).collect();
-    let installed = installed.borrow_and_update().clone();
-    Ok(WatchObservedResponse { unused, installed, ..WatchObservedResponse::default() })
+    let Software { runtimes: installed, channels } = installed.borrow_and_update().clone();
+    Ok(WatchObservedResponse { unused, installed, channels, ..WatchObservedResponse::default() })
 }
 
 /// Asks a watcher that was too slow to watch again, which begins with a full list.

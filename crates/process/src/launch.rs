@@ -54,7 +54,7 @@ use crate::{
     clone_into_cgroup::{Cloned, clone_into_cgroup},
     reaper,
     sandbox::{self, Confinement, Readable},
-    seccomp,
+    seccomp, user_name,
 };
 
 /// A file that the agent needs in its HOME.
@@ -99,7 +99,7 @@ pub struct LaunchSpec {
     pub lease: LeaseCheck,
     /// Uid of the agent, which is also its gid.
     pub uid: u32,
-    /// Host name that the agent sees.
+    /// Host name that the agent sees, which is also the name of its user.
     pub hostname: String,
     /// HOME of the agent. The directory exists and belongs to the agent.
     pub home: PathBuf,
@@ -357,6 +357,12 @@ pub(crate) fn confine(
         Namespaces::OfAgent(agent) => sandbox::join(agent),
     };
     entered.map_err(context("entering the agent's namespaces")).map_err(Failure::of_node)?;
+    if matches!(namespaces, Namespaces::New)
+        && let Err(error) = user_name::add(&spec.hostname, spec.uid, &spec.home)
+    {
+        // Most programs work without the name, and the log may be on a full disk.
+        let _ = writeln!(io::stderr(), "degraded: the agent's user has no name: {error}");
+    }
     umask(Mode::from_bits_truncate(0o077));
     setrlimit(Resource::RLIMIT_CORE, 0, 0)?;
     if spec.file_bytes > 0 {

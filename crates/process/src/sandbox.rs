@@ -235,7 +235,8 @@ pub(crate) fn restrict(ruleset: RulesetCreated) -> io::Result<Option<String>> {
     let proc = AccessFs::from_read(LANDLOCK) | AccessFs::WriteFile;
     // An agent cannot replace these directories, because their parents belong to root.
     let own = [("/dev", device), ("/proc", proc), ("/tmp", all), ("/dev/shm", all)];
-    let status = allow(ruleset, own.into_iter())?.restrict_self().map_err(io::Error::other)?;
+    let own = own.into_iter().chain([(crate::user_name::PASSWD, AccessFs::ReadFile.into())]);
+    let status = allow(ruleset, own)?.restrict_self().map_err(io::Error::other)?;
     Ok(match status.ruleset {
         RulesetStatus::FullyEnforced => None,
         RulesetStatus::PartiallyEnforced => Some("Landlock is older than version 6".into()),

@@ -6,6 +6,7 @@ use fleet_process::{
     AgentProcess, BesideAgent, Input, LaunchSpec, LeaseCheck, Output, TerminalSize,
 };
 use fleet_proto::{
+    convert::api::home,
     error::invalid_field,
     v1::{self, ExecRequest, ExecResponse, ExecStart, exec_request, exec_response::Part},
 };
@@ -15,12 +16,13 @@ use fleet_types::{
 };
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::{Status, Streaming};
+use tonic::{Code, Status, Streaming};
 
-use super::{Answers, Target};
+use super::{Answers, Target, conversation::check_name, refused};
 use crate::{
     agent::start_key::StartKey,
     host::{Host, class_of},
+    runtimes::{channels::DEFAULT_ACCOUNT, launch_plan::overlay},
 };
 
 /// Parts of the output that wait for the network.
@@ -131,9 +133,55 @@ impl Host {
     /// # Errors
     /// If the agent does not run here, or the command is not valid.
     pub async fn exec(&self, id: &AgentId, start: &ExecStart) -> Result<Running, Status> {
+        let mut start = start.clone();
+        if !start.login.is_empty() {
+            start.command = self.login_command(id, &start).await?;
+        }
+        let start = &start;
         check(start)?;
         let target = self.reach(id)?;
         self.start_beside(target, start).await.map_err(|error| self.away(id, &error.to_string()))
+    }
+
+    /// Returns the command with which the agent's own version links the channel in `start.login`.
+    async fn login_command(&self, id: &AgentId, start: &ExecStart) -> Result<Vec<String>, Status> {
+        let login = start.login.as_str();
+        check_name("start.login", login)?;
+        if !start.command.is_empty() {
+            let why = "a login takes no command";
+            return Err(invalid_field("COMMAND_INVALID", "start.login", login, why));
+        }
+        let target = self.reach(id)?;
+        let (definition, _) = self.definition(&target)?;
+        let Some(table) = definition.channels.clone().filter(|it| !it.login.is_empty()) else {
+            let why = format!("has the runtime {}, which links no accounts", definition.name);
+            return Err(refused(Code::FailedPrecondition, "NOT_SUPPORTED", id, &why));
+        };
+        let (host, assignment) = (self.clone(), target.assignment.clone());
+        let version = self.observed().of(id).map(|seen| seen.version.clone());
+        let found = tokio::task::spawn_blocking(move || {
+            let version = version.filter(|version| !version.is_empty());
+            host.node().installed(&assignment, version.as_deref()).map_err(|it| it.why)
+        });
+        let installed = found.await.unwrap_or_else(|error| Err(error.to_string()));
+        let installed = installed.map_err(|why| self.away(id, &why))?;
+        let (channel, account) = login.split_once('/').unwrap_or((login, DEFAULT_ACCOUNT));
+        // Otherwise the login would download the plugin into HOME.
+        let is_missing = |names: Vec<String>| !names.iter().any(|name| name == channel);
+        if table.find_installed(&installed.variables).is_some_and(is_missing)
+            && !table.is_brought_by(&overlay(&target.assignment), channel)
+        {
+            let (node, advice) = (&self.node().node_name, table.advice_for(channel));
+            let why =
+                format!("node {node} has no channel {channel:?}: check the name, or {advice}");
+            return Err(invalid_field("CHANNEL_UNKNOWN", "start.login", login, why));
+        }
+        let home = home(id);
+        let variables =
+            self.node().variables(id, &target.assignment, home.as_ref(), Some(&installed));
+        let variables = variables.with("channel", channel).with("account", account);
+        let words = table.login.iter().map(|word| variables.fill(word));
+        words.collect::<Result<_, _>>().map_err(|why| self.away(id, &why))
     }
 
     async fn start_beside(&self, target: Target, start: &ExecStart) -> io::Result<Running> {

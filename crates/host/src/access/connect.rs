@@ -88,6 +88,9 @@ impl Host {
         let known: Vec<&PublicPath> = known.filter(&mut is_used).collect();
         let known = known.into_iter();
         let known = known.map(|it| (it.path.as_str(), it.port.into()));
+        let file = definition.as_ref().ok().and_then(|definition| definition.config.as_ref());
+        let listeners = file.map(|file| file.public_paths(&config)).unwrap_or_default();
+        let known = known.chain(listeners.iter().map(|it| (it.0.as_str(), it.1.into())));
         let own = assignment.spec.iter().flat_map(|spec| &spec.public_paths);
         let own = own.map(|(path, port)| (path.as_str(), *port));
         public::port(path, known.chain(own)).ok_or_else(|| not_public(id, path))

@@ -1,6 +1,6 @@
 //! Sends messages to agents and calls their tools, as their runtimes define.
 
-use std::{future::Future, time::Duration};
+use std::future::Future;
 
 use fleet_proto::{
     error::invalid_field,
@@ -10,39 +10,30 @@ use fleet_proto::{
     },
 };
 use fleet_types::AgentId;
-use futures::SinkExt;
 use serde_json::Value;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
-use tokio_tungstenite::tungstenite::Message;
 use tonic::{Code, Status};
 
 use super::{Answers, Target, refused};
 use crate::{
-    agent::probe::{Socket, open, receive},
+    agent::exchange::{LoggedIn, Unanswered, as_text},
     host::Host,
     runtimes::{
         conversation::{Conversation, Exchange},
-        definition::Step,
         template::Variables,
     },
 };
 
-/// Longest time in which an agent must have accepted a login.
-const LOGIN_MAX: Duration = Duration::from_secs(20);
-/// Longest message of an agent, in bytes.
-const ANSWER_BYTES_MAX: usize = 32 << 20;
 /// Longest text or list of arguments that a caller may send, in bytes.
 const TEXT_BYTES_MAX: usize = 256 * 1024;
 /// Longest name of a conversation, of an inner agent or of a tool, in bytes.
 const NAME_BYTES_MAX: usize = 128;
-/// Pause before an agent that still works on a request is asked for the reply again.
-const BUSY_PAUSE: Duration = Duration::from_secs(1);
 /// Parts of a reply that wait for the network.
 const PARTS_WAITING: usize = 64;
 
 /// Checks a name that the agent will interpret.
-fn check_name(field: &str, name: &str) -> Result<(), Status> {
+pub(super) fn check_name(field: &str, name: &str) -> Result<(), Status> {
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-_:.@+/".contains(c);
     if name.len() <= NAME_BYTES_MAX && name.chars().all(is_allowed) {
         return Ok(());
@@ -90,64 +81,32 @@ impl Kind {
 /// An exchange that is ready to begin.
 struct Ready {
     id: AgentId,
-    socket: Socket,
-    exchange: Exchange,
-}
-
-fn as_text(value: &Value) -> String {
-    value.as_str().map_or_else(|| value.to_string(), str::to_owned)
+    logged_in: LoggedIn,
 }
 
 impl Ready {
     /// Sends the request, and returns the values of the reply.
-    async fn run<F>(mut self, mut on_delta: impl FnMut(String) -> F) -> Result<Vec<Value>, Status>
+    async fn run<F>(self, on_delta: impl FnMut(String) -> F) -> Result<Vec<Value>, Status>
     where
         F: Future<Output = ()>,
     {
         let id = &self.id;
-        let lost = |why: String| {
-            let why = format!(
-                "ended the conversation before its reply was complete ({why}); the same request id \
-                 asks for the same reply again"
-            );
-            refused(Code::Aborted, "REPLY_LOST", id, &why)
-        };
-        let request = Message::text(self.exchange.send.to_string());
-        self.socket.send(request.clone()).await.map_err(|error| lost(error.to_string()))?;
-        let mut has_acted = false;
-        loop {
-            let message = receive(&mut self.socket).await.map_err(&lost)?;
-            has_acted |= self.exchange.has_acted(&message);
-            if self.exchange.is_busy(&message) {
-                has_acted = true;
-                tokio::time::sleep(BUSY_PAUSE).await;
-                let sent = self.socket.send(request.clone()).await;
-                sent.map_err(|error| lost(error.to_string()))?;
-                continue;
+        self.logged_in.run(on_delta).await.map_err(|unanswered| match unanswered {
+            Unanswered::Lost(why) => {
+                let why = format!(
+                    "ended the conversation before its reply was complete ({why}); the same request \
+                     id asks for the same reply again"
+                );
+                refused(Code::Aborted, "REPLY_LOST", id, &why)
             }
-            if let Some(found) = self.exchange.reply.find(&message) {
-                let found = found.into_iter().cloned().collect();
-                // The reply is complete, so a failure to close does not matter.
-                let _ = self.socket.close(None).await;
-                return Ok(found);
+            Unanswered::NotNow(why) => {
+                let why = format!("takes no request for now: {why}");
+                refused(Code::Unavailable, "AGENT_NOT_NOW", id, &why)
             }
-            for failed in &self.exchange.failed {
-                if let Some(why) = failed.find(&message) {
-                    let why: Vec<String> = why.into_iter().map(as_text).collect();
-                    let why = why.join(" ");
-                    if !has_acted && self.exchange.passing.iter().any(|text| why.contains(text)) {
-                        let why = format!("takes no request for now: {why}");
-                        return Err(refused(Code::Unavailable, "AGENT_NOT_NOW", id, &why));
-                    }
-                    let why = format!("refused: {why}");
-                    return Err(refused(Code::FailedPrecondition, "AGENT_REFUSED", id, &why));
-                }
+            Unanswered::Refused(why) => {
+                refused(Code::FailedPrecondition, "AGENT_REFUSED", id, &format!("refused: {why}"))
             }
-            let delta = self.exchange.delta.as_ref().and_then(|delta| delta.find(&message));
-            for part in delta.into_iter().flatten() {
-                on_delta(as_text(part)).await;
-            }
-        }
+        })
     }
 }
 
@@ -171,19 +130,9 @@ impl Host {
             );
             return Err(refused(Code::FailedPrecondition, "NOT_SUPPORTED", &id, &why));
         };
-        let failed = |why: String| self.away(&id, &why);
-        let fill = |step: &Step| match step {
-            Step::Send(value) => variables.fill_json(value).map(Step::Send),
-            Step::Expect(_) => Ok(step.clone()),
-        };
-        let login = conversation.login.iter().map(fill).collect::<Result<Vec<_>, _>>();
-        let login = login.map_err(failed)?;
-        let url = variables.fill(&conversation.url).map_err(failed)?;
-        let exchange = exchange.filled(&add(variables)).map_err(failed)?;
-        let socket = tokio::time::timeout(LOGIN_MAX, open(&url, &login, ANSWER_BYTES_MAX)).await;
-        let socket = socket.unwrap_or_else(|_| Err("no answer to the login".into()));
-        let socket = socket.map_err(failed)?;
-        Ok(Ready { id, socket, exchange })
+        let logged_in = LoggedIn::new(conversation, exchange, &add(variables)).await;
+        let logged_in = logged_in.map_err(|why| self.away(&id, &why))?;
+        Ok(Ready { id, logged_in })
     }
 
     /// Sends a message to an agent on this node, and streams the reply.

@@ -2,7 +2,8 @@
 //!
 //! Read this file first, which finds the agent. `connect.rs` carries bytes to a port, `public.rs`
 //! says which port answers a request from outside the cluster, `command.rs` runs a command beside
-//! the agent, `conversation.rs` sends messages and calls tools, and `logs.rs` reads logs.
+//! the agent, `conversation.rs` sends messages and calls tools, `settings.rs` resets the agent's
+//! own keys, and `logs.rs` reads logs.
 //!
 //! This folder may import every folder before it except `homes`.
 
@@ -11,6 +12,7 @@ mod connect;
 mod conversation;
 pub(crate) mod logs;
 mod public;
+mod settings;
 
 use std::{path::Path, pin::Pin, sync::Arc};
 

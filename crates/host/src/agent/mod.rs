@@ -11,12 +11,17 @@
 //! - `probing.rs` decides when to probe, and `probe.rs` does it.
 //! - `log.rs` searches and shortens the log.
 //! - `update.rs` gives the running agent new settings.
+//! - `edits.rs` watches the keys that the agent writes into its configuration.
+//! - `customers.rs` follows the agent's channels and tries each change, with `exchange.rs`.
 //! - `status.rs` reports the result.
 //!
 //! `context.rs` holds what the tasks share. This folder may import `runtimes`, `node`, `lease` and
 //! `assignments`, but not `host`.
 
 pub(crate) mod context;
+mod customers;
+mod edits;
+pub(crate) mod exchange;
 mod log;
 mod preflight;
 pub(crate) mod probe;
@@ -35,11 +40,14 @@ use fleet_runtime::clock::{self, boot_ms};
 use fleet_supervision::{Action, Event, Exit, Life, Policy, State};
 use fleet_types::AgentId;
 use futures::{StreamExt, channel::mpsc};
+use serde_json::Value;
 use tokio::time::Instant;
 
 use crate::{
     agent::{
         context::{ClassContext, NodeState},
+        customers::Customers,
+        edits::Edits,
         process::wait_for_exit,
         start::{Launched, Limited, Start, kill_until_empty, launch},
         start_key::StartKey,
@@ -133,11 +141,11 @@ pub(crate) struct Task {
     emptying: Pending<()>,
     /// Exit of a process that init did not report, after a delay.
     unreported_exit: Pending<Exit>,
-    readiness_probe: Pending<Result<(), String>>,
+    readiness_probe: Pending<Result<Value, String>>,
     /// True if the current process was probed at least once.
     was_probed: bool,
     /// The running liveness probe.
-    liveness_probe: Pending<Result<(), String>>,
+    liveness_probe: Pending<Result<Value, String>>,
     /// Result of the last scan of HOME.
     home_size: Option<HomeSize>,
     /// The next scan of HOME.
@@ -158,16 +166,13 @@ pub(crate) struct Task {
     updating: Pending<Updated>,
     /// Progress of the last settings that the process got while it ran.
     update: Option<Box<LiveUpdate>>,
-}
-
-/// Returns the event for the result of a readiness probe.
-fn readiness(result: Result<(), String>) -> Event {
-    result.map_or_else(|why| Event::ProbeFailed { why }, |()| Event::ProbeOk)
+    customers: Customers,
+    edits: Edits,
 }
 
 /// Returns the event for the result of a liveness probe.
-fn liveness(result: Result<(), String>) -> Event {
-    result.map_or_else(|why| Event::LivenessFailed { why }, |()| Event::LivenessOk)
+fn liveness(result: Result<Value, String>) -> Event {
+    result.map_or_else(|why| Event::LivenessFailed { why }, |_| Event::LivenessOk)
 }
 
 impl Task {
@@ -229,6 +234,8 @@ impl Task {
             given,
             updating: None,
             update: None,
+            customers: Customers::default(),
+            edits: Edits::default(),
         }
     }
 
@@ -281,7 +288,12 @@ impl Task {
                 exit = wait_for_exit(&mut self.child) => self.exited(exit),
                 exit = finished(&mut self.unreported_exit) => Some(Event::Exited(exit)),
                 () = finished(&mut self.emptying) => Some(Event::Emptied),
-                ready = finished(&mut self.readiness_probe) => Some(readiness(ready)),
+                ready = finished(&mut self.readiness_probe) => Some(self.probed(ready)),
+                tried = finished(&mut self.customers.checks) => {
+                    self.customers.conclude(tried);
+                    None
+                }
+                seen = finished(&mut self.edits.watch) => { self.edited(seen); None }
                 lives = finished(&mut self.liveness_probe) => Some(liveness(lives)),
                 size = finished(&mut self.home_scan) => self.home_scanned(size),
                 updated = finished(&mut self.updating) => {
@@ -325,6 +337,8 @@ impl Task {
         self.probe_next();
         self.scan_home_next();
         self.update_next();
+        self.check_next();
+        self.watch_edits_next();
     }
 
     /// Forgets the agent, which is gone from this node.
@@ -397,7 +411,9 @@ impl Task {
             self.log = self.node.log(&self.id);
             self.home_size = None;
             self.version = None;
+            self.edits = Edits::default();
         }
+        self.begin_trial(&old);
         moved || old.restarts != self.assignment.restarts
     }
 

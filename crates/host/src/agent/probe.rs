@@ -30,13 +30,22 @@ const MESSAGE_BYTES_MAX: usize = 1 << 20;
 /// # Errors
 /// If the agent is not ready; the text says why.
 pub(crate) async fn run(probe: &Probe, block: PortBlock) -> Result<(), String> {
+    ask(probe, block).await.map(drop)
+}
+
+/// Probes an agent once, and returns the last expected message of a WebSocket; null for other
+/// probes.
+///
+/// # Errors
+/// If the agent is not ready; the text says why.
+pub(crate) async fn ask(probe: &Probe, block: PortBlock) -> Result<Value, String> {
     let limit = Duration::from_millis(probe.timeout_ms);
     let port = block.base.saturating_add(probe.port_offset);
     let probing = async {
         match probe.kind {
-            ProbeKind::None => Ok(()),
-            ProbeKind::Tcp => connect(port).await.map(drop),
-            ProbeKind::Http => http(port, &probe.path, &probe.body).await,
+            ProbeKind::None => Ok(Value::Null),
+            ProbeKind::Tcp => connect(port).await.map(|_| Value::Null),
+            ProbeKind::Http => http(port, &probe.path, &probe.body).await.map(|()| Value::Null),
             // This future takes 4 KiB. The box frees them between two probes.
             ProbeKind::WebSocket => Box::pin(websocket(&probe.url, &probe.steps)).await,
         }
@@ -82,22 +91,26 @@ fn port_of(url: &str) -> u16 {
     uri.and_then(|uri| uri.port_u16()).unwrap_or(80)
 }
 
-async fn websocket(url: &str, steps: &[Step]) -> Result<(), String> {
-    let mut socket = open(url, steps, MESSAGE_BYTES_MAX).await?;
+async fn websocket(url: &str, steps: &[Step]) -> Result<Value, String> {
+    let (mut socket, answer) = open(url, steps, MESSAGE_BYTES_MAX).await?;
     // The probe has succeeded already, so a failure to close does not matter.
     let _ = socket.close(None).await;
-    Ok(())
+    Ok(answer)
 }
 
 /// An open WebSocket of an agent.
 pub(crate) type Socket = WebSocketStream<MaybeTlsStream<TcpStream>>;
 
 /// Opens a WebSocket of an agent, and exchanges the messages in `steps`. Messages of the agent may
-/// have `bytes_max` bytes.
+/// have `bytes_max` bytes. Returns the last expected message, too.
 ///
 /// # Errors
 /// If the agent does not answer as expected; the text says why.
-pub(crate) async fn open(url: &str, steps: &[Step], bytes_max: usize) -> Result<Socket, String> {
+pub(crate) async fn open(
+    url: &str,
+    steps: &[Step],
+    bytes_max: usize,
+) -> Result<(Socket, Value), String> {
     let most = Some(bytes_max);
     let config = WebSocketConfig::default().max_message_size(most).max_frame_size(most);
     let connected = connect_async_with_config(url, Some(config), false).await;
@@ -105,6 +118,7 @@ pub(crate) async fn open(url: &str, steps: &[Step], bytes_max: usize) -> Result<
         tungstenite::Error::Io(error) => no_connection(port_of(url), &error),
         error => format!("websocket: {error}"),
     })?;
+    let mut last = Value::Null;
     for step in steps {
         match step {
             Step::Send(value) => {
@@ -114,6 +128,7 @@ pub(crate) async fn open(url: &str, steps: &[Step], bytes_max: usize) -> Result<
             Step::Expect(wanted) => loop {
                 let json = receive(&mut socket).await?;
                 if contains(&json, wanted) {
+                    last = json;
                     break;
                 }
                 if json.get("ok") == Some(&Value::Bool(false)) {
@@ -123,7 +138,7 @@ pub(crate) async fn open(url: &str, steps: &[Step], bytes_max: usize) -> Result<
             },
         }
     }
-    Ok(socket)
+    Ok((socket, last))
 }
 
 /// Returns the next JSON message of an agent.

@@ -3,9 +3,10 @@
 use std::{future::Future, pin::Pin, time::Duration};
 
 use fleet_supervision::{Event, State};
+use serde_json::Value;
 
 use crate::{
-    agent::{Task, probe},
+    agent::{Task, customers::CHANNEL_POLL, probe},
     node::home_usage::{self, HomeSize},
     runtimes::{
         definition::{Probe, ProbeKind},
@@ -30,6 +31,9 @@ impl Task {
         // Agents without a probe count as ready, so that one probe is enough.
         if self.readiness_probe.is_none() && (starting || probe.kind != ProbeKind::None) {
             let pace = if starting { probe.starting_interval_ms } else { probe.interval_ms };
+            // A change must know soon which channels it has to keep up.
+            let soon = u64::try_from(CHANNEL_POLL.as_millis()).unwrap_or(pace);
+            let pace = if self.customers.is_connecting() { pace.min(soon) } else { pace };
             let first = starting && !self.was_probed;
             self.was_probed = true;
             self.readiness_probe = Some(self.probe(probe, if first { 0 } else { pace }));
@@ -47,11 +51,11 @@ impl Task {
         &self,
         probe: &Probe,
         pause_ms: u64,
-    ) -> Pin<Box<dyn Future<Output = Result<(), String>> + Send>> {
+    ) -> Pin<Box<dyn Future<Output = Result<Value, String>> + Send>> {
         let (probe, block) = (probe.clone(), block(&self.assignment));
         Box::pin(async move {
             tokio::time::sleep(Duration::from_millis(pause_ms)).await;
-            probe::run(&probe, block).await
+            probe::ask(&probe, block).await
         })
     }
 

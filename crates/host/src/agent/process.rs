@@ -89,6 +89,7 @@ impl Task {
     pub(super) fn exited(&mut self, exit: ExitStatus) -> Option<Event> {
         let mut child = self.child.take();
         (self.updating, self.update) = (None, None);
+        self.customers.end_process();
         self.old_mounts = child.as_mut().and_then(Child::take_mounts);
         child.iter().for_each(|child| self.class.launcher.forget(child));
         if child.as_ref().is_some_and(|child| !child.was_told_of()) {

@@ -47,6 +47,9 @@ impl Task {
         if self.life.at_rest() || self.life.state() == State::BackingOff {
             message = self.explained(message);
         }
+        let update = update.map_or(Update::Unspecified, |update| update.state);
+        let verdict = self.customers.verdict().filter(|_| update != Update::Refused);
+        let (update, refusal) = verdict.unwrap_or((update, refusal));
         let gone = self.life.state() == State::Stopped && (self.removing || !self.assignment.run);
         let observation = Observation {
             fleet: self.id.fleet.to_string(),
@@ -64,8 +67,11 @@ impl Task {
             version: self.running_version(),
             gone,
             has_not_arrived: gone && self.node.homes.is_awaited(&self.id, &self.assignment),
-            update: update.map_or(Update::Unspecified, |update| update.state).into(),
+            update: update.into(),
             refusal,
+            channels: self.customers.channels(),
+            own_config_keys: self.edits.keys.clone(),
+            config_notice: self.edits.notice.clone(),
         };
         self.node.observed.report(&self.id, observation);
     }

@@ -15,7 +15,10 @@ use crate::{
         start::{Start, write_files},
     },
     node::log_watch::{line_with, words_in},
-    runtimes::launch_plan::{Plan, block},
+    runtimes::{
+        directives,
+        launch_plan::{Plan, block, overlay},
+    },
 };
 
 /// Time after which a configuration counts as taken although the log says nothing. An owner may
@@ -23,6 +26,9 @@ use crate::{
 const SILENCE_MAX: Duration = Duration::from_secs(30);
 /// The same for a runtime that does not define such messages.
 const SILENCE_WITHOUT_WORDS: Duration = Duration::from_secs(3);
+/// The same after the agent has said that it finishes its present work first. OpenClaw waits for up
+/// to 300 s.
+const SILENCE_DEFERRED: Duration = Duration::from_secs(330);
 /// Pause between two looks into the log while an answer is due. Other agents wait for the answer.
 pub(super) const ANSWER_POLL: Duration = Duration::from_millis(250);
 /// Number of times that a busy agent is asked to read its secrets again.
@@ -94,9 +100,9 @@ impl LiveUpdate {
     }
 }
 
-/// Returns the configuration of an agent and of its fleet.
-fn config(assignment: &Assignment) -> Option<&String> {
-    assignment.spec.as_ref().map(|spec| &spec.config_json)
+/// Returns the configuration of an agent and of its fleet, as the agent sees it.
+fn config(assignment: &Assignment) -> serde_json::Value {
+    directives::stripped(&overlay(assignment))
 }
 
 impl Task {
@@ -218,6 +224,17 @@ impl Task {
         }
     }
 
+    /// Returns whether the running agent is being given settings, or has not answered to them yet.
+    pub(super) fn is_updating(&self) -> bool {
+        let is_open = |update: &LiveUpdate| update.stage != Stage::Settled;
+        self.updating.is_some() || self.update.as_deref().is_some_and(is_open)
+    }
+
+    /// Has the configuration file of the running agent written again.
+    pub(super) fn give_config_again(&mut self) {
+        (self.given.config, self.update) = (None, None);
+    }
+
     /// Returns whether the agent's answer to new settings is due.
     pub(super) fn is_answer_due(&self) -> bool {
         self.update.as_ref().is_some_and(|update| matches!(update.stage, Stage::Listening(_)))
@@ -240,6 +257,8 @@ impl Task {
             self.given = Given::default();
         } else if line_with(new, &plan.taken).is_some() {
             update.stage = Stage::Settled;
+        } else if update.stage != Stage::Settled && line_with(new, &plan.deferred).is_some() {
+            update.stage = Stage::Listening(Instant::now() + SILENCE_DEFERRED);
         }
     }
 

@@ -14,7 +14,7 @@ mod points;
 mod secrets;
 mod shares;
 mod stopping;
-mod versions;
+pub(crate) mod versions;
 
 use std::{
     collections::BTreeMap,
@@ -31,7 +31,7 @@ use fleet_proto::{
         host::{SECRETS, parse_agent},
     },
     host::{AssignRequest, Assignment, Nodes},
-    v1::{InstalledRuntime, Member, Role},
+    v1::{Member, Role},
 };
 use fleet_types::{AgentClass, AgentId, ClusterId, Epoch, NodeId, NodeName, PortBlock};
 use futures::channel::mpsc;
@@ -169,7 +169,7 @@ pub struct Host {
     port_watcher: Arc<PortWatcher>,
     role: watch::Sender<Role>,
     thawer: Thawer,
-    installed: watch::Sender<Vec<InstalledRuntime>>,
+    installed: watch::Sender<versions::Software>,
 }
 
 /// Returns the class of an agent. An unknown class counts as strict, which is the safest one.

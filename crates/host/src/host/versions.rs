@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use fleet_proto::v1::InstalledRuntime;
+use fleet_proto::{host::InstalledChannels, v1::InstalledRuntime};
 use tokio::sync::watch;
 
 use crate::{host::Host, runtimes::Runtimes};
@@ -10,19 +10,29 @@ use crate::{host::Host, runtimes::Runtimes};
 /// Pause between two searches for installed versions.
 const POLL_PAUSE: Duration = Duration::from_secs(10);
 
-/// Returns the runtimes of this node with their versions. This blocks.
-pub(super) fn find(runtimes: &Runtimes) -> Vec<InstalledRuntime> {
+/// The software for agents that a node has.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Software {
+    /// The runtimes with their versions.
+    pub runtimes: Vec<InstalledRuntime>,
+    /// The channels of each version.
+    pub channels: Vec<InstalledChannels>,
+}
+
+/// Returns the runtimes of this node with their versions and channels. This blocks.
+pub(super) fn find(runtimes: &Runtimes) -> Software {
     let (available, _) = runtimes.available();
     let installed = |(name, versions): (fleet_types::RuntimeName, Vec<String>)| InstalledRuntime {
         name: name.to_string(),
         versions,
     };
-    available.into_iter().map(installed).collect()
+    let channels = runtimes.installed_channels();
+    Software { runtimes: available.into_iter().map(installed).collect(), channels }
 }
 
 impl Host {
     /// Returns the runtimes that this node can start, with their versions, as they change.
-    pub fn installed(&self) -> watch::Receiver<Vec<InstalledRuntime>> {
+    pub fn installed(&self) -> watch::Receiver<Software> {
         self.installed.subscribe()
     }
 
@@ -36,7 +46,7 @@ impl Host {
             self.installed.send_if_modified(|before| {
                 let is_news = *before != found;
                 if is_news {
-                    tracing::info!(?found, "the installed runtimes have changed");
+                    tracing::info!(?found.runtimes, "the installed runtimes have changed");
                 }
                 *before = found;
                 is_news

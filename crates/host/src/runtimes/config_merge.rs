@@ -30,11 +30,6 @@ pub fn first_conflict(overlay: &Value, reserved: &Value) -> Option<String> {
     None
 }
 
-/// Returns nested objects in which a dotted key has a value.
-pub fn at_key(key: &str, value: Value) -> Value {
-    key.rsplit('.').fold(value, |value, name| Value::from(Map::from_iter([(name.into(), value)])))
-}
-
 /// Returns the values at a dotted key. `*` in the key stands for any name.
 pub fn values_at<'a>(value: &'a mut Value, key: &str) -> Vec<&'a mut Value> {
     let (first, rest) =
@@ -46,6 +41,43 @@ pub fn values_at<'a>(value: &'a mut Value, key: &str) -> Vec<&'a mut Value> {
         Some(rest) => found.flat_map(|value| values_at(value, rest)).collect(),
         None => found.collect(),
     }
+}
+
+/// Returns the values at a dotted key, each with the names on the way. `*` stands for any name.
+pub fn paths_at<'a>(value: &'a Value, key: &str) -> Vec<(Vec<&'a str>, &'a Value)> {
+    key.split('.').fold(vec![(Vec::new(), value)], |found, wanted| {
+        let mut below = Vec::new();
+        for (path, value) in found {
+            let entries = value.as_object().into_iter().flatten();
+            let entries = entries.filter(|(name, _)| wanted == "*" || wanted == name.as_str());
+            below.extend(entries.map(|(name, it)| ([&path[..], &[name.as_str()]].concat(), it)));
+        }
+        below
+    })
+}
+
+/// Returns the value at the end of a path of names.
+pub fn get<'a>(value: &'a Value, path: &[&str]) -> Option<&'a Value> {
+    path.iter().try_fold(value, |value, name| value.get(name))
+}
+
+/// Sets the value at the end of a path of names.
+pub fn set(base: &mut Value, path: &[&str], value: Value) {
+    let wrap = |value, name: &&str| Value::from(Map::from_iter([((*name).to_owned(), value)]));
+    merge(base, &path.iter().rev().fold(value, wrap));
+}
+
+/// Returns the entries of `value` that `other` does not decide, without objects that become empty.
+pub fn without(value: &Value, other: &Value) -> Value {
+    let entries = value.as_object().filter(|_| other.is_object()).into_iter().flatten();
+    let left = entries.filter_map(|(name, value)| match other.get(name) {
+        None => Some((name.clone(), value.clone())),
+        Some(other) => {
+            let rest = without(value, other);
+            rest.as_object().is_some_and(|rest| !rest.is_empty()).then(|| (name.clone(), rest))
+        }
+    });
+    Value::Object(left.collect())
 }
 
 /// Returns the dotted keys of all values that differ, without objects around other values.

@@ -11,7 +11,13 @@ use fleet_types::{ResourceLimits, Resources};
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::runtimes::{config_merge, conversation::Conversation, template::Variables};
+use crate::runtimes::{
+    channels::Channels,
+    config_merge,
+    conversation::{Conversation, Part},
+    own_settings::OwnTable,
+    template::Variables,
+};
 
 /// Least interval between two probes of an agent, in milliseconds.
 const PROBE_INTERVAL_MIN_MS: u64 = 10;
@@ -78,6 +84,8 @@ pub struct Definition {
     pub public: Vec<PublicPath>,
     /// Conversations with the agent: messages, and calls of tools.
     pub conversation: Option<Conversation>,
+    /// Connections through which customers reach the agent.
+    pub channels: Option<Channels>,
     /// Texts in the log that reveal another live copy of the agent's session.
     #[serde(default)]
     pub double_run: Vec<String>,
@@ -126,6 +134,8 @@ pub struct SecretsTable {
     /// again. An empty list stands for an agent that notices a new file by itself. If there is no
     /// list, a new value restarts the agent.
     pub reload: Option<Vec<Step>>,
+    /// Finds the name of a secret in an object of the configuration that refers to the secret.
+    pub reference: Option<Part>,
 }
 
 /// Rules for copies of agents' HOMEs.
@@ -262,6 +272,11 @@ pub struct ConfigFile {
     /// Texts in the log that say that the running agent goes on without the changed file.
     #[serde(default)]
     pub refused: Vec<String>,
+    /// Texts in the log that say that the running agent takes a changed file after its present work.
+    #[serde(default)]
+    pub deferred: Vec<String>,
+    /// Rules for keys that the agent writes itself. Without them, the host keeps no such keys.
+    pub own: Option<OwnTable>,
 }
 
 impl ConfigFile {
@@ -291,9 +306,26 @@ pub struct PortKey {
     /// Last port that may be used for these values, as an offset in the agent's block.
     pub last: u16,
     /// Dotted key. If the agent's config has it, the config gets `key`, too. Otherwise, the host
-    /// only changes values that the config has.
+    /// only changes values that the config has. A `*` stands for the same name as in `key`.
     #[serde(default)]
     pub when: String,
+    /// Port of an earlier entry that the first value gets if that entry does not use the port.
+    pub spare: Option<u16>,
+    /// Further values that the host sets in the object with the port, such as the listener's host.
+    #[serde(default)]
+    pub beside: BTreeMap<String, Value>,
+    /// Path that the port answers for callers outside the cluster.
+    pub public: Option<ListenerPath>,
+}
+
+/// Public path of a listener with a port of its own.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct ListenerPath {
+    /// Key with the path, in the object with the port.
+    pub key: String,
+    /// Path of a listener without that key.
+    pub default: String,
 }
 
 /// Path of a runtime that may be used from outside the cluster, such as the address of a webhook.

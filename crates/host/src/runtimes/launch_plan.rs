@@ -28,8 +28,10 @@ use walkdir::WalkDir;
 
 use crate::runtimes::{
     config_merge,
-    definition::{Definition, PortKey, Probe},
+    definition::{ConfigFile, Definition, Probe},
+    directives::{self, Directives},
     own_place,
+    own_settings::SharedFile,
     registry::Runtimes,
     template::Variables,
     versions::Installed,
@@ -111,6 +113,10 @@ pub(crate) struct Plan {
     pub(crate) taken: Vec<String>,
     /// Texts in the log that say that the running agent refuses a new configuration.
     pub(crate) refused: Vec<String>,
+    /// Texts in the log that say that the running agent takes a new configuration later.
+    pub(crate) deferred: Vec<String>,
+    /// The configuration file, if the agent may write keys of its own into it.
+    pub(crate) shared_file: Option<SharedFile>,
     /// Conversation that makes the running agent read its secrets again.
     pub(crate) reload: Option<Probe>,
 }
@@ -134,6 +140,12 @@ pub(crate) fn port_block(block: v1::PortBlock) -> PortBlock {
 /// Returns the ports of an assignment.
 pub(crate) fn block(assignment: &Assignment) -> PortBlock {
     port_block(assignment.block.unwrap_or_default())
+}
+
+/// Returns the configuration of an agent and of its fleet.
+pub(crate) fn overlay(assignment: &Assignment) -> Value {
+    let texts = assignment.spec.iter().map(|spec| spec.config_json.as_str());
+    config_merge::combine(texts).unwrap_or_default()
 }
 
 impl NodeContext {
@@ -239,7 +251,15 @@ impl NodeContext {
         let reload = definition.reload().map(|reload| reload.filled(&variables));
         let reload = reload.transpose().map_err(fatal)?;
         let stuck = definition.stuck.clone();
+        let config = definition.config.as_ref();
+        let is_locked = Directives::of(&overlay).is_ok_and(|it| it.locked);
+        let shared_file = config.and_then(|config| {
+            let (home, path, table) = (home.clone(), config.path.clone(), config.own.clone()?);
+            Some(SharedFile { home, uid: assignment.uid, path, table, is_locked })
+        });
         let plan = Plan {
+            deferred: config.map(|config| config.deferred.clone()).unwrap_or_default(),
+            shared_file,
             home,
             limits,
             probe,
@@ -329,8 +349,10 @@ impl NodeContext {
             template.iter().map(fill).collect::<Result<_, _>>()?
         };
         let own_variables: BTreeMap<String, String> = spec.environment;
-        let environment =
+        let mut environment =
             self.full_environment(id, assignment, definition, &variables, own_variables)?;
+        let locked = plan.shared_file.iter().filter(|file| file.is_locked);
+        environment.extend(locked.flat_map(|file| file.table.locked_environment.clone()));
         let program =
             command.first_mut().ok_or_else(|| fatal("the agent's spec has no command"))?;
         // The operator names the program of a runtime, and the agent's owner that of an agent.
@@ -342,16 +364,9 @@ impl NodeContext {
             let fault = if definition.command.is_empty() { Fault::Lasting } else { Fault::Node };
             Refusal { fault, ..fatal(why) }
         })?;
-        let has_secrets = assignment.secrets.is_some();
-        let mut files =
-            configuration(definition, &overlay, &variables, block(assignment), has_secrets)?;
+        make_home(home, assignment.uid).map_err(|error| home_failed(home, &error))?;
+        let mut files = config_files(definition, &overlay, &variables, assignment, &plan)?;
         files.extend(installed.note());
-        make_home(home, assignment.uid).map_err(|e| {
-            let why = format!("HOME {}: {e}", home.display());
-            let full = matches!(e.kind(), StorageFull | QuotaExceeded | ReadOnlyFilesystem);
-            let fault = if full { Fault::Node } else { Fault::Agent };
-            Refusal::new(fault, why)
-        })?;
         let launch = LaunchSpec {
             directories: definition.directories.clone(),
             files,
@@ -376,7 +391,7 @@ impl NodeContext {
     ) -> Result<BTreeMap<String, String>, Refusal> {
         let mut environment = self.environment(id, assignment, Path::new(&home(id)));
         for (key, value) in &definition.environment {
-            environment.insert(key.clone(), variables.fill(value).map_err(fatal)?);
+            own_place::add(&mut environment, key.clone(), variables.fill(value).map_err(fatal)?);
         }
         let left_out = own_place::add_own(&mut environment, own, definition);
         if !left_out.is_empty() {
@@ -439,39 +454,48 @@ fn preflight(
     }))
 }
 
-fn configuration(
+/// Returns the refusal for an error of the file system in HOME.
+fn home_failed(home: &Path, error: &io::Error) -> Refusal {
+    let is_full = matches!(error.kind(), StorageFull | QuotaExceeded | ReadOnlyFilesystem);
+    let fault = if is_full { Fault::Node } else { Fault::Agent };
+    Refusal::new(fault, format!("HOME {}: {error}", home.display()))
+}
+
+/// Returns the agent's configuration file, and the note that belongs to the file. This blocks.
+fn config_files(
     definition: &Definition,
+    overlay: &Value,
+    variables: &Variables,
+    assignment: &Assignment,
+    plan: &Plan,
+) -> Result<Vec<LaunchFile>, Refusal> {
+    let Some(config) = &definition.config else { return Ok(Vec::new()) };
+    let (block, has_secrets) = (block(assignment), assignment.secrets.is_some());
+    let stated = configuration(config, overlay, variables, block, has_secrets)?;
+    match &plan.shared_file {
+        Some(file) => file.files(config, &stated, block).map_err(|e| home_failed(&plan.home, &e)),
+        None => {
+            Ok(vec![LaunchFile { path: config.path.clone(), content: format!("{stated:#}\n") }])
+        }
+    }
+}
+
+/// Returns the keys that the cluster states.
+fn configuration(
+    config: &ConfigFile,
     overlay: &Value,
     variables: &Variables,
     block: PortBlock,
     has_secrets: bool,
-) -> Result<Vec<LaunchFile>, Refusal> {
-    let Some(config) = &definition.config else { return Ok(Vec::new()) };
+) -> Result<Value, Refusal> {
     let mut content = variables.fill_json(&config.defaults).map_err(fatal)?;
-    config_merge::merge(&mut content, overlay);
+    config_merge::merge(&mut content, &directives::stripped(overlay));
     config_merge::merge(&mut content, &variables.fill_json(&config.reserved).map_err(fatal)?);
     if has_secrets {
         config_merge::merge(&mut content, &variables.fill_json(&config.secrets).map_err(fatal)?);
     }
-    for PortKey { key, first, last, when } in &config.ports {
-        if !when.is_empty() {
-            // Older agents may have a smaller block, and never had such a port.
-            if *first >= block.size || config_merge::values_at(&mut content, when).is_empty() {
-                continue;
-            }
-            config_merge::merge(&mut content, &config_merge::at_key(key, Value::Null));
-        }
-        let named = config_merge::values_at(&mut content, key);
-        // An older agent may have a smaller block than the runtime asks for today.
-        let last = (*last).min(block.size - 1);
-        if named.len() > usize::from((last + 1).saturating_sub(*first)) {
-            return Err(fatal(format!("config: {key}: its {} ports are too few", block.size)));
-        }
-        let ports = (*first..=last).map(|port| u32::from(block.base) + u32::from(port));
-        named.into_iter().zip(ports).for_each(|(it, port)| *it = port.into());
-    }
-    let content = format!("{content:#}\n");
-    Ok(vec![LaunchFile { path: config.path.clone(), content }])
+    config.assign_ports(&mut content, block).map_err(|why| fatal(format!("config: {why}")))?;
+    Ok(content)
 }
 
 /// Finds a program as a shell would, in the folders of `path`.
@@ -581,8 +605,7 @@ mod tests {
             .with_number("port", 20_480);
         let overlay = config_merge::combine([config]).unwrap();
         let block = PortBlock { base: 20_480, size };
-        let files = configuration(&definition, &overlay, &variables, block, has_secrets)?;
-        Ok(serde_json::from_str(&files[0].content).unwrap())
+        configuration(&definition.config.unwrap(), &overlay, &variables, block, has_secrets)
     }
 
     #[test]
@@ -633,6 +656,19 @@ mod tests {
         assert_eq!(json["channels"]["feishu"], Value::Null);
         let polling = openclaw(r#"{"channels": {"telegram": {"enabled": true}}}"#, 128).unwrap();
         assert_eq!(polling["channels"]["telegram"], serde_json::json!({"enabled": true}));
+    }
+
+    #[test]
+    fn each_account_has_a_port_of_its_own_on_loopback() {
+        let bot = serde_json::json!({"webhookUrl": "https://example.com", "webhookHost": "::"});
+        let telegram = serde_json::json!({"accounts": {"a": bot, "b": {}, "c": bot}});
+        let channels = serde_json::json!({"telegram": telegram, "nextcloud-talk": {}});
+        let json = openclaw(&format!(r#"{{"channels": {channels}}}"#), 128).unwrap();
+        let bots = &json["channels"]["telegram"]["accounts"];
+        assert_eq!([&bots["a"]["webhookPort"], &bots["c"]["webhookPort"]], [20_591, 20_595]);
+        assert_eq!(bots["b"], serde_json::json!({}));
+        assert_eq!(bots["a"]["webhookHost"], "127.0.0.1");
+        assert_eq!(json["channels"]["nextcloud-talk"]["webhookHost"], "127.0.0.1");
     }
 
     #[test]

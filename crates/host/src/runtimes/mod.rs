@@ -6,14 +6,22 @@
 //! configurations. `versions.rs` finds the installed versions of a runtime. `own_place.rs` lists
 //! the variables that an agent cannot set itself.
 //!
+//! Four files concern the configuration. `config_ports.rs` puts the agent's ports into it,
+//! `own_settings.rs` keeps the keys that the agent wrote, `directives.rs` reads the keys that are
+//! meant for the cluster, and `channels.rs` finds chat services and their states.
+//!
 //! This folder imports no other folder of the crate.
 
+pub mod channels;
 pub mod config_merge;
+pub(crate) mod config_ports;
 pub mod conversation;
 pub mod definition;
+pub mod directives;
 pub mod import;
 pub(crate) mod launch_plan;
 pub mod own_place;
+pub mod own_settings;
 pub mod registry;
 pub(crate) mod template;
 pub(crate) mod versions;

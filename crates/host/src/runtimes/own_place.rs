@@ -70,14 +70,20 @@ pub(crate) fn add_own(
     for (variable, value) in own {
         if definition.reserves(&variable) {
             left_out.push(variable);
-        } else if variable == PATH {
-            let host: String = environment.remove(PATH).unwrap_or_default();
-            environment.insert(variable, in_front(&value, &host));
         } else {
-            environment.insert(variable, value);
+            add(environment, variable, value);
         }
     }
     left_out
+}
+
+/// Sets a variable. The folders of a `PATH` come before those that `environment` has.
+pub(crate) fn add(environment: &mut BTreeMap<String, String>, variable: String, value: String) {
+    let value = match environment.get(PATH).filter(|_| variable == PATH) {
+        Some(earlier) => in_front(&value, earlier),
+        None => value,
+    };
+    environment.insert(variable, value);
 }
 
 /// Returns the folders of `first`, then those of `then`.

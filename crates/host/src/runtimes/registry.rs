@@ -9,14 +9,16 @@ use std::{
 use fleet_home::Skip;
 use fleet_text::{Text, TextError, toml};
 use fleet_types::{
-    RuntimeName,
+    RuntimeName, SecretName,
     limits::{PORT_BLOCK_MAX, TEXT_BYTES_MAX},
 };
 use serde_json::Value;
 
 use crate::runtimes::{
     config_merge,
+    conversation::Part,
     definition::{Definition, PortKey, Probe, ProbeKind},
+    directives::{self, Directives},
 };
 
 const BUILT_IN: [&str; 2] =
@@ -83,6 +85,9 @@ fn parse(text: &Text) -> Result<(RuntimeName, Definition), RuntimeError> {
     if reload.count() > 0 && definition.probe.kind != ProbeKind::WebSocket {
         return Err(value("secrets.reload needs a probe of kind \"websocket\"".into()));
     }
+    if definition.channels.is_some() && definition.probe.kind != ProbeKind::WebSocket {
+        return Err(value("channels needs a probe of kind \"websocket\"".into()));
+    }
     let conversation = definition.conversation.as_ref();
     if conversation.is_some_and(|it| it.invoke_tool.is_some() && it.list_tools.is_none()) {
         return Err(value("conversation.invoke_tool needs conversation.list_tools".into()));
@@ -135,7 +140,11 @@ impl Runtimes {
     /// Returns whether running agents of a runtime take the differences between two merged configs.
     pub fn takes_live(&self, name: &RuntimeName, old: &Value, new: &Value) -> bool {
         let config = self.get(name).and_then(|definition| definition.config.as_ref());
-        old == new || config.is_some_and(|config| config.takes_live(old, new))
+        // The lock is part of the agent's environment.
+        let is_locked = |config| Directives::of(config).is_ok_and(|it| it.locked);
+        let has_same_lock = is_locked(old) == is_locked(new);
+        let (old, new) = (directives::stripped(old), directives::stripped(new));
+        has_same_lock && (old == new || config.is_some_and(|config| config.takes_live(&old, &new)))
     }
 
     /// Returns whether running agents of a runtime read new secrets.
@@ -153,9 +162,15 @@ impl Runtimes {
             if let Some(key) = config_merge::first_conflict(overlay, &config.reserved) {
                 return Err(format!("{key} is set by fleet-cluster and cannot be overridden"));
             }
-            for PortKey { key, first, last, .. } in &config.ports {
-                let (named, most) =
-                    (config_merge::values_at(&mut overlay.clone(), key).len(), last - first + 1);
+            let has_test = Directives::of(overlay)?.test.is_some();
+            if has_test && definition.conversation.as_ref().is_none_or(|it| it.message.is_none()) {
+                let key = directives::KEY;
+                return Err(format!(
+                    "{key}.test: runtime {name} takes no messages; remove the key"
+                ));
+            }
+            for port_key @ PortKey { key, first, last, .. } in &config.ports {
+                let (named, most) = (port_key.paths(overlay).len(), last - first + 1);
                 if named > usize::from(most) {
                     return Err(format!("{key} names {named} ports; an agent has {most} for them"));
                 }
@@ -172,6 +187,54 @@ impl Runtimes {
         }
         Ok(())
     }
+
+    /// Checks that an agent can serve its customers with a new merged config and these `secrets`.
+    ///
+    /// Hosts do not repeat this check, so that an agent with an older definition still starts.
+    ///
+    /// # Errors
+    /// If the config refers to another secret, or two webhooks share a path; the text names the key.
+    pub fn check_new_overlay(
+        &self,
+        name: &RuntimeName,
+        overlay: &Value,
+        secrets: &[SecretName],
+    ) -> Result<(), String> {
+        let Some(definition) = self.get(name) else { return Ok(()) };
+        if let Some(reference) = &definition.secrets.reference
+            && let Some((key, secret)) = unknown_secret(overlay, reference, secrets)
+        {
+            let known: Vec<&str> = secrets.iter().map(SecretName::as_str).collect();
+            let known = if known.is_empty() { "none".into() } else { known.join(", ") };
+            return Err(format!(
+                "{} refers to the secret {secret:?}, which the agent does not get (it gets {known}): \
+                 correct the name, or add the secret to `secrets`",
+                key.join(".")
+            ));
+        }
+        definition.config.as_ref().map_or(Ok(()), |config| config.check_public_paths(overlay))
+    }
+}
+
+/// Returns the path and the name of the first reference to a secret that is not among `secrets`.
+fn unknown_secret(
+    value: &Value,
+    reference: &Part,
+    secrets: &[SecretName],
+) -> Option<(Vec<String>, String)> {
+    if let Some(found) = reference.find(value) {
+        // A reference may be a JSON pointer into the file with the secrets.
+        let name = found.first()?.as_str()?.trim_start_matches('/');
+        let is_known = secrets.iter().any(|secret| secret.as_str() == name);
+        return (!is_known).then(|| (Vec::new(), name.to_owned()));
+    }
+    let entries = value.as_object().into_iter().flatten().map(|(key, it)| (key.clone(), it));
+    let items = value.as_array().into_iter().flatten().enumerate();
+    entries.chain(items.map(|(index, it)| (index.to_string(), it))).find_map(|(key, value)| {
+        let (mut path, name) = unknown_secret(value, reference, secrets)?;
+        path.insert(0, key);
+        Some((path, name))
+    })
 }
 
 fn files(directory: &Path) -> Result<Vec<PathBuf>, RuntimeError> {
@@ -291,6 +354,25 @@ mod tests {
         };
         assert_eq!(check(99), Ok(()));
         assert!(check(100).unwrap_err().contains("browser.profiles.*.cdpPort names 100 ports"));
+    }
+
+    #[test]
+    fn a_new_config_needs_its_secrets_and_a_path_for_each_webhook() {
+        let check = |overlay: Value| {
+            let secrets = ["model".parse().unwrap()];
+            built_in().check_new_overlay(&"openclaw".parse().unwrap(), &overlay, &secrets)
+        };
+        let key = |provider, id| json!({"a": [{"source": "file", "provider": provider, "id": id}]});
+        assert_eq!((check(key("fleet", "/model")), check(key("mine", "/x"))), (Ok(()), Ok(())));
+        let why = check(key("fleet", "/modle")).unwrap_err();
+        assert!(why.starts_with("a.0 refers to the secret \"modle\""), "{why}");
+        let bots = |second| {
+            let accounts = json!({"a": {"webhookUrl": "x"}, "b": second});
+            check(json!({"channels": {"telegram": {"accounts": accounts}}}))
+        };
+        assert_eq!(bots(json!({"webhookUrl": "y", "webhookPath": "/b"})), Ok(()));
+        let why = bots(json!({"webhookUrl": "y"})).unwrap_err();
+        assert!(why.contains("accounts.b.webhookPath are both \"/telegram-webhook\""), "{why}");
     }
 
     #[test]

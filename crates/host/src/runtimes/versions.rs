@@ -12,6 +12,7 @@ use std::{
 
 use fleet_home::VERSION_FILE;
 use fleet_process::LaunchFile;
+use fleet_proto::host::InstalledChannels;
 use fleet_types::{ExactVersion, RuntimeName};
 use serde_json::Value;
 
@@ -111,6 +112,19 @@ impl Runtimes {
             }
         }
         (found, missing)
+    }
+
+    /// Returns the channels of each installed version of the runtimes that have channels.
+    pub(crate) fn installed_channels(&self) -> Vec<InstalledChannels> {
+        let mut found = Vec::new();
+        for definition in self.names().filter_map(|name| self.get(name)) {
+            let Some(channels) = &definition.channels else { continue };
+            for Installed { version, variables } in self.installed(definition).0 {
+                let Some(names) = channels.find_installed(&variables) else { continue };
+                found.push(InstalledChannels { runtime: definition.name.clone(), version, names });
+            }
+        }
+        found
     }
 
     /// Returns the version of its runtime that a process runs; none if that is unclear.

@@ -432,6 +432,9 @@ pub struct WatchObservedResponse {
     /// All runtimes that the node can start. Empty if they have not changed.
     #[prost(message, repeated, tag = "6")]
     pub installed: ::prost::alloc::vec::Vec<super::super::super::v1::InstalledRuntime>,
+    /// Channels of the runtimes in `installed`, for those runtimes that have channels.
+    #[prost(message, repeated, tag = "70")]
+    pub channels: ::prost::alloc::vec::Vec<InstalledChannels>,
 }
 impl ::prost::Name for WatchObservedResponse {
     const NAME: &'static str = "WatchObservedResponse";
@@ -441,6 +444,29 @@ impl ::prost::Name for WatchObservedResponse {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "/fleet.internal.host.v1.WatchObservedResponse".into()
+    }
+}
+/// The channels that one version of a runtime has on a node.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct InstalledChannels {
+    /// Name of the runtime.
+    #[prost(string, tag = "1")]
+    pub runtime: ::prost::alloc::string::String,
+    /// Version of the runtime.
+    #[prost(string, tag = "2")]
+    pub version: ::prost::alloc::string::String,
+    /// Names of the installed plugins. A channel has the name of its plugin.
+    #[prost(string, repeated, tag = "3")]
+    pub names: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+impl ::prost::Name for InstalledChannels {
+    const NAME: &'static str = "InstalledChannels";
+    const PACKAGE: &'static str = "fleet.internal.host.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.host.v1.InstalledChannels".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.host.v1.InstalledChannels".into()
     }
 }
 /// Start behaviour of one runtime's agents on a node.
@@ -464,7 +490,7 @@ impl ::prost::Name for Pace {
     }
 }
 /// The host's observation of one agent.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Observation {
     /// Name of the fleet.
     #[prost(string, tag = "1")]
@@ -523,6 +549,15 @@ pub struct Observation {
     /// The agent's reason to refuse that configuration, in its own words. Empty if there is none.
     #[prost(string, tag = "16")]
     pub refusal: ::prost::alloc::string::String,
+    /// The agent's connections to chat services.
+    #[prost(message, repeated, tag = "70")]
+    pub channels: ::prost::alloc::vec::Vec<super::super::super::v1::ChannelStatus>,
+    /// Dotted keys that the agent has written into its configuration file.
+    #[prost(string, repeated, tag = "71")]
+    pub own_config_keys: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Reason why the host last replaced an edit of that file, in words.
+    #[prost(string, tag = "72")]
+    pub config_notice: ::prost::alloc::string::String,
     /// True if the agent is gone, and the host has not fetched its HOME from `home_source` yet.
     #[prost(bool, tag = "30")]
     pub has_not_arrived: bool,
@@ -551,6 +586,8 @@ pub mod observation {
         Taken = 2,
         /// The agent goes on with its previous configuration.
         Refused = 3,
+        /// The agent was started with a new definition, and does not serve its customers with it.
+        Failed = 70,
     }
     impl Update {
         /// String value of the enum field names used in the ProtoBuf definition.
@@ -563,6 +600,7 @@ pub mod observation {
                 Self::Pending => "UPDATE_PENDING",
                 Self::Taken => "UPDATE_TAKEN",
                 Self::Refused => "UPDATE_REFUSED",
+                Self::Failed => "UPDATE_FAILED",
             }
         }
         /// Creates an enum from field names used in the ProtoBuf definition.
@@ -572,6 +610,7 @@ pub mod observation {
                 "UPDATE_PENDING" => Some(Self::Pending),
                 "UPDATE_TAKEN" => Some(Self::Taken),
                 "UPDATE_REFUSED" => Some(Self::Refused),
+                "UPDATE_FAILED" => Some(Self::Failed),
                 _ => None,
             }
         }

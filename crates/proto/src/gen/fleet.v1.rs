@@ -1235,6 +1235,20 @@ pub struct Agent {
     /// no versions. Output only.
     #[prost(string, tag = "21")]
     pub running_version: ::prost::alloc::string::String,
+    /// The agent's connections to chat services, sorted by name: at most 32. Empty while the agent is
+    /// not ready, or if its runtime reports none. Output only.
+    #[prost(message, repeated, tag = "70")]
+    pub channels: ::prost::alloc::vec::Vec<ChannelStatus>,
+    /// Dotted keys that the agent has written into its configuration file, and that the cluster keeps.
+    ///
+    /// After 64 keys, a last entry counts the others. AccessService.ResetConfig removes the keys.
+    /// Output only.
+    #[prost(string, repeated, tag = "71")]
+    pub own_config_keys: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Reason why the node last replaced an edit of the configuration file, in words. Empty if the node
+    /// has replaced none. Output only.
+    #[prost(string, tag = "72")]
+    pub config_notice: ::prost::alloc::string::String,
     /// True while the agent has no node because no node has a HOME with which the agent may start.
     /// HomeService.AcceptHome ends the wait. Output only.
     #[prost(bool, tag = "30")]
@@ -1390,6 +1404,87 @@ impl ::prost::Name for Agent {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "/fleet.v1.Agent".into()
+    }
+}
+/// An agent's connection to a chat service. The server sets all fields.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ChannelStatus {
+    /// Name of the channel, such as "telegram", or "telegram/sales" for a further account.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// State of the connection.
+    #[prost(enumeration = "channel_status::State", tag = "2")]
+    pub state: i32,
+    /// Reason for the state, in the agent's words. May be empty.
+    #[prost(string, tag = "3")]
+    pub message: ::prost::alloc::string::String,
+}
+/// Nested message and enum types in `ChannelStatus`.
+pub mod channel_status {
+    /// State of a channel.
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum State {
+        /// Not set.
+        Unspecified = 0,
+        /// Customers reach the agent.
+        Connected = 1,
+        /// The agent is about to connect.
+        Connecting = 2,
+        /// The channel waits for a person to link an account; see ExecStart.login.
+        NotLinked = 3,
+        /// The channel does not work. `message` gives the reason.
+        Failing = 4,
+        /// The configuration has switched the channel off.
+        Off = 5,
+    }
+    impl State {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Unspecified => "STATE_UNSPECIFIED",
+                Self::Connected => "STATE_CONNECTED",
+                Self::Connecting => "STATE_CONNECTING",
+                Self::NotLinked => "STATE_NOT_LINKED",
+                Self::Failing => "STATE_FAILING",
+                Self::Off => "STATE_OFF",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "STATE_UNSPECIFIED" => Some(Self::Unspecified),
+                "STATE_CONNECTED" => Some(Self::Connected),
+                "STATE_CONNECTING" => Some(Self::Connecting),
+                "STATE_NOT_LINKED" => Some(Self::NotLinked),
+                "STATE_FAILING" => Some(Self::Failing),
+                "STATE_OFF" => Some(Self::Off),
+                _ => None,
+            }
+        }
+    }
+}
+impl ::prost::Name for ChannelStatus {
+    const NAME: &'static str = "ChannelStatus";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.ChannelStatus".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.ChannelStatus".into()
     }
 }
 /// A copy of an agent's HOME. The server sets all fields.
@@ -6958,7 +7053,8 @@ pub struct ExecStart {
     /// Resource name of the agent: "fleets/{fleet}/agents/{agent}". Required.
     #[prost(string, tag = "1")]
     pub name: ::prost::alloc::string::String,
-    /// Program and arguments: at most 64 words of at most 4096 bytes each. Required.
+    /// Program and arguments: at most 64 words of at most 4096 bytes each. Required, unless `login` is
+    /// set.
     #[prost(string, repeated, tag = "2")]
     pub command: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// Size of the caller's terminal. Absent if the command should run without a terminal.
@@ -6967,6 +7063,11 @@ pub struct ExecStart {
     /// Type of the caller's terminal, such as "xterm-256color".
     #[prost(string, tag = "4")]
     pub terminal_type: ::prost::alloc::string::String,
+    /// Channel whose account the caller wants to link, such as "whatsapp" or "whatsapp/sales".
+    ///
+    /// The agent's runtime then names the command, and `command` must be empty. Default: empty.
+    #[prost(string, tag = "70")]
+    pub login: ::prost::alloc::string::String,
 }
 impl ::prost::Name for ExecStart {
     const NAME: &'static str = "ExecStart";
@@ -7055,6 +7156,8 @@ pub struct SendMessageRequest {
     pub to: ::prost::alloc::string::String,
     /// Identifies the request, so that a repeated call returns the same reply and the agent sees the
     /// message once: at most 64 letters, digits, "-" and "\_". The server chooses one if it is empty.
+    ///
+    /// OpenClaw remembers 1,000 ids for 5 minutes, and forgets them when it restarts.
     #[prost(string, tag = "5")]
     pub request_id: ::prost::alloc::string::String,
 }
@@ -7203,6 +7306,40 @@ impl ::prost::Name for InvokeToolResponse {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "/fleet.v1.InvokeToolResponse".into()
+    }
+}
+/// Request for AccessService.ResetConfig.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ResetConfigRequest {
+    /// Resource name of the agent: "fleets/{fleet}/agents/{agent}". Required.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+}
+impl ::prost::Name for ResetConfigRequest {
+    const NAME: &'static str = "ResetConfigRequest";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.ResetConfigRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.ResetConfigRequest".into()
+    }
+}
+/// Response of AccessService.ResetConfig.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ResetConfigResponse {
+    /// Path below HOME under which the node keeps the earlier file.
+    #[prost(string, tag = "1")]
+    pub earlier_file: ::prost::alloc::string::String,
+}
+impl ::prost::Name for ResetConfigResponse {
+    const NAME: &'static str = "ResetConfigResponse";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.ResetConfigResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.ResetConfigResponse".into()
     }
 }
 /// Generated client implementations.
@@ -7437,6 +7574,34 @@ pub mod access_service_client {
                 .insert(GrpcMethod::new("fleet.v1.AccessService", "InvokeTool"));
             self.inner.unary(req, path, codec).await
         }
+        /// Removes the keys that an agent has written into its configuration file.
+        ///
+        /// The node rewrites the file of a running agent within seconds, and that of another agent at the
+        /// next start. The earlier file stays in HOME. A repeated call does no harm.
+        pub async fn reset_config(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ResetConfigRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ResetConfigResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.v1.AccessService/ResetConfig",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("fleet.v1.AccessService", "ResetConfig"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -7513,6 +7678,17 @@ pub mod access_service_server {
             request: tonic::Request<super::InvokeToolRequest>,
         ) -> std::result::Result<
             tonic::Response<super::InvokeToolResponse>,
+            tonic::Status,
+        >;
+        /// Removes the keys that an agent has written into its configuration file.
+        ///
+        /// The node rewrites the file of a running agent within seconds, and that of another agent at the
+        /// next start. The earlier file stays in HOME. A repeated call does no harm.
+        async fn reset_config(
+            &self,
+            request: tonic::Request<super::ResetConfigRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ResetConfigResponse>,
             tonic::Status,
         >;
     }
@@ -7813,6 +7989,51 @@ pub mod access_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = InvokeToolSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.v1.AccessService/ResetConfig" => {
+                    #[allow(non_camel_case_types)]
+                    struct ResetConfigSvc<T: AccessService>(pub Arc<T>);
+                    impl<
+                        T: AccessService,
+                    > tonic::server::UnaryService<super::ResetConfigRequest>
+                    for ResetConfigSvc<T> {
+                        type Response = super::ResetConfigResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ResetConfigRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as AccessService>::reset_config(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ResetConfigSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
@@ -12135,7 +12356,7 @@ pub struct Problem {
     /// One of NODE_FENCED, NODE_JOINING, NODE_DRAINING, NODE_HELD, NODE_REFUSED, NODE_UNREACHABLE,
     /// NODE_COPIED, NODE_RESTLESS, NODE_UNFIT, NODE_DEGRADED, NODE_DISK_LOW, NO_SPARE_VOTER,
     /// NODES_AWAITED, BACKUP_OLD, BACKUP_FAILING, BACKUP_STALE, CERTIFICATES_END, MOVES_PAUSED,
-    /// CHANGE_STOPPED,
+    /// AGENT_CHANNEL_DOWN, CHANGE_STOPPED,
     /// CHANGE_STALLED, HOME_BEHIND, HOME_UNKEPT, AGENT_PENDING, AGENT_UNREADY, AGENT_UNKNOWN,
     /// AGENT_CRASH_LOOPING, WEBHOOKS_DOWN, WEBHOOK_CERTIFICATE_ENDS, AGENT_RUNS_TWICE or
     /// AGENTS_UNWELL, which sums up many agents. Later releases may add codes.

@@ -28,8 +28,8 @@ use fleet_proto::{
     resource,
     v1::{
         ExecRequest, ExecResponse, InvokeToolRequest, InvokeToolResponse, ListToolsRequest,
-        ListToolsResponse, OpenConnectionRequest, OpenConnectionResponse, SendMessageRequest,
-        SendMessageResponse,
+        ListToolsResponse, OpenConnectionRequest, OpenConnectionResponse, ResetConfigRequest,
+        ResetConfigResponse, SendMessageRequest, SendMessageResponse,
         access_service_client::AccessServiceClient,
         access_service_server::{AccessService, AccessServiceServer},
         exec_request, open_connection_request,
@@ -345,6 +345,25 @@ impl AccessService for Agents {
             listed.boxed()
         };
         self.reach(&request.name, &headers, list).await
+    }
+
+    async fn reset_config(
+        &self,
+        request: Request<ResetConfigRequest>,
+    ) -> Result<Response<ResetConfigResponse>, Status> {
+        let (headers, _, request) = request.into_parts();
+        let request = &request;
+        let reset = |id: AgentId, answering| {
+            let done = async move {
+                let Answering::There(mut client, _) = answering else {
+                    let earlier_file = self.host.reset_config(&id).await?;
+                    return Ok(Response::new(ResetConfigResponse { earlier_file }));
+                };
+                client.reset_config(forwarded(request.clone())).await
+            };
+            done.boxed()
+        };
+        self.reach(&request.name, &headers, reset).await
     }
 
     async fn invoke_tool(

@@ -11,7 +11,7 @@ use fleet_core::{
 use fleet_proto::{
     convert::api::pending,
     host::Observation,
-    v1::{Problem, agent::State as AgentState},
+    v1::{Problem, agent::State as AgentState, channel_status::State as ChannelState},
 };
 
 use fleet_types::{AgentId, NodeId, Timestamp};
@@ -355,6 +355,22 @@ fn unknown(state: &State, observed: &Observed, agent: &Agent) -> Option<Problem>
     })
 }
 
+/// Describes the first channel through which customers cannot reach a ready agent.
+fn channel_down(agent: &Agent, said: &Observation) -> Option<(&'static str, String, &'static str)> {
+    let with = |state| said.channels.iter().find(|channel| channel.state() == state);
+    let (message, action) = match with(ChannelState::Failing) {
+        Some(channel) => (
+            format!("channel {} is failing: {}", channel.name, channel.message),
+            "check the channel's token and its service; `fleet-cluster agent get` shows all channels",
+        ),
+        None => (
+            format!("channel {} is not linked", with(ChannelState::NotLinked)?.name),
+            "link its account with `fleet-cluster agent login FLEET/AGENT CHANNEL`",
+        ),
+    };
+    Some(("AGENT_CHANNEL_DOWN", format!("agent {}: {message}", agent.id), action))
+}
+
 /// Returns the problem of an agent, if it has one.
 pub(super) fn of_agent(state: &State, observed: &Observed, agent: &Agent) -> Option<Problem> {
     if agent.desired == Desired::Running
@@ -380,6 +396,7 @@ pub(super) fn of_agent(state: &State, observed: &Observed, agent: &Agent) -> Opt
             format!("agent {}: {}", agent.id, o.message),
             "read `fleet-cluster agent logs`",
         )),
+        AgentState::Ready => channel_down(agent, o),
         _ => None,
     };
     match observed.report_on(agent, trouble).flatten() {

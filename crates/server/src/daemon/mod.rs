@@ -251,7 +251,7 @@ impl Daemon {
 
     /// Returns the facts with which the node registers.
     fn about(&self, host: &Host, degraded: Vec<String>) -> Result<RegisterRequest> {
-        let installed = host.installed().borrow().clone();
+        let installed = host.installed().borrow().runtimes.clone();
         let newest = installed.iter().map(|it| (it.name.clone(), it.versions[0].clone()));
         Ok(RegisterRequest {
             node_id: self.me.node.0,

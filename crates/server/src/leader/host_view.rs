@@ -78,6 +78,8 @@ impl Hosts for HostView<'_> {
         };
         match (seen, said.update()) {
             (Seen::CrashLooping, _) => Report::Parked(words("it is parked")),
+            // The previous definition needs a restart, as for a parked agent.
+            (_, Update::Failed) => Report::Parked(said.refusal.clone()),
             (_, Update::Refused) => Report::Refused(said.refusal.clone()),
             (Seen::Ready, Update::Pending) => {
                 Report::NotReady(words("it has not confirmed its new settings yet"))

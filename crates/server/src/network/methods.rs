@@ -56,6 +56,7 @@ const METHODS: &[Method<'static>] = &[
     row("/fleet.v1.AccessService/SendMessage", Operators, CalledNode),
     row("/fleet.v1.AccessService/ListTools", Operators, CalledNode),
     row("/fleet.v1.AccessService/InvokeTool", Operators, CalledNode),
+    row("/fleet.v1.AccessService/ResetConfig", Operators, CalledNode),
     row("/fleet.v1.AgentService/CreateAgent", Operators, Leader),
     row("/fleet.v1.AgentService/ExplainAgent", Operators, Leader),
     row("/fleet.v1.AgentService/BatchCreateAgents", Operators, Leader),

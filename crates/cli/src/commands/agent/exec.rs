@@ -52,6 +52,17 @@ pub struct Exec {
     command: Vec<String>,
 }
 
+/// Arguments of `agent login`.
+#[derive(Args)]
+pub struct Login {
+    /// Name of the agent, like shop/support
+    #[arg(value_name = "FLEET/AGENT")]
+    agent: String,
+    /// Name of the channel, like whatsapp, or whatsapp/sales for a further account
+    #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    channel: String,
+}
+
 /// The user's terminal, which passes every key to the command. Dropping this value restores the
 /// terminal.
 struct Terminal {
@@ -127,13 +138,24 @@ fn send_sizes(requests: Requests) -> io::Result<()> {
 
 /// Runs a command beside an agent, wherever the agent runs, and returns the command's exit code.
 pub async fn run(client: &Client, args: Exec) -> Result<ExitCode> {
+    run_or_log_in(client, args, String::new()).await
+}
+
+/// Runs the command with which an agent's runtime links an account, and returns its exit code.
+pub async fn login(client: &Client, Login { agent, channel }: Login) -> Result<ExitCode> {
+    let args = Exec { agent, interactive: true, no_stdin: false, tty: false, command: Vec::new() };
+    run_or_log_in(client, args, channel).await
+}
+
+/// Runs the command in `args`, or the login of the channel `login` if that is not empty.
+async fn run_or_log_in(client: &Client, args: Exec, login: String) -> Result<ExitCode> {
     let Exec { agent, interactive: _, no_stdin, tty, command } = args;
     let (_, name) = parse_agent(&agent)?;
     let reads_keys = !no_stdin && io::stdin().is_terminal();
     let has_terminal = tty || (reads_keys && io::stdout().is_terminal());
     let terminal = has_terminal.then(|| size().unwrap_or(USUAL_SIZE));
     let terminal_type = std::env::var("TERM").unwrap_or_else(|_| "xterm".into());
-    let start = ExecStart { name, command, terminal, terminal_type };
+    let start = ExecStart { name, command, terminal, terminal_type, login };
     let begin = |channel| {
         let start = ExecRequest { part: Some(Part::Start(start.clone())) };
         let (requests, others) = mpsc::channel(PARTS_WAITING);

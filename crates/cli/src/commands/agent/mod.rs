@@ -13,6 +13,7 @@ mod home;
 mod import;
 mod logs;
 mod ready;
+mod reset_config;
 mod send;
 mod several;
 mod sheet;
@@ -163,6 +164,19 @@ pub enum Agent {
     ///
     /// Example: `fleet-cluster agent exec demo/a1 -- ls -l`
     Exec(exec::Exec),
+    /// Link an account to a channel of an agent; for WhatsApp, this shows the code to scan
+    ///
+    /// Example: `fleet-cluster agent login shop/support whatsapp`
+    #[command(alias = "link")]
+    Login(exec::Login),
+    /// Remove the keys that an agent has written into its own configuration
+    ///
+    /// `agent get` lists these keys. The earlier file stays in the agent's HOME.
+    ResetConfig {
+        /// Name of the agent, like demo/a1
+        #[arg(value_name = "FLEET/AGENT")]
+        agent: String,
+    },
     /// List, replace, export and import the HOME of an agent
     #[command(subcommand, alias = "homes")]
     Home(Home),
@@ -273,6 +287,8 @@ pub async fn run(global: &Global, command: Agent) -> Result<ExitCode> {
             print(global.output, "GetAgentResponse", &answer, |_| sheet::sheet(&shown))?;
         }
         Agent::Exec(args) => return exec::run(&client, args).await,
+        Agent::Login(args) => return exec::login(&client, args).await,
+        Agent::ResetConfig { agent } => reset_config::run(global, &client, &agent).await?,
         Agent::Send(args) => send::send(global, &client, args).await?,
         Agent::Tools(args) => send::tools(global, &client, args).await?,
         Agent::Connect(args) => connect::run(&client, args).await?,

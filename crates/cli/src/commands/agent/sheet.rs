@@ -125,6 +125,18 @@ fn pending(agent: &Agent) -> String {
     changes.into_iter().map(line).collect::<Vec<_>>().join("\n")
 }
 
+/// Returns the state of each channel of an agent.
+fn channels(agent: &Agent) -> String {
+    let lines = agent.channels.iter().map(|channel| {
+        let state = short(channel.state().as_str_name()).replace(['-', '_'], " ");
+        match channel.message.as_str() {
+            "" => format!("{} {state}", channel.name),
+            why => format!("{} {state}: {why}", channel.name),
+        }
+    });
+    lines.collect::<Vec<_>>().join("; ")
+}
+
 /// Returns a line for each known fact about an agent.
 pub fn sheet(agent: &Agent) -> String {
     let placement = agent.placement.clone().unwrap_or_default();
@@ -137,6 +149,7 @@ pub fn sheet(agent: &Agent) -> String {
         ("agent", display_agent(&agent.name)),
         ("state", short(agent.state().as_str_name())),
         ("message", message(agent)),
+        ("channels", channels(agent)),
         ("desired", short(agent.desired_state().as_str_name())),
         ("node", placement.node_display_name),
         ("ports", ports),
@@ -161,6 +174,8 @@ pub fn sheet(agent: &Agent) -> String {
         lines.push((key, with_asked(in_force, &asked)));
     }
     lines.push(("not in force", pending(agent)));
+    lines.push(("own config", agent.own_config_keys.join(" ")));
+    lines.push(("edit undone", agent.config_notice.clone()));
     output::sheet(&lines)
 }
 

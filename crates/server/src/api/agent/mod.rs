@@ -25,6 +25,7 @@ mod moves;
 mod parse;
 mod plan;
 mod retry;
+mod serving;
 mod versions;
 
 use fleet_core::{

@@ -63,6 +63,7 @@ impl Api {
     ) -> Result<ParsedAgent, Status> {
         let wanted = self.parse(request.clone(), defaults)?;
         self.check_overlay(&defaults.config, &wanted)?;
+        self.check_serving(&defaults.config, &wanted.spec, &defaults.secrets)?;
         Ok(wanted)
     }
 

@@ -170,7 +170,17 @@ impl Api {
             let merged = merged.map_err(|error| invalid(error.to_string()))?;
             self.runtimes.check_overlay(&runtime, &merged).map_err(invalid)?;
         }
-        Ok(())
+        // The agents of the request were checked with their new definitions.
+        let others = self.raft.read(|state| {
+            let changed: BTreeSet<_> = op.agents.iter().map(|it| &it.name).collect();
+            let agents = state.fleet_agents(&op.fleet).filter(|it| !changed.contains(&it.id.agent));
+            let mut specs: Vec<_> =
+                agents.map(|it| it.asked.as_ref().unwrap_or(&it.spec)).collect();
+            specs.dedup();
+            specs.into_iter().cloned().collect::<Vec<_>>()
+        });
+        let mut others = others.iter().filter(|_| !op.agents_only);
+        others.try_for_each(|spec| self.check_serving(&op.config, spec, &op.secrets))
     }
 
     /// Returns the result of a command without carrying it out, and whether the command changes

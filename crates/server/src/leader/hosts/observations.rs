@@ -10,7 +10,7 @@ use std::{
 use fleet_core::{self as core, Agent, Desired, scheduler::change::Progress};
 use fleet_proto::{
     convert::api::agent_state,
-    host::{Observation, Pace},
+    host::{InstalledChannels, Observation, Pace},
     v1::{self, agent::State},
 };
 use fleet_types::{AgentId, FleetName, NodeId};
@@ -23,6 +23,8 @@ pub struct Observed {
     reported: Mutex<BTreeSet<NodeId>>,
     /// Start times of agents on each node, by runtime.
     paces: Mutex<BTreeMap<NodeId, BTreeMap<String, Pace>>>,
+    /// The channels that are installed on each node.
+    channels: Mutex<BTreeMap<NodeId, Vec<InstalledChannels>>>,
     /// The nodes that do not answer the leader's calls, with the time of the first failure and the
     /// last reason.
     unreachable: Mutex<BTreeMap<NodeId, (Instant, String)>>,
@@ -67,6 +69,7 @@ impl Observed {
         self.reported.lock().expect("no holder panics").clear();
         self.unreachable.lock().expect("no holder panics").clear();
         self.unknown.lock().expect("no holder panics").clear();
+        self.channels.lock().expect("no holder panics").clear();
         self.progress.lock().expect("no holder panics").clear();
     }
 
@@ -107,6 +110,7 @@ impl Observed {
         self.agents.lock().expect("no holder panics").retain(|_, (from, _)| *from != node);
         self.reported.lock().expect("no holder panics").remove(&node);
         self.unreachable.lock().expect("no holder panics").remove(&node);
+        self.channels.lock().expect("no holder panics").remove(&node);
     }
 
     /// Notes that a node answered a call, or why it did not.
@@ -128,9 +132,39 @@ impl Observed {
         long.map(|(node, (_, why))| (*node, why.clone())).collect()
     }
 
+    /// Notes the channels that are installed on a node.
+    pub fn note_channels(&self, node: NodeId, channels: Vec<InstalledChannels>) {
+        self.channels.lock().expect("no holder panics").insert(node, channels);
+    }
+
+    /// Returns whether nodes have reported the channels of a runtime, and all of them lack `channel`.
+    ///
+    /// Without a `version`, every version counts. A channel that some agent runs is not lacking,
+    /// because gateways of earlier releases have plugins in their HOMEs.
+    pub fn lacks_channel(&self, runtime: &str, version: Option<&str>, channel: &str) -> bool {
+        let lacks = {
+            let nodes = self.channels.lock().expect("no holder panics");
+            let all = nodes.values().flatten().filter(|it| it.runtime == runtime);
+            let mut all =
+                all.filter(|it| version.is_none_or(|version| it.version == version)).peekable();
+            all.peek().is_some() && all.all(|it| !it.names.iter().any(|name| name == channel))
+        };
+        let runs = |it: &v1::ChannelStatus| {
+            it.state() == v1::channel_status::State::Connected
+                && it.name.split('/').next() == Some(channel)
+        };
+        lacks && {
+            let agents = self.agents.lock().expect("no holder panics");
+            !agents.values().any(|(_, said)| said.channels.iter().any(runs))
+        }
+    }
+
     /// Notes how fast agents start on a node, by runtime.
     pub fn note_paces(&self, node: NodeId, paces: BTreeMap<String, Pace>) {
-        self.paces.lock().expect("no holder panics").insert(node, paces);
+        // Only some reports have the paces.
+        if !paces.is_empty() {
+            self.paces.lock().expect("no holder panics").insert(node, paces);
+        }
     }
 
     /// Returns how fast agents of a runtime start on a node, if the node has measured a start.
@@ -217,6 +251,9 @@ impl Observed {
                 shown.starts = said.starts;
                 shown.double_run = said.double_run;
                 shown.running_version = said.version;
+                shown.channels = said.channels;
+                shown.own_config_keys = said.own_config_keys;
+                shown.config_notice = said.config_notice;
             }
             // An agent without a placement keeps its message, which says why it waits.
             None if agent.placement.is_some() && self.is_idle(state, agent) => {

@@ -152,11 +152,10 @@ impl Session {
                 report = reports.message() => {
                     let Some(report) = report? else { return Ok(()) };
                     self.store(&report.observations, &sent, &mut heard);
-                    if !report.paces.is_empty() {
-                        self.leader.observed.note_paces(self.node, report.paces);
-                    }
+                    self.leader.observed.note_paces(self.node, report.paces);
                     self.record_reports(&report.observations).await;
                     if report.observations.is_empty() {
+                        self.leader.observed.note_channels(self.node, report.channels);
                         // The first empty report follows the reports on all agents of the host, so
                         // step 2 is complete.
                         if let Some(heard) = heard.take() {
