@@ -2,7 +2,7 @@
 //
 // Usage: node chat-services.mjs HOST PORT CERTIFICATE NODE...
 //
-//   POST /customer     sends the body to the bot, and answers with the next message of the bot
+//   POST /customer     sends the body to the bot, and answers with the bot's reply
 //   POST /outage       Telegram fails until POST /recovery
 //   GET  /dials        answers with the number of WebSockets that WhatsApp clients have opened
 //
@@ -16,7 +16,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 
 const [host, port, certificate, ...nodes] = process.argv.slice(2);
 const ca = readFileSync(certificate);
-const PATIENCE_MS = 240_000;
+const PATIENCE_MS = 150_000;
 const CUSTOMER = { id: 4711, is_bot: false, first_name: "Ada" };
 const CHAT = { id: CUSTOMER.id, type: "private", first_name: CUSTOMER.first_name };
 const BOT = { id: 1000, is_bot: true, first_name: "Shop", username: "shop_bot" };
@@ -44,7 +44,8 @@ function deliver(update, node) {
   });
 }
 
-// Sends a message of the customer, and returns the bot's next message.
+// Sends a message of the customer, and returns the bot's message that repeats the text or asks for a
+// pairing. A gateway that was killed may first answer an earlier message again.
 async function ask(text) {
   const seen = received.length;
   const sent = message(CUSTOMER, text);
@@ -53,10 +54,11 @@ async function ask(text) {
   let isDelivered = false;
   for (let attempt = 0; Date.now() < end; attempt += 1) {
     isDelivered ||= webhook.url !== "" && (await deliver(update, nodes[attempt % nodes.length]));
-    if (received.length > seen) return received[seen];
+    const reply = received.slice(seen).find((it) => it.includes(text) || it.includes("Pairing code"));
+    if (reply) return reply;
     await sleep(200);
   }
-  return isDelivered ? "(the bot is silent)" : "(the bot accepts no update)";
+  return isDelivered ? `(no reply; the bot said: ${received.slice(seen)})` : "(the bot accepts no update)";
 }
 
 function call(method, parameters) {

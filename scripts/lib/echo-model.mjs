@@ -1,6 +1,7 @@
 // A model provider that repeats what it is told, in the shape of the OpenAI chat completions API. It also says how
 // the conversation began, which shows that the agent remembers it. It signs with the name in a system prompt's
-// "Sign as NAME.", and names a key that begins with "key-".
+// "Sign as NAME.", and names a key that begins with "key-". It answers "run: BASE64" with a call of the exec
+// tool, and then repeats the output.
 // Usage: node echo-model.mjs HOST PORT
 import { createServer } from "node:http";
 
@@ -13,7 +14,8 @@ function said(messages) {
     const text = typeof content === "string" ? content : content.map((part) => part.text ?? "").join("\n");
     return text.replace(/<<<BEGIN_OPENCLAW_INTERNAL_CONTEXT>>>[^]*?<<<END_OPENCLAW_INTERNAL_CONTEXT>>>/g, "").trim();
   });
-  return texts.filter(Boolean).map((text) => text.split("\n")[0]);
+  // A message from a chat service lies between lines of context, so a customer begins with "question".
+  return texts.filter(Boolean).map((text) => text.match(/^question .*/gm)?.at(-1) ?? text.split("\n")[0]);
 }
 
 createServer((request, response) => {
@@ -34,7 +36,9 @@ createServer((request, response) => {
     const instructions = JSON.stringify(messages.filter(({ role }) => role === "system" || role === "developer"));
     const marks = [/Sign as (\w+)\./.exec(instructions), /^Bearer (key-\w+)$/.exec(request.headers.authorization)];
     const ending = marks.filter(Boolean).map((mark) => ` / ${mark[1]}`).join("");
-    const content = `${name}: ${texts.at(-1) ?? ""}${first}${ending}`;
+    const output = messages.findLast(({ role }) => role === "tool");
+    const script = !output && /run: ([\w+/=]+)$/.exec(texts.at(-1));
+    const content = `${name}: ${output ? JSON.stringify(output.content) : texts.at(-1) ?? ""}${first}${ending}`;
     const common = { id: "echo", created: 0, model };
     const usage = { prompt_tokens: 1, completion_tokens: 1, total_tokens: 2 };
     if (!stream) {
@@ -49,8 +53,13 @@ createServer((request, response) => {
       const data = { ...common, object: "chat.completion.chunk", choices };
       response.write(`data: ${JSON.stringify(data)}\n\n`);
     };
-    chunk({ role: "assistant", content }, null);
-    chunk({}, "stop");
+    if (script) {
+      const call = { name: "exec", arguments: JSON.stringify({ command: atob(script[1]), yieldMs: 120000 }) };
+      chunk({ role: "assistant", tool_calls: [{ index: 0, id: "call1", type: "function", function: call }] }, null);
+    } else {
+      chunk({ role: "assistant", content }, null);
+    }
+    chunk({}, script ? "tool_calls" : "stop");
     response.write(`data: ${JSON.stringify({ ...common, object: "chat.completion.chunk", choices: [], usage })}\n\n`);
     response.end("data: [DONE]\n\n");
   });

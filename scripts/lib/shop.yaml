@@ -3,6 +3,7 @@ fleets:
   shop:
     secrets: [bot, model, webhook]
     config:
+      fleet-cluster: { locked: false, test: { message: "Are you open?", reply: you open } }
       models:
         mode: replace
         providers:
@@ -24,4 +25,5 @@ fleets:
     agents:
       support:
         runtime: openclaw
+        files: { workspace/SOUL.md: "Sign as Marta." }
         environment: { OPENCLAW_WHATSAPP_WEB_SOCKET_URL: "ws://10.86.0.254:8087/" }
