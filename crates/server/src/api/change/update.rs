@@ -174,8 +174,7 @@ impl Api {
         let others = self.raft.read(|state| {
             let changed: BTreeSet<_> = op.agents.iter().map(|it| &it.name).collect();
             let agents = state.fleet_agents(&op.fleet).filter(|it| !changed.contains(&it.id.agent));
-            let mut specs: Vec<_> =
-                agents.map(|it| it.asked.as_ref().unwrap_or(&it.spec)).collect();
+            let mut specs: Vec<_> = agents.map(|it| it.wanted()).collect();
             specs.dedup();
             specs.into_iter().cloned().collect::<Vec<_>>()
         });
