@@ -138,7 +138,7 @@ async fn carry_out(args: Args) -> anyhow::Result<ExitCode> {
         Command::Port(command) => commands::port::run(&args.global, command).await,
         Command::Fleet(command) => commands::fleet::run(&args.global, command).await,
         Command::Secret(command) => commands::secret::run(&args.global, command).await,
-        Command::Agent(command) => commands::agent::run(&args.global, command).await,
+        Command::Agent(command) => Box::pin(commands::agent::run(&args.global, command)).await,
         Command::Change(command) => commands::change::run(&args.global, command).await,
         Command::Failover(command) => commands::failover::run(&args.global, command).await,
         Command::Placement(command) => commands::placement::run(&args.global, command).await,

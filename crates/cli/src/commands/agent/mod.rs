@@ -275,7 +275,7 @@ pub async fn run(global: &Global, command: Agent) -> Result<ExitCode> {
     match command {
         Agent::Create(args) => create::run(global, &client, *args).await?,
         Agent::Import(args) => import::run(global, &client, *args).await?,
-        Agent::Update(args) => update::run(global, &client, *args).await?,
+        Agent::Update(args) => Box::pin(update::run(global, &client, *args)).await?,
         Agent::List { fleet, named, labels, .. } => {
             show_list(global, &client, fleet.or(named).as_deref(), unique("--label", labels)?)
                 .await?;

@@ -38,7 +38,7 @@ fn global() -> Global {
 
 async fn update_agent(cluster: &Cluster, options: &[&str]) -> anyhow::Result<()> {
     let args = update::UpdateAgent::try_parse_from([&["test", "f/a"], options].concat())?;
-    update::run(&global(), &cluster.serve(), args).await
+    Box::pin(update::run(&global(), &cluster.serve(), args)).await
 }
 
 #[tokio::test]
