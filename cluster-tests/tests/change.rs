@@ -174,3 +174,39 @@ fn a_new_key_passes_a_failed_edit() {
     let refused = typed(&cluster, "change undo f");
     assert!(refused.code == 5 && refused.err.contains("secret set f/k"), "{refused:?}");
 }
+
+#[test]
+fn apply_succeeds_only_if_the_agents_work() {
+    let timers = "change_trial_ms = 300, change_stall_ms = 500, change_give_up_ms = 6000";
+    let cluster = Cluster::hosts(1).timers(timers).form(1, "fast");
+    let apply =
+        |text: &str, options: &[&str]| cluster.cli_with(&[&["apply", "-"], options].concat(), text);
+    let good = manifest("/bin/sleep, infinity");
+    let made = apply(&good, &["-o", "json", "--prune", "3"]);
+    assert!(made.out.contains("create agent") && made.err.contains("finds no agent"), "{made:?}");
+    assert!(!pids(&cluster).contains(&0), "the agents run when the command ends");
+
+    // The first agent ends after its start, and long before its trial is over.
+    let late = manifest("sh, -c, 'sleep 1; exit 3'").replace("count: 4", "count: 6");
+    let failed = apply(&late, &["--trial", "1h"]);
+    assert!(failed.code == 1 && failed.err.contains("exit code 3"), "{failed:?}");
+    assert_eq!(starts(&cluster)[1..], [1, 1, 1], "no further agent is changed or created");
+    assert_eq!(typed(&cluster, "change undo f").code, 0);
+
+    let renamed = manifest("/bin/false").replace("web", "new");
+    for _ in 0..2 {
+        let pruned = apply(&renamed, &["--prune", "4"]);
+        assert!(pruned.code == 1 && pruned.err.contains("has deleted nothing"), "{pruned:?}");
+        assert_eq!(cluster.agent("f/web-4")["state"], "STATE_READY");
+    }
+
+    let never_ready =
+        ["agent", "update", "f/web-4", "--config", r#"{"probe": {"kind": "tcp"}}"#, "--no-wait"];
+    cluster.ok(&never_ready);
+    let status = |reason: &str| {
+        until(60, reason, || Some(cluster.cli(&["status"]).out).filter(|it| it.contains(reason)))
+    };
+    assert!(status("CHANGE_STALLED").contains("agent f/web-4 is not ready"));
+    assert!(status("CHANGE_STOPPED").contains("no progress for"));
+    cluster.wait_ready_anywhere("f/web-4", 30);
+}

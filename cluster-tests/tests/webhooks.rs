@@ -130,6 +130,81 @@ fn every_webhook_arrives_while_the_agent_moves_and_loses_its_node() {
     assert!(again <= 3, "{again} requests arrived twice");
 }
 
+/// Caller that posts to `$1` without repeating, until the file `$3` exists and at least `$4`
+/// requests are sent. Every second body is chunked. It writes the count of each status to `$2`.
+const COUNTING: &str = r#"
+import collections, http.client, json, os, ssl, sys, threading, time
+host, path = sys.argv[1].split('/', 1)
+statuses = []
+def call(is_chunked):
+    while not os.path.exists(sys.argv[3]) or len(statuses) < int(sys.argv[4]):
+        to = http.client.HTTPSConnection(host, context=ssl._create_unverified_context(), timeout=60)
+        to.request('GET', '/' + path, iter([b'x']) if is_chunked else None)
+        statuses.append(to.getresponse().status)
+        time.sleep(0.05)
+callers = [threading.Thread(target=call, args=(n % 2,)) for n in range(4)]
+for caller in callers: caller.start()
+for caller in callers: caller.join()
+with open(sys.argv[2], 'w') as file: json.dump(collections.Counter(statuses), file)
+"#;
+
+/// Moves an agent that needs `stop_seconds` to end, while a caller sends at least `requests`
+/// webhooks. Asserts that the caller is never told that there is no such agent, and returns the
+/// number of answers with each status.
+pub fn move_a_slow_agent(moves: usize, stop_seconds: u32, requests: u32) -> BTreeMap<String, u32> {
+    let (cluster, _) = with_agent(2);
+    let server = format!(
+        "trap 'sleep {stop_seconds}; exit' TERM; python3 -m http.server -b 127.0.0.1 $PORT_BASE & wait"
+    );
+    let options =
+        ["--runtime", "exec", "--public-path", "/", "--config", r#"{"probe": {"kind": "tcp"}}"#];
+    cluster
+        .ok(&[&["agent", "create", "f/slow"], &options[..], &["--", "sh", "-c", &server]].concat());
+    let (counts, end) = (cluster.shared().join("counts"), cluster.shared().join("end"));
+    let files = [counts.to_str().unwrap(), end.to_str().unwrap()];
+    let requests = requests.to_string();
+    let caller = ["-c", COUNTING, "127.0.0.1:8443/a/f/slow/", files[0], files[1], &requests];
+    let mut caller = cluster.spawn_on(1, "python3", &caller);
+    for _ in 0..moves {
+        std::thread::scope(|scope| {
+            let beside = scope.spawn(|| {
+                cluster.cli(&[
+                    "agent",
+                    "exec",
+                    "f/slow",
+                    "--",
+                    "sh",
+                    "-c",
+                    "touch began; exec sleep infinity",
+                ])
+            });
+            let has_begun = ["agent", "exec", "f/slow", "--", "rm", "began"];
+            until(30, "the command", || (cluster.cli(&has_begun).code == 0).then_some(()));
+            cluster.ok(&["agent", "move", "f/slow", "--no-wait"]);
+            let ended = beside.join().unwrap();
+            assert!(ended.code == 137 && ended.err.contains("which ends the command"), "{ended:?}");
+        });
+        let waited = cluster.cli(&["agent", "exec", "f/slow", "--", "true"]);
+        assert!(waited.code == 0 || waited.err.contains("AGENT_AWAY"), "{waited:?}");
+        cluster.wait_ready_anywhere("f/slow", 60);
+    }
+    fs::write(&end, "").unwrap();
+    assert!(caller.wait().unwrap().success());
+    let counts: BTreeMap<String, u32> =
+        serde_json::from_slice(&fs::read(&counts).unwrap()).unwrap();
+    assert!(counts.contains_key("200") && !counts.contains_key("404"), "{counts:?}");
+
+    cluster.ok(&["agent", "create", "f/idle", "--runtime", "exec", "--stopped", "--", "true"]);
+    let idle = cluster.cli(&["agent", "exec", "f/idle", "--", "true"]);
+    assert!(idle.code == 5 && idle.err.contains("AGENT_STOPPED"), "{idle:?}");
+    counts
+}
+
+#[test]
+fn an_agent_that_moves_is_not_called_stopped() {
+    move_a_slow_agent(1, 2, 20);
+}
+
 #[test]
 fn strangers_learn_nothing_about_agents() {
     let (cluster, _) = with_agent(1);

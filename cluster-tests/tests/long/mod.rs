@@ -5,3 +5,4 @@ mod backups;
 mod moving_in;
 mod sticky;
 mod upgrade;
+mod webhooks;
