@@ -77,8 +77,10 @@ def messages():
         while (line := f.readline().strip()):
             if line.lower().startswith(b'sec-websocket-key:'): key = line.split(b': ')[1]
         if not key: continue
-        accept = base64.b64encode(hashlib.sha1(key + b'258EAFA5-E914-47DA-95CA-C5AB0DC85B11').digest())
-        f.write(b'HTTP/1.1 101 Switching Protocols\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n')
+        digest = hashlib.sha1(key + b'258EAFA5-E914-47DA-95CA-C5AB0DC85B11').digest()
+        accept = base64.b64encode(digest)
+        f.write(b'HTTP/1.1 101 Switching Protocols\r\n')
+        f.write(b'Upgrade: websocket\r\nConnection: Upgrade\r\n')
         f.write(b'Sec-WebSocket-Accept: ' + accept + b'\r\n\r\n')
         send(f, hello=True)
         while (message := receive(f)): yield f, message

@@ -53,7 +53,8 @@ const SCRIPT: &str = r"
 inode = None
 for f, message in messages():
     try:
-        with open('config.json') as file: config, read = json.load(file), os.fstat(file.fileno()).st_ino
+        with open('config.json') as file:
+            config, read = json.load(file), os.fstat(file.fileno()).st_ino
         if read != inode: inode = read; print('took it', flush=True)
     except ValueError: pass
     fault = os.environ.get('FAULT') or (os.path.exists('outage') and 'service is down')

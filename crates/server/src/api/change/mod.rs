@@ -1,7 +1,7 @@
 //! `fleet.v1.ChangeService`: new definitions for fleets and agents that run.
 //!
-//! This file reads the requests. `update.rs` carries out edits, `steer.rs` stops, resumes and undoes
-//! changes, and `view.rs` shows them.
+//! This file reads the requests. `update.rs` carries out edits, `steer.rs` stops, resumes and
+//! undoes changes, and `view.rs` shows them.
 
 mod steer;
 mod update;
