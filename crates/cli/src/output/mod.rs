@@ -112,7 +112,7 @@ pub fn amount(bytes: u64) -> String {
     let whole = |(size, _): &&(u64, char)| bytes > 0 && bytes.is_multiple_of(*size);
     match units.iter().find(whole) {
         Some((size, unit)) => format!("{}{unit}", bytes / size),
-        None => format!("{bytes}B"),
+        None => bytes.to_string(),
     }
 }
 
@@ -127,7 +127,7 @@ pub fn size(bytes: u64) -> String {
     let units = [(1_u64 << 30, 'G'), (1 << 20, 'M'), (1 << 10, 'K')];
     match units.iter().find(|(size, _)| bytes >= *size) {
         Some((size, unit)) => format!("{}.{}{unit}", bytes / size, bytes % size * 10 / size),
-        None => bytes.to_string(),
+        None => format!("{bytes}B"),
     }
 }
 
