@@ -336,3 +336,18 @@ fn a_power_cut_of_all_nodes_loses_nothing_that_a_copy_had() {
     }
     cluster.ok(&["fleet", "get", "acknowledged"]);
 }
+
+#[test]
+fn a_deleted_agent_keeps_its_last_changes_when_its_node_is_drained_and_lost() {
+    let mut cluster = cluster();
+    create(&cluster, "f/a", &[]);
+    let (host, _) = remember(&cluster, "f/a", "old");
+    cluster.ok(&["agent", "exec", "f/a", "--", "sh", "-c", "echo last > memory"]);
+    cluster.ok(&["agent", "delete", "f/a"]);
+    cluster.ok(&["node", "drain", &format!("n{host}")]);
+    cluster.power_off(host);
+    cluster.point_at(&Vec::from_iter((1..=3).filter(|other| *other != host)));
+    until(60, "the fence", || cluster.cli(&["status"]).out.contains("NODE_FENCED").then_some(()));
+    create(&cluster, "f/a", &[]);
+    assert_eq!(memory(&cluster, "f/a"), "last");
+}

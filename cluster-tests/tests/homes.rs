@@ -69,7 +69,7 @@ fn a_fleet_made_anew_goes_on_with_its_homes() {
     let made = cluster.cli(&[&create[..], &sleeps].concat());
     assert!(made.code == 0 && made.err.contains(&left), "{made:?}");
     let events = cluster.ok(&["agent", "events", name]);
-    assert!(events.contains("HOME_LEFT_BEHIND") && events.contains(&left), "{events}");
+    assert!(events.contains(&format!("without its earlier HOME of {home}")), "{events}");
     let explained = cluster.ok(&["agent", "explain", name]);
     assert!(
         explained.contains("the HOME of the previous agent of that name is there"),

@@ -142,7 +142,11 @@ fn time_of(event: &Value) -> Option<f64> {
 fn stated_losses(cluster: &Cluster, agent: &str) -> Vec<(f64, f64)> {
     let events = cluster.json(&["events", "--agent", agent, "--since", "30d"]);
     let stated = |event: &Value| {
-        let (_, loss) = event["message"].as_str()?.split_once("may be up to ")?;
+        let message = event["message"].as_str()?;
+        if message.ends_with("may be much newer") {
+            return Some((time_of(event)?, f64::INFINITY));
+        }
+        let (_, loss) = message.split_once("may be up to ")?;
         Some((time_of(event)?, loss.split_once(" s newer")?.0.parse().ok()?))
     };
     events["events"].as_array().into_iter().flatten().filter_map(stated).collect()

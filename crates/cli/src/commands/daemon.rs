@@ -45,6 +45,8 @@ pub async fn run(args: Run) -> Result<ExitCode> {
     config.labels()?;
     config.timers.check()?;
     telemetry::start(&config.log);
+    // `start_anew` leaves the process with the name `exe`. Only `ps` and `pgrep` mind a failure.
+    let _ = std::fs::write("/proc/self/comm", "fleet-cluster");
     match fleet_server::run(config, crate::VERSION).await? {
         Ended::Stopped => Ok(ExitCode::SUCCESS),
         Ended::RoleChanged | Ended::Recovered | Ended::Removed => start_anew(),
@@ -53,8 +55,7 @@ pub async fn run(args: Run) -> Result<ExitCode> {
 
 /// Starts the daemon again in the same process, so that systemd does not notice the restart.
 fn start_anew() -> Result<ExitCode> {
-    let arguments = std::env::args_os().skip(1).map(|argument| CString::new(argument.into_vec()));
-    let arguments = std::iter::once(Ok(c"fleet-cluster".to_owned())).chain(arguments);
+    let arguments = std::env::args_os().map(|argument| CString::new(argument.into_vec()));
     let arguments = arguments.collect::<Result<Vec<CString>, _>>()?;
     // This path leads to the running program even if its file was replaced or removed.
     //

@@ -237,7 +237,8 @@ async fn drain(
         moves_at_once: at_once,
         deadline: seconds.map(|seconds| prost_types::Duration { seconds, nanos: 0 }),
     };
-    call!(client, NodeServiceClient::drain_node, request).await?;
+    let before = call!(client, NodeServiceClient::drain_node, request).await?.node;
+    let was_up = before.is_some_and(|before| before.state() == v1::node::State::Active);
     if wait.no_wait {
         return Ok(());
     }
@@ -245,6 +246,14 @@ async fn drain(
     let said = &said;
     let look = || async move {
         let shown = get(client, node).await?.node.unwrap_or_default();
+        // A fence empties the node, too, but leaves the newest HOMEs behind.
+        if was_up && shown.state() != v1::node::State::Active {
+            anyhow::bail!(
+                "node {node} was lost during the drain, so its last agents continue with copies of \
+                 their HOMEs, or wait. Keep its disk, and see `fleet-cluster status` and \
+                 `fleet-cluster events --node {node}`"
+            );
+        }
         let homes_left = shown.drain.as_ref().map_or(0, |drain| drain.homes_left);
         if shown.agents == 0 && homes_left == 0 {
             return Ok(Ok(()));
@@ -352,8 +361,8 @@ async fn remove(client: &Client, node: &str, validate_only: bool) -> Result<()> 
         }
         0 => {}
         count => eprintln!(
-            "the newest HOMEs of {count} waiting or deleted agents are on {node}; keep its \
-             /var/lib/fleets if you need more than their copies:"
+            "only {node} has the newest HOMEs of {count} waiting or deleted agents. Keep its \
+             /var/lib/fleets, or first save each with `fleet-cluster agent home export`:"
         ),
     }
     removed.homes.iter().for_each(|name| println!("{}", display_agent(name)));
@@ -363,8 +372,8 @@ async fn remove(client: &Client, node: &str, validate_only: bool) -> Result<()> 
         }
         None | Some(0) => {}
         Some(count) => eprintln!(
-            "only {node} has some earlier states of the HOMEs of {count} agents; drain a node before \
-             you remove it, or keep its /var/lib/fleets:"
+            "only {node} has some earlier states of the HOMEs of {count} agents. Keep its \
+             /var/lib/fleets if you need these states; a drain moves those of agents that have a node:"
         ),
     }
     let others = removed.earlier_states.iter().filter(|name| !removed.homes.contains(name));

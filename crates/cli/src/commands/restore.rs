@@ -91,7 +91,15 @@ pub async fn run(global: &Global, args: Restore) -> Result<ExitCode> {
                 source::fetch(location, args.backup.as_deref(), &args.credentials)?;
             (backup, Some(source))
         }
-        None => (Backup::read(&args.file.unwrap_or_default())?, None),
+        None => {
+            let file = args.file.unwrap_or_default();
+            let shown = file.display();
+            anyhow::ensure!(
+                !file.is_dir(),
+                "{shown} is a folder: for a repository, write `--from {shown}`"
+            );
+            (Backup::read(&file)?, None)
+        }
     };
     let path = context_file(global, &backup.description.cluster)?;
     warn(&place);

@@ -40,6 +40,17 @@ impl State {
     ) {
         let Some(source) = source else { return self.note_without_home(rules, id, now) };
         self.note_home_source(id, source, now);
+        let heir = self.agent(id).filter(|it| it.former.is_none() && source.behind_ms > 0);
+        let node = heir.and_then(|agent| Some(agent.placement.as_ref()?.node));
+        if rules >= RULES_OF_DESCENT && node.is_some() {
+            // The cluster does not know where the name ran last, and no node has the number 0.
+            let what = EventKind::HomeCopyUsed {
+                copy: source.node,
+                former: NodeId(0),
+                behind_ms: source.behind_ms,
+            };
+            self.record_event(now, node, Some(id.clone()), what);
+        }
         let is_own =
             |agent: &Agent| agent.placement.as_ref().is_some_and(|it| it.node == source.node);
         if rules < RULES_OF_DESCENT || !self.agent(id).is_some_and(is_own) {
@@ -51,11 +62,11 @@ impl State {
         }
     }
 
-    /// Records that an agent starts without the HOME in which it has run on another node.
+    /// Records that an agent starts without the HOME in which it has run.
     fn note_without_home(&mut self, rules: u32, id: &AgentId, now: Moment) {
         let left_behind = self.agent(id).and_then(|agent| {
             let (former, generation) = agent.former?;
-            let has_left = agent.placement.as_ref()?.node != former && generation > Generation(0);
+            let has_left = agent.placement.is_some() && generation > Generation(0);
             (has_left && agent.spec.wants.home.mode() != HomeMode::Local).then_some(former)
         });
         if rules >= RULES_OF_DESCENT && left_behind.is_some() {

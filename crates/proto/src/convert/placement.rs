@@ -338,15 +338,22 @@ fn about_home(state: &State, event: &fleet_core::Event) -> (&'static str, String
     match &event.what {
         EventKind::HomeLeftBehind => {
             let home = event.node.map_or_else(String::new, |node| node_name(state, node));
-            let why = "the agent could not go there, and no other node has a copy";
-            ("HOME_LEFT_BEHIND", format!("its earlier HOME stays on {home}: {why}"))
+            let why = "the agent could not go there, or no node has that HOME or a copy any more";
+            ("HOME_LEFT_BEHIND", format!("starts without its earlier HOME of {home}: {why}"))
         }
         EventKind::HomeCopyUsed { copy, former, behind_ms } => {
-            let (copy, former) = (node_name(state, *copy), node_name(state, *former));
-            let behind = seconds(*behind_ms);
+            let lost = match former.0 {
+                0 => "its last HOME".to_owned(),
+                _ => format!("the HOME on {}", node_name(state, *former)),
+            };
+            // A state of unknown age counts as one of 1970.
+            let behind = match *behind_ms > event.at.0 / 2 {
+                true => "much".to_owned(),
+                false => format!("up to {}", seconds(*behind_ms)),
+            };
+            let copy = node_name(state, *copy);
             let text = format!(
-                "continues with the copy of its HOME on {copy}; the HOME on {former} may be up to \
-                 {behind} newer"
+                "continues with the copy of its HOME on {copy}; {lost} may be {behind} newer"
             );
             ("HOME_COPY_USED", text)
         }

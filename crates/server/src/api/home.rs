@@ -126,6 +126,13 @@ impl Api {
             self.fallback(state, agent),
             agent.id
         );
+        if let Some(backups) = state.backups().filter(|it| it.complete > agent.created) {
+            let behind = seconds(agent.left.0.saturating_sub(backups.complete.0));
+            shown.state_message += &format!(
+                ". Or use the backup, which lacks at most the last {behind}: `fleet-cluster backup restore {}`",
+                agent.id
+            );
+        }
     }
 
     /// Describes the state with which a waiting agent would start if an operator accepted the loss.
@@ -170,7 +177,8 @@ impl Api {
         let unknown = || from_rejection(&Rejection::AgentUnknown(id.clone()));
         let (agent, host) = found.await?.ok_or_else(unknown)?;
         let host = host.ok_or_else(|| {
-            refused("AGENT_NOT_PLACED", format!("agent {id} has no node now"), id)
+            let why = format!("agent {id} has no node now; `fleet-cluster agent home list {id}` shows whether any node has its HOME");
+            refused("AGENT_NOT_PLACED", why, id)
         })?;
         Ok((agent, host))
     }

@@ -54,7 +54,7 @@ async fn purge(client: &Client, agent: &str, wait: Wait) -> Result<String> {
             "no node has its HOME, a copy or an earlier state".into()
         }
         (true, down) => {
-            format!("its files are erased, except on {down}, which will erase them on return")
+            format!("no live node has files of that name, and {down} will erase any on return")
         }
     };
     let backups = match now.backup_location.as_str() {
@@ -64,11 +64,12 @@ async fn purge(client: &Client, agent: &str, wait: Wait) -> Result<String> {
              retention removes them; see `fleet-cluster backup status`"
         ),
     };
-    if is_unknown && now.backup_location.is_empty() {
-        return Ok(format!("there is no agent {agent} to delete; {erased}"));
-    }
     if is_unknown {
-        return Ok(format!("there is no agent {agent} to delete; {erased}. {backups}"));
+        let backups = match now.backup_location.as_str() {
+            "" => String::new(),
+            location => format!(". If it existed, earlier backups at {location} may hold its HOME"),
+        };
+        return Ok(format!("there is no agent {agent} to delete; {erased}{backups}"));
     }
     Ok(format!("agent {agent} deleted; {erased}. {backups}"))
 }

@@ -12,7 +12,7 @@ mod hold;
 mod liveness;
 mod loss;
 
-use std::{ops::Bound, time::Duration};
+use std::{collections::BTreeSet, ops::Bound, time::Duration};
 
 use fleet_core::{
     Drain, HoldChange, HoldNode, Operation, Rejection, RemoveNode, Role, RoleCause, Schedulable,
@@ -62,7 +62,9 @@ impl Api {
         let mut shown = convert::node(state, node, self.leases.age_ms(id), votes);
         if let Some(drain) = &mut shown.drain {
             drain.homes_left = convert::count(
-                self.copies.count_fetching(state, id) + self.copies.count_following(state, id),
+                self.copies.count_fetching(state, id)
+                    + self.copies.count_following(state, id)
+                    + self.copies.count_deleted(state, id),
             );
         }
         Some(shown)
@@ -231,8 +233,11 @@ impl NodeService for Api {
             return Ok(Response::new(RemoveNodeResponse::default()));
         }
         let node = self.node_id("name", &request.name).await?;
-        let lost =
-            |state: &State| (homes_only_on(state, node), self.copies.states_only_on(state, node));
+        let lost = |state: &State| {
+            let mut homes = BTreeSet::from_iter(homes_only_on(state, node));
+            homes.extend(self.copies.newest_only_on(state, node));
+            (homes, self.copies.states_only_on(state, node))
+        };
         let (homes, states) = self.read(lost).await?;
         let earlier_state_count = states.as_ref().map(|states| states.len() as u64);
         let states = states.iter().flatten().take(HOMES_NAMED_MAX);

@@ -118,7 +118,9 @@ impl Sources {
                 leader.raft.read(|state| Self::choose(leader, state, began.elapsed()));
             // A node that has not reported since the start may have HOMEs of which nobody knows.
             let silent = leader.copies.silent_since(&hosts, began);
-            if began.elapsed() >= COPIES_MAX || !sources.awaits_copy && silent.is_empty() {
+            // After a restore, this node leads before it has registered and reported its HOMEs.
+            let has_reports = silent.is_empty() && hosts.contains(&leader.raft.id());
+            if began.elapsed() >= COPIES_MAX || !sources.awaits_copy && has_reports {
                 leader.raft.read(|state| {
                     let unknown = silent.iter().flat_map(|node| state.placed_on(*node));
                     sources.needed.extend(unknown.map(AgentId::to_string));

@@ -1,15 +1,90 @@
 //! Tells whether other nodes have the HOMEs of a node that goes away, or that has gone.
 
-use fleet_core::{Agent, LostHome, ReportHomesLost, State};
-use fleet_proto::convert::host::parse_agent;
-use fleet_types::NodeId;
+use fleet_core::{Agent, LostHome, ReportHomesLost, State, model::Home};
+use fleet_host::homes::permission::Permission;
+use fleet_proto::{
+    convert::host::{agent_key, parse_agent},
+    host::KeptCopy,
+};
+use fleet_runtime::clock;
+use fleet_types::{AgentId, NodeId};
 
 use super::{
-    Copies, Found,
-    keepers::{is_up, source},
+    Copies, Found, Inner,
+    keepers::{is_up, permit, source},
 };
 
+impl Inner {
+    /// Returns the HOMEs of deleted agents on `node` whose copies lack the last changes, each with
+    /// the report on its newest copy.
+    fn outdated_copies<'a>(
+        &'a self,
+        state: &'a State,
+        node: NodeId,
+    ) -> impl Iterator<Item = (&'a Home, Found)> {
+        let names = self.hosts.get(&node).into_iter().flat_map(|host| host.homes.keys());
+        let deleted = names.filter(|id| state.agent(id).is_none());
+        deleted.filter_map(move |id| {
+            let home = state.deleted_home(id).filter(|home| home.node == node)?;
+            let mut found = self.of(id, home.last.uid);
+            found.retain(|it| is_up(state, it.node) && !state.is_purged(id, it.report.uid));
+            let is_last = |it: &Found| it.report.generation == home.last.generation.0;
+            found.iter().find(|it| it.node == node && !it.report.is_copy && is_last(it))?;
+            let copies = found.into_iter().filter(|it| it.node != node && it.report.is_copy);
+            let copy = copies.max_by_key(|it| (it.report.generation, u64::MAX - it.age_ms))?;
+            let deleted_ms = clock::now().0.saturating_sub(home.left.0);
+            let is_saved = is_last(&copy) && copy.report.r#final && copy.age_ms <= deleted_ms;
+            (!is_saved).then_some((home, copy))
+        })
+    }
+
+    /// Returns the orders with which keepers fetch the last changes of deleted agents, each with
+    /// its keeper.
+    pub(super) fn last_updates(&self, state: &State, secret: &[u8]) -> Vec<(NodeId, KeptCopy)> {
+        let outdated = self.hosts.keys().flat_map(|node| self.outdated_copies(state, *node));
+        let order = |(home, copy): (&Home, Found)| {
+            let (uid, reader) = (home.last.uid, copy.node);
+            let permission =
+                Permission { agent: &home.agent, uid, generation: home.last.generation.0, reader };
+            let agent = Some(agent_key(&home.agent));
+            // The state has forgotten the runtime, whose definition names the files to skip.
+            let earlier =
+                self.orders.get(&reader).into_iter().flatten().find(|it| it.agent == agent);
+            let runtime = earlier.map(|it| it.runtime.clone()).unwrap_or_default();
+            let source = permit(state, secret, home.node, &permission);
+            (reader, KeptCopy { agent, uid, source, runtime, ..KeptCopy::default() })
+        };
+        outdated.map(order).collect()
+    }
+}
+
 impl Copies {
+    /// Counts the deleted agents whose last changes a keeper still fetches from a node.
+    pub(crate) fn count_deleted(&self, state: &State, from: NodeId) -> usize {
+        let inner = self.inner();
+        let outdated = inner.outdated_copies(state, from);
+        let fetching = outdated.filter(|(_, copy)| copy.report.problem.is_empty());
+        fetching.inspect(|(_, copy)| inner.call(copy.node)).count()
+    }
+
+    /// Returns the names without a node of which `node` has a newer state than any other node that
+    /// is up.
+    pub(crate) fn newest_only_on(&self, state: &State, node: NodeId) -> Vec<AgentId> {
+        let inner = self.inner();
+        let is_best_here = |id: &&AgentId| {
+            let best = |is_here: bool| {
+                let found = inner.of_name(id).filter(|it| (it.node == node) == is_here);
+                let reports = found.map(|it| it.report).filter(|it| it.generation > 0);
+                let kept = reports.filter(|it| !state.is_purged(id, it.uid));
+                kept.map(|it| (it.uid, it.generation, !it.is_copy || it.r#final)).max()
+            };
+            state.agent(id).is_none_or(|agent| agent.placement.is_none())
+                && best(true) > best(false)
+        };
+        let names = inner.hosts.get(&node).into_iter().flat_map(|host| host.homes.keys());
+        names.filter(is_best_here).cloned().collect()
+    }
+
     /// Returns the node with the newest copy of an agent's present HOME.
     pub(crate) fn keeper(&self, agent: &Agent) -> Option<NodeId> {
         let is_current =
@@ -25,7 +100,9 @@ impl Copies {
     pub(crate) fn count_unsaved(&self, state: &State, from: NodeId, stopped_ms: u64) -> usize {
         let placed = state.placed_on(from).filter_map(|id| state.agent(id));
         let is_leaving = |agent: &&Agent| agent.placement.as_ref().is_some_and(|it| it.evicting);
-        let mut unsaved = placed.filter(is_leaving).count() + self.count_fetching(state, from);
+        let mut unsaved = placed.filter(is_leaving).count()
+            + self.count_fetching(state, from)
+            + self.count_deleted(state, from);
         let inner = self.inner();
         let keepers = inner.orders.iter().filter(|(keeper, _)| is_up(state, **keeper));
         for (keeper, orders) in keepers {

@@ -91,7 +91,22 @@ pub(crate) fn home_source(
     reader: NodeId,
 ) -> Option<HomeSource> {
     let generation = agent.generation.0;
-    let permission = Permission { agent: &agent.id, uid: agent.uid, generation, reader };
+    permit(
+        state,
+        secret,
+        source,
+        &Permission { agent: &agent.id, uid: agent.uid, generation, reader },
+    )
+}
+
+/// Returns the message that carries a permission to read a HOME on the node `source`.
+pub(super) fn permit(
+    state: &State,
+    secret: &[u8],
+    source: NodeId,
+    permission: &Permission<'_>,
+) -> Option<HomeSource> {
+    let generation = permission.generation;
     Some(HomeSource {
         node_id: source.0,
         address: state.nodes().get(&source)?.address.api.clone(),
@@ -188,6 +203,9 @@ impl Inner {
                     choice.order(keeper, agent, source);
                 }
             }
+        }
+        for (keeper, order) in self.last_updates(state, secret) {
+            choice.orders.entry(keeper).or_default().push(order);
         }
         let mut called = BTreeSet::new();
         for (id, to) in self.wishes.keys() {

@@ -3,6 +3,8 @@
 use anyhow::{Result, bail};
 use fleet_client::Client;
 use fleet_proto::v1::{HomeState, agent::DesiredState};
+use futures::future::OptionFuture;
+use tokio::signal::unix::{Signal, SignalKind, signal};
 use tonic::Status;
 
 use crate::{
@@ -15,15 +17,26 @@ use crate::{
     lookup::{get_agent, parse_agent},
 };
 
-/// Carries out `act` unless the user presses Ctrl+C.
+/// Carries out `act` unless the user presses Ctrl+C, the terminal hangs up, or somebody ends the
+/// command.
 pub async fn interruptible<T>(act: impl Future<Output = Result<T>>) -> Result<T> {
+    // Under `nohup` the command must go on, and a handler would end that protection.
+    let mut hangup = (!ignores_hangups()).then(|| signal(SignalKind::hangup())).transpose()?;
+    let mut terminate = signal(SignalKind::terminate())?;
     tokio::select! {
-        done = act => done,
-        pressed = tokio::signal::ctrl_c() => {
-            pressed?;
-            Err(Refused { text: "interrupted".into(), exit: INTERRUPTED }.into())
-        }
+        done = act => return done,
+        pressed = tokio::signal::ctrl_c() => pressed?,
+        Some(_) = OptionFuture::from(hangup.as_mut().map(Signal::recv)) => {}
+        _ = terminate.recv() => {}
     }
+    Err(Refused { text: "interrupted".into(), exit: INTERRUPTED }.into())
+}
+
+/// Returns whether this process ignores SIGHUP, which is the lowest bit of the kernel's mask.
+fn ignores_hangups() -> bool {
+    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
+    mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).is_some_and(|it| it & 1 == 1)
 }
 
 /// Adds to an error whether the agent was started again.
