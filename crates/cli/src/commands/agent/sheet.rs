@@ -165,13 +165,13 @@ pub fn sheet(agent: &Agent) -> String {
         ("age", age(agent.create_time.as_ref())),
     ];
     let asked = stated(&agent.spec.clone().unwrap_or_default());
-    let Some(in_force) = agent.spec_in_force.as_ref().map(stated) else {
-        lines.extend(asked);
-        lines.push(("not in force", pending(agent)));
-        return output::sheet(&lines);
-    };
-    for ((key, in_force), (_, asked)) in in_force.into_iter().zip(asked) {
-        lines.push((key, with_asked(in_force, &asked)));
+    match agent.spec_in_force.as_ref().map(stated) {
+        None => lines.extend(asked),
+        Some(in_force) => {
+            for ((key, in_force), (_, asked)) in in_force.into_iter().zip(asked) {
+                lines.push((key, with_asked(in_force, &asked)));
+            }
+        }
     }
     lines.push(("not in force", pending(agent)));
     lines.push(("own config", agent.own_config_keys.join(" ")));
