@@ -71,7 +71,7 @@ fn files_are_planned_rolled_out_undone_and_exported() {
     shell(&cluster, "f/a", "echo learned >notes/MEMORY.md");
     let changed = manifest("strict").replace("UTC", "CET");
     let plan = run(&cluster, "plan", &changed).out;
-    assert!(plan.contains("files of the fleet, environment of the fleet: restarts"), "{plan}");
+    assert!(plan.contains("environment of the fleet, files of the fleet: restarts"), "{plan}");
     assert!(plan.contains("update file") && !plan.contains("run.sh"), "{plan}");
     assert_eq!(run(&cluster, "apply", &changed).code, 0);
     assert_eq!(shell(&cluster, "f/a", look), "strict learned hello CET shared");

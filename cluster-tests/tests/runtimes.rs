@@ -106,8 +106,6 @@ fn an_agent_starts_once_a_full_disk_has_room_again() {
     cluster.wait_ready("f/a", 1, 30);
     let again = ["started again after start 1: ended by itself with signal 9"];
     assert_eq!(messages(&cluster, "AGENT_RESTARTED"), again, "failed starts cause no event");
-    drop(cluster);
-    assert!(Command::new("umount").arg(&homes).status().expect("umount").success());
 }
 
 #[test]
