@@ -199,6 +199,8 @@ fn apply_succeeds_only_if_the_agents_work() {
         assert!(pruned.code == 1 && pruned.err.contains("has deleted nothing"), "{pruned:?}");
         assert_eq!(cluster.agent("f/web-4")["state"], "STATE_READY");
     }
+    // An agent without a probe looks ready for a moment at each start.
+    until(30, "a repeated apply that fails", || (apply(&renamed, &[]).code == 1).then_some(()));
 
     let never_ready =
         ["agent", "update", "f/web-4", "--config", r#"{"probe": {"kind": "tcp"}}"#, "--no-wait"];

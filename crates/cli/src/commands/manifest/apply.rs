@@ -22,7 +22,7 @@ use super::{
     lines::{Line, placed, show},
     plan::{Rehearsal, calls, counted, rehearse_all, service},
     prune,
-    ready::Awaited,
+    ready::{Awaited, check_none_failing},
     update,
 };
 use crate::{
@@ -263,6 +263,10 @@ pub(super) async fn carry_out(client: &Client, args: Apply) -> Result<Vec<Line>>
         prune::wait(client, compared, &deleted, args.follow).await?;
     } else if changes.is_empty() && rehearsal.is_empty() {
         eprintln!("nothing would change");
+        if !follow.no_wait {
+            let stated = compared.iter().flat_map(|fleet| &fleet.existing);
+            check_none_failing(client, stated.map(|agent| agent.name.clone()).collect()).await?;
+        }
     }
     rehearsal.agents = created.into_iter().map(placed).collect();
     Ok(rehearsal.into_lines(is_pruned))

@@ -42,6 +42,18 @@ pub(super) struct Awaited {
 /// Time since which each agent is ready, with the number of its start and its process id.
 type ReadySince = BTreeMap<String, ((u32, u32), Instant)>;
 
+/// Fails if one of the agents with these resource names keeps ending.
+///
+/// Otherwise a repeated `apply` would succeed where the first one has failed.
+pub(super) async fn check_none_failing(client: &Client, names: BTreeSet<String>) -> Result<()> {
+    let stated = Awaited { new: BTreeSet::new(), others: names, trial: None };
+    let agents = stated.list(client).await?;
+    match agents.iter().find(|it| matches!(it.state(), State::BackingOff | State::CrashLooping)) {
+        Some(agent) => Err(Refused { text: failure(client, agent).await, exit: 1 }.into()),
+        None => Ok(()),
+    }
+}
+
 impl Awaited {
     async fn list(&self, client: &Client) -> Result<Vec<Agent>> {
         let fleets = self.new.iter().chain(&self.others).filter_map(|name| name.split('/').nth(1));
