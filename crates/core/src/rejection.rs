@@ -616,8 +616,9 @@ impl fmt::Display for Rejection {
             }
             R::SecretInUse { fleet, name } => write!(
                 f,
-                "fleet {fleet} names the secret {name}, and its agents may need it: take the name out \
-                 of the fleet first, with `fleet-cluster fleet update {fleet} --remove-secret {name}`"
+                "fleet {fleet} or one of its agents names the secret {name}: take the name out first, \
+                 with `fleet-cluster fleet update {fleet} --remove-secret {name}`, or with `agent \
+                 update` for an agent that names the secret itself"
             ),
             R::SecretChanged { fleet, name } => {
                 write!(f, "the secret {fleet}/{name} was changed at the same time: call again")

@@ -42,7 +42,12 @@ pub async fn list(global: &Global, client: &Client) -> Result<()> {
 /// Replaces the HOME of an agent by its HOME in a backup.
 pub async fn restore(client: &Client, agent: &str, id: Option<String>, wait: Wait) -> Result<()> {
     let (_, name) = parse_agent(agent)?;
-    let before = get_agent(client, &name).await?.agent.unwrap_or_default();
+    let before = get_agent(client, &name).await.inspect_err(|status| {
+        if status.code() == tonic::Code::NotFound {
+            eprintln!("create a deleted agent again first, with `--stopped`");
+        }
+    });
+    let before = before?.agent.unwrap_or_default();
     // The agent goes on running if the backup lacks its HOME.
     let backup_id = id.unwrap_or_default();
     let check = RestoreHomeFromBackupRequest { name: name.clone(), backup_id, validate_only: true };
