@@ -216,3 +216,24 @@ fn data_with_lines_of_descent_and_a_purge_is_opened_whole() {
     let typo = cluster.cli(&["agent", "delete", "kept/typo", "--purge"]);
     assert!(typo.code == 0 && typo.err.contains("there is no agent kept/typo"), "{typo:?}");
 }
+
+#[test]
+fn a_cluster_and_its_homes_are_restored_from_a_repository_of_format_1() {
+    let stored = unpacked("backup-target-1.tar.xz");
+    let mut cluster = Cluster::hosts(1);
+    let password = fs::read_to_string(stored.path().join("password.txt")).unwrap();
+    let repository = stored.path().join("repository");
+    let context = cluster.context();
+    let restore = ["--context", context.to_str().unwrap(), "restore", "--from"];
+    let place = ["--advertise", "10.87.0.1", "--name", "n4", "--no-start"];
+    let typed = format!("{}\nn1\ndone\n", password.trim());
+    let said =
+        cluster.on(1, &[&restore[..], &[repository.to_str().unwrap()], &place].concat(), &typed);
+    assert_eq!(said.code, 0, "{said:?}");
+    cluster.start(1);
+    cluster.wait_active(1);
+    assert_same_export(&cluster, &stored);
+    assert_eq!(note(&cluster, "kept/a"), "memory of a");
+    assert_eq!(key_of(&cluster, "kept/a"), "second");
+    assert!(cluster.ok(&["change", "history", "kept"]).contains("environment of the fleet"));
+}
