@@ -137,3 +137,25 @@ fn an_agent_has_its_files_and_only_its_secrets_on_every_node() {
     assert_ne!(cluster.wait_ready_anywhere("f/a", 30), before);
     assert_eq!(shell(&cluster, "f/a", look), r#"a 2 {"all":"1","of-a":"2"}"#);
 }
+
+#[test]
+fn a_further_variable_of_a_fleet_does_not_carry_out_a_stopped_change() {
+    let cluster = Cluster::hosts(1).timers("change_trial_ms = 200").form(1, "fast");
+    let manifest = |variables: &str| {
+        let agents = "{w: {runtime: exec, count: 2, command: [sleep, infinity]}}";
+        format!("fleets: {{f: {{environment: {{{variables}}}, agents: {agents}}}}}")
+    };
+    assert_eq!(run(&cluster, "apply", &manifest("V: old")).code, 0);
+    let slowly = ["apply", "-", "--no-wait", "--trial", "1h"];
+    assert_eq!(cluster.cli_with(&slowly, &manifest("V: stopped")).code, 0);
+    cluster_tests::until(30, "the first changed agent", || {
+        cluster.cli(&["export", "--in-force"]).err.contains("only for f/w-1").then_some(())
+    });
+    cluster.ok(&["change", "stop", "f"]);
+
+    let refused = run(&cluster, "apply", &manifest("V: stopped, W: further"));
+    assert!(refused.code != 0 && refused.err.contains("change resume f"), "{refused:?}");
+    assert_eq!(shell(&cluster, "f/w-2", "echo $V $W"), "old");
+    assert_eq!(run(&cluster, "apply", &manifest("V: corrected, W: further")).code, 0);
+    assert_eq!(shell(&cluster, "f/w-2", "echo $V $W"), "corrected further");
+}

@@ -1,6 +1,9 @@
 //! The command `export`: writes the existing fleets and agents as a manifest.
 
-use std::{collections::BTreeMap, process::ExitCode};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    process::ExitCode,
+};
 
 use anyhow::Result;
 use clap::Parser;
@@ -43,17 +46,44 @@ fn keep_in_force(fleets: &mut [Fleet], agents: &mut [Agent]) {
     }
 }
 
+/// Names the agents that differ from others in a setting of their fleet, because a manifest can state
+/// only one value of such a setting.
+fn warn_of_mixed(agents: &[Agent]) {
+    let mut fleets: BTreeMap<&str, Vec<&Agent>> = BTreeMap::new();
+    for agent in agents {
+        fleets.entry(agent.name.split('/').nth(1).unwrap_or_default()).or_default().push(agent);
+    }
+    for agents in fleets.into_values() {
+        let pending = agents.iter().flat_map(|agent| &agent.pending_fields);
+        let parts: BTreeSet<&str> =
+            pending.filter(|it| is_exported(it)).map(|it| &*it.field).collect();
+        for part in parts.into_iter().filter(|part| part.starts_with("fleet.")) {
+            let ahead =
+                agents.iter().filter(|it| it.pending_fields.iter().all(|it| it.field != part));
+            let ahead: Vec<String> = ahead.map(|agent| display_agent(&agent.name)).collect();
+            if !ahead.is_empty() {
+                eprintln!(
+                    "not exact: {} of an unfinished change is in force only for {}",
+                    field(part),
+                    some_of(&ahead)
+                );
+            }
+        }
+    }
+}
+
+/// Returns whether a manifest has a field. It has neither the values of secrets nor restarts.
+fn is_exported(pending: &PendingField) -> bool {
+    !pending.field.starts_with("fleet.secret_values") && pending.field != "fleet.restart"
+}
+
 /// Names the values in an export that agents do not have.
 fn warn_of_pending(agents: &[Agent]) {
     let mut lacking: BTreeMap<_, Vec<String>> = BTreeMap::new();
     for agent in agents {
         let name = display_agent(&agent.name);
         let fleet = name.split('/').next().unwrap_or_default().to_owned();
-        // A manifest has neither the values of secrets nor restarts.
-        let is_exported = |it: &&PendingField| {
-            !it.field.starts_with("fleet.secret_values") && it.field != "fleet.restart"
-        };
-        for pending in agent.pending_fields.iter().filter(is_exported) {
+        for pending in agent.pending_fields.iter().filter(|it| is_exported(it)) {
             let key =
                 (fleet.clone(), pending.change_number, pending.change_stopped, &pending.field);
             lacking.entry(key).or_default().push(name.clone());
@@ -87,6 +117,7 @@ pub async fn run(global: &Global, export: Export) -> Result<ExitCode> {
         agents.extend(list_agents(&client, Some(name)).await?.agents);
     }
     if export.in_force {
+        warn_of_mixed(&agents);
         keep_in_force(&mut fleets, &mut agents);
     } else {
         warn_of_pending(&agents);

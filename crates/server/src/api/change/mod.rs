@@ -3,6 +3,7 @@
 //! This file reads the requests. `update.rs` carries out edits, `steer.rs` stops, resumes and
 //! undoes changes, and `view.rs` shows them.
 
+mod sets;
 mod steer;
 mod update;
 mod view;

@@ -20,7 +20,7 @@ use fleet_types::{AgentId, FleetName, Revision, RuntimeName, limits::TRIAL_SECON
 use prost::Name;
 use tonic::{Code, Status};
 
-use super::view::number_at;
+use super::{sets::check_none_carried, view::number_at};
 use crate::{
     api::{Api, agent::check_version, files::of_agents, fleet::FleetDefaults},
     proposer::voter_too_old,
@@ -260,6 +260,7 @@ impl Api {
             restart: options.restart,
         };
         let (mut updated, is_change) = self.read(|state| self.rehearse(state, &op)).await??;
+        self.raft.read(|state| check_none_carried(state, &op, &bundles))?;
         self.check_config(&op)?;
         self.check_secrets(&op)?;
         let operation = Operation::ChangeFleet(op);
