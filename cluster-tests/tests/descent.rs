@@ -259,7 +259,10 @@ fn a_purge_reaches_a_node_that_returns_later_and_spares_the_next_agent() {
     cluster.power_off(keeper);
     cluster.point_at(&[host]);
     let purged = cluster.cli(&["agent", "delete", "f/a", "--purge"]);
-    assert!(purged.code == 0 && purged.err.contains(&format!("except on n{keeper}")), "{purged:?}");
+    assert!(
+        purged.code == 0 && purged.err.contains(&format!("n{keeper} will erase")),
+        "{purged:?}"
+    );
     assert_eq!(hosts_with(&cluster, "customer-one"), [keeper]);
 
     create(&cluster, "f/a", &[]);

@@ -198,7 +198,7 @@ mod tests {
 
     #[test]
     fn measured_amounts_are_short() {
-        assert_eq!([0, 1_023, 1_536, 5 << 30].map(size), ["0", "1023", "1.5K", "5.0G"]);
+        assert_eq!([0, 1_023, 1_536, 5 << 30].map(size), ["0B", "1023B", "1.5K", "5.0G"]);
         assert_eq!([119, 120, 7_200, 172_800].map(passed), ["119s", "2m", "2h", "2d"]);
     }
 
