@@ -69,9 +69,8 @@ impl Awaited {
     fn works(&self, agent: &Agent, since: &mut ReadySince) -> Option<bool> {
         let process = (agent.starts, agent.pid);
         let seen = since.get(&agent.name).copied();
-        let has_ended = seen.is_some_and(|((starts, _), _)| {
-            agent.starts != starts || agent.state() == State::BackingOff
-        });
+        let has_ended = agent.state() == State::BackingOff
+            || seen.is_some_and(|((starts, _), _)| agent.starts != starts);
         if agent.state() == State::CrashLooping || has_ended && self.trial.is_some() {
             return None;
         }
