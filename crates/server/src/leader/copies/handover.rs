@@ -1,5 +1,7 @@
 //! Tells whether other nodes have the HOMEs of a node that goes away, or that has gone.
 
+use std::time::Duration;
+
 use fleet_core::{Agent, LostHome, ReportHomesLost, State, model::Home};
 use fleet_host::homes::permission::Permission;
 use fleet_proto::{
@@ -64,7 +66,16 @@ impl Copies {
         let inner = self.inner();
         let outdated = inner.outdated_copies(state, from);
         let fetching = outdated.filter(|(_, copy)| copy.report.problem.is_empty());
-        fetching.inspect(|(_, copy)| inner.call(copy.node)).count()
+        let fetching = fetching.inspect(|(_, copy)| inner.call(copy.node)).count();
+        // A report from before the latest deletion may lack that HOME or its copy.
+        let latest = state.homes().filter(|home| home.node == from).map(|home| home.left).max();
+        let Some(since_ms) = latest.and_then(|left| clock::now().0.checked_sub(left.0)) else {
+            return fetching;
+        };
+        let since = Duration::from_millis(since_ms);
+        let stale = inner.hosts.iter().filter(|(_, reported)| reported.at.elapsed() > since);
+        let stale = stale.inspect(|(node, _)| inner.call(**node)).count();
+        fetching.max(usize::from(stale > 0))
     }
 
     /// Returns the names without a node of which `node` has a newer state than any other node that
