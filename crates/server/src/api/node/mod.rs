@@ -61,11 +61,7 @@ impl Api {
         let votes = self.raft.status().voters.contains(&id);
         let mut shown = convert::node(state, node, self.leases.age_ms(id), votes);
         if let Some(drain) = &mut shown.drain {
-            drain.homes_left = convert::count(
-                self.copies.count_fetching(state, id)
-                    + self.copies.count_following(state, id)
-                    + self.copies.count_deleted(state, id),
-            );
+            drain.homes_left = convert::count(self.copies.count_awaited_by_drain(state, id));
         }
         Some(shown)
     }

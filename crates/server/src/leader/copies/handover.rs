@@ -1,8 +1,8 @@
 //! Tells whether other nodes have the HOMEs of a node that goes away, or that has gone.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use fleet_core::{Agent, LostHome, ReportHomesLost, State, model::Home};
+use fleet_core::{Agent, LostHome, ReportHomesLost, Schedulable, State, model::Home};
 use fleet_host::homes::permission::Permission;
 use fleet_proto::{
     convert::host::{agent_key, parse_agent},
@@ -17,6 +17,13 @@ use super::{
 };
 
 impl Inner {
+    /// Notes the start of each new drain, and forgets the drains that have ended.
+    pub(super) fn note_drains(&mut self, state: &State) {
+        let drained = state.nodes().values().filter(|it| it.schedulable == Schedulable::Draining);
+        let start = |node: NodeId| self.drains.get(&node).copied().unwrap_or_else(Instant::now);
+        self.drains = drained.map(|node| (node.id, start(node.id))).collect();
+    }
+
     /// Returns the HOMEs of deleted agents on `node` whose copies lack the last changes, each with
     /// the report on its newest copy.
     fn outdated_copies<'a>(
@@ -61,8 +68,24 @@ impl Inner {
 }
 
 impl Copies {
+    /// Counts the HOMEs for which the drain of a node still waits.
+    ///
+    /// The count is at least 1 until all hosts have reported since the start of the drain, because
+    /// an older report may lack an earlier state, or name a problem that has ended.
+    pub(crate) fn count_awaited_by_drain(&self, state: &State, from: NodeId) -> usize {
+        let awaited = self.count_fetching(state, from)
+            + self.count_following(state, from)
+            + self.count_deleted(state, from);
+        let mut inner = self.inner();
+        inner.note_drains(state);
+        let start = inner.drains.get(&from).filter(|_| is_up(state, from));
+        let stale = inner.hosts.iter().filter(|(_, it)| start.is_some_and(|start| it.at < *start));
+        let stale = stale.inspect(|(node, _)| inner.call(**node)).count();
+        awaited.max(usize::from(stale > 0))
+    }
+
     /// Counts the deleted agents whose last changes a keeper still fetches from a node.
-    pub(crate) fn count_deleted(&self, state: &State, from: NodeId) -> usize {
+    fn count_deleted(&self, state: &State, from: NodeId) -> usize {
         let inner = self.inner();
         let outdated = inner.outdated_copies(state, from);
         let fetching = outdated.filter(|(_, copy)| copy.report.problem.is_empty());

@@ -107,7 +107,7 @@ impl Copies {
 
     /// Counts the agents whose earlier states are still on their way from a drained node to a new
     /// keeper.
-    pub(crate) fn count_following(&self, state: &State, from: NodeId) -> usize {
+    pub(super) fn count_following(&self, state: &State, from: NodeId) -> usize {
         if !is_up(state, from) {
             return 0;
         }

@@ -160,6 +160,7 @@ impl Inner {
     pub(super) fn choose(&mut self, state: &State, secret: &[u8]) -> BTreeSet<NodeId> {
         self.wishes.retain(|_, (_, last)| last.elapsed() < WISH_MAX);
         self.histories.retain(|node, _| state.nodes().contains_key(node));
+        self.note_drains(state);
         let is_heard = |node: &Node| {
             self.hosts.contains_key(&node.id)
                 || self.awaited.get(&node.id).is_some_and(|it| it.elapsed() >= REPORT_MAX)

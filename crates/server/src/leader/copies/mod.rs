@@ -112,6 +112,8 @@ struct Inner {
     orders: BTreeMap<NodeId, Vec<KeptCopy>>,
     /// Copies for planned moves, with the times of the first and the last request.
     wishes: BTreeMap<(AgentId, NodeId), (Instant, Instant)>,
+    /// Drained nodes, each with the time at which this leader first saw the drain.
+    drains: BTreeMap<NodeId, Instant>,
     calls: BTreeMap<NodeId, Arc<Notify>>,
 }
 
