@@ -57,6 +57,13 @@ impl Guards {
         Some(Asking(BufReader::new(socket.ok()?)))
     }
 
+    /// Returns the status of the program that has replaced the guard's previous program.
+    ///
+    /// The kernel closes the previous listener last, and resets a connection that arrived there.
+    fn status_of_new_program(&self) -> Status {
+        until(5, "the new program", || self.try_connect()?.try_ask("status").ok()?.parse().ok())
+    }
+
     /// Connects to the guard of strict agents.
     fn connect(&self) -> Asking {
         self.try_connect().expect("a guard")
@@ -76,11 +83,15 @@ impl Drop for Guards {
 struct Asking(BufReader<UnixStream>);
 
 impl Asking {
-    fn ask(&mut self, request: &str) -> String {
-        writeln!(self.0.get_mut(), "{request}").expect("a guard that listens");
+    fn try_ask(&mut self, request: &str) -> std::io::Result<String> {
+        writeln!(self.0.get_mut(), "{request}")?;
         let mut answer = String::new();
-        self.0.read_line(&mut answer).expect("an answer");
-        answer.trim().to_owned()
+        self.0.read_line(&mut answer)?;
+        Ok(answer.trim().to_owned())
+    }
+
+    fn ask(&mut self, request: &str) -> String {
+        self.try_ask(request).expect("an answer")
     }
 
     /// Takes a lease whose grant arrives after `delay`.
@@ -174,8 +185,7 @@ fn a_guard_that_nobody_hears_keeps_its_lease() {
         let mut before = guards.connect();
         kill(guard, Signal::SIGHUP).expect("a guard");
         assert_closed(&mut before);
-        let mut after = until(5, "the new program", || guards.try_connect());
-        let status: Status = after.ask("status").parse().expect("a status");
+        let status = guards.status_of_new_program();
         assert!(status.unfit.is_some(), "it has nothing to say");
         assert_eq!((status.held, pid(&guards)), (Some(held), guard), "its agents were ended");
     }
@@ -284,8 +294,7 @@ fn a_guard_is_replaced_within_a_short_lease() {
     kill(guard, Signal::SIGHUP).expect("a guard");
     // The old connection ends, because the new program does not know it.
     assert_closed(&mut before);
-    let mut after = until(5, "the new program", || guards.try_connect());
-    let status: Status = after.ask("status").parse().expect("a status");
+    let status = guards.status_of_new_program();
     assert_eq!(status.held, Some(held), "what was held is lost");
 }
 
