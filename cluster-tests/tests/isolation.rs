@@ -94,6 +94,17 @@ fn every_attempt_of_a_command_to_escape_is_refused() {
     assert_all_refused(&cluster.ok(&[&["agent", "exec", "f/a", "--"], &attempt[..]].concat()));
 }
 
+/// Returns the lines of a `mountinfo` file without the namespaces and disks of other tests.
+///
+/// The kernel removes those mounts from every process when their test ends.
+fn lasting_mounts(mountinfo: &str) -> String {
+    let is_lasting = |line: &&str| {
+        let place = line.split(' ').nth(4).unwrap();
+        !["/run/netns/", "/var/tmp/fleet-test", "/tmp/.tmp"].iter().any(|it| place.starts_with(it))
+    };
+    mountinfo.lines().filter(is_lasting).collect::<Vec<_>>().join("\n")
+}
+
 /// Returns the rights and inherited settings of the process with this directory in `/proc`.
 fn rights(process: &Path) -> BTreeMap<String, String> {
     let read = |name: &str| fs::read_to_string(process.join(name)).unwrap();
@@ -109,9 +120,10 @@ fn rights(process: &Path) -> BTreeMap<String, String> {
         let value = status.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
         note(name, value.expect(name).trim().to_owned());
     }
-    for name in ["limits", "cgroup", "oom_score_adj", "environ", "mountinfo", "personality"] {
+    for name in ["limits", "cgroup", "oom_score_adj", "environ", "personality"] {
         note(name, read(name));
     }
+    note("mountinfo", lasting_mounts(&read("mountinfo")));
     let namespaces = list("ns").into_iter().map(|name| format!("ns/{name}"));
     for name in namespaces.chain(["cwd".into(), "root".into()]) {
         note(&name, link(&name));
