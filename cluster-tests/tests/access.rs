@@ -56,7 +56,7 @@ reply = { when = { kind = "result" }, value = "/result" }
 
 /// Beginning of a program in Python. `messages()` yields the messages of each caller in turn.
 pub const WEBSOCKET_SERVER: &str = r"
-import base64, hashlib, json, os, socket, struct
+import base64, contextlib, hashlib, json, os, socket, struct
 def receive(f):
     first = f.read(2)
     if len(first) < 2 or first[0] & 15 == 8: return None
@@ -68,22 +68,25 @@ def send(f, **message):
     data = json.dumps(message).encode()
     short = bytes([len(data)])
     f.write(b'\x81' + (short if len(data) < 126 else b'\x7e' + struct.pack('>H', len(data))) + data)
-    f.flush()
+    with contextlib.suppress(ConnectionError): f.flush()
+def messages_of(f):
+    key = None
+    while (line := f.readline().strip()):
+        if line.lower().startswith(b'sec-websocket-key:'): key = line.split(b': ')[1]
+    if not key: return
+    digest = hashlib.sha1(key + b'258EAFA5-E914-47DA-95CA-C5AB0DC85B11').digest()
+    accept = base64.b64encode(digest)
+    f.write(b'HTTP/1.1 101 Switching Protocols\r\n')
+    f.write(b'Upgrade: websocket\r\nConnection: Upgrade\r\n')
+    f.write(b'Sec-WebSocket-Accept: ' + accept + b'\r\n\r\n')
+    send(f, hello=True)
+    while (message := receive(f)): yield f, message
 def messages():
     server = socket.create_server(('127.0.0.1', int(os.environ['PORT_BASE'])))
     while True:
-        f = server.accept()[0].makefile('rwb')
-        key = None
-        while (line := f.readline().strip()):
-            if line.lower().startswith(b'sec-websocket-key:'): key = line.split(b': ')[1]
-        if not key: continue
-        digest = hashlib.sha1(key + b'258EAFA5-E914-47DA-95CA-C5AB0DC85B11').digest()
-        accept = base64.b64encode(digest)
-        f.write(b'HTTP/1.1 101 Switching Protocols\r\n')
-        f.write(b'Upgrade: websocket\r\nConnection: Upgrade\r\n')
-        f.write(b'Sec-WebSocket-Accept: ' + accept + b'\r\n\r\n')
-        send(f, hello=True)
-        while (message := receive(f)): yield f, message
+        # The host may give a probe up at any moment.
+        with contextlib.suppress(ConnectionError):
+            yield from messages_of(server.accept()[0].makefile('rwb'))
 ";
 
 /// Program of a talker, after [`WEBSOCKET_SERVER`].

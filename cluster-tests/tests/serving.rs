@@ -48,14 +48,14 @@ reply = { when = { kind = "reply" }, value = "/text" }
 "#;
 
 /// Program of a bot. The token of a channel is its state, unless `$FAULT` or the file `outage` says
-/// otherwise. The reply to a message is the name of the model.
+/// otherwise. The reply to a message is the name of the model. Like OpenClaw, the bot does not answer
+/// a file that changes nothing.
 const SCRIPT: &str = r"
-inode = None
+config = None
 for f, message in messages():
     try:
-        with open('config.json') as file:
-            config, read = json.load(file), os.fstat(file.fileno()).st_ino
-        if read != inode: inode = read; print('took it', flush=True)
+        with open('config.json') as file: read = json.load(file)
+        if read != config: config = read; print('took it', flush=True)
     except ValueError: pass
     fault = os.environ.get('FAULT') or (os.path.exists('outage') and 'service is down')
     states = {name: {'state': fault or token} for name, token in config['channels'].items()}
@@ -170,10 +170,13 @@ fn keys_that_an_agent_writes_stay_until_a_reset_or_a_lock() {
     edit("port", json!(80));
     shows(&cluster, "the cluster decides port");
     until(30, "the stated port", || (config(&cluster)["port"] == stated["port"]).then_some(()));
-    write(&cluster, "{broken");
-    shows(&cluster, "the earlier file is ~/config.json.replaced");
-    until(30, "a whole file", || config(&cluster).is_object().then_some(()));
-    assert_eq!(fs::read_to_string(in_home(&cluster, "config.json.replaced")).unwrap(), "{broken");
+    // The bot does not answer these repairs, and the host must not wait 30 s for an answer.
+    for broken in ["{broken", "{again"] {
+        write(&cluster, broken);
+        until(25, "a whole file", || config(&cluster).is_object().then_some(()));
+        assert_eq!(fs::read_to_string(in_home(&cluster, "config.json.replaced")).unwrap(), broken);
+    }
+    shows(&cluster, "line 1 on; the earlier file is ~/config.json.replaced");
     assert_eq!(apply(&cluster, "model: large, channels: {chat: good}").0, 0);
     cluster.ok(&["agent", "restart", "f/a"]);
     let kept = config(&cluster);

@@ -32,7 +32,7 @@ impl Task {
     pub(super) fn watch_edits_next(&mut self) {
         let is_up = matches!(self.life.state(), State::Ready | State::Unready);
         let file = self.plan.as_ref().and_then(|plan| plan.shared_file.as_ref());
-        let Some(file) = file.filter(|_| is_up && !self.is_updating()) else {
+        let Some(file) = file.filter(|_| is_up && self.updating.is_none()) else {
             self.edits.watch = None;
             return;
         };

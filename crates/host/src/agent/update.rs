@@ -24,7 +24,8 @@ use crate::{
 /// Time after which a configuration counts as taken although the log says nothing. An owner may
 /// have switched off the messages that say so, while refusals are warnings.
 const SILENCE_MAX: Duration = Duration::from_secs(30);
-/// The same for a runtime that does not define such messages.
+/// The same for a runtime that does not define such messages, and for a configuration that the agent
+/// has already. An agent need not answer a file that changes nothing.
 const SILENCE_WITHOUT_WORDS: Duration = Duration::from_secs(3);
 /// The same after the agent has said that it finishes its present work first. OpenClaw waits for up
 /// to 300 s.
@@ -41,12 +42,27 @@ const RELOAD_PAUSE: Duration = Duration::from_secs(2);
 pub(super) struct Given {
     config: Option<Arc<Assignment>>,
     secrets: Option<Arc<Assignment>>,
+    /// Assignment with the last configuration that the process started with or has taken.
+    confirmed: Option<Arc<Assignment>>,
 }
 
 impl Given {
     /// Returns the settings of a process that has everything from one assignment.
     pub(super) fn all(assignment: Arc<Assignment>) -> Self {
-        Self { config: Some(assignment.clone()), secrets: Some(assignment) }
+        let all = Some(assignment);
+        Self { config: all.clone(), secrets: all.clone(), confirmed: all }
+    }
+
+    /// Notes that the process has refused settings, so that it must get all parts again.
+    fn forget(&mut self) {
+        (self.config, self.secrets) = (None, None);
+    }
+
+    /// Notes that the process has taken the configuration that it was given last.
+    fn confirm(&mut self) {
+        if self.config.is_some() {
+            self.confirmed.clone_from(&self.config);
+        }
     }
 
     /// Returns the definition that the process has; none if that is unknown, or if the process has
@@ -136,6 +152,7 @@ impl Task {
         if has_latest || is_busy || self.child.is_none() || !self.life.probed() {
             return;
         }
+        self.given.confirm();
         let Some(part) = self.missing_part() else {
             self.given = Given::all(self.assignment.clone());
             if let Some(update) = &mut self.update {
@@ -148,8 +165,7 @@ impl Task {
             return;
         }
         // Lines that the agent has logged until now are not about these settings.
-        self.log_watch.grown(&self.log);
-        self.search_log();
+        self.catch_up_with_log();
         // These lines may have ended the agent.
         if !self.life.probed() {
             return;
@@ -157,12 +173,17 @@ impl Task {
         let (state, refusal) = (Update::Pending, String::new());
         let (definition, stage) = (latest, Stage::Giving);
         self.update = Some(Box::new(LiveUpdate { state, refusal, definition, stage }));
-        self.give(part);
+        self.give(part, self.assignment.clone());
     }
 
-    /// Begins to give the running agent a part of its settings.
-    fn give(&mut self, part: Part) {
-        let from = self.assignment.clone();
+    /// Searches the lines that the agent has logged since the last poll.
+    pub(super) fn catch_up_with_log(&mut self) {
+        self.log_watch.grown(&self.log);
+        self.search_log();
+    }
+
+    /// Begins to give the running agent a part of the settings in `from`.
+    fn give(&mut self, part: Part, from: Arc<Assignment>) {
         if part == Part::Secrets {
             let reload = self.plan.as_ref().and_then(|plan| plan.reload.clone());
             let block = block(&from);
@@ -203,12 +224,13 @@ impl Task {
     /// Notes that the running agent was given a part of its settings, or why it was not.
     pub(super) fn updated(&mut self, Updated { part, from, result }: Updated) {
         tracing::info!(agent = %self.id, ?part, ?result, "the running agent got new settings");
+        let is_known = self.given.confirmed.as_ref().is_some_and(|it| config(it) == config(&from));
         match part {
             Part::Config => self.given.config = Some(from),
             Part::Secrets => self.given.secrets = Some(from),
         }
         let has_words = self.plan.as_ref().is_some_and(|plan| !plan.taken.is_empty());
-        let silence = if has_words { SILENCE_MAX } else { SILENCE_WITHOUT_WORDS };
+        let silence = if has_words && !is_known { SILENCE_MAX } else { SILENCE_WITHOUT_WORDS };
         let Some(update) = &mut self.update else { return };
         match result {
             Err(why) => update.refuse(why),
@@ -220,7 +242,7 @@ impl Task {
             Ok(()) => update.stage = Stage::Settled,
         }
         if update.state == Update::Refused {
-            self.given = Given::default();
+            self.given.forget();
         }
     }
 
@@ -232,6 +254,12 @@ impl Task {
 
     /// Has the configuration file of the running agent written again.
     pub(super) fn give_config_again(&mut self) {
+        if let Some(from) = self.given.config.clone().filter(|_| self.is_answer_due()) {
+            // The answer to the earlier file is still due, and counts for this file, too.
+            self.give(Part::Config, from);
+            return;
+        }
+        self.given.confirm();
         (self.given.config, self.update) = (None, None);
     }
 
@@ -254,7 +282,7 @@ impl Task {
             let why = words_in(line);
             tracing::warn!(agent = %self.id, why, "the agent refuses its new configuration");
             update.refuse(why);
-            self.given = Given::default();
+            self.given.forget();
         } else if line_with(new, &plan.taken).is_some() {
             update.stage = Stage::Settled;
         } else if update.stage != Stage::Settled && line_with(new, &plan.deferred).is_some() {
