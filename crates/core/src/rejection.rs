@@ -448,6 +448,8 @@ impl fmt::Display for Rejection {
     #[expect(clippy::too_many_lines, reason = "one line of prose a variant")]
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         use Rejection as R;
+
+        use crate::capacity::Dimension;
         match self {
             R::ClusterExists => f.write_str("the cluster exists already"),
             R::NoCluster => f.write_str("the cluster is not initialised"),
@@ -476,15 +478,19 @@ impl fmt::Display for Rejection {
             R::VoterCount(voters) => write!(f, "{voters} nodes cannot vote: use 3, 5 or 7"),
             R::NoNodeEver { agent, what, asked, most } => write!(
                 f,
-                "agent {agent} requests {asked} {what}, but no node that matches it offers more than \
-                 {most}: request less, add a larger node, or raise the overcommit factor with \
-                 `fleet-cluster placement set`"
+                "agent {agent} requests {}, but no node that matches it offers more than {}: \
+                 request less, add a larger node, or raise the overcommit factor with \
+                 `fleet-cluster placement set`",
+                Dimension::in_words(what, *asked),
+                Dimension::in_words(what, *most)
             ),
             R::NoRoomAfterLoss { what, asked, left, largest } => write!(
                 f,
-                "the new agents request {asked} {what}, but only {left} would be left for them if node \
+                "the new agents request {}, but only {} would be left for them if node \
                  {largest} were lost: add a node, delete agents, or call with --allow-overcommit \
-                 (allow_overcommit)"
+                 (allow_overcommit)",
+                Dimension::in_words(what, *asked),
+                Dimension::in_words(what, *left)
             ),
             R::NoPlaceAfterLoss { agent, lost, anti_affine: true } => write!(
                 f,

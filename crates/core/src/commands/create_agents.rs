@@ -10,6 +10,7 @@ use fleet_types::{
 };
 
 use crate::{
+    capacity::Dimension,
     commands::{Admission, Apply, Context, Outcome, admission, single_change},
     model::{
         Agent, AgentSpec, ChangeState, Desired, Evidence, HomeMode, Lifecycle, Rollout, Shared,
@@ -179,13 +180,14 @@ fn check(draft: &AgentDraft) -> Result<(), Rejection> {
     draft.spec.limits.check().map_err(Rejection::Limits)?;
     check_wants(&draft.spec.wants)?;
     let (requests, limits) = (draft.spec.wants.requests, &draft.spec.limits);
-    for (field, asked, most) in [
-        ("memory_bytes", requests.memory_bytes, limits.memory_bytes),
-        ("cpu_millis", requests.cpu_millis, limits.cpu_millis.into()),
+    for (of, asked, most) in [
+        (Dimension::Memory, requests.memory_bytes, limits.memory_bytes),
+        (Dimension::Cpu, requests.cpu_millis, limits.cpu_millis.into()),
     ] {
         if most > 0 && asked > most {
+            let [asked, most] = [asked, most].map(|it| Dimension::in_words(of.name(), it));
             return Err(Rejection::Contradiction(format!(
-                "agent {} asks for {asked} {field} and may use {most}: lower its requests, which \
+                "agent {} asks for {asked} and may use {most}: lower its requests, which \
                  are its fleet's or its runtime's where it states none, or raise its limits",
                 draft.name
             )));

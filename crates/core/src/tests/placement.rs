@@ -367,6 +367,7 @@ fn an_agent_too_large_for_any_node_is_refused_with_the_limit() {
     let most = 4 << 30;
     let (agent, what) = ("a".parse().unwrap(), "bytes of memory");
     assert_eq!(large, Rejection::NoNodeEver { agent, what, asked: 17 << 28, most });
+    assert!(alloc::format!("{large}").contains("requests 4352 MiB of memory, but"), "{large}");
     let wide = refuse(asking(Ask { order: 8, ..plain }));
     let (agent, what) = ("a".parse().unwrap(), "ports in one block");
     assert_eq!(wide, Rejection::NoNodeEver { agent, what, asked: 256, most: 128 });
