@@ -41,6 +41,13 @@ impl Line {
         Self { what: what.into(), name, detail, ..Self::default() }
     }
 
+    /// Returns the line's place among lines of its kind, with `a-2` before `a-10`.
+    pub(super) fn order(&self) -> impl Ord + '_ {
+        let (fleet, agent) = self.name.split_once('/').unwrap_or((&self.name, ""));
+        let stem = agent.trim_end_matches(|letter: char| letter.is_ascii_digit());
+        (fleet, stem, agent.len(), agent)
+    }
+
     /// Returns whether `apply` would do something, or refuse to.
     pub(super) fn is_change(&self) -> bool {
         self.what != NOT_STATED

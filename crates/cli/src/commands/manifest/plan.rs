@@ -324,11 +324,16 @@ pub(super) async fn lines(client: &Client, manifest: &Manifest) -> Result<Vec<Li
     {
         return Err(refusal.into());
     }
-    let mut files = Vec::new();
+    let mut files: Vec<Line> = Vec::new();
     for fleet in &rehearsal.compared {
         files.extend(fleet.sets.lines(client, &fleet.name).await?);
     }
-    Ok(rehearsal.into_lines(manifest.prune.is_some()).into_iter().chain(files).collect())
+    files.sort_by(|a, b| (a.order(), &a.detail).cmp(&(b.order(), &b.detail)));
+    let mut lines = rehearsal.into_lines(manifest.prune.is_some());
+    for alike in lines.chunk_by_mut(|a, b| a.what == b.what) {
+        alike.sort_by(|a, b| a.order().cmp(&b.order()));
+    }
+    Ok(lines.into_iter().chain(files).collect())
 }
 
 /// Carries out `plan`.
@@ -354,6 +359,14 @@ mod tests {
 
     use super::*;
     use crate::client::request_id;
+
+    #[test]
+    fn lines_are_ordered_by_fleet_name_and_number() {
+        let names = ["f-b/a", "f/b", "f/a-10", "f/a-2", "f"];
+        let mut lines = names.map(|name| Line::new("", name.into(), String::new()));
+        lines.sort_by(|a, b| a.order().cmp(&b.order()));
+        assert_eq!(lines.map(|line| line.name), ["f", "f/a-2", "f/a-10", "f/b", "f-b/a"]);
+    }
 
     fn compared(name: &str, agents: usize, bytes: usize) -> Compared {
         let agent = |n| {
