@@ -2,7 +2,7 @@
 
 use std::{fs, path::PathBuf};
 
-use cluster_tests::{Cluster, SHORT_TRIAL, until};
+use cluster_tests::{Cluster, SHORT_TRIAL, host_of, until};
 use serde_json::{Value, json};
 
 use crate::access::WEBSOCKET_SERVER;
@@ -17,8 +17,13 @@ command = ["/usr/bin/python3", "SHARED/bot.py"]
 path = "config.json"
 live = ["channels", "model"]
 taken = ["took it"]
+refused = ["refused:"]
 reserved = { port = "{port}" }
-own = { locked_environment = { READ_ONLY = "1" } }
+own = { copies = [".good"], accepted = ".good", locked_environment = { READ_ONLY = "1" } }
+[repair]
+command = ["/usr/bin/touch", "repaired"]
+exit_codes = [78]
+timeout_s = 60
 [secrets]
 reference = { when = { from = "fleet" }, value = "/name" }
 [probe]
@@ -48,24 +53,38 @@ reply = { when = { kind = "reply" }, value = "/text" }
 "#;
 
 /// Program of a bot. The token of a channel is its state, unless `$FAULT` or the file `outage` says
-/// otherwise. The reply to a message is the name of the model. Like OpenClaw, the bot does not answer
-/// a file that changes nothing.
+/// otherwise, and no channel connects while the file `hold` lies beside the program. The reply to a
+/// message is the name of the model.
+///
+/// Like OpenClaw, the bot refuses the key `unknown`, copies each file that it accepts, and does not
+/// answer a file that changes nothing. While the file `deaf` exists, only a start reads the file.
 const SCRIPT: &str = r"
-config = None
+config, stamp = None, None
+def read_config():
+    global config, stamp
+    with open('config.json') as file: text, about = file.read(), os.fstat(file.fileno())
+    if stamp == (text, about.st_mtime_ns): return
+    stamp = (text, about.st_mtime_ns)
+    try: read = json.loads(text)
+    except ValueError: return print('refused: no JSON', flush=True)
+    if 'unknown' in read: return print('refused: no such key', flush=True)
+    with open('copy', 'w') as file: file.write(text)
+    os.rename('copy', 'config.json.good')
+    if read != config: config = read; print('took it', flush=True)
+read_config()
+if not config: exit(78)
 for f, message in messages():
-    try:
-        with open('config.json') as file: read = json.load(file)
-        if read != config: config = read; print('took it', flush=True)
-    except ValueError: pass
+    if not os.path.exists('deaf'): read_config()
     fault = os.environ.get('FAULT') or (os.path.exists('outage') and 'service is down')
     states = {name: {'state': fault or token} for name, token in config['channels'].items()}
+    if os.path.exists(os.path.dirname(__file__) + '/hold'): states = {name: {} for name in states}
     if 'health' in message: send(f, kind='health', channels=states)
-    else: send(f, kind='reply', text=config['model'])
+    else: open('asked', 'w').close(); send(f, kind='reply', text=config['model'])
 ";
 
-/// Creates a cluster of one node with the agent `f/a`, whose channel `chat` is connected.
-fn with_bot() -> Cluster {
-    let cluster = Cluster::hosts(1).timers(SHORT_TRIAL);
+/// Creates a cluster with the agent `f/a`, whose channel `chat` is connected.
+fn with_bot(nodes: u32) -> Cluster {
+    let cluster = Cluster::hosts(nodes).timers(SHORT_TRIAL);
     let shared = cluster.shared();
     for folder in ["runtimes", "plugins/chat", "plugins/phone"] {
         fs::create_dir_all(shared.join(folder)).expect("a folder of ours");
@@ -73,8 +92,10 @@ fn with_bot() -> Cluster {
     let runtime = RUNTIME.replace("SHARED", shared.to_str().expect("a path"));
     fs::write(shared.join("runtimes/bot.toml"), runtime).expect("a file of ours");
     fs::write(shared.join("bot.py"), [WEBSOCKET_SERVER, SCRIPT].concat()).expect("a file of ours");
-    cluster.configure(1, &format!("runtime_dirs = [{:?}]\n", shared.join("runtimes")));
-    let cluster = cluster.form(1, "fast");
+    for node in 1..=nodes {
+        cluster.configure(node, &format!("runtime_dirs = [{:?}]\n", shared.join("runtimes")));
+    }
+    let cluster = cluster.form(nodes, "fast");
     assert_eq!(apply(&cluster, "model: small, channels: {chat: good}").0, 0);
     shows(&cluster, "chat connected");
     cluster
@@ -86,6 +107,29 @@ fn apply(cluster: &Cluster, config: &str) -> (i32, String) {
         format!("fleets: {{f: {{config: {{{config}}}, agents: {{a: {{runtime: bot}}}}}}}}");
     let said = cluster.cli_with(&["apply", "-f", "-"], &manifest);
     (said.code, said.err)
+}
+
+/// Begins a change that gives the channel a wrong token. The channel fails after [`fails_at_last`].
+fn begin_wrong_token(cluster: &Cluster) {
+    fs::write(cluster.shared().join("hold"), "").expect("a file of ours");
+    cluster.ok(&[
+        "fleet",
+        "update",
+        "f",
+        "--no-wait",
+        "--config",
+        r#"{"model": "small", "channels": {"chat": "revoked"}}"#,
+    ]);
+}
+
+/// Lets the channel fail, and waits until the change is put back.
+fn fails_at_last(cluster: &Cluster) {
+    fs::remove_file(cluster.shared().join("hold")).expect("a file of ours");
+    until(60, "the end of the change", || {
+        let said = cluster.cli(&["change", "status", "f"]);
+        (said.out + &said.err).contains("chat was connected and is down: revoked").then_some(())
+    });
+    shows(cluster, "chat connected");
 }
 
 /// Waits until `agent get` shows a text.
@@ -110,7 +154,7 @@ fn write(cluster: &Cluster, text: &str) {
 
 #[test]
 fn a_change_that_leaves_customers_unserved_is_put_back() {
-    let cluster = with_bot();
+    let mut cluster = with_bot(1);
     let pid = cluster.agent("f/a")["pid"].clone();
     let (code, said) = apply(&cluster, "model: small, channels: {chat: unauthorized}");
     assert!(code == 1 && said.contains("chat was connected and is down: unauthorized"), "{said}");
@@ -127,7 +171,7 @@ fn a_change_that_leaves_customers_unserved_is_put_back() {
     assert!(cluster.cli(&["status"]).out.contains("f/a: channel phone is not linked"));
     let login = |channel| cluster.cli(&["agent", "login", "f/a", channel]);
     assert_eq!(login("phone/sales").out, "code for phone sales\n");
-    assert!(login("fax").err.contains("install fax [CHANNEL_UNKNOWN]"));
+    assert!(login("fax").err.contains("install NAME [CHANNEL_UNKNOWN]"));
 
     fs::write(in_home(&cluster, "outage"), "").unwrap();
     shows(&cluster, "chat failing: service is down");
@@ -143,8 +187,11 @@ fn a_change_that_leaves_customers_unserved_is_put_back() {
     for (config, expected) in [
         (
             "channels: {fax: good}",
-            r#"no node has the channel "fax" for bot: check the name, or install"#,
+            r#"no node has the channel "fax" for bot: check the name (installed: chat, phone)"#,
         ),
+        ("channels: {phoen: good}", r#"write "phone" if you mean that channel"#),
+        ("model: {from: fleet, nam: key}", "model is no valid reference to a secret"),
+        ("port: 80", "correct the fleet's config"),
         ("model: {from: fleet, name: modle}", r#"model refers to the secret "modle""#),
         ("fleet-cluster: {lockd: true}", "lockd"),
         ("fleet-cluster: {test: {message: ' '}}", "test.message is empty"),
@@ -152,11 +199,42 @@ fn a_change_that_leaves_customers_unserved_is_put_back() {
         let (code, said) = apply(&cluster, config);
         assert!(code != 0 && said.contains(expected), "{config}: {said}");
     }
+
+    begin_wrong_token(&cluster);
+    until(30, "the token", || (config(&cluster)["channels"]["chat"] == "revoked").then_some(()));
+    cluster.end(1, "KILL");
+    cluster.start(1);
+    cluster.wait_active(1);
+    fails_at_last(&cluster);
+}
+
+#[test]
+fn a_trial_follows_a_move_and_only_the_first_agent_gets_the_test_message() {
+    let cluster = with_bot(2);
+    let home = |agent: &str| cluster.folder(host_of(&cluster.agent(agent)), "fleets").join(agent);
+    let record = home("f/a").join(".fleet-served.json");
+    until(30, "the record", || fs::read_to_string(&record).ok().filter(|it| it.contains("chat")));
+    fs::write(cluster.shared().join("hold"), "").unwrap();
+    cluster.ok(&["agent", "move", "f/a"]);
+    shows(&cluster, "chat connecting");
+    begin_wrong_token(&cluster);
+    fails_at_last(&cluster);
+
+    for more in ["model: small", "model: large, fleet-cluster: {test: {message: hi}}"] {
+        let agents = "a: {runtime: bot}, b: {runtime: bot}";
+        let manifest = format!(
+            "fleets: {{f: {{config: {{channels: {{chat: good}}, {more}}}, agents: {{{agents}}}}}}}"
+        );
+        let said = cluster.cli_with(&["apply", "-f", "-"], &manifest);
+        assert_eq!(said.code, 0, "{said:?}");
+    }
+    let asked = ["f/a", "f/b"].map(|agent| home(agent).join("asked").exists());
+    assert_ne!(asked[0], asked[1]);
 }
 
 #[test]
 fn keys_that_an_agent_writes_stay_until_a_reset_or_a_lock() {
-    let cluster = with_bot();
+    let cluster = with_bot(1);
     let named = cluster.cli(&["agent", "exec", "f/a", "--", "sh", "-c", "whoami; ls -A /tmp"]);
     assert_eq!(named.out, format!("agent-{}\n", cluster.agent("f/a")["uid"]));
     let stated = config(&cluster);
@@ -177,13 +255,34 @@ fn keys_that_an_agent_writes_stay_until_a_reset_or_a_lock() {
         assert_eq!(fs::read_to_string(in_home(&cluster, "config.json.replaced")).unwrap(), broken);
     }
     shows(&cluster, "line 1 on; the earlier file is ~/config.json.replaced");
-    assert_eq!(apply(&cluster, "model: large, channels: {chat: good}").0, 0);
+    // The refusal may come before or after the change, which is not to blame.
+    edit("unknown", json!(1));
+    let (code, said) = apply(&cluster, "model: large, channels: {chat: good}");
+    assert_eq!(code, 0, "{said}");
+    shows(&cluster, "refused its own edit of unknown (refused: no such key)");
+    let replaced = || fs::read_to_string(in_home(&cluster, "config.json.replaced")).unwrap();
+    assert!(replaced().contains("unknown") && config(&cluster)["unknown"].is_null());
+
+    let deaf = in_home(&cluster, "deaf");
+    fs::write(&deaf, "").unwrap();
+    // The bot reads no file after its answer to this message.
+    cluster.ok(&["agent", "send", "f/a", "hello"]);
+    edit("unknown", json!(2));
     cluster.ok(&["agent", "restart", "f/a"]);
+    shows(&cluster, "refused its own edit of unknown (it did not start)");
+    assert!(!in_home(&cluster, "repaired").exists(), "the runtime's repair was not needed");
     let kept = config(&cluster);
     assert_eq!([&kept["model"], &kept["owner"]["name"]], ["large", "Ada"]);
 
-    cluster.ok(&["agent", "reset-config", "f/a"]);
-    until(30, "the reset", || config(&cluster)["owner"].is_null().then_some(()));
+    let operator = cluster.operator();
+    let reset = std::thread::spawn(move || operator.run(&["agent", "reset-config", "f/a"], ""));
+    until(30, "the reset", || {
+        let is_listed = cluster.ok(&["agent", "get", "f/a"]).contains("owner.name");
+        (!is_listed && config(&cluster)["owner"].is_null()).then_some(())
+    });
+    assert!(!reset.is_finished(), "the bot has not taken the file");
+    fs::remove_file(deaf).unwrap();
+    assert_eq!(reset.join().unwrap().code, 0);
     let locked = "model: large, channels: {chat: good}, fleet-cluster: {locked: true}";
     assert_eq!(apply(&cluster, locked).0, 0);
     assert_eq!(cluster.cli(&["agent", "exec", "f/a", "--", "printenv", "READ_ONLY"]).out, "1\n");

@@ -167,13 +167,13 @@ impl Host {
         let installed = installed.map_err(|why| self.away(id, &why))?;
         let (channel, account) = login.split_once('/').unwrap_or((login, DEFAULT_ACCOUNT));
         // Otherwise the login would download the plugin into HOME.
-        let is_missing = |names: Vec<String>| !names.iter().any(|name| name == channel);
-        if table.find_installed(&installed.variables).is_some_and(is_missing)
+        let is_missing = |names: &Vec<String>| !names.iter().any(|name| name == channel);
+        if let Some(names) = table.find_installed(&installed.variables).filter(is_missing)
             && !table.is_brought_by(&overlay(&target.assignment), channel)
         {
-            let (node, advice) = (&self.node().node_name, table.advice_for(channel));
-            let why =
-                format!("node {node} has no channel {channel:?}: check the name, or {advice}");
+            let (node, advice) =
+                (&self.node().node_name, table.advice_for_unknown(channel, &names));
+            let why = format!("node {node} has no channel {channel:?}: {advice}");
             return Err(invalid_field("CHANNEL_UNKNOWN", "start.login", login, why));
         }
         let home = home(id);

@@ -3,11 +3,16 @@
 //! Each readiness probe brings the states of the agent's channels. A channel that is down restarts
 //! nobody, because the fault may lie with the chat service.
 //!
-//! A change begins a trial. The host reports the change as pending until the channels that were
-//! connected are connected again, and the agent has answered the owner's test message. The leader
-//! puts the previous definition back if the trial fails.
+//! Settings other than those in the agent's [`Served`] record begin a trial. The host reports the
+//! change as pending until the channels in the record are connected again, and the first agent has
+//! answered the owner's test message. The leader puts the previous definition back if the trial
+//! fails.
 
-use std::{collections::BTreeSet, path::Path, time::Duration};
+use std::{
+    collections::BTreeSet,
+    path::{Path, PathBuf},
+    time::Duration,
+};
 
 use fleet_proto::{
     convert::api::home,
@@ -24,6 +29,7 @@ use crate::{
         Pending, Task,
         exchange::{LoggedIn, Unanswered, as_text},
         probe,
+        served::{Served, settings_of},
     },
     runtimes::{
         channels::{Channels, one_line},
@@ -51,15 +57,45 @@ const TEST_SESSION: &str = "fleet-cluster-test";
 pub(super) struct Customers {
     /// The channels, each with the time since which the channel is connected, or is not.
     channels: Vec<(ChannelStatus, Instant)>,
+    /// None until the host has read the record, and for an agent that has nothing to prove.
+    record: Option<Box<Record>>,
     trial: Option<Box<Trial>>,
-    /// The checks of the trial, while they run.
-    pub(super) checks: Pending<Result<(), String>>,
+    /// Reading or writing of the record, or the checks of the trial.
+    pub(super) work: Pending<Step>,
+    doing: Doing,
+}
+
+/// Kind of the present work.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+enum Doing {
+    #[default]
+    Nothing,
+    Reading,
+    Writing,
+    Checking,
+}
+
+/// Result of a piece of work.
+pub(super) enum Step {
+    Read(Box<Served>),
+    Written,
+    Checked(Result<(), String>),
+}
+
+/// The agent's record, as the task has it in memory.
+struct Record {
+    served: Served,
+    /// Content that the task has written last.
+    written: Option<Served>,
+    /// Digest of the settings of the latest assignment; none until the task needs the digest.
+    latest: Option<String>,
+    /// Time at which a failed trial took channels down, which may take a while to come back.
+    failed_at: Option<Instant>,
 }
 
 /// Proof that a changed agent still owes.
+#[derive(Default)]
 struct Trial {
-    /// Names of the channels that were connected before the change.
-    connected: BTreeSet<String>,
     /// True if the change restarts the agent.
     restarts: bool,
     /// Reason why the trial has failed; none while it runs.
@@ -174,6 +210,9 @@ impl Customers {
 
     /// Returns the state of the change and the reason for a failure; none without a trial.
     pub(super) fn verdict(&self) -> Option<(Update, String)> {
+        if self.doing == Doing::Reading {
+            return Some((Update::Pending, String::new()));
+        }
         let trial = self.trial.as_ref()?;
         Some(match &trial.failure {
             None => (Update::Pending, String::new()),
@@ -182,12 +221,66 @@ impl Customers {
         })
     }
 
-    /// Ends the trial with the result of its checks.
-    pub(super) fn conclude(&mut self, result: Result<(), String>) {
-        match (result, &mut self.trial) {
-            (Err(why), Some(trial)) => trial.failure = Some(why),
-            _ => self.trial = None,
+    fn begin(&mut self, doing: Doing, work: impl Future<Output = Step> + Send + 'static) {
+        self.doing = doing;
+        self.work = Some(Box::pin(work));
+    }
+
+    fn cancel_checks(&mut self) {
+        if self.doing == Doing::Checking {
+            (self.doing, self.work) = (Doing::Nothing, None);
         }
+    }
+
+    /// Stores the result of a piece of work.
+    pub(super) fn conclude(&mut self, step: Step) {
+        self.doing = Doing::Nothing;
+        match (step, &mut self.record) {
+            (Step::Read(served), record) => {
+                let (written, latest, failed_at) = (None, None, None);
+                *record = Some(Box::new(Record { served: *served, written, latest, failed_at }));
+            }
+            (Step::Checked(Ok(())), Some(record)) => {
+                record.served.settings = record.latest.clone().unwrap_or_default();
+                self.trial = None;
+            }
+            (Step::Checked(Err(why)), Some(record)) => {
+                record.failed_at.get_or_insert_with(Instant::now);
+                self.trial.get_or_insert_default().failure = Some(why);
+            }
+            _ => {}
+        }
+    }
+
+    /// Notes in the record which channels the next change must keep up.
+    ///
+    /// A channel leaves the record when the channel fails by itself, so that an outage blocks no
+    /// change. After a failed trial, channels get the time `connect` to come back.
+    fn note_connected(&mut self, connect: Duration) {
+        let Some(record) = &mut self.record else { return };
+        let is_recovering = record.failed_at.is_some_and(|since| since.elapsed() < connect);
+        match self.trial.as_ref() {
+            Some(trial) if trial.failure.is_none() || is_recovering => return,
+            // Nobody has put the settings back, so they are the agent's normal ones now.
+            Some(_) => record.served.settings = record.latest.clone().unwrap_or_default(),
+            None => {}
+        }
+        let with = |state| {
+            let channels = self.channels.iter().filter(move |(it, _)| it.state() == state);
+            channels.map(|(it, _)| it.name.clone()).collect::<BTreeSet<String>>()
+        };
+        let (up, connecting) = (with(ChannelState::Connected), with(ChannelState::Connecting));
+        let connected = &mut record.served.connected;
+        // A channel that the agent has not loaded yet appears without its accounts.
+        let is_coming = |name: &str| {
+            connecting.contains(name)
+                || name.split_once('/').is_some_and(|(it, _)| connecting.contains(it))
+        };
+        connected.retain(|name| is_recovering || is_coming(name));
+        if !is_recovering || connected.is_subset(&up) {
+            record.failed_at = None;
+        }
+        connected.extend(up);
     }
 }
 
@@ -219,58 +312,106 @@ impl Task {
             }
             self.customers.channels.push((channel, since));
         }
+        if self.has_latest_settings() {
+            self.customers.note_connected(Duration::from_secs(table.connect_s));
+        }
         Event::ProbeOk
     }
 
-    /// Begins a trial if the present assignment changes how the agent worked under `old`.
+    /// Returns whether the running agent has taken all settings of its assignment.
+    fn has_latest_settings(&self) -> bool {
+        self.given.definition() == Some(self.assignment.definition) && !self.is_updating()
+    }
+
+    /// Begins to read the agent's record, once HOME is here and a process has the settings of `first`.
+    pub(super) fn load_served(&mut self, first: &Assignment) {
+        let definition = self.node.context.definition(first);
+        let has_trials =
+            definition.is_ok_and(|it| it.channels.is_some() || it.conversation.is_some());
+        if !has_trials || self.customers.record.is_some() || self.customers.doing != Doing::Nothing
+        {
+            return;
+        }
+        let (home, uid, settings) = (PathBuf::from(home(&self.id)), first.uid, settings_of(first));
+        self.customers.begin(Doing::Reading, async move {
+            let read =
+                tokio::task::spawn_blocking(move || Served::read(&home, uid, settings)).await;
+            read.map_or(Step::Written, |served| Step::Read(Box::new(served)))
+        });
+    }
+
+    /// Ends the trial of the assignment `old`, and begins one if a change restarts the agent.
     pub(super) fn begin_trial(&mut self, old: &Assignment) {
-        let new = &self.assignment;
+        let (new, customers) = (&self.assignment, &mut self.customers);
+        if (old.uid, old.generation) != (new.uid, new.generation) {
+            // Another node may have changed the record meanwhile.
+            *customers = Customers::default();
+        }
         if old.definition == new.definition && new.run {
             return;
         }
-        let customers = &mut self.customers;
-        let running = customers.trial.take().filter(|trial| trial.failure.is_none());
-        customers.checks = None;
-        let restarts = old.restarts != new.restarts;
-        let config = overlay(new);
-        let is_alike = !restarts && old.secrets == new.secrets && overlay(old) == config;
-        if !new.run || old.uid != new.uid || (is_alike && running.is_none()) {
-            return;
-        }
-        let up = customers.channels.iter().filter(|it| it.0.state() == ChannelState::Connected);
-        let mut connected: BTreeSet<String> = up.map(|it| it.0.name.clone()).collect();
-        // The change that this one replaces may have taken a channel down already.
-        connected.extend(running.iter().flat_map(|trial| trial.connected.clone()));
-        let restarts = restarts || running.is_some_and(|trial| trial.restarts);
-        if !connected.is_empty() || test_of(&config).is_some() {
-            customers.trial = Some(Box::new(Trial { connected, restarts, failure: None }));
+        customers.cancel_checks();
+        let earlier = customers.trial.take();
+        let Some(record) = &mut customers.record else { return };
+        let latest = record.latest.insert(settings_of(new));
+        let is_put_back = earlier.is_some() && *latest == record.served.settings;
+        let restarts = old.restarts != new.restarts
+            || earlier.is_some_and(|trial| trial.restarts && trial.failure.is_none());
+        if restarts && new.run && !is_put_back {
+            customers.trial = Some(Box::new(Trial { restarts, failure: None }));
         }
     }
 
-    /// Runs the checks of the trial, once the agent is ready with its new definition.
+    /// Begins a trial for settings that have not passed one, and starts the work that is due.
     pub(super) fn check_next(&mut self) {
         let is_up = matches!(self.life.state(), State::Ready | State::Unready);
-        let has_latest = self.given.definition() == Some(self.assignment.definition);
-        let trial = self.customers.trial.as_ref().filter(|trial| trial.failure.is_none());
-        let trial = trial.filter(|_| is_up && has_latest && !self.is_updating());
-        let (Some(trial), Some(plan)) = (trial, self.plan.clone()) else {
-            self.customers.checks = None;
-            return;
-        };
-        if self.customers.checks.is_some() {
-            return;
+        let has_latest = self.has_latest_settings();
+        let (assignment, customers) = (&self.assignment, &mut self.customers);
+        let Some(record) = &mut customers.record else { return };
+        let latest = record.latest.get_or_insert_with(|| settings_of(assignment));
+        if assignment.run && *latest != record.served.settings {
+            customers.trial.get_or_insert_default();
         }
+        let is_open = customers.trial.as_ref().is_some_and(|trial| trial.failure.is_none());
+        if is_up
+            && customers.doing == Doing::Nothing
+            && record.written.as_ref() != Some(&record.served)
+        {
+            let served = record.written.insert(record.served.clone()).clone();
+            let id = self.id.clone();
+            customers.begin(Doing::Writing, async move {
+                let write =
+                    move || served.write(Path::new(&home(&id))).map_err(|error| (id, error));
+                if let Ok(Err((agent, error))) = tokio::task::spawn_blocking(write).await {
+                    tracing::warn!(%agent, %error, "cannot note the connected channels in HOME");
+                }
+                Step::Written
+            });
+        } else if !(is_open && is_up && has_latest) {
+            customers.cancel_checks();
+        } else if customers.doing == Doing::Nothing {
+            let connected = record.served.connected.clone();
+            let checks = self.checks(connected);
+            self.customers.begin(Doing::Checking, async move { Step::Checked(checks.await) });
+        }
+    }
+
+    /// Returns the checks of a trial in which the channels `connected` must come back.
+    fn checks(
+        &self,
+        connected: BTreeSet<String>,
+    ) -> impl Future<Output = Result<(), String>> + use<> {
         let (node, id, assignment) = (self.node.clone(), self.id.clone(), self.assignment.clone());
-        let connected = trial.connected.clone();
-        self.customers.checks = Some(Box::pin(async move {
+        let plan = self.plan.clone().filter(|_| !connected.is_empty());
+        async move {
             let definition = node.context.definition(&assignment).map_err(|it| it.why)?;
             let config = overlay(&assignment);
-            if let Some(table) = definition.channels.as_ref().filter(|_| !connected.is_empty()) {
+            if let Some((table, plan)) = definition.channels.as_ref().zip(plan) {
                 await_channels(table, &connected, &config, (&plan.probe, block(&assignment)))
                     .await?;
             }
-            let Some((test, conversation)) = test_of(&config).zip(definition.conversation.as_ref())
-            else {
+            let test = test_of(&config).filter(|_| !assignment.skips_test);
+            let Some((test, conversation)) = test.zip(definition.conversation.as_ref()) else {
                 return Ok(());
             };
             let variables = node.context.variables(&id, &assignment, Path::new(&home(&id)), None);
@@ -278,6 +419,6 @@ impl Task {
             let late =
                 format!("it does not answer the test message within {} s", TEST_MAX.as_secs());
             tested.await.unwrap_or(Err(late))
-        }));
+        }
     }
 }

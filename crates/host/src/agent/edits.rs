@@ -1,7 +1,8 @@
 //! Watches the configuration file of a running agent for the agent's own edits.
 //!
 //! The host lists the keys that it keeps, and writes the file again if an edit broke the file or
-//! overrode a key of the cluster.
+//! overrode a key of the cluster. When the agent refuses the file, the host looks at the file first:
+//! a change of the cluster gets the blame only if no edit can be the cause.
 
 use std::time::Duration;
 
@@ -9,7 +10,7 @@ use fleet_supervision::State;
 
 use crate::{
     agent::{Pending, Task},
-    runtimes::own_settings::{Seen, Stamps},
+    runtimes::own_settings::{Fault, Seen, Stamps},
 };
 
 /// Pause between two looks at the file.
@@ -25,6 +26,27 @@ pub(super) struct Edits {
     /// Waits for the next change of the file.
     pub(super) watch: Pending<Seen>,
     stamps: Option<Stamps>,
+    /// Words with which the agent has refused the file, until the host has looked for the cause.
+    refusal: Option<String>,
+    /// True if the next write of the file must undo the edits that the agent has not accepted.
+    pub(super) are_refused: bool,
+}
+
+impl Edits {
+    /// Has the file examined at once, because the agent refuses the file with these `words`.
+    pub(super) fn examine(&mut self, words: String) {
+        (self.refusal, self.stamps, self.watch) = (Some(words), None, None);
+    }
+
+    /// Returns whether the agent has refused the file for a cause that is still unknown.
+    pub(super) fn has_open_refusal(&self) -> bool {
+        self.refusal.is_some()
+    }
+
+    /// Forgets the findings about a process that has ended.
+    pub(super) fn end_process(&mut self) {
+        (self.refusal, self.stamps, self.are_refused) = (None, None, false);
+    }
 }
 
 impl Task {
@@ -40,9 +62,10 @@ impl Task {
             return;
         }
         let (file, last) = (std::sync::Arc::new(file.clone()), self.edits.stamps);
+        let mut pause = if self.edits.has_open_refusal() { Duration::ZERO } else { LOOK_PAUSE };
         self.edits.watch = Some(Box::pin(async move {
             loop {
-                tokio::time::sleep(LOOK_PAUSE).await;
+                tokio::time::sleep(std::mem::replace(&mut pause, LOOK_PAUSE)).await;
                 let file = file.clone();
                 if let Ok(Some(seen)) = tokio::task::spawn_blocking(move || file.look(last)).await {
                     return seen;
@@ -52,12 +75,31 @@ impl Task {
     }
 
     /// Stores the findings about a changed file, and has the file written again if it needs that.
-    pub(super) fn edited(&mut self, Seen { stamps, keys, fault }: Seen) {
+    pub(super) fn edited(&mut self, Seen { stamps, keys, unaccepted, fault }: Seen) {
+        let has_keys = !keys.is_empty();
         (self.edits.stamps, self.edits.keys) = (Some(stamps), keys);
-        let file = self.plan.as_ref().and_then(|plan| plan.shared_file.as_ref());
-        let Some((why, file)) = fault.zip(file) else { return };
+        let refusal = self.edits.refusal.take();
+        let Some(file) = self.plan.as_ref().and_then(|plan| plan.shared_file.as_ref()) else {
+            return;
+        };
+        let earlier = file.replaced();
+        self.edits.notice = match (fault, refusal) {
+            (Some(Fault::Reset), _) => {
+                self.give_config_again(has_keys);
+                self.edits.notice =
+                    format!("its own keys were reset; the earlier file is ~/{earlier}");
+                return;
+            }
+            (_, Some(words)) if !unaccepted.is_empty() => {
+                self.edits.are_refused = true;
+                file.refusal_notice(&unaccepted, &words)
+            }
+            (Some(Fault::Edit(why)), _) => format!("{why}; the earlier file is ~/{earlier}"),
+            (None, Some(words)) => return self.blame_settings(words),
+            (None, None) => return,
+        };
+        let why = &self.edits.notice;
         tracing::warn!(agent = %self.id, why, "writing the agent's configuration again");
-        self.edits.notice = format!("{why}; the earlier file is ~/{}", file.replaced());
-        self.give_config_again();
+        self.give_config_again(false);
     }
 }

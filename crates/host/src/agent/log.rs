@@ -62,7 +62,7 @@ impl Task {
     /// agent, or the agent's answer to a new configuration.
     pub(super) fn search_log(&mut self) {
         let Some(plan) = self.plan.clone() else { return };
-        if plan.double_run.is_empty() && plan.stuck.is_empty() && !self.awaits_words() {
+        if plan.double_run.is_empty() && plan.stuck.is_empty() && !self.awaits_words(&plan) {
             self.log_watch.skip();
             return;
         }

@@ -13,6 +13,7 @@
 //! - `update.rs` gives the running agent new settings.
 //! - `edits.rs` watches the keys that the agent writes into its configuration.
 //! - `customers.rs` follows the agent's channels and tries each change, with `exchange.rs`.
+//! - `served.rs` remembers in HOME which channels a change must keep up.
 //! - `status.rs` reports the result.
 //!
 //! `context.rs` holds what the tasks share. This folder may import `runtimes`, `node`, `lease` and
@@ -27,6 +28,7 @@ mod preflight;
 pub(crate) mod probe;
 mod probing;
 mod process;
+mod served;
 mod start;
 pub(crate) mod start_key;
 mod status;
@@ -289,10 +291,7 @@ impl Task {
                 exit = finished(&mut self.unreported_exit) => Some(Event::Exited(exit)),
                 () = finished(&mut self.emptying) => Some(Event::Emptied),
                 ready = finished(&mut self.readiness_probe) => Some(self.probed(ready)),
-                tried = finished(&mut self.customers.checks) => {
-                    self.customers.conclude(tried);
-                    None
-                }
+                step = finished(&mut self.customers.work) => { self.customers.conclude(step); None }
                 seen = finished(&mut self.edits.watch) => { self.edited(seen); None }
                 lives = finished(&mut self.liveness_probe) => Some(liveness(lives)),
                 size = finished(&mut self.home_scan) => self.home_scanned(size),
@@ -465,7 +464,9 @@ impl Task {
 
     /// Writes the crash history to disk.
     fn remember(&mut self) {
-        let definition = self.given.definition().unwrap_or_default();
+        // The next daemon must ask the agent again for an answer that is still due.
+        let definition =
+            self.given.definition().filter(|_| !self.is_updating()).unwrap_or_default();
         let past = self.life.past();
         if let Err(error) = self.history.keep(past, self.starts, &self.assignment, definition) {
             tracing::warn!(agent = %self.id, %error, "cannot store the crash history");

@@ -36,6 +36,7 @@ impl Task {
             self.find_version();
         }
         tracing::info!(agent = %self.id, pid = self.child.as_ref().map_or(0, Child::pid), "adopted");
+        self.load_served(&self.assignment.clone());
         self.handle(Event::Adopted);
         if !self.assignment.run {
             self.handle(Event::Unwant);
@@ -62,7 +63,20 @@ impl Task {
     /// Takes over a launched process, or records why the launch failed.
     pub(super) fn launched(&mut self, launched: Result<Launched, Refusal>) -> Event {
         match launched {
-            Ok(Launched { child, assignment, plan, limited, memory_kills, version }) => {
+            Ok(Launched {
+                child,
+                assignment,
+                plan,
+                limited,
+                memory_kills,
+                version,
+                refused_edits,
+            }) => {
+                self.load_served(&assignment);
+                if let Some(file) = plan.shared_file.as_ref().filter(|_| !refused_edits.is_empty())
+                {
+                    self.edits.notice = file.refusal_notice(&refused_edits, "it did not start");
+                }
                 (self.given, self.updating, self.update) = (Given::all(assignment), None, None);
                 self.version = Some(version);
                 (self.limited, self.memory_kills) = (Some(limited), memory_kills);
@@ -90,6 +104,7 @@ impl Task {
         let mut child = self.child.take();
         (self.updating, self.update) = (None, None);
         self.customers.end_process();
+        self.edits.end_process();
         self.old_mounts = child.as_mut().and_then(Child::take_mounts);
         child.iter().for_each(|child| self.class.launcher.forget(child));
         if child.as_ref().is_some_and(|child| !child.was_told_of()) {

@@ -25,6 +25,8 @@ use crate::{
 /// Longest preparation of an agent's HOME. A change of owner takes one second for 190,000 files
 /// whose metadata is cached (ext4).
 const PREPARING_MAX: Duration = Duration::from_secs(300);
+/// Command of a launch that only writes files, which the launcher does before it runs the command.
+const ONLY_WRITE: &str = "/bin/true";
 
 /// Kills the processes of a control group until it is empty or no longer exists.
 pub(crate) async fn kill_until_empty(group: &Group) {
@@ -79,6 +81,7 @@ pub(crate) struct Start {
     pub(crate) assignment: Arc<Assignment>,
     /// Number of this start since the agent was assigned to the node, from 1.
     pub(crate) number: u32,
+    /// True if the agent has refused its state, and asks for its repair.
     pub(crate) repair: bool,
     pub(crate) group: Group,
     /// Limits that the control group has already.
@@ -106,6 +109,8 @@ pub(crate) struct Launched {
     pub(crate) memory_kills: u64,
     /// Version of the runtime.
     pub(crate) version: String,
+    /// Dotted keys whose edits the launch has undone because the agent refuses them.
+    pub(crate) refused_edits: Vec<String>,
 }
 
 /// Limits an agent's empty control group and its groups of version 1. `before` holds the limits in
@@ -212,7 +217,7 @@ pub(crate) async fn launch(
         state.homes.arrive(&id, &assignment, &runtime, &transfer)?;
         let installed = state.installed(&id, &assignment, used_version)?;
         let needs_check = state.fit_home(&id, &assignment, &installed.version)?;
-        let mut prepared = state.context.prepare(&id, &assignment, &installed)?;
+        let mut prepared = state.context.prepare(&id, &assignment, &installed, repair)?;
         prepared.launch.environment.extend(secret_environment(&state, &assignment)?);
         prepared.preflight = prepared.preflight.filter(|_| needs_check);
         give_files(&state, &assignment, &prepared.plan.home)?;
@@ -231,9 +236,10 @@ pub(crate) async fn launch(
         }
     });
     let (prepared, version) = prepared.await??;
-    let Prepared { mut launch, repair: command, preflight, plan } = prepared;
+    let Prepared { mut launch, repair: command, preflight, refused_edits, plan, .. } = prepared;
     if let Some(command) = command.filter(|_| repair) {
-        launch.command = command;
+        // A file without the refused edits is the repair, and the runtime's own would change more.
+        launch.command = if refused_edits.is_empty() { command } else { vec![ONLY_WRITE.into()] };
     }
     let mut limited = limited.filter(|_| !renewed);
     if let Some(preflight) = preflight {
@@ -247,7 +253,7 @@ pub(crate) async fn launch(
     let child = class.launcher.launch(&key.to_string(), &launch, &log, &group).await;
     let child = child.map_err(|e| of_node(format!("starting failed: {e}")))?;
     let plan = Arc::new(plan);
-    Ok(Launched { child, assignment: given, plan, limited, memory_kills, version })
+    Ok(Launched { child, assignment: given, plan, limited, memory_kills, version, refused_edits })
 }
 
 /// Puts the agent's limits and the lease of its class in force for the next process in its control
@@ -272,7 +278,7 @@ fn confine(
     Ok(limited)
 }
 
-/// Writes the files of a running agent anew.
+/// Writes the files of a running agent anew. Returns whether the configuration stays the same.
 ///
 /// A short process does that as the agent's user, so that nothing in HOME, such as a symbolic link,
 /// can make root write elsewhere. The process ends together with the agent.
@@ -280,25 +286,24 @@ pub(super) async fn write_files(
     node: Arc<NodeState>,
     class: Arc<ClassContext>,
     start: Start,
-) -> Result<(), String> {
-    let Start { id, assignment, group, log, used_version, .. } = start;
+) -> Result<bool, String> {
+    let Start { id, assignment, repair, group, log, used_version, .. } = start;
     let key = StartKey::of_helper(&id, &assignment);
     let preparing = until_lease_ends(&class, move || {
         let installed = node.installed(&id, &assignment, used_version)?;
-        node.context.prepare(&id, &assignment, &installed)
+        node.context.prepare(&id, &assignment, &installed, repair)
     });
     let prepared = preparing.await.and_then(|prepared| prepared).map_err(|refusal| refusal.why)?;
     let lease = class.guard.current().ok_or("there is no lease for its class here")?;
     let mut launch = prepared.launch;
     launch.lease = LeaseCheck { status: class.guard.status_file(), epoch: lease.epoch.0 };
-    // The launcher writes the files before it runs the command.
-    launch.command = vec!["/bin/true".into()];
+    launch.command = vec![ONLY_WRITE.into()];
     let child = class.launcher.launch(&key.to_string(), &launch, &log, &group).await;
     let mut child = child.map_err(|error| format!("writing its configuration failed: {error}"))?;
     let exit = signal_or_code(child.wait().await);
     class.launcher.forget(&child);
     match exit {
-        Err(0) => Ok(()),
+        Err(0) => Ok(prepared.has_same_config),
         _ => {
             let last = last_words(&log);
             Err(format!("its configuration could not be written: {last}"))

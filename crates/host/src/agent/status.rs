@@ -39,15 +39,13 @@ impl Task {
             let drains = format!("drains: {} s of at most {} s", passed / 1_000, most / 1_000);
             message = if message.is_empty() { drains } else { format!("{message}; {drains}") };
         }
-        let update = self.update.as_ref();
-        let refusal = update.map_or_else(String::new, |update| update.refusal.clone());
+        let (update, refusal) = self.update_report();
         if !refusal.is_empty() && message.is_empty() {
             message = format!("goes on with its previous configuration: {refusal}");
         }
         if self.life.at_rest() || self.life.state() == State::BackingOff {
             message = self.explained(message);
         }
-        let update = update.map_or(Update::Unspecified, |update| update.state);
         let verdict = self.customers.verdict().filter(|_| update != Update::Refused);
         let (update, refusal) = verdict.unwrap_or((update, refusal));
         let gone = self.life.state() == State::Stopped && (self.removing || !self.assignment.run);

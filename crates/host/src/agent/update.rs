@@ -85,7 +85,8 @@ pub(super) enum Part {
 pub(super) struct Updated {
     part: Part,
     from: Arc<Assignment>,
-    result: Result<(), String>,
+    /// True in a success if the part was the same before.
+    result: Result<bool, String>,
 }
 
 /// Event that the host waits for.
@@ -108,6 +109,13 @@ pub(super) struct LiveUpdate {
     /// The definition with the settings.
     definition: u64,
     stage: Stage,
+    /// True if the agent has these settings already, so that a refusal is not about them.
+    is_repeated: bool,
+    /// True if the host has undone an edit since it gave the settings. A refusal may then be about
+    /// the edit, and counts only if the agent does not take the file in time.
+    follows_edit: bool,
+    /// Words of such a refusal.
+    doubt: Option<String>,
 }
 
 impl LiveUpdate {
@@ -148,7 +156,7 @@ impl Task {
         // A change of both parts has given everything while its last answer is still unreported.
         let is_unreported = self.update.as_ref().is_some_and(|it| it.state == Update::Pending);
         let has_latest = self.given.definition() == Some(latest) && !is_unreported;
-        let is_busy = self.updating.is_some() || self.update.as_deref().is_some_and(is_busy);
+        let is_busy = self.is_updating() || self.update.as_deref().is_some_and(is_busy);
         if has_latest || is_busy || self.child.is_none() || !self.life.probed() {
             return;
         }
@@ -167,17 +175,25 @@ impl Task {
         // Lines that the agent has logged until now are not about these settings.
         self.catch_up_with_log();
         // These lines may have ended the agent.
-        if !self.life.probed() {
+        if !self.life.probed() || self.edits.has_open_refusal() {
             return;
         }
-        let (state, refusal) = (Update::Pending, String::new());
-        let (definition, stage) = (latest, Stage::Giving);
-        self.update = Some(Box::new(LiveUpdate { state, refusal, definition, stage }));
+        let confirmed = self.given.confirmed.as_ref();
+        let is_confirmed = confirmed.is_some_and(|it| config(it) == config(&self.assignment));
+        self.update = Some(Box::new(LiveUpdate {
+            state: Update::Pending,
+            refusal: String::new(),
+            definition: latest,
+            stage: Stage::Giving,
+            is_repeated: part == Part::Config && is_confirmed,
+            follows_edit: false,
+            doubt: None,
+        }));
         self.give(part, self.assignment.clone());
     }
 
     /// Searches the lines that the agent has logged since the last poll.
-    pub(super) fn catch_up_with_log(&mut self) {
+    fn catch_up_with_log(&mut self) {
         self.log_watch.grown(&self.log);
         self.search_log();
     }
@@ -199,8 +215,9 @@ impl Task {
                         break;
                     }
                 }
-                let result =
-                    result.map_err(|why| format!("its secrets were not read again: {why}"));
+                let result = result
+                    .map(|()| false)
+                    .map_err(|why| format!("its secrets were not read again: {why}"));
                 Updated { part, from, result }
             }));
             return;
@@ -209,7 +226,7 @@ impl Task {
             id: self.id.clone(),
             assignment: from.clone(),
             number: 0,
-            repair: false,
+            repair: std::mem::take(&mut self.edits.are_refused),
             group: self.group.clone(),
             limited: None,
             log: self.log.clone(),
@@ -224,22 +241,22 @@ impl Task {
     /// Notes that the running agent was given a part of its settings, or why it was not.
     pub(super) fn updated(&mut self, Updated { part, from, result }: Updated) {
         tracing::info!(agent = %self.id, ?part, ?result, "the running agent got new settings");
-        let is_known = self.given.confirmed.as_ref().is_some_and(|it| config(it) == config(&from));
         match part {
             Part::Config => self.given.config = Some(from),
             Part::Secrets => self.given.secrets = Some(from),
         }
         let has_words = self.plan.as_ref().is_some_and(|plan| !plan.taken.is_empty());
-        let silence = if has_words && !is_known { SILENCE_MAX } else { SILENCE_WITHOUT_WORDS };
         let Some(update) = &mut self.update else { return };
+        let is_news = !update.is_repeated && result != Ok(true);
+        let silence = if has_words && is_news { SILENCE_MAX } else { SILENCE_WITHOUT_WORDS };
         match result {
             Err(why) => update.refuse(why),
             // The log was faster.
-            Ok(()) if update.stage != Stage::Giving => {}
-            Ok(()) if part == Part::Config => {
+            Ok(_) if update.stage != Stage::Giving => {}
+            Ok(_) if part == Part::Config => {
                 update.stage = Stage::Listening(Instant::now() + silence);
             }
-            Ok(()) => update.stage = Stage::Settled,
+            Ok(_) => update.stage = Stage::Settled,
         }
         if update.state == Update::Refused {
             self.given.forget();
@@ -249,17 +266,41 @@ impl Task {
     /// Returns whether the running agent is being given settings, or has not answered to them yet.
     pub(super) fn is_updating(&self) -> bool {
         let is_open = |update: &LiveUpdate| update.stage != Stage::Settled;
-        self.updating.is_some() || self.update.as_deref().is_some_and(is_open)
+        self.updating.is_some()
+            || self.edits.has_open_refusal()
+            || self.update.as_deref().is_some_and(is_open)
     }
 
-    /// Has the configuration file of the running agent written again.
-    pub(super) fn give_config_again(&mut self) {
-        if let Some(from) = self.given.config.clone().filter(|_| self.is_answer_due()) {
+    /// Returns the state of the agent's settings and the reason for a refusal, for the leader.
+    pub(super) fn update_report(&self) -> (Update, String) {
+        match self.update.as_deref() {
+            _ if self.edits.has_open_refusal() => (Update::Pending, String::new()),
+            None => (Update::Unspecified, String::new()),
+            // The refusal of an earlier definition says nothing about the latest one.
+            Some(it)
+                if it.state == Update::Refused && it.definition != self.assignment.definition =>
+            {
+                (Update::Pending, String::new())
+            }
+            Some(update) => (update.state, update.refusal.clone()),
+        }
+    }
+
+    /// Has the configuration file of the running agent written again. `is_news` says that the agent
+    /// has accepted keys which the next file lacks, so that the agent will answer.
+    pub(super) fn give_config_again(&mut self, is_news: bool) {
+        let from = self.given.config.clone().filter(|_| self.is_answer_due());
+        if let Some((from, update)) = from.zip(self.update.as_mut()) {
             // The answer to the earlier file is still due, and counts for this file, too.
+            (update.follows_edit, update.doubt) = (true, None);
+            if is_news {
+                (update.stage, update.is_repeated) = (Stage::Giving, false);
+            }
             self.give(Part::Config, from);
             return;
         }
         self.given.confirm();
+        self.given.confirmed.take_if(|_| is_news);
         (self.given.config, self.update) = (None, None);
     }
 
@@ -268,26 +309,45 @@ impl Task {
         self.update.as_ref().is_some_and(|update| matches!(update.stage, Stage::Listening(_)))
     }
 
-    /// Returns whether the log may still say something about new settings.
-    pub(super) fn awaits_words(&self) -> bool {
-        self.update.as_ref().is_some_and(|update| update.state != Update::Refused)
+    /// Returns whether the log may still say something about new settings or about an edit.
+    pub(super) fn awaits_words(&self, plan: &Plan) -> bool {
+        plan.shared_file.is_some() && !plan.refused.is_empty()
+            || self.update.as_ref().is_some_and(|update| update.state != Update::Refused)
     }
 
-    /// Looks in new lines of the log for the agent's answer to its new configuration.
+    /// Looks in new lines of the log for the agent's answer to a new configuration.
     pub(super) fn hear(&mut self, plan: &Plan, new: &str) {
+        let refusal = line_with(new, &plan.refused).map(words_in);
+        let is_refused = refusal.is_some();
+        match refusal {
+            Some(words) if plan.shared_file.is_some() => self.edits.examine(words),
+            Some(words) => self.blame_settings(words),
+            None => {}
+        }
         let Some(update) = self.update.as_mut().filter(|it| it.state != Update::Refused) else {
             return;
         };
-        if let Some(line) = line_with(new, &plan.refused) {
-            let why = words_in(line);
-            tracing::warn!(agent = %self.id, why, "the agent refuses its new configuration");
-            update.refuse(why);
-            self.given.forget();
-        } else if line_with(new, &plan.taken).is_some() {
-            update.stage = Stage::Settled;
+        if is_refused && !update.follows_edit {
+            return;
+        }
+        if line_with(new, &plan.taken).is_some() {
+            (update.stage, update.doubt) = (Stage::Settled, None);
         } else if update.stage != Stage::Settled && line_with(new, &plan.deferred).is_some() {
             update.stage = Stage::Listening(Instant::now() + SILENCE_DEFERRED);
         }
+    }
+
+    /// Takes a refusal that no edit explains as the answer to the last new settings.
+    pub(super) fn blame_settings(&mut self, why: String) {
+        let is_suspect = |it: &&mut Box<LiveUpdate>| it.state != Update::Refused && !it.is_repeated;
+        let Some(update) = self.update.as_mut().filter(is_suspect) else { return };
+        if update.follows_edit {
+            update.doubt = Some(why);
+            return;
+        }
+        tracing::warn!(agent = %self.id, why, "the agent refuses its new configuration");
+        update.refuse(why);
+        self.given.forget();
     }
 
     /// Ends the wait for an answer that does not come. Returns whether it did.
@@ -296,6 +356,10 @@ impl Task {
         let is_over = matches!(update.stage, Stage::Listening(end) if end <= Instant::now());
         if is_over {
             update.stage = Stage::Settled;
+            if let Some(why) = update.doubt.take() {
+                update.refuse(why);
+                self.given.forget();
+            }
         }
         is_over
     }

@@ -155,8 +155,7 @@ impl Directory {
 /// # Errors
 /// The message names the file that could not be written.
 pub(crate) fn write(home: &Path, uid: u32, files: &BTreeMap<String, File>) -> io::Result<()> {
-    let flags = OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-    let home = Directory { handle: open(home, flags, Mode::empty())?, uid };
+    let home = open_home(home, uid)?;
     let stored = home.content(RECORD, RECORD_BYTES_MAX).unwrap_or_default();
     let before: Record = serde_json::from_slice(&stored).unwrap_or_default();
     let mut record = before.clone();
@@ -179,6 +178,21 @@ pub(crate) fn write(home: &Path, uid: u32, files: &BTreeMap<String, File>) -> io
         home.write(RECORD, &serde_json::to_vec(&record)?, false)?;
     }
     given
+}
+
+fn open_home(home: &Path, uid: u32) -> io::Result<Directory> {
+    let flags = OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+    Ok(Directory { handle: open(home, flags, Mode::empty())?, uid })
+}
+
+/// Reads a file that the host keeps at the top of HOME; none if the file is missing or unusable.
+pub(crate) fn read_record(home: &Path, uid: u32, name: &str, bytes_max: usize) -> Option<Vec<u8>> {
+    open_home(home, uid).ok()?.content(name, bytes_max)
+}
+
+/// Replaces a file that the host keeps at the top of HOME.
+pub(crate) fn write_record(home: &Path, uid: u32, name: &str, content: &[u8]) -> io::Result<()> {
+    open_home(home, uid)?.write(name, content, false)
 }
 
 #[cfg(test)]

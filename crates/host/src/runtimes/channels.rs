@@ -8,7 +8,9 @@ use fleet_types::limits::QUOTE_CHARS_MAX;
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::runtimes::{config_merge::paths_at, conversation::contains, template::Variables};
+use crate::runtimes::{
+    config_merge::paths_at, conversation::contains, definition::VersionSource, template::Variables,
+};
 
 /// Most channels of one agent that the host reports.
 const CHANNELS_MAX: usize = 32;
@@ -33,6 +35,9 @@ pub struct Channels {
     /// Folder on the node that has an entry for each installed channel; empty if there is none.
     #[serde(default)]
     pub installed: String,
+    /// File in each such entry whose list at the pointer names the entry's channels. Without this,
+    /// the name of each entry is a channel.
+    pub listed_in: Option<VersionSource>,
     /// Dotted keys with which an owner says that the agent brings `{channel}` along itself.
     #[serde(default)]
     pub brought_by: Vec<String>,
@@ -100,6 +105,16 @@ pub(crate) fn one_line(text: &str, chars_max: usize) -> String {
     text.chars().take(chars_max).map(|c| if c.is_control() { ' ' } else { c }).collect()
 }
 
+/// Returns whether two names differ only in case, or in two neighbouring letters at most.
+fn is_misspelling(written: &str, name: &str) -> bool {
+    let written = written.to_lowercase();
+    let same = |(a, b): &(u8, u8)| a == b;
+    let start = written.bytes().zip(name.bytes()).take_while(same).count();
+    let end = written.bytes().rev().zip(name.bytes().rev()).take_while(same).count();
+    let longer = written.len().max(name.len());
+    longer > 4 && start + end + 2 >= longer
+}
+
 impl Channels {
     /// Returns the names of the channels that a configuration states and does not switch off.
     pub fn stated_in<'a>(&self, config: &'a Value) -> Vec<&'a str> {
@@ -120,13 +135,32 @@ impl Channels {
         self.advice.replace("{channel}", channel)
     }
 
+    /// Returns the way out for a channel that is not among the `installed` ones.
+    pub fn advice_for_unknown(&self, channel: &str, installed: &[String]) -> String {
+        let known = if installed.is_empty() { "none".into() } else { installed.join(", ") };
+        let advice = self.advice_for("NAME");
+        match installed.iter().find(|it| is_misspelling(channel, it)) {
+            Some(meant) => format!("write {meant:?} if you mean that channel (installed: {known})"),
+            None => format!("check the name (installed: {known}); to add a channel, {advice}"),
+        }
+    }
+
+    /// Returns the channels that one entry of the folder `installed` brings. This blocks.
+    fn channels_in(&self, entry: &fs::DirEntry) -> Option<Vec<String>> {
+        let Some(VersionSource { file, pointer }) = &self.listed_in else {
+            return Some(vec![entry.file_name().into_string().ok()?]);
+        };
+        let about: Value = serde_json::from_slice(&fs::read(entry.path().join(file)).ok()?).ok()?;
+        Vec::deserialize(about.pointer(pointer)?).ok()
+    }
+
     /// Returns the channels that are installed at the paths in `variables`. This blocks.
     pub(crate) fn find_installed(
         &self,
         variables: &BTreeMap<String, String>,
     ) -> Option<Vec<String>> {
         let entries = fs::read_dir(Variables::node(variables).fill(&self.installed).ok()?).ok()?;
-        let names = entries.flatten().filter_map(|entry| entry.file_name().into_string().ok());
+        let names = entries.flatten().filter_map(|entry| self.channels_in(&entry)).flatten();
         let mut names: Vec<String> = names.take(PLUGINS_MAX).collect();
         names.sort();
         Some(names)
@@ -168,6 +202,28 @@ mod tests {
 
     use super::*;
     use crate::runtimes::Runtimes;
+
+    #[test]
+    fn an_unknown_channel_gets_the_installed_ones_and_no_other_plugins() {
+        let runtimes = Runtimes::load(&[], &BTreeMap::new()).unwrap();
+        let table = runtimes.get(&"openclaw".parse().unwrap()).unwrap().channels.clone().unwrap();
+        let folder = tempfile::tempdir().unwrap();
+        for (plugin, about) in [("whatsapp", r#"{"channels": ["whatsapp"]}"#), ("openai", "{}")] {
+            let plugin = folder.path().join("dist/extensions").join(plugin);
+            fs::create_dir_all(&plugin).unwrap();
+            fs::write(plugin.join("openclaw.plugin.json"), about).unwrap();
+        }
+        let variables = [("openclaw".to_owned(), folder.path().display().to_string())];
+        let installed = table.find_installed(&variables.into()).unwrap();
+        for misspelt in ["whatsap", "WhatsApp", "whtasapp"] {
+            let advice = table.advice_for_unknown(misspelt, &installed);
+            assert_eq!(
+                advice,
+                r#"write "whatsapp" if you mean that channel (installed: whatsapp)"#
+            );
+        }
+        assert!(table.advice_for_unknown("matrix", &installed).contains("--plugin NAME"));
+    }
 
     #[test]
     fn the_health_of_openclaw_gives_the_state_of_each_account() {

@@ -12,11 +12,8 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use crate::runtimes::{
-    channels::Channels,
-    config_merge,
-    conversation::{Conversation, Part},
-    own_settings::OwnTable,
-    template::Variables,
+    channels::Channels, config_merge, conversation::Conversation, own_settings::OwnTable,
+    references::Reference, template::Variables,
 };
 
 /// Least interval between two probes of an agent, in milliseconds.
@@ -42,6 +39,9 @@ pub struct Definition {
     pub ports_min: u16,
     /// Program and arguments. If this is empty, the agent's spec must contain them.
     pub command: Vec<String>,
+    /// Text for `{script}` in the command. Braces in it have no meaning.
+    #[serde(default)]
+    pub script: String,
     /// Files that must exist on a node that runs this runtime.
     #[serde(default)]
     pub requires: Vec<String>,
@@ -134,8 +134,8 @@ pub struct SecretsTable {
     /// again. An empty list stands for an agent that notices a new file by itself. If there is no
     /// list, a new value restarts the agent.
     pub reload: Option<Vec<Step>>,
-    /// Finds the name of a secret in an object of the configuration that refers to the secret.
-    pub reference: Option<Part>,
+    /// Form of an object of the configuration that refers to a secret.
+    pub reference: Option<Reference>,
 }
 
 /// Rules for copies of agents' HOMEs.

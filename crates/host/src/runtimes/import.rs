@@ -16,6 +16,7 @@ pub struct ImportTable {
     left_out: Vec<String>,
     key_files: Vec<String>,
     lock_files: Vec<String>,
+    usual_places: std::collections::BTreeMap<String, String>,
 }
 
 impl Definition {
@@ -37,6 +38,7 @@ impl Definition {
             left_out: rules.left_out.into_iter().chain(skipped.map(str::to_owned)).collect(),
             key_files: rules.key_files,
             lock_files: rules.lock_files,
+            usual_places: rules.usual_places,
         })
     }
 }

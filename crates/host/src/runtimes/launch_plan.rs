@@ -31,7 +31,7 @@ use crate::runtimes::{
     definition::{ConfigFile, Definition, Probe},
     directives::{self, Directives},
     own_place,
-    own_settings::SharedFile,
+    own_settings::{Rewrite, SharedFile},
     registry::Runtimes,
     template::Variables,
     versions::Installed,
@@ -87,6 +87,10 @@ pub(crate) struct Prepared {
     pub(crate) repair: Option<Vec<String>>,
     /// Check of the agent's state by a newer version, if the runtime has one.
     pub(crate) preflight: Option<Preflight>,
+    /// Dotted keys whose edits the launch undoes because the agent refuses them.
+    pub(crate) refused_edits: Vec<String>,
+    /// True if the launch is known to change no key of the configuration file.
+    pub(crate) has_same_config: bool,
     pub(crate) plan: Plan,
 }
 
@@ -330,16 +334,19 @@ impl NodeContext {
         }
     }
 
-    /// Prepares the launch of an agent and creates its HOME.
+    /// Prepares the launch of an agent and creates its HOME. `is_refused` says that the agent refuses
+    /// its present configuration file.
     pub(crate) fn prepare(
         &self,
         id: &AgentId,
         assignment: &Assignment,
         installed: &Installed,
+        is_refused: bool,
     ) -> Result<Prepared, Refusal> {
         let AgentSettings { definition, spec, variables, overlay, plan } =
             self.settings(id, assignment, Some(installed))?;
         let (home, limits) = (&plan.home, &plan.limits);
+        let variables = variables.with("script", &definition.script);
         let template =
             if definition.command.is_empty() { &spec.command } else { &definition.command };
         let fill = |text: &String| variables.fill(text).map_err(fatal);
@@ -365,7 +372,8 @@ impl NodeContext {
             Refusal { fault, ..fatal(why) }
         })?;
         make_home(home, assignment.uid).map_err(|error| home_failed(home, &error))?;
-        let mut files = config_files(definition, &overlay, &variables, assignment, &plan)?;
+        let Rewrite { mut files, refused: refused_edits, is_same: has_same_config } =
+            config_files(definition, &overlay, &variables, assignment, &plan, is_refused)?;
         files.extend(installed.note());
         let launch = LaunchSpec {
             directories: definition.directories.clone(),
@@ -377,7 +385,7 @@ impl NodeContext {
         let repair = definition.repair.as_ref();
         let repair = repair.map(|repair| repair.command.iter().map(fill).collect()).transpose()?;
         let preflight = preflight(definition, &variables, installed)?;
-        Ok(Prepared { launch, repair, preflight, plan })
+        Ok(Prepared { launch, repair, preflight, refused_edits, has_same_config, plan })
     }
 
     /// Returns an agent's whole environment: what the host, its runtime and its owner set.
@@ -468,14 +476,18 @@ fn config_files(
     variables: &Variables,
     assignment: &Assignment,
     plan: &Plan,
-) -> Result<Vec<LaunchFile>, Refusal> {
-    let Some(config) = &definition.config else { return Ok(Vec::new()) };
+    is_refused: bool,
+) -> Result<Rewrite, Refusal> {
+    let Some(config) = &definition.config else { return Ok(Rewrite::default()) };
     let (block, has_secrets) = (block(assignment), assignment.secrets.is_some());
     let stated = configuration(config, overlay, variables, block, has_secrets)?;
     match &plan.shared_file {
-        Some(file) => file.files(config, &stated, block).map_err(|e| home_failed(&plan.home, &e)),
+        Some(file) => file
+            .rewrite(config, &stated, block, is_refused)
+            .map_err(|e| home_failed(&plan.home, &e)),
         None => {
-            Ok(vec![LaunchFile { path: config.path.clone(), content: format!("{stated:#}\n") }])
+            let file = LaunchFile { path: config.path.clone(), content: format!("{stated:#}\n") };
+            Ok(Rewrite { files: vec![file], ..Rewrite::default() })
         }
     }
 }

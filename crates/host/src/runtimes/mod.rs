@@ -22,6 +22,7 @@ pub mod import;
 pub(crate) mod launch_plan;
 pub mod own_place;
 pub mod own_settings;
+mod references;
 pub mod registry;
 pub(crate) mod template;
 pub(crate) mod versions;

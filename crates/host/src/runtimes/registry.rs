@@ -16,7 +16,6 @@ use serde_json::Value;
 
 use crate::runtimes::{
     config_merge,
-    conversation::Part,
     definition::{Definition, PortKey, Probe, ProbeKind},
     directives::{self, Directives},
 };
@@ -193,7 +192,7 @@ impl Runtimes {
     /// Hosts do not repeat this check, so that an agent with an older definition still starts.
     ///
     /// # Errors
-    /// If the config refers to another secret, or two webhooks share a path; the text names the key.
+    /// If a reference to a secret is wrong, or two webhooks share a path; the text names the key.
     pub fn check_new_overlay(
         &self,
         name: &RuntimeName,
@@ -201,40 +200,11 @@ impl Runtimes {
         secrets: &[SecretName],
     ) -> Result<(), String> {
         let Some(definition) = self.get(name) else { return Ok(()) };
-        if let Some(reference) = &definition.secrets.reference
-            && let Some((key, secret)) = unknown_secret(overlay, reference, secrets)
-        {
-            let known: Vec<&str> = secrets.iter().map(SecretName::as_str).collect();
-            let known = if known.is_empty() { "none".into() } else { known.join(", ") };
-            return Err(format!(
-                "{} refers to the secret {secret:?}, which the agent does not get (it gets {known}): \
-                 correct the name, or add the secret to `secrets`",
-                key.join(".")
-            ));
+        if let Some(reference) = &definition.secrets.reference {
+            reference.check(overlay, secrets)?;
         }
         definition.config.as_ref().map_or(Ok(()), |config| config.check_public_paths(overlay))
     }
-}
-
-/// Returns the path and the name of the first reference to a secret that is not among `secrets`.
-fn unknown_secret(
-    value: &Value,
-    reference: &Part,
-    secrets: &[SecretName],
-) -> Option<(Vec<String>, String)> {
-    if let Some(found) = reference.find(value) {
-        // A reference may be a JSON pointer into the file with the secrets.
-        let name = found.first()?.as_str()?.trim_start_matches('/');
-        let is_known = secrets.iter().any(|secret| secret.as_str() == name);
-        return (!is_known).then(|| (Vec::new(), name.to_owned()));
-    }
-    let entries = value.as_object().into_iter().flatten().map(|(key, it)| (key.clone(), it));
-    let items = value.as_array().into_iter().flatten().enumerate();
-    entries.chain(items.map(|(index, it)| (index.to_string(), it))).find_map(|(key, value)| {
-        let (mut path, name) = unknown_secret(value, reference, secrets)?;
-        path.insert(0, key);
-        Some((path, name))
-    })
 }
 
 fn files(directory: &Path) -> Result<Vec<PathBuf>, RuntimeError> {
@@ -363,7 +333,7 @@ mod tests {
             built_in().check_new_overlay(&"openclaw".parse().unwrap(), &overlay, &secrets)
         };
         let key = |provider, id| json!({"a": [{"source": "file", "provider": provider, "id": id}]});
-        assert_eq!((check(key("fleet", "/model")), check(key("mine", "/x"))), (Ok(()), Ok(())));
+        assert_eq!(check(key("fleet", "/model")), Ok(()));
         let why = check(key("fleet", "/modle")).unwrap_err();
         assert!(why.starts_with("a.0 refers to the secret \"modle\""), "{why}");
         let bots = |second| {

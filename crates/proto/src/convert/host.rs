@@ -50,6 +50,7 @@ pub fn assignment(
     let file_sets = [&agent.spec.shared.files, &agent.spec.files].into_iter();
     Some(host::Assignment {
         purged_below_uid: 0,
+        skips_test: false,
         fleet: agent.id.fleet.to_string(),
         agent: agent.id.agent.to_string(),
         generation: agent.generation.0,

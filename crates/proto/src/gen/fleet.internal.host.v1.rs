@@ -184,6 +184,10 @@ pub struct Assignment {
     /// True if `run` is false only because the agent moves to another node.
     #[prost(bool, tag = "90")]
     pub is_moving: bool,
+    /// True if the agent need not answer the owner's test message, because the agent tries no change
+    /// or another agent has tried the change first.
+    #[prost(bool, tag = "140")]
+    pub skips_test: bool,
 }
 impl ::prost::Name for Assignment {
     const NAME: &'static str = "Assignment";
@@ -455,7 +459,7 @@ pub struct InstalledChannels {
     /// Version of the runtime.
     #[prost(string, tag = "2")]
     pub version: ::prost::alloc::string::String,
-    /// Names of the installed plugins. A channel has the name of its plugin.
+    /// Names of the installed channels.
     #[prost(string, repeated, tag = "3")]
     pub names: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }

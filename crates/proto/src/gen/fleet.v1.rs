@@ -4245,7 +4245,7 @@ impl ::prost::Name for GetImportRulesRequest {
 ///
 /// Paths are relative to `directory`. In paths and in dotted keys, "\*" stands for any name, and at the
 /// end of a name for any ending.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct GetImportRulesResponse {
     /// Directory below HOME in which the runtime keeps its state, such as ".openclaw".
     #[prost(string, tag = "1")]
@@ -4274,6 +4274,12 @@ pub struct GetImportRulesResponse {
     /// Paths of files that exist while the runtime runs, and after it was killed.
     #[prost(string, repeated, tag = "8")]
     pub lock_files: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Usual places below HOME for the directories at some dotted keys, by key.
+    #[prost(btree_map = "string, string", tag = "140")]
+    pub usual_places: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
 }
 impl ::prost::Name for GetImportRulesResponse {
     const NAME: &'static str = "GetImportRulesResponse";
@@ -7314,6 +7320,9 @@ pub struct ResetConfigRequest {
     /// Resource name of the agent: "fleets/{fleet}/agents/{agent}". Required.
     #[prost(string, tag = "1")]
     pub name: ::prost::alloc::string::String,
+    /// If true, the call removes nothing and only reports on an earlier reset.
+    #[prost(bool, tag = "140")]
+    pub only_check: bool,
 }
 impl ::prost::Name for ResetConfigRequest {
     const NAME: &'static str = "ResetConfigRequest";
@@ -7331,6 +7340,9 @@ pub struct ResetConfigResponse {
     /// Path below HOME under which the node keeps the earlier file.
     #[prost(string, tag = "1")]
     pub earlier_file: ::prost::alloc::string::String,
+    /// True until the agent has taken the file without its keys. Call again with `only_check` to wait.
+    #[prost(bool, tag = "140")]
+    pub is_pending: bool,
 }
 impl ::prost::Name for ResetConfigResponse {
     const NAME: &'static str = "ResetConfigResponse";

@@ -356,8 +356,11 @@ impl AccessService for Agents {
         let reset = |id: AgentId, answering| {
             let done = async move {
                 let Answering::There(mut client, _) = answering else {
-                    let earlier_file = self.host.reset_config(&id).await?;
-                    return Ok(Response::new(ResetConfigResponse { earlier_file }));
+                    return self
+                        .host
+                        .reset_config(&id, request.only_check)
+                        .await
+                        .map(Response::new);
                 };
                 client.reset_config(forwarded(request.clone())).await
             };

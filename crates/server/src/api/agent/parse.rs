@@ -149,9 +149,12 @@ impl Api {
             Ok(()) => invalid_field("CONFIG_INVALID", "agent.spec.config_json", &spec.config, why),
             Err(why) => {
                 let runtime = &spec.runtime;
-                let why = format!(
-                    "{why}; the fleet's config does not suit runtime {runtime}: put the agent into another fleet"
-                );
+                let advice = match self.runtimes.get(runtime).and_then(|it| it.config.as_ref()) {
+                    Some(_) => "correct the fleet's config",
+                    None => "move the keys into the agents that need them, or put the agent into another fleet",
+                };
+                let why =
+                    format!("{why}; the fleet's config does not suit runtime {runtime}: {advice}");
                 invalid_field("CONFIG_INVALID", "fleet.config_json", fleet, why)
             }
         })

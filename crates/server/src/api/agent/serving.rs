@@ -39,9 +39,12 @@ impl Api {
         let Some(channel) = lacking else { return Ok(()) };
         let software = format!("{runtime} {}", version.unwrap_or_default());
         let why = format!(
-            "no node has the channel {channel:?} for {}: check the name, or {}",
+            "no node has the channel {channel:?} for {}: {}",
             software.trim_end(),
-            table.advice_for(channel)
+            table.advice_for_unknown(
+                channel,
+                &self.observed.installed_channels(runtime.as_str(), version)
+            )
         );
         Err(invalid_field("CHANNEL_UNKNOWN", field, channel, why))
     }

@@ -8,6 +8,7 @@
 
 mod changes;
 mod files;
+mod first_agent;
 pub(super) mod observations;
 pub(super) use changes::members;
 mod reports;

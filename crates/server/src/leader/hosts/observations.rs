@@ -159,6 +159,17 @@ impl Observed {
         }
     }
 
+    /// Returns the channels that some node has for a runtime, in one version or in any.
+    pub fn installed_channels(&self, runtime: &str, version: Option<&str>) -> Vec<String> {
+        let nodes = self.channels.lock().expect("no holder panics");
+        let all = nodes.values().flatten().filter(|it| it.runtime == runtime);
+        let all = all.filter(|it| version.is_none_or(|version| it.version == version));
+        let mut names: Vec<String> = all.flat_map(|it| it.names.clone()).collect();
+        names.sort();
+        names.dedup();
+        names
+    }
+
     /// Notes how fast agents start on a node, by runtime.
     pub fn note_paces(&self, node: NodeId, paces: BTreeMap<String, Pace>) {
         // Only some reports have the paces.

@@ -41,6 +41,7 @@ use tonic::{Code, Status, transport::Channel};
 use super::{
     changes::{ChangeQueue, members},
     files::{SentFiles, add_environment},
+    first_agent::skips_test,
     observations::is_about,
 };
 use crate::{
@@ -252,7 +253,8 @@ impl Session {
         let purged_below_uid = state.purges().get(&agent.id).map_or(0, |purge| purge.below_uid);
         // A purged agent is being deleted, and keeps its files until it has stopped.
         let purged_below_uid = if agent.uid < purged_below_uid { 0 } else { purged_below_uid };
-        Some(Assignment { secrets, purged_below_uid, ..assignment })
+        let skips_test = skips_test(state, fleet, &settings.config, agent);
+        Some(Assignment { secrets, purged_below_uid, skips_test, ..assignment })
     }
 
     /// Returns the secrets with these numbers of values; none if there are none. Only an agent that

@@ -38,13 +38,27 @@ impl Moves {
     }
 
     /// Chooses the place below HOME for a further folder of the previous machine.
-    pub(super) fn add_folder(&mut self, old: &str) -> Result<String> {
+    ///
+    /// A folder that `config` names at a key with a usual place goes there, because the `files` of
+    /// manifests expect that place.
+    pub(super) fn add_folder(
+        &mut self,
+        old: &str,
+        config: &Value,
+        rules: &Rules,
+    ) -> Result<String> {
         let old = old.trim_end_matches('/');
         let is_plain = old.starts_with(['/', '~']) && old.split('/').all(|part| part != "..");
         ensure!(is_plain, "--folder {old}: write the whole path that the previous gateway used");
         if let Some(place) = self.place(old) {
             return Ok(place);
         }
+        let is_named = |key: &str| {
+            let named = key.split('.').try_fold(config, |value, name| value.get(name));
+            named.and_then(Value::as_str).is_some_and(|it| it.trim_end_matches('/') == old)
+        };
+        let is_free = |place: &str| self.folders.iter().all(|(_, taken)| taken != place);
+        let usual = rules.usual_places.iter().find(|(key, place)| is_named(key) && is_free(place));
         // A folder of the previous HOME keeps its place in HOME, where programs look for it.
         let place = match old.split('/').collect::<Vec<_>>()[..] {
             ["~", ref rest @ ..]
@@ -54,7 +68,10 @@ impl Moves {
             {
                 rest.join("/")
             }
-            _ => format!("{OUTSIDE}{}", old.trim_start_matches('~')),
+            _ => usual.map_or_else(
+                || format!("{OUTSIDE}{}", old.trim_start_matches('~')),
+                |(_, place)| place.clone(),
+            ),
         };
         self.folders.insert(0, (format!("~/{place}"), place.clone()));
         self.folders.insert(0, (old.into(), place.clone()));
@@ -168,6 +185,12 @@ impl Pass<'_> {
                         "{key}: the source has no files for {text}; if they are in another volume, add --folder {text}=FOLDER"
                     ));
                 }
+                let folder = place.trim_end_matches('/');
+                if let Some(usual) = self.rules.usual_places.get(key).filter(|it| *it != folder) {
+                    self.notes.push(format!(
+                        "{key} is ~/{folder}: begin the paths of `files` in a manifest with {folder}/ instead of {usual}/"
+                    ));
+                }
                 *text = format!("{}/{place}", self.moves.home);
             }
             None if is_needed => bail!(
@@ -214,11 +237,12 @@ mod tests {
             dropped_keys: vec!["gateway.port".into()],
             defaults_json: r#"{"work": "{home}/.claw/work"}"#.into(),
             directory_keys: vec!["work".into()],
+            usual_places: [("notes".into(), "workspace".into())].into(),
             ..Rules::default()
         };
         let mut moves = Moves::new("/new".into(), ".claw", vec!["/srv/state".into()]);
         for folder in folders {
-            moves.add_folder(folder)?;
+            moves.add_folder(folder, &config, &rules)?;
         }
         let notes = derive(&mut config, &rules, &moves, |_| true)?;
         Ok((config, notes))
@@ -239,6 +263,16 @@ mod tests {
             notes[0].starts_with("stay.2 is") && notes[2].ends_with("gateway.port"),
             "{notes:?}"
         );
+    }
+
+    #[test]
+    fn a_workspace_outside_the_previous_home_gets_its_usual_place() {
+        let old = json!({"notes": "/data/notes/", "logo": "/data/notes/a.png"});
+        let (new, notes) = derived(old.clone(), &["/data/notes"]).unwrap();
+        assert_eq!([&new["notes"], &new["logo"]], ["/new/workspace/", "/new/workspace/a.png"]);
+        assert!(notes.is_empty(), "{notes:?}");
+        let (_, notes) = derived(old, &["/data"]).unwrap();
+        assert!(notes[0].contains("with imported/data/notes/ instead of workspace/"), "{notes:?}");
     }
 
     #[test]

@@ -166,7 +166,7 @@ pub async fn run(global: &Global, client: &Client, args: Import) -> Result<()> {
     let mut config: Value = serde_json::from_str(&text)?;
     let mut moves = Moves::new(home(&id), &rules.directory, source.old_paths());
     for (old, folder) in &args.folders {
-        source.add_folder(moves.add_folder(old)?, folder.as_ref())?;
+        source.add_folder(moves.add_folder(old, &config, &rules)?, folder.as_ref())?;
     }
     for note in config::derive(&mut config, &rules, &moves, |path| source.has(path))? {
         eprintln!("{note}");

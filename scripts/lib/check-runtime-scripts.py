@@ -1,0 +1,65 @@
+"""Runs the two scripts of OpenClaw's runtime definition with the Node.js in the first argument.
+
+A stand-in takes the place of OpenClaw's checks of databases, so that each answer can be tried.
+"""
+
+import json
+import sqlite3
+import subprocess
+import sys
+import tempfile
+import tomllib
+from pathlib import Path
+
+NODE = sys.argv[1]
+DEFINITION = tomllib.loads(Path("crates/host/runtimes/openclaw.toml").read_text())
+
+
+def check_listeners() -> None:
+    """Expects each way to listen on a port for webhooks to end on loopback."""
+    preload = f"--import=data:text/javascript,{DEFINITION['script']}"
+    for where in ("20112", "20112, '0.0.0.0'", "{ port: 20112, host: '::' }"):
+        program = (
+            "const server = require('node:http').createServer();"
+            f"server.listen({where}, () => {{ console.log(server.address().address); server.close(); }})"
+        )
+        command = ["unshare", "--net", "sh", "-c", 'ip link set lo up && exec "$@"', "sh"]
+        command += ["env", "OPENCLAW_GATEWAY_PORT=20000", NODE, preload, "--eval", program]
+        address = subprocess.check_output(command, text=True).strip()
+        if address != "127.0.0.1":
+            sys.exit(f"listen({where}) listens on {address}")
+
+
+def check_preflight(home: Path) -> None:
+    """Expects the check before an upgrade to refuse exactly the unusable databases of sessions."""
+    state = home / "state/openclaw.sqlite"
+    for database in (state, home / "agents/main/agent/openclaw-agent.sqlite"):
+        database.parent.mkdir(parents=True)
+        sqlite3.connect(database).execute("CREATE TABLE notes (text)")
+
+    def answer(status: str, found: int | None) -> str:
+        report = json.dumps({"status": status, "foundVersion": found, "targetVersion": 23})
+        return f"console.log(JSON.stringify({report}))"
+
+    openclaw = home / "openclaw.mjs"
+    for program, passes in (
+        (answer("exact", 23), True),
+        (answer("incompatible", 22), True),
+        (answer("incompatible", 24), False),
+        (answer("indeterminate", None), False),
+        ("console.error('database has no command'); process.exit(1)", True),
+        ("throw new Error('crash')", False),
+    ):
+        openclaw.write_text(
+            f"if (process.argv.includes('preflight-agent')) {{ {program} }} else {answer('exact', 23)}"
+        )
+        command = [NODE, "--no-warnings", "--eval", DEFINITION["preflight"]["script"]]
+        command += [str(state), str(home / "copy.sqlite"), str(openclaw)]
+        ended = subprocess.run(command, capture_output=True, text=True, check=False)
+        if (ended.returncode == 0) != passes:
+            sys.exit(f"the check ended with {ended.returncode} after {program}: {ended.stderr}")
+
+
+check_listeners()
+with tempfile.TemporaryDirectory() as folder:
+    check_preflight(Path(folder))
