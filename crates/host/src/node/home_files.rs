@@ -4,15 +4,16 @@
 //! - Root writes here, and the agent may have left anything in its HOME. Each directory is
 //!   therefore opened below the previous one without following a link, and a file is replaced by a
 //!   rename.
-//! - A file that the agent had before the owner stated its path stays beside the new file. It comes
-//!   back when the owner no longer states the path.
-//! - A file that is no longer stated is removed only if it still has the stated content.
+//! - A file or folder that the agent had before the owner stated its path stays beside the new file.
+//!   It comes back when the owner no longer states the path.
+//! - A file that is no longer stated is removed only if the host wrote the file and the agent has
+//!   not changed it. A folder that the host made is removed only if it is empty.
 //!
 //! A record in HOME lists the written files. It moves with the HOME, so that a file that is written
 //! `once` is not written again on the next node.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     fs,
     io::{self, Read, Write},
     os::{fd::OwnedFd, unix::fs::fchown},
@@ -30,18 +31,43 @@ use rustix::{
     },
     io::Errno,
 };
+use serde::{Deserialize, Serialize};
 
 /// Name under which a file is written before it is renamed.
 const TEMPORARY: &str = ".fleet-new";
 /// Ending of the name under which the agent's own file is kept.
 const KEPT: &str = ".before-manifest";
-/// Stands in the record for a file that was written once.
-const ONCE: &str = "once";
+/// Ending of the name under which a changed file is kept when a folder gets its place back.
+const CHANGED: &str = ".from-manifest";
 /// Largest record that is read, in bytes.
 const RECORD_BYTES_MAX: usize = 4 << 20;
 
-/// Digests of the written contents, or [`ONCE`], by path.
-type Record = BTreeMap<String, String>;
+/// Everything that the host has done in a HOME.
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+struct Record {
+    /// The stated files, by path.
+    files: BTreeMap<String, Given>,
+    /// Paths of the folders that the host has made.
+    folders: BTreeSet<String>,
+}
+
+/// The record of one stated file.
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+struct Given {
+    /// Digest of the content that the host wrote; none if the agent had the file already.
+    written: Option<String>,
+    /// True if the host restores the content before each start.
+    is_restored: bool,
+    /// Number in the name under which the agent's earlier file or folder is kept.
+    kept: Option<u32>,
+}
+
+/// Returns the name under which a file is set aside. Numbers begin with 1.
+fn aside(name: &str, ending: &str, number: u32) -> String {
+    if number == 1 { format!("{name}{ending}") } else { format!("{name}{ending}-{number}") }
+}
 
 /// An open directory in HOME.
 struct Directory {
@@ -51,17 +77,23 @@ struct Directory {
 
 impl Directory {
     /// Opens the directory that contains `path`, and returns it with the name of the file.
-    fn above<'p>(&self, path: &'p str, creates: bool) -> io::Result<(Self, &'p str)> {
+    ///
+    /// Makes missing folders if `made` is given, and adds their paths there.
+    fn above<'p>(
+        &self,
+        path: &'p str,
+        mut made: Option<&mut BTreeSet<String>>,
+    ) -> io::Result<(Self, &'p str)> {
         check_path(path).map_err(io::Error::other)?;
         let flags = OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
         let mut handle = self.handle.try_clone()?;
         let mut start = 0;
         for (end, _) in path.match_indices('/') {
             let name = &path[start..end];
-            let is_new = creates
+            let is_new = made.is_some()
                 && match mkdirat(&handle, name, Mode::RWXU) {
                     Err(Errno::EXIST) => false,
-                    made => made.map(|()| true)?,
+                    result => result.map(|()| true)?,
                 };
             handle = match openat(&handle, name, flags, Mode::empty()) {
                 Err(Errno::LOOP | Errno::NOTDIR) => {
@@ -71,7 +103,8 @@ impl Directory {
                 }
                 opened => opened?,
             };
-            if is_new {
+            if let Some(made) = made.as_mut().filter(|_| is_new) {
+                made.insert(path[..end].into());
                 fchown(&handle, Some(self.uid), Some(self.uid))?;
             }
             start = end + 1;
@@ -110,43 +143,70 @@ impl Directory {
         Ok(renameat(&self.handle, TEMPORARY, &self.handle, name)?)
     }
 
-    /// Writes a stated file. `is_recorded` says whether the record has its path.
-    fn give(&self, file: &File, is_recorded: bool) -> io::Result<()> {
-        if file.once && is_recorded {
-            return Ok(());
-        }
-        let (directory, name) = self.above(&file.path, true)?;
-        let Some(about) = directory.about(name) else {
-            return directory.write(name, &file.content, file.executable);
-        };
-        let is_same =
-            directory.content(name, file.content.len()).is_some_and(|it| it == file.content);
-        if file.once || is_same && (about.st_mode & 0o100 != 0) == file.executable {
-            return Ok(());
-        }
-        let kept = format!("{name}{KEPT}");
-        let is_directory = FileType::from_raw_mode(about.st_mode).is_dir();
-        if is_directory || !is_recorded && !is_same {
-            // An earlier file of the agent keeps its place.
-            let numbered = (2..).map(|number| format!("{kept}-{number}"));
-            let mut names = [kept.clone()].into_iter().chain(numbered);
-            let free = names.find(|name| directory.about(name).is_none()).unwrap_or_default();
-            renameat(&directory.handle, name, &directory.handle, free)?;
-        }
-        directory.write(name, &file.content, file.executable)
+    fn is_folder(&self, name: &str) -> bool {
+        self.about(name).is_some_and(|about| FileType::from_raw_mode(about.st_mode).is_dir())
     }
 
-    /// Removes a file that is no longer stated, unless the agent has changed the file.
-    fn take_back(&self, path: &str, written: &str) -> io::Result<()> {
-        let (directory, name) = self.above(path, false)?;
-        let content = directory.content(name, FLEET_FILES_BYTES_MAX);
-        if content.is_none_or(|content| digest([&*content]) != written) {
+    /// Renames a file or folder to a free name with an ending, and returns the number in that name.
+    fn set_aside(&self, name: &str, ending: &str) -> io::Result<u32> {
+        let is_free = |number: &u32| self.about(&aside(name, ending, *number)).is_none();
+        let number = (1..u32::MAX).find(is_free).ok_or(Errno::EXIST)?;
+        renameat(&self.handle, name, &self.handle, aside(name, ending, number))?;
+        Ok(number)
+    }
+
+    /// Writes a stated file, and notes that in the record.
+    fn give(&self, file: &File, record: &mut Record) -> io::Result<()> {
+        if file.once && record.files.contains_key(&file.path) {
             return Ok(());
         }
-        match renameat(&directory.handle, format!("{name}{KEPT}"), &directory.handle, name) {
-            Ok(()) => Ok(()),
-            Err(_) => Ok(unlinkat(&directory.handle, name, AtFlags::empty())?),
+        let (directory, name) = self.above(&file.path, Some(&mut record.folders))?;
+        let mut given = record.files.get(&file.path).cloned().unwrap_or_default();
+        let about = directory.about(name);
+        let is_same = about.is_some_and(|it| (it.st_mode & 0o100 != 0) == file.executable)
+            && directory.content(name, file.content.len()).is_some_and(|it| it == file.content);
+        if is_same && !given.is_restored || file.once && about.is_some() {
+            record.files.insert(file.path.clone(), given);
+            return Ok(());
         }
+        if about.is_some() && !given.is_restored || directory.is_folder(name) {
+            given.kept = Some(directory.set_aside(name, KEPT)?);
+            // The agent's file must come back even if the new file cannot be written.
+            given.is_restored = true;
+            record.files.insert(file.path.clone(), given.clone());
+        }
+        if !is_same {
+            directory.write(name, &file.content, file.executable)?;
+        }
+        given.written = Some(digest([&*file.content]));
+        given.is_restored = !file.once;
+        record.files.insert(file.path.clone(), given);
+        Ok(())
+    }
+
+    /// Removes a written file unless the agent has changed the file, and brings back what the agent
+    /// had at that path.
+    fn take_back(&self, path: &str, given: &Given) -> io::Result<()> {
+        let (directory, name) = self.above(path, None)?;
+        let content = directory.content(name, FLEET_FILES_BYTES_MAX);
+        if content.is_some_and(|content| Some(digest([&*content])) == given.written) {
+            unlinkat(&directory.handle, name, AtFlags::empty())?;
+        }
+        let Some(kept) = given.kept.map(|number| aside(name, KEPT, number)) else { return Ok(()) };
+        // A changed file is no newer state of a folder, so the folder gets its place back.
+        if directory.is_folder(&kept) && directory.about(name).is_some() {
+            directory.set_aside(name, CHANGED)?;
+        }
+        if directory.about(name).is_none() {
+            renameat(&directory.handle, kept, &directory.handle, name)?;
+        }
+        Ok(())
+    }
+
+    /// Removes a folder if it is empty.
+    fn remove_folder(&self, path: &str) -> io::Result<()> {
+        let (directory, name) = self.above(path, None)?;
+        Ok(unlinkat(&directory.handle, name, AtFlags::REMOVEDIR)?)
     }
 }
 
@@ -159,19 +219,27 @@ pub(crate) fn write(home: &Path, uid: u32, files: &BTreeMap<String, File>) -> io
     let stored = home.content(RECORD, RECORD_BYTES_MAX).unwrap_or_default();
     let before: Record = serde_json::from_slice(&stored).unwrap_or_default();
     let mut record = before.clone();
-    for (path, written) in before.iter().filter(|(path, _)| !files.contains_key(*path)) {
-        // A file that cannot be removed stays as the agent's own.
-        let _ = home.take_back(path, written);
-        record.remove(path);
+    for (path, given) in &before.files {
+        // A file that is `once` again, as after an undo, gets the agent's content back.
+        if files.get(path).is_none_or(|file| file.once && given.is_restored) {
+            // A file that cannot be removed stays as the agent's own.
+            let _ = home.take_back(path, given);
+            record.files.remove(path);
+        }
+    }
+    // In this order, a folder comes after the folders in it.
+    for folder in before.folders.iter().rev() {
+        let inside = format!("{folder}/");
+        let next = files.range(inside.clone()..).next();
+        if next.is_none_or(|(path, _)| !path.starts_with(&inside)) {
+            // A folder with files of the agent stays.
+            let _ = home.remove_folder(folder);
+            record.folders.remove(folder);
+        }
     }
     let given = files.iter().try_for_each(|(path, file)| {
-        // A file that was written once is the agent's own when the owner states `always` later.
-        let is_recorded = before.get(path).is_some_and(|written| file.once || written != ONCE);
         let named = |error: io::Error| io::Error::new(error.kind(), format!("{path}: {error}"));
-        home.give(file, is_recorded).map_err(named)?;
-        let written = if file.once { ONCE.into() } else { digest([&*file.content]) };
-        record.insert(path.clone(), written);
-        Ok(())
+        home.give(file, &mut record).map_err(named)
     });
     // Record a part, too, so that an undo removes the files before the one that failed.
     if record != before {
@@ -230,6 +298,61 @@ mod tests {
             ["soul", "a/b", "c"].map(read),
             [Some("own".into()), None, Some("edited".into())]
         );
+    }
+
+    /// Returns the paths below a folder with the contents of the files, without the record.
+    fn listing(folder: &Path) -> BTreeMap<std::path::PathBuf, Option<String>> {
+        let mut all = BTreeMap::new();
+        for path in fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()) {
+            if path.is_dir() {
+                all.extend(listing(&path));
+            }
+            all.insert(path.clone(), fs::read_to_string(path).ok());
+        }
+        all.retain(|path, _| !path.ends_with(RECORD));
+        all
+    }
+
+    #[test]
+    #[ignore = "needs root"]
+    fn an_undo_leaves_the_home_as_it_was() {
+        let paths = ["new", "deep/er/new", "folder", "folder/own", "own", "same", "memory"];
+        for (path, once) in paths.into_iter().flat_map(|path| [(path, false), (path, true)]) {
+            let home = tempfile::tempdir().unwrap();
+            let home = home.path();
+            let earlier = [("memory", "seed", true)];
+            state(home, &earlier).unwrap();
+            fs::create_dir(home.join("folder")).unwrap();
+            for own in ["folder/own", "own", "own.before-manifest", "memory"] {
+                fs::write(home.join(own), own).unwrap();
+            }
+            fs::write(home.join("same"), "stated").unwrap();
+            let before = listing(home);
+            // An agent that fails starts several times.
+            for _ in 0..2 {
+                state(home, &[earlier[0], (path, "stated", once)]).unwrap();
+            }
+            assert!(once || fs::read_to_string(home.join(path)).unwrap() == "stated", "{path}");
+            state(home, &earlier).unwrap();
+            assert_eq!(listing(home), before, "{path}, once: {once}");
+        }
+    }
+
+    #[test]
+    #[ignore = "needs root"]
+    fn an_undo_keeps_everything_that_the_agent_wrote_meanwhile() {
+        let home = tempfile::tempdir().unwrap();
+        let home = home.path();
+        fs::create_dir(home.join("folder")).unwrap();
+        state(home, &[("folder", "1", false), ("made/a", "1", false), ("m", "1", true)]).unwrap();
+        for path in ["folder", "made/own", "m"] {
+            fs::write(home.join(path), "own").unwrap();
+        }
+        state(home, &[]).unwrap();
+        for path in ["folder.from-manifest", "made/own", "m"] {
+            assert_eq!(fs::read_to_string(home.join(path)).unwrap(), "own");
+        }
+        assert!(home.join("folder").is_dir() && !home.join("made/a").exists());
     }
 
     #[test]
