@@ -13,6 +13,7 @@ mod descent;
 mod id;
 mod label;
 mod lease;
+pub mod letters;
 pub mod limits;
 mod name;
 mod port;

@@ -22,7 +22,8 @@ pub const AGENTS_PER_CALL_MAX: usize = 1_000;
 pub const AGENTS_PER_PLAN_MAX: usize = 10_000;
 /// Maximum size of the configuration of one agent or fleet, in bytes.
 pub const CONFIG_BYTES_MAX: usize = 64 * 1024;
-/// Maximum number of words in an agent's command, and of variables in its environment.
+/// Maximum number of words in an agent's command, and of variables in its environment. The
+/// variables that the agent has from its fleet count, too.
 pub const COMMAND_WORDS_MAX: usize = 64;
 /// Maximum length of a word of a command or of the value of an environment variable, in bytes.
 pub const COMMAND_WORD_BYTES_MAX: usize = 4096;

@@ -31,6 +31,7 @@ use crate::{
         status::Status,
         token::Token,
     },
+    output::escape::visible,
 };
 
 /// Runs many agents on a few machines, and restarts them elsewhere when a machine fails.
@@ -71,7 +72,14 @@ impl Args {
         let words = habits::understood(&Self::command(), typed);
         Self::try_parse_from(&words).map_err(|refusal| {
             let words = words.iter().map(|word| word.to_string_lossy().into_owned());
-            tips::corrected(Self::command(), &words.collect::<Vec<_>>(), refusal)
+            let words: Vec<String> = words.collect();
+            let refusal = tips::corrected(Self::command(), &words, refusal);
+            // A refusal repeats the typed words, and clap prints them past the filter.
+            if !refusal.use_stderr() || words.iter().all(|word| visible(word) == *word) {
+                return refusal;
+            }
+            let text = visible(&refusal.render().to_string());
+            clap::Error::raw(refusal.kind(), text.trim_start_matches("error: "))
         })
     }
 }
@@ -236,6 +244,13 @@ mod tests {
     fn refusal(typed: &str) -> String {
         let refusal = read(typed).err().expect("the command line should be refused");
         refusal.render().to_string()
+    }
+
+    #[test]
+    fn a_refusal_repeats_no_control_character() {
+        let said = read("agent create f/a --env \x1b[2J\u{202e}").err().unwrap().render();
+        let said = said.ansi().to_string();
+        assert!(!said.contains("\x1b[2J") && said.contains("\\u202e"), "{said:?}");
     }
 
     #[test]

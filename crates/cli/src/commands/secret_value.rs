@@ -129,7 +129,7 @@ pub(super) fn described(value: &str) -> String {
     let body =
         value.strip_suffix('\n').map_or(value, |body| body.strip_suffix('\r').unwrap_or(body));
     let is_hidden = |letter: char| {
-        letter.is_control() && !"\t\r\n".contains(letter)
+        fleet_types::letters::steers_terminal(letter) && !"\t\r\n".contains(letter)
             || "\u{a0}\u{200b}\u{feff}".contains(letter)
     };
     let oddities = [

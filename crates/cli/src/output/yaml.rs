@@ -7,6 +7,7 @@
 use std::fmt::Write as _;
 
 use anyhow::Result;
+use fleet_types::letters::steers_terminal;
 use serde::Serialize;
 use serde_yaml_ng::{Mapping, Number, Value};
 
@@ -153,7 +154,8 @@ fn is_plain(text: &str) -> bool {
 /// Returns whether readers leave a character unchanged when it is not escaped.
 fn is_printable(c: char) -> bool {
     // The last four are line breaks and the byte order mark, which readers change or refuse.
-    !c.is_control() && !matches!(c, '\u{2028}' | '\u{2029}' | '\u{feff}' | '\u{fffe}' | '\u{ffff}')
+    !steers_terminal(c)
+        && !matches!(c, '\u{2028}' | '\u{2029}' | '\u{feff}' | '\u{fffe}' | '\u{ffff}')
 }
 
 /// Returns whether a text of several lines can be written as these lines.

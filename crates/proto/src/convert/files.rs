@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use fleet_core::model::{Bundle, BundleFile};
 use fleet_types::{
     FleetName, Timestamp,
+    letters::steers_terminal,
     limits::{FILE_PATH_BYTES_MAX, FLEET_FILES_BYTES_MAX, FLEET_FILES_MAX},
 };
 use sha2::{Digest, Sha256};
@@ -36,7 +37,7 @@ pub fn check_path(path: &str) -> Result<(), String> {
         "leaves HOME: write a path below HOME, like workspace/SOUL.md".to_owned()
     } else if parts.any(|part| part.is_empty() || part == ".") {
         "has an empty part or a `.`: write a path like workspace/SOUL.md".to_owned()
-    } else if path.contains(|letter: char| letter.is_control() || letter == '\\') {
+    } else if path.contains(|letter: char| steers_terminal(letter) || letter == '\\') {
         "has a backslash or a control character: write a path like workspace/SOUL.md".to_owned()
     } else if path.len() > FILE_PATH_BYTES_MAX {
         format!("has {} bytes: use at most {FILE_PATH_BYTES_MAX}", path.len())
@@ -167,6 +168,7 @@ mod tests {
             (&["a//b"], "empty part"),
             (&[""], "empty part"),
             (&["a\\b"], "backslash"),
+            (&["a\u{202e}b"], "control character"),
             (&[RECORD], "written by fleet-cluster"),
             (&["a", "a"], "twice"),
             (&["a", "a-b", "a/b/c"], "the folder of"),
