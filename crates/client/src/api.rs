@@ -11,7 +11,7 @@ use std::{
     time::Duration,
 };
 
-use fleet_proto::error::reason;
+use fleet_proto::error::{is_outcome_unknown, reason};
 use tonic::{Code, Status, transport::Channel};
 
 use crate::{
@@ -53,7 +53,8 @@ fn had_no_effect(status: &Status) -> bool {
     let mut causes = successors(status.source(), |cause| (*cause).source());
     let is_refused =
         matches!(reason(status).as_deref(), Some("NO_LEADER" | "NOT_LEADER" | "OVERLOADED"));
-    is_refused || causes.any(|cause| cause.is::<tonic::ConnectError>())
+    is_refused && !is_outcome_unknown(status)
+        || causes.any(|cause| cause.is::<tonic::ConnectError>())
 }
 
 /// Returns an error with the same code and reason, whose message says that the outcome is unknown.
@@ -234,6 +235,7 @@ mod tests {
         assert!(
             had_no_effect(&refusal("NO_LEADER")) && !had_no_effect(&refusal("OUTCOME_UNKNOWN"))
         );
+        assert!(!had_no_effect(&fleet_proto::error::leader_lost("NO_LEADER", "no leader")));
         let said = with_unknown_outcome(&refusal("NO_LEADER"));
         assert_eq!((said.code(), reason(&said).as_deref()), (Code::Unavailable, Some("NO_LEADER")));
         assert!(said.message().starts_with("no leader. It is unknown whether"), "{said}");

@@ -45,6 +45,16 @@ pub fn status(
     Status::with_error_details(code, cut(message, MESSAGE_BYTES_MAX), details)
 }
 
+/// Returns the status for a call that lost its leader when it may have taken effect already.
+pub fn leader_lost(reason: &str, message: impl Into<String>) -> Status {
+    status(Code::Unavailable, reason, message, &[("outcome", "unknown")])
+}
+
+/// Returns whether a status comes from [`leader_lost`].
+pub fn is_outcome_unknown(status: &Status) -> bool {
+    metadata(status, "outcome").is_some_and(|outcome| outcome == "unknown")
+}
+
 /// Returns the error for an invalid field of a request.
 pub fn invalid_field(
     reason: &str,

@@ -8,6 +8,7 @@
 //! voter of an older release could not read.
 
 use std::{
+    cell::Cell,
     collections::BTreeSet,
     time::{Duration, Instant},
 };
@@ -42,6 +43,11 @@ const PATIENCE: Duration = Duration::from_secs(30);
 /// Longest time to build an entry, because apply waits meanwhile. The commands that are ready by
 /// then are proposed.
 const BUILDING_MAX: Duration = Duration::from_millis(20);
+
+tokio::task_local! {
+    /// Says whether the call that this task answers has committed a command.
+    pub(crate) static HAS_COMMITTED: Cell<bool>;
+}
 
 /// A log entry that is being built.
 pub struct Draft<'a> {
@@ -157,7 +163,10 @@ impl Proposer {
             let why = format!("no majority of the voters stored the command within {PATIENCE:?}");
             failed(&ProposeError::Unknown(why))
         })?;
-        answer.map_err(|_| Status::unavailable("the node is stopping"))?
+        let outcome = answer.map_err(|_| Status::unavailable("the node is stopping"))??;
+        // The leader's own tasks answer no call, and so have no such value.
+        let _ = HAS_COMMITTED.try_with(|has_committed| has_committed.set(true));
+        Ok(outcome)
     }
 
     /// Commits an operation that needs no plan.

@@ -35,6 +35,7 @@ use crate::network::{
     deadline,
     forwarding::{Destination, ForwardedCall, Forwarder},
     methods::{Answerer, Callers, Method},
+    outcome,
 };
 
 /// Header of calls that one node forwards for another. The value counts how often the call was
@@ -303,8 +304,7 @@ where
                     if let Some(limit) = limit.filter(|_| deadline::is_cause(&error)) {
                         return deadline::passed(limit).into_http();
                     }
-                    let message = format!("this node cannot reach the leader: {error}");
-                    unavailable("NO_LEADER", message).into_http()
+                    outcome::of_forwarded(&error).into_http()
                 });
                 let code = Status::from_header_map(answer.headers()).map(|status| status.code());
                 // A member that is unavailable, or does not know the outcome, may no longer lead.
@@ -320,7 +320,7 @@ where
         }
         let ready = self.inner.clone();
         let mut inner = std::mem::replace(&mut self.inner, ready);
-        Box::pin(async move { inner.call(request).await })
+        Box::pin(outcome::of_served(async move { inner.call(request).await }))
     }
 }
 

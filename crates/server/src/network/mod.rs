@@ -5,6 +5,7 @@
 //! - `forwarding.rs` finds the leader for a call that reached another node.
 //! - `connection_limits.rs` keeps a single machine from taking all connections.
 //! - `deadline.rs` answers a call before its caller gives up.
+//! - `outcome.rs` says when a call without a leader may have taken effect.
 //! - `reachability.rs` finds out whether nodes can be called.
 //!
 //! This folder may import `proposer`.
@@ -13,4 +14,5 @@ pub(crate) mod connection_limits;
 pub(crate) mod deadline;
 pub(crate) mod forwarding;
 pub(crate) mod methods;
+pub(crate) mod outcome;
 pub(crate) mod reachability;
