@@ -8,16 +8,28 @@ use crate::{Cluster, Said, binary, run};
 pub struct Operator {
     netns: String,
     context: PathBuf,
+    /// True if agents without a probe get the trial that users have by default.
+    has_first_trial: bool,
 }
 
 impl Cluster {
     /// Returns the operator.
     pub fn operator(&self) -> Operator {
-        Operator { netns: format!("{}s", self.prefix), context: self.context() }
+        Operator {
+            netns: format!("{}s", self.prefix),
+            context: self.context(),
+            has_first_trial: false,
+        }
     }
 }
 
 impl Operator {
+    /// Returns an operator whose commands try each agent that they start, which takes seconds.
+    #[must_use]
+    pub fn with_first_trial(self) -> Self {
+        Self { has_first_trial: true, ..self }
+    }
+
     /// Runs `fleet-cluster ARGS`, with `input` on its standard input.
     pub fn run(&self, args: &[&str], input: &str) -> Said {
         let mut command = Command::new("nsenter");
@@ -26,6 +38,9 @@ impl Operator {
             .arg(binary())
             .args(args)
             .env("FLEET_CLUSTER_CONTEXT", &self.context);
+        if !self.has_first_trial {
+            command.env("FLEET_CLUSTER_FIRST_TRIAL", "0");
+        }
         run(command, input)
     }
 }

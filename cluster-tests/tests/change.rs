@@ -212,3 +212,53 @@ fn apply_succeeds_only_if_the_agents_work() {
     assert!(status("CHANGE_STOPPED").contains("no progress for"));
     cluster.wait_ready_anywhere("f/web-4", 30);
 }
+
+#[test]
+fn a_command_that_ends_soon_after_its_start_does_not_count_as_working() {
+    let cluster = Cluster::formed(1, "fast");
+    cluster.ok(&["fleet", "create", "g"]);
+    let user = cluster.operator().with_first_trial();
+    let script = "sleep 0.7; exit 3";
+    let create = ["agent", "create", "g/a", "--runtime", "exec", "--", "sh", "-c", script];
+    let file = manifest(&format!("sh, -c, '{script}'"));
+    std::thread::scope(|scope| {
+        let created = scope.spawn(|| user.run(&create, ""));
+        for said in [user.run(&["apply", "-"], &file), created.join().unwrap()] {
+            assert!(said.code == 1 && said.err.contains("ended by itself"), "{said:?}");
+        }
+    });
+}
+
+#[test]
+fn missing_secrets_and_wrong_variables_are_named() {
+    let cluster = Cluster::hosts(1).timers("change_trial_ms = 200").form(1, "fast");
+    let variables =
+        |letter: char| (0..60).map(|n| format!(" --env {letter}{n}=1")).collect::<String>();
+    assert_eq!(typed(&cluster, "fleet create f").code, 0);
+    let create = |options: &str| {
+        typed(&cluster, &format!("agent create {options} --runtime exec -- sleep infinity"))
+    };
+    let created = create(&format!("f/a --secret typo{}", variables('A')));
+    assert!(created.code == 0 && created.err.contains("missing secret f/typo"), "{created:?}");
+    let listed = cluster.ok(&["secret", "list"]);
+    assert!(listed.contains("f/typo  missing"), "{listed}");
+    let status = cluster.cli(&["status"]);
+    assert!(status.code == 6 && status.out.contains("secret set f/typo"), "{status:?}");
+    let refused = typed(&cluster, "agent update f/a --secret other");
+    assert!(refused.code == 5 && refused.err.contains("secret set f/other"), "{refused:?}");
+    let set = cluster.cli_with(&["secret", "set", "f/typo", "--at-once", "3"], "1");
+    assert!(set.code == 0 && set.err.contains("change 1 of fleet f: "), "{set:?}");
+    assert_eq!(cluster.json(&["change", "status", "f"])["change"]["atOnce"], 3);
+    assert!(!cluster.cli(&["status"]).out.contains("SECRET_MISSING"));
+
+    assert_eq!(typed(&cluster, &format!("fleet create g{}", variables('F'))).code, 0);
+    let of_fleet = typed(&cluster, &format!("fleet update f{}", variables('F')));
+    for refused in [of_fleet, create(&format!("g/a{}", variables('A')))] {
+        assert!(refused.code != 0 && refused.err.contains("at most 64"), "{refused:?}");
+    }
+    let refused = create("g/a --env \x1b[31m=1");
+    assert!(
+        refused.err.contains("ENVIRONMENT_INVALID") && !refused.err.contains('\x1b'),
+        "{refused:?}"
+    );
+}

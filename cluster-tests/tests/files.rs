@@ -69,6 +69,12 @@ fn files_are_planned_rolled_out_undone_and_exported() {
     assert!(stored < 30 << 20, "{stored} bytes for 300 agents with the same file");
 
     shell(&cluster, "f/a", "echo learned >notes/MEMORY.md");
+    let sheet = cluster.ok(&["agent", "get", "f/b"]);
+    assert!(sheet.contains("from fleet\n  environment  TZ\n"), "{sheet}");
+    let hidden = manifest("other").replace("shared", "other").replace("seed", "other");
+    let plan = run(&cluster, "plan", &hidden).out;
+    let cost = |agent: &str| plan.lines().find(|line| line.contains(agent)).unwrap();
+    assert!(cost(" f/a ").ends_with("restarts") && cost(" f/b ").ends_with("no restart"), "{plan}");
     let changed = manifest("strict").replace("UTC", "CET");
     let plan = run(&cluster, "plan", &changed).out;
     assert!(plan.contains("environment of the fleet, files of the fleet: restarts"), "{plan}");
@@ -129,6 +135,8 @@ fn an_agent_has_its_files_and_only_its_secrets_on_every_node() {
     assert_eq!(shell(&cluster, "f/a", look), r#"a 2 {"all":"1","of-a":"2"}"#);
     assert_eq!(shell(&cluster, "f/b", look), r#"b 1 {"all":"1","of-b":"1"}"#);
     assert_eq!(cluster.agent("f/b")["pid"], neighbour, "another agent's key restarted it");
+    let status = cluster.ok(&["change", "status", "f"]);
+    assert!(status.contains("1 of 1 agents changed"), "{status}");
     assert!(cluster.cli(&["secret", "delete", "f/of-a"]).err.contains("SECRET_IN_USE"));
 
     shell(&cluster, "f/a", "rm name");
@@ -158,4 +166,27 @@ fn a_further_variable_of_a_fleet_does_not_carry_out_a_stopped_change() {
     assert_eq!(shell(&cluster, "f/w-2", "echo $V $W"), "old");
     assert_eq!(run(&cluster, "apply", &manifest("V: corrected, W: further")).code, 0);
     assert_eq!(shell(&cluster, "f/w-2", "echo $V $W"), "corrected further");
+}
+
+#[test]
+fn an_agent_works_as_before_after_an_undo_or_the_command_says_why_not() {
+    let cluster = Cluster::hosts(1).timers("change_trial_ms = 60000").form(1, "fast");
+    let manifest = |files: &str| {
+        let script = "[ -e SPOIL ] && echo >>BAD; [ -e BAD ] && exit 3; exec sleep infinity";
+        let agent = format!("{{runtime: exec, command: [sh, -c, {script:?}], files: {{{files}}}}}");
+        format!("fleets: {{f: {{agents: {{w: {agent}}}}}}}")
+    };
+    assert_eq!(run(&cluster, "apply", &manifest("")).code, 0);
+    shell(&cluster, "f/w", "mkdir notes && echo mine >notes/a");
+    let failed = run(&cluster, "apply", &manifest("BAD: {text: x, write: once}, notes: x"));
+    assert!(failed.code == 1 && !failed.err.contains("either"), "{failed:?}");
+    cluster.ok(&["change", "undo", "f"]);
+    assert_eq!(shell(&cluster, "f/w", "cat notes/a"), "mine");
+
+    // This time the agent itself writes the file that makes it fail.
+    let user = cluster.operator().with_first_trial();
+    let failed = user.run(&["apply", "-"], &manifest("SPOIL: x"));
+    for said in [failed, user.run(&["change", "undo", "f"], "")] {
+        assert!(said.code == 1 && said.err.contains("previous definition either"), "{said:?}");
+    }
 }

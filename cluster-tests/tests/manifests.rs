@@ -44,7 +44,7 @@ fn the_manual_shows_how_a_manifest_changes_agents() {
         let said = cluster.cli(&[verb, name]);
         let text = (said.err + &said.out).replace(name, "shop.yaml");
         // The lines about the progress differ from run to run.
-        let is_progress = |line: &&str| line.starts_with("fleet shop: ");
+        let is_progress = |line: &&str| line.contains(" of fleet shop: ");
         text.lines().filter(|line| !is_progress(line)).collect::<Vec<_>>().join("\n") + "\n"
     };
     write("count: 2");

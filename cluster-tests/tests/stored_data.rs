@@ -214,7 +214,7 @@ fn data_with_lines_of_descent_and_a_purge_is_opened_whole() {
     cluster.ok(&["agent", "exec", "kept/purged", "--", "test", "!", "-e", "note"]);
 
     let typo = cluster.cli(&["agent", "delete", "kept/typo", "--purge"]);
-    assert!(typo.code == 0 && typo.err.contains("there is no agent kept/typo"), "{typo:?}");
+    assert!(typo.code == 4 && typo.err.contains("there is no agent kept/typo"), "{typo:?}");
 }
 
 #[test]

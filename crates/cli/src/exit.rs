@@ -14,6 +14,9 @@ use crate::keys::message;
 /// Exit code of `status` when something is wrong.
 pub const UNHEALTHY: u8 = 6;
 
+/// Exit code when the named thing does not exist.
+pub const NOT_FOUND: u8 = 4;
+
 /// Exit code when the cluster or an agent refuses.
 pub const REFUSED: u8 = 5;
 
@@ -63,7 +66,7 @@ pub fn is_unanswered(status: &Status) -> bool {
 fn of_status(status: &Status) -> u8 {
     match status.code() {
         _ if is_unanswered(status) => 3,
-        Code::NotFound => 4,
+        Code::NotFound => NOT_FOUND,
         Code::AlreadyExists
         | Code::FailedPrecondition
         | Code::ResourceExhausted

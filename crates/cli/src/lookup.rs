@@ -105,7 +105,8 @@ pub async fn list_fleets(client: &Client) -> Result<ListFleetsResponse> {
     }
 }
 
-/// Returns all secrets, or the secrets of one fleet, without their values.
+/// Returns all secrets, or the secrets of one fleet, without their values. A secret that is only
+/// named has version 0.
 pub async fn list_secrets(
     client: &Client,
     fleet: Option<&str>,
@@ -114,7 +115,7 @@ pub async fn list_secrets(
     let mut all = ListSecretsResponse::default();
     loop {
         let (parent, page_token) = (parent.clone(), all.next_page_token.clone());
-        let request = ListSecretsRequest { parent, page_token, page_size: 0 };
+        let request = ListSecretsRequest { parent, page_token, page_size: 0, show_missing: true };
         let page = call!(client, SecretServiceClient::list_secrets, request).await?;
         all.secrets.extend(page.secrets);
         all.next_page_token = page.next_page_token;

@@ -127,7 +127,7 @@ async fn carry_out(args: Args) -> anyhow::Result<ExitCode> {
         Command::Init(init) => commands::setup::init(&args.global, init),
         Command::Join(join) => commands::setup::join(&args.global, join).await,
         Command::Context { config } => commands::setup::context(&args.global, &config),
-        Command::Backup(command) => commands::backup::run(&args.global, command).await,
+        Command::Backup(command) => Box::pin(commands::backup::run(&args.global, command)).await,
         Command::SetAddress(address) => commands::set_address::run(address),
         Command::Recover(recover) => commands::recover::run(recover).await,
         Command::Restore(restore) => commands::restore::run(&args.global, restore).await,

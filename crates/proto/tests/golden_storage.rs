@@ -484,6 +484,7 @@ fn operations() -> Vec<Op> {
             salt: vec![5; 32],
             sealed: vec![6; 20],
             is_stored: false,
+            at_once: 0,
             trial_ms: 0,
         }),
         Op::DeleteSecret(core::DeleteSecret {

@@ -170,7 +170,7 @@ pub async fn run(global: &Global, client: &Client, args: MoveSecret) -> Result<(
     let resource = parse(&secret)?;
     let (fleet_id, name) = secret.split_once('/').unwrap_or_default();
     let known = list_secrets(client, Some(fleet_id)).await?.secrets;
-    if known.iter().any(|known| display(&known.name) == secret) {
+    if known.iter().any(|known| known.set_time.is_some() && display(&known.name) == secret) {
         bail!("secret {secret} exists already: choose another name");
     }
     let mut fleet: Fleet = get_fleet(client, fleet_id).await?.fleet.unwrap_or_default();
@@ -189,7 +189,7 @@ pub async fn run(global: &Global, client: &Client, args: MoveSecret) -> Result<(
     };
     let voters = voters(global, client).await?;
     let set =
-        SetSecretRequest { name: resource, value, request_id: request_id(), trial_seconds: 0 };
+        SetSecretRequest { name: resource, value, request_id: request_id(), ..Default::default() };
     call!(voters, SecretServiceClient::set_secret, set).await?;
     let request = UpdateFleetAndAgentsRequest {
         fleet: Some(fleet),

@@ -51,6 +51,9 @@ pub enum Secret {
         /// Keep every byte, also a byte order mark and the line break after a single line
         #[arg(long)]
         exact: bool,
+        /// Largest number of agents that may be down at the same time [default: a tenth of the fleet]
+        #[arg(long, value_name = "COUNT")]
+        at_once: Option<u32>,
         /// The time of trial.
         #[command(flatten)]
         trial: Trial,
@@ -71,13 +74,13 @@ pub enum Secret {
     ///
     /// Example: `fleet-cluster secret move shop/openai models.providers.mine.apiKey`
     Move(MoveSecret),
-    /// List secrets without their values
+    /// List secrets without their values, and those that are named and have no value
     #[command(alias = "ls")]
     List {
         /// List only the secrets of this fleet
         fleet: Option<String>,
     },
-    /// Delete a secret that no fleet names
+    /// Delete a secret that no fleet or agent names
     #[command(aliases = ["rm", "remove", "del"])]
     Delete {
         /// The secret
@@ -168,17 +171,18 @@ fn stored(stored: &v1::Secret, is_unchanged: bool) -> String {
              `secrets` in a manifest"
         );
     }
-    format!(
-        "{name} has value number {version} now, and {} agents get it, one of them first",
-        stored.agents
-    )
+    let agents = match stored.agents {
+        1 => "1 agent gets it".to_owned(),
+        agents => format!("{agents} agents get it, one of them first"),
+    };
+    format!("{name} has value number {version} now, and {agents}")
 }
 
 fn table(secrets: &[v1::Secret]) -> String {
     let rows = secrets.iter().map(|secret| {
         vec![
             display(&secret.name),
-            secret.version.to_string(),
+            if secret.version == 0 { "missing".into() } else { secret.version.to_string() },
             age(secret.set_time.as_ref()),
             secret.agents.to_string(),
             in_force(secret),
@@ -187,8 +191,8 @@ fn table(secrets: &[v1::Secret]) -> String {
     columns(&["SECRET", "VERSION", "AGE", "AGENTS", "IN FORCE"], rows)
 }
 
-/// Names the secrets that a fleet is to have and that have no value yet, with the command that
-/// stores one.
+/// Names the secrets that a fleet or its agents are to have and that have no value yet, with the
+/// command that stores one.
 ///
 /// # Errors
 /// When the cluster does not know secrets, because it would create the fleet without them.
@@ -206,7 +210,8 @@ pub async fn name_missing(client: &Client, fleet: &str, names: &[String]) -> Res
         Err(status) if status.code() == Code::InvalidArgument => return Ok(()),
         Err(status) => return Err(status.into()),
     };
-    let known: Vec<String> = known.iter().map(|secret| display(&secret.name)).collect();
+    let known = known.iter().filter(|secret| secret.version > 0);
+    let known: Vec<String> = known.map(|secret| display(&secret.name)).collect();
     let wanted = names.iter().map(|name| format!("{fleet}/{name}"));
     for missing in wanted.filter(|name| !known.contains(name)) {
         eprintln!("missing secret {missing}: `fleet-cluster secret set {missing} < FILE`");
@@ -218,12 +223,12 @@ pub async fn name_missing(client: &Client, fleet: &str, names: &[String]) -> Res
 pub async fn run(global: &Global, command: Secret) -> Result<ExitCode> {
     let client = client(global)?;
     match command {
-        Secret::Set { secret, exact, trial, follow } => {
+        Secret::Set { secret, exact, at_once, trial, follow } => {
             let name = parse(&secret)?;
             let (value, request_id) = (secret_value::read(&secret, exact)?, request_id());
             let voters = voters(global, &client).await?;
-            let request =
-                SetSecretRequest { name, value, request_id, trial_seconds: trial.seconds() };
+            let (at_once, trial_seconds) = (at_once.unwrap_or_default(), trial.seconds());
+            let request = SetSecretRequest { name, value, request_id, trial_seconds, at_once };
             let answer = call!(voters, SecretServiceClient::set_secret, request).await?;
             let shown = answer.secret.clone().unwrap_or_default();
             print(global.output, "SetSecretResponse", &answer, |_| {

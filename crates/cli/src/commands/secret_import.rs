@@ -12,7 +12,7 @@ use fleet_text::{Text, dotenv};
 use fleet_types::limits::{FLEET_SECRETS_BYTES_MAX, SECRET_BYTES_MAX, TEXT_BYTES_MAX};
 
 use super::{
-    change::follow::{Follow, Followed, until_done},
+    change::follow::{Follow, Followed, Trial, until_done},
     secret::{display, is_on_its_way, parse, voters},
     secret_value::described,
 };
@@ -32,6 +32,12 @@ pub struct ImportSecrets {
     /// Store only this variable; may be repeated
     #[arg(long, value_name = "VARIABLE")]
     only: Vec<String>,
+    /// Largest number of agents that may be down at the same time [default: a tenth of the fleet]
+    #[arg(long, value_name = "COUNT")]
+    at_once: Option<u32>,
+    /// The time of trial.
+    #[command(flatten)]
+    trial: Trial,
     /// Waiting for the agents.
     #[command(flatten)]
     follow: Follow,
@@ -79,10 +85,12 @@ pub async fn run(global: &Global, client: &Client, args: ImportSecrets) -> Resul
     let mut stored = ListSecretsResponse::default();
     let mut rows = Vec::new();
     let mut uses = Vec::new();
+    let (at_once, trial_seconds) = (args.at_once.unwrap_or_default(), args.trial.seconds());
     for (name, (variable, value)) in secrets {
         let row = vec![display(&name), variable.clone(), described(&value)];
         uses.push(format!("{variable}: {}", last(&name)));
-        let request = SetSecretRequest { name, value, request_id: request_id(), trial_seconds: 0 };
+        let request =
+            SetSecretRequest { name, value, request_id: request_id(), trial_seconds, at_once };
         let answer = call!(voters, SecretServiceClient::set_secret, request).await;
         let answer = answer.inspect_err(|_| {
             eprintln!(

@@ -70,6 +70,7 @@ const REASONS: &[&str] = &[
     "AGENTS_UNWELL",
     "CHANGE_STOPPED",
     "CHANGE_STALLED",
+    "SECRET_MISSING",
     "HOME_BEHIND",
     "HOME_UNKEPT",
 ];

@@ -15,8 +15,8 @@ use fleet_types::{
 use crate::{
     commands::{Apply, Context, Outcome, create_agents, create_fleet, edit::Edit, single_change},
     model::{
-        Agent, AgentSpec, ChangeState, FieldCost, Fleet, FleetSpec, Lifecycle, Settings, Shared,
-        Wants,
+        Agent, AgentSpec, ChangeState, Desired, FieldCost, Fleet, FleetSpec, Lifecycle, Settings,
+        Shared, Wants,
     },
     rejection::Rejection,
     rules::{RULES_OF_CHANGES, RULES_OF_JOINED_CHANGES, RULES_OF_SEPARATE_CHANGES, needed_if},
@@ -128,6 +128,23 @@ pub struct Rehearsed<'a> {
     pub draft: FleetDraft<'a>,
     /// Number of the new change; none if the command changes nothing.
     pub number: Option<u64>,
+}
+
+impl Rehearsed<'_> {
+    /// Returns a running agent that the command would restart for a secret without a value, with
+    /// the name of that secret.
+    pub fn missing_secret(&self, state: &State) -> Option<(AgentId, SecretName)> {
+        let fleet = state.fleets().get(&self.draft.fleet.name)?;
+        let mut running = self.draft.agents.iter().filter(|it| it.desired == Desired::Running);
+        running.find_map(|agent| {
+            let (old, new) = (state.agent(&agent.id)?.wanted(), agent.wanted());
+            let own = new.secrets.iter().filter(|name| !old.secrets.contains(name));
+            let variables = new.secret_environment.iter();
+            let variables = variables.filter(|pair| !old.secret_environment.contains(pair));
+            let mut added = own.chain(variables.map(|(_, name)| name));
+            Some((agent.id.clone(), added.find(|name| !state.has_value(fleet, name))?.clone()))
+        })
+    }
 }
 
 impl ChangeFleet {

@@ -288,7 +288,7 @@ impl FleetDraft<'_> {
         parts.extend(owned.filter(|(_, owner)| **owner == number).map(|(part, _)| part));
         let concerned = self.agents.iter().filter(|agent| self.concerns(agent, number));
         let has_work = |it: &Agent| self.waits(it, number) || self.trials(it).contains(&number);
-        let is_running = concerned.clone().any(|agent| has_work(agent));
+        let is_running = self.agents.iter().any(|agent| has_work(agent));
         Rollout {
             number,
             since: now.revision,

@@ -41,6 +41,8 @@ pub struct SetSecret {
     pub is_stored: bool,
     /// Time for which an agent must stay ready, in milliseconds; 0 for the leader's timer.
     pub trial_ms: u32,
+    /// Largest number of agents that may be down at the same time; 0 for a tenth of the fleet.
+    pub at_once: u16,
 }
 
 impl SetSecret {
@@ -93,7 +95,7 @@ impl SetSecret {
 
 impl Apply for SetSecret {
     fn min_rules(&self) -> u32 {
-        let is_numbered = self.is_stored || self.trial_ms > 0;
+        let is_numbered = self.is_stored || self.trial_ms > 0 || self.at_once > 0;
         RULES_OF_SECRETS.max(needed_if(is_numbered, RULES_OF_SEPARATE_CHANGES))
     }
 
@@ -107,7 +109,8 @@ impl Apply for SetSecret {
             Some(draft) if draft.is_secret_used(&self.name) => {
                 let mut fleet = draft.asked();
                 fleet.settings.secret_values.insert(self.name.clone(), self.version);
-                let edit = Edit { fleet: Some(fleet), trial_ms: self.trial_ms, ..Edit::default() };
+                let Self { trial_ms, at_once, .. } = *self;
+                let edit = Edit { fleet: Some(fleet), trial_ms, at_once, ..Edit::default() };
                 draft.edit(&edit, context.now())?;
             }
             Some(draft) => draft.set_unused_secret(&self.name, Some(self.version)),

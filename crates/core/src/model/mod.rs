@@ -35,10 +35,10 @@ pub use node::{
     Drain, Hold, Node, NodeAddress, NodeReport, NodeStatus, Quarantine, QuarantineCause, Role,
     Schedulable, accepts_agents,
 };
-pub(crate) use parts::may_fail;
 pub use parts::{
     Chooser, FleetSpec, Parts, RESTART_PART, Settings, field_of, is_secret_value, secret_value_part,
 };
+pub(crate) use parts::{may_fail, secret_of};
 pub use request::RequestRecord;
 pub use rollout::{Edits, Rollout, Rollouts};
 pub use secret::{Secret, SecretValue};

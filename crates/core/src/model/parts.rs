@@ -262,6 +262,11 @@ pub fn is_secret_value(part: &str) -> bool {
     field_of(part) == SECRET_VALUES
 }
 
+/// Returns the name of the secret whose value a part is.
+pub(crate) fn secret_of(part: &str) -> Option<SecretName> {
+    part.strip_prefix(SECRET_VALUES)?.strip_prefix('.')?.parse().ok()
+}
+
 /// Returns whether a part can be the reason why a change has failed. Only a new value of such a
 /// part corrects the change.
 pub(crate) fn may_fail(part: &str) -> bool {

@@ -20,7 +20,7 @@ use fleet_types::{FleetName, Revision, SecretName, Timestamp, limits::FINISHED_C
 use crate::{
     model::{
         Agent, AgentSpec, Change, ChangeState, Edits, Fleet, FleetDefinition, FleetSpec, Lifecycle,
-        Parts, Rollout, Rollouts, Settings, may_fail, secret_value_part,
+        Parts, Rollout, Rollouts, Settings, may_fail, secret_of, secret_value_part,
     },
     rejection::Rejection,
     state::{Moment, State},
@@ -120,6 +120,7 @@ impl State {
         let rollouts = self.rollouts(fleet);
         let agent = with_edits(fleet, &rollouts, agent);
         let pending = pending(fleet, &rollouts, &agent).into_iter();
+        let pending = pending.filter(|(part, _)| reaches(fleet, &rollouts, &agent, part));
         pending.map(|(part, number)| (part, number, rollouts.state_of(number))).collect()
     }
 
@@ -216,6 +217,16 @@ fn owner(rollouts: &Rollouts, agent: &Agent, part: &str) -> u64 {
     of_agent.or_else(|| rollouts.owners.get(part)).copied().unwrap_or(0)
 }
 
+/// Returns false if a part is the value of a secret that an agent neither has nor may get.
+fn reaches(fleet: &Fleet, rollouts: &Rollouts, agent: &Agent, part: &str) -> bool {
+    let Some(name) = secret_of(part) else { return true };
+    let before = agent.before.as_ref().map(|spec| (agent.base_before, spec));
+    let definitions = [(fleet.config_revision, agent.wanted()), (agent.base, &agent.spec)];
+    definitions.into_iter().chain(before).any(|(key, spec)| {
+        rollouts.settings.get(&key).is_some_and(|it| it.value_for(spec, &name).is_some())
+    })
+}
+
 fn pending(fleet: &Fleet, rollouts: &Rollouts, agent: &Agent) -> Vec<(String, u64)> {
     let mut parts = agent.asked.as_ref().map(|it| agent.spec.differing(it)).unwrap_or_default();
     if agent.base != fleet.config_revision
@@ -264,9 +275,16 @@ impl FleetDraft<'_> {
         parts.map(|part| self.owner(agent, part)).collect()
     }
 
-    /// Returns the changes that have a part of an agent, or a part of the fleet that reaches agents.
+    /// Returns false if a part is the value of a secret that an agent neither has nor may get.
+    pub(crate) fn reaches(&self, agent: &Agent, part: &str) -> bool {
+        reaches(&self.fleet, &self.rollouts, agent, part)
+    }
+
+    /// Returns the changes that have a part of an agent, or a part of the fleet that reaches the
+    /// agent.
     pub fn changes_of(&self, agent: &Agent) -> BTreeSet<u64> {
-        let of_fleet = self.rollouts.owners.iter().filter(|(part, _)| may_fail(part));
+        let of_fleet = self.rollouts.owners.iter();
+        let of_fleet = of_fleet.filter(|(part, _)| may_fail(part) && self.reaches(agent, part));
         let owners = agent.edits.iter().flat_map(|edits| &edits.owners).chain(of_fleet);
         owners.map(|(_, number)| *number).collect()
     }

@@ -3,7 +3,7 @@
 //! A secret outlives its fleet, because people often change a fleet by deleting and creating it
 //! again.
 
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 
 use fleet_types::{FleetName, SecretName};
 
@@ -45,6 +45,30 @@ impl State {
     /// Returns whether a fleet or one of its agents names a secret.
     pub fn is_secret_named(&self, fleet: &Fleet, name: &SecretName) -> bool {
         fleet.secrets.contains(name) || self.agents_naming(&fleet.name, name).next().is_some()
+    }
+
+    /// Returns whether the owner of a fleet asks for a value of a secret. That is not so before the
+    /// first value, and after the undo of the first value.
+    pub fn has_value(&self, fleet: &Fleet, name: &SecretName) -> bool {
+        let key = fleet.config_revision;
+        match fleet.rollouts {
+            Some(_) => self.settings(fleet, key).secret_values.contains_key(name),
+            None => self.secret(&fleet.name, name).is_some_and(|it| it.version_at(key) > 0),
+        }
+    }
+
+    /// Returns the secrets without a value that an agent is to get.
+    pub fn missing_secrets<'a>(&'a self, agent: &'a Agent) -> impl Iterator<Item = &'a SecretName> {
+        self.fleets().get(&agent.id.fleet).into_iter().flat_map(move |fleet| {
+            let named = fleet.secrets.iter().chain(&agent.wanted().secrets);
+            named.filter(move |name| !self.has_value(fleet, name))
+        })
+    }
+
+    /// Returns the secrets that a fleet or one of its agents names.
+    pub fn named_secrets<'a>(&'a self, fleet: &'a Fleet) -> BTreeSet<&'a SecretName> {
+        let of_agents = self.fleet_agents(&fleet.name).flat_map(|agent| &agent.wanted().secrets);
+        fleet.secrets.iter().chain(of_agents).collect()
     }
 
     pub(crate) fn put_secret(&mut self, secret: Secret) {

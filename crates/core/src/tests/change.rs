@@ -345,7 +345,7 @@ fn with_failed_change(rules: u32) -> State {
 fn restarted_by(state: &mut State, index: u64, edit: Operation) -> Vec<AgentId> {
     let Operation::ChangeFleet(op) = &edit else { panic!() };
     let hosts = FixedHosts { report: new_commands_fail, reload: Cost::Restart };
-    let announced = effects(state, &op.rehearse(state).unwrap(), &hosts).into_iter();
+    let announced = effects(state, &op.rehearse(state).unwrap(), &[], &hosts).into_iter();
     let announced = announced.filter(|it| it.cost == Cost::Restart).map(|it| it.agent);
     let announced: Vec<AgentId> = announced.collect();
     let before = state.clone();

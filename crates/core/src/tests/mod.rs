@@ -4,6 +4,7 @@
 //! planner. `properties.rs` runs random histories, which consist of the steps in `steps.rs`.
 
 mod change;
+mod change_contents;
 mod change_histories;
 pub(crate) mod drain;
 pub(crate) mod explain;

@@ -39,6 +39,7 @@ fn set_at(
         salt,
         sealed: vec![2; bytes],
         is_stored: false,
+        at_once: 0,
         trial_ms: 0,
     };
     apply(state, index, &command(Operation::SetSecret(set)))

@@ -470,6 +470,7 @@ pub(super) fn propose(state: &State, number: usize, step: &Step) -> Option<Comma
                 salt: vec![5],
                 sealed,
                 is_stored: false,
+                at_once: 0,
                 trial_ms: 0,
             })
         }

@@ -151,6 +151,19 @@ impl Runtimes {
         self.get(name).is_some_and(|definition| definition.secrets.reload.is_some())
     }
 
+    /// Returns whether an agent counts as ready as soon as its process runs. `configs` are the
+    /// configurations of its fleet and of the agent.
+    pub fn lacks_probe(&self, name: &RuntimeName, configs: [&str; 2]) -> bool {
+        let Some(definition) = self.get(name) else { return false };
+        // Lists ask this for each agent, so only a text that may state a probe is parsed.
+        let may_state = definition.agent_probe && configs.iter().any(|it| it.contains("probe"));
+        let merged = may_state.then(|| super::config_merge::combine(configs).unwrap_or_default());
+        match merged.as_ref().and_then(|config| config.pointer("/probe/kind")) {
+            Some(kind) => kind == "none",
+            None => definition.probe.kind == ProbeKind::None,
+        }
+    }
+
     /// Checks an agent's merged config against its runtime, before the agent is created.
     ///
     /// # Errors

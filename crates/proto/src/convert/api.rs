@@ -8,6 +8,7 @@ use fleet_core as core;
 use fleet_types::{
     AgentClass, ExactVersion, Labels, NodeId, PortBlock, PortRange, ResourceLimits, RuntimeName,
     SecretName, Timestamp,
+    letters::steers_terminal,
     limits::{
         COMMAND_WORD_BYTES_MAX, COMMAND_WORDS_MAX, CONFIG_BYTES_MAX, FLEET_SECRETS_MAX,
         PORT_BLOCK_MAX, PRIORITIES,
@@ -470,6 +471,7 @@ pub fn agent(state: &core::State, agent: &core::Agent) -> v1::Agent {
         evidence: evidence(&p.evidence),
         evicting: p.evicting,
         next_node: p.next.map(|node| format!("nodes/{node}")).unwrap_or_default(),
+        next_node_display_name: p.next.map(name).unwrap_or_default(),
     });
     // Generation 0 tells clients that a HOME stays behind, which an inherited HOME does not.
     let former =
@@ -502,6 +504,8 @@ pub fn agent(state: &core::State, agent: &core::Agent) -> v1::Agent {
         change_pending: !pending_fields.is_empty(),
         spec_in_force: (*agent.wanted() != agent.spec).then(|| agent_spec(&agent.spec)),
         pending_fields,
+        has_no_probe: false,
+        from_fleet: None,
         former_placement: former.map(|(node, generation)| v1::FormerPlacement {
             node: format!("nodes/{node}"),
             node_display_name: name(node),
@@ -625,11 +629,13 @@ pub fn parse_agent_spec(
 /// Returns `INVALID_ARGUMENT` with the variable's name. The value stays out, because it may be
 /// secret.
 pub fn check_variables(field: &str, variables: &BTreeMap<String, String>) -> Result<(), Status> {
+    let is_refused = |letter: char| letter == '=' || steers_terminal(letter);
     for (name, value) in variables {
-        let why = if name.is_empty() || name.len() > 128 || name.contains(['=', '\0']) {
+        let why = if name.is_empty() || name.len() > 128 || name.contains(is_refused) {
             let name: String = name.chars().take(128).collect();
             format!(
-                "{name:?} is no name of a variable: use 1 to 128 bytes, without '=' and without NUL"
+                "{name:?} is no name of a variable: use 1 to 128 bytes, without '=' and without \
+                 control characters"
             )
         } else if value.len() > COMMAND_WORD_BYTES_MAX {
             format!(

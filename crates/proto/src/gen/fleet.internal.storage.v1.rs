@@ -2872,6 +2872,9 @@ pub struct SetSecret {
     /// Time of trial in milliseconds; 0 for the leader's timer.
     #[prost(uint32, tag = "91")]
     pub trial_ms: u32,
+    /// Largest number of agents that may be down at the same time; 0 for a tenth of the fleet.
+    #[prost(uint32, tag = "150")]
+    pub at_once: u32,
 }
 impl ::prost::Name for SetSecret {
     const NAME: &'static str = "SetSecret";

@@ -1259,6 +1259,14 @@ pub struct Agent {
     /// Fields of the agent or of its fleet that the agent does not have yet. Output only.
     #[prost(message, repeated, tag = "91")]
     pub pending_fields: ::prost::alloc::vec::Vec<PendingField>,
+    /// True if the agent has no probe, so that STATE_READY only says that its process runs. Output
+    /// only.
+    #[prost(bool, tag = "150")]
+    pub has_no_probe: bool,
+    /// The variables, secrets and files that the agent has from its fleet now. Absent in lists and
+    /// in the responses of calls that create agents. Output only.
+    #[prost(message, optional, tag = "151")]
+    pub from_fleet: ::core::option::Option<FromFleet>,
 }
 /// Nested message and enum types in `Agent`.
 pub mod agent {
@@ -1330,8 +1338,8 @@ pub mod agent {
         /// The agent answers its readiness probe.
         ///
         /// An agent without a probe counts as ready as soon as its process runs, even if the process
-        /// exits at once. To be sure that such an agent works, wait until it has been ready for one
-        /// second with the same value of `starts`.
+        /// exits at once. To be sure that such an agent works, wait until it has been ready for some
+        /// seconds with the same value of `starts`; see `has_no_probe`.
         Ready = 4,
         /// The agent was ready, but does not answer its readiness probe now.
         Unready = 5,
@@ -1404,6 +1412,29 @@ impl ::prost::Name for Agent {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "/fleet.v1.Agent".into()
+    }
+}
+/// The variables, secrets and files that an agent has from its fleet.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FromFleet {
+    /// Names of the fleet's variables that the agent does not set itself, sorted.
+    #[prost(string, repeated, tag = "1")]
+    pub variables: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Names of the fleet's secrets, sorted.
+    #[prost(string, repeated, tag = "2")]
+    pub secrets: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Digest of the fleet's files, for FleetService.GetFiles. Empty if the fleet has no files.
+    #[prost(string, tag = "3")]
+    pub files_digest: ::prost::alloc::string::String,
+}
+impl ::prost::Name for FromFleet {
+    const NAME: &'static str = "FromFleet";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.FromFleet".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.FromFleet".into()
     }
 }
 /// An agent's connection to a chat service. The server sets all fields.
@@ -1768,6 +1799,9 @@ pub struct Placement {
     /// Node that the agent should move to: "nodes/{number}". Empty if any node will do.
     #[prost(string, tag = "7")]
     pub next_node: ::prost::alloc::string::String,
+    /// Name that the operator gave `next_node`.
+    #[prost(string, tag = "150")]
+    pub next_node_display_name: ::prost::alloc::string::String,
 }
 impl ::prost::Name for Placement {
     const NAME: &'static str = "Placement";
@@ -4213,6 +4247,10 @@ pub struct PurgeHomeResponse {
     /// The backups there still hold the HOME until their retention removes them.
     #[prost(string, tag = "60")]
     pub backup_location: ::prost::alloc::string::String,
+    /// True if the cluster knew no agent and no HOME of this name, as after a typing mistake. The nodes
+    /// look for files all the same. Always false in the response to a retry.
+    #[prost(bool, tag = "150")]
+    pub was_unknown: bool,
 }
 impl ::prost::Name for PurgeHomeResponse {
     const NAME: &'static str = "PurgeHomeResponse";
@@ -13445,13 +13483,13 @@ pub struct Secret {
     /// Resource name: "fleets/{fleet}/secrets/{secret}".
     #[prost(string, tag = "1")]
     pub name: ::prost::alloc::string::String,
-    /// Number of the value that is asked for. The first value has number 1.
+    /// Number of the value that is asked for. The first value has number 1, and 0 stands for no value.
     #[prost(uint64, tag = "2")]
     pub version: u64,
     /// Time at which the newest value was set.
     #[prost(message, optional, tag = "3")]
     pub set_time: ::core::option::Option<::prost_types::Timestamp>,
-    /// Number of agents that get the secret. 0 if no fleet names it.
+    /// Number of agents that get the secret. 0 if neither the fleet nor an agent names it.
     #[prost(uint32, tag = "4")]
     pub agents: u32,
     /// Number of agents that have each value, by the number of the value. Number 0 stands for agents
@@ -13495,6 +13533,10 @@ pub struct SetSecretRequest {
     /// cluster's value.
     #[prost(uint32, tag = "90")]
     pub trial_seconds: u32,
+    /// Largest number of agents that may be down at the same time, at most 65,535. 0 stands for a
+    /// tenth of the fleet.
+    #[prost(uint32, tag = "150")]
+    pub at_once: u32,
 }
 impl ::prost::Name for SetSecretRequest {
     const NAME: &'static str = "SetSecretRequest";
@@ -13541,6 +13583,10 @@ pub struct ListSecretsRequest {
     /// Empty for the first page; afterwards `next_page_token` of the previous response.
     #[prost(string, tag = "3")]
     pub page_token: ::prost::alloc::string::String,
+    /// True to list also the secrets that a fleet or an agent names and that were never set. They
+    /// have `version` 0 and no `set_time`.
+    #[prost(bool, tag = "150")]
+    pub show_missing: bool,
 }
 impl ::prost::Name for ListSecretsRequest {
     const NAME: &'static str = "ListSecretsRequest";

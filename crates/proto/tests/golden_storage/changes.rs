@@ -73,7 +73,7 @@ pub(super) fn operations() -> Vec<Op> {
             Some(Op::ChangeFleet(core::ChangeFleet { trial_ms: 9, restart: true, ..op }))
         }
         Op::SetSecret(op) => {
-            Some(Op::SetSecret(core::SetSecret { is_stored: true, trial_ms: 9, ..op }))
+            Some(Op::SetSecret(core::SetSecret { is_stored: true, trial_ms: 9, at_once: 3, ..op }))
         }
         Op::SteerChange(op) => {
             Some(Op::SteerChange(core::SteerChange { number: 3, has_failed: true, ..op }))

@@ -3,11 +3,14 @@
 //! The agents are read page by page, because apply waits while the state is read. If the cluster
 //! changes meanwhile, the counts do not belong to a single moment.
 
-use std::{collections::BTreeMap, ops::Bound};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Bound,
+};
 
-use fleet_core::State;
+use fleet_core::{Desired, State};
 use fleet_proto::v1::Problem;
-use fleet_types::AgentId;
+use fleet_types::{AgentId, FleetName, SecretName};
 use tonic::Status;
 
 use super::{Api, problems};
@@ -26,6 +29,8 @@ pub(super) struct AgentCounts {
     /// The problems of the agents.
     pub(super) problems: Vec<Problem>,
     more: usize,
+    /// Secrets without a value that running agents are to get.
+    missing_secrets: BTreeSet<(FleetName, SecretName)>,
 }
 
 impl AgentCounts {
@@ -49,6 +54,10 @@ impl AgentCounts {
                 Some(_) => self.more += 1,
                 None => {}
             }
+            if agent.desired == Desired::Running {
+                let missing = state.missing_secrets(agent);
+                self.missing_secrets.extend(missing.map(|name| (id.fleet.clone(), name.clone())));
+            }
             (seen, last) = (seen + 1, Some(id));
         }
         last.filter(|_| seen == PAGE).cloned()
@@ -65,6 +74,7 @@ fn take(next: impl Fn(&mut AgentCounts, Bound<AgentId>) -> Option<AgentId>) -> A
     if counts.more > 0 {
         counts.problems.push(problems::of_more(counts.more));
     }
+    counts.problems.extend(problems::of_secrets(&counts.missing_secrets));
     counts
 }
 

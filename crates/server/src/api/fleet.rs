@@ -1,6 +1,6 @@
 //! `fleet.v1.FleetService`.
 
-use std::ops::Bound;
+use std::{collections::BTreeSet, ops::Bound};
 
 use fleet_core::{
     CreateFleet, DeleteFleet, Operation, Rejection, State, Wants, check_wants, model::Shared,
@@ -33,6 +33,8 @@ pub(super) struct FleetDefaults {
     pub(super) priority: i32,
     pub(super) secrets: Vec<SecretName>,
     pub(super) shared: Shared,
+    /// Names of the variables in `shared`.
+    pub(super) variables: BTreeSet<String>,
 }
 
 impl FleetDefaults {
@@ -50,6 +52,7 @@ impl FleetDefaults {
         };
         let defaults = Self {
             shared,
+            variables: fleet.environment.into_keys().collect(),
             wants,
             ports: convert::parse_ports("fleet.ports", fleet.ports)?,
             priority: fleet.priority,
@@ -64,6 +67,8 @@ impl FleetDefaults {
         let fleet = state.fleets().get(name)?;
         let (config, wants) = (fleet.config.clone(), fleet.wants.clone());
         let secrets = fleet.secrets.clone();
+        let bundle = state.bundle(name, &fleet.shared.environment).into_iter();
+        let variables = bundle.flat_map(|it| &it.environment).map(|(name, _)| name.clone());
         Some(Self {
             config,
             wants,
@@ -71,6 +76,7 @@ impl FleetDefaults {
             priority: fleet.priority,
             secrets,
             shared: fleet.shared.clone(),
+            variables: variables.collect(),
         })
     }
 }
@@ -79,7 +85,7 @@ impl FleetDefaults {
 /// defaults for its agents.
 fn parse(name: FleetName, fleet: Fleet) -> Result<(CreateFleet, FleetDefaults), Status> {
     let (defaults, labels) = FleetDefaults::parse(&name, fleet)?;
-    let FleetDefaults { config, wants, ports, priority, secrets, shared } = defaults.clone();
+    let FleetDefaults { config, wants, ports, priority, secrets, shared, .. } = defaults.clone();
     Ok((
         CreateFleet { fleet: name, config, labels, wants, ports, priority, secrets, shared },
         defaults,

@@ -287,14 +287,20 @@ impl HomeService for Api {
     ) -> Result<Response<PurgeHomeResponse>, Status> {
         let request = request.into_inner();
         let id = resource::parse_agent("name", &request.name)?;
+        let mut was_unknown = false;
         if !self.is_done(&request.request_id, &request).await? {
+            was_unknown = self.raft.read(|state| {
+                let is_named = state.agent(&id).is_some() || state.purges().contains_key(&id);
+                !is_named && state.home_of(&id).is_none()
+            });
             let operation = Operation::PurgeHome(PurgeHome { agent: id.clone() });
             self.change(&request.request_id, &request, operation).await?;
         }
         let progress = self.read(|state| {
             let backup_location = state.backups().map(|it| it.target.location.clone());
             let backup_location = backup_location.unwrap_or_default();
-            let mut progress = PurgeHomeResponse { backup_location, ..Default::default() };
+            let mut progress =
+                PurgeHomeResponse { backup_location, was_unknown, ..Default::default() };
             let nodes = state.purges().get(&id).into_iter().flat_map(|purge| &purge.nodes);
             for node in nodes.filter_map(|node| state.nodes().get(node)) {
                 if node.status == NodeStatus::Active {

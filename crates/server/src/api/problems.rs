@@ -1,6 +1,6 @@
 //! Finds the problems of the cluster, and says what to do about each of them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use fleet_core::{
     Agent, ChangeState, Cluster, Desired, MoveRule, Node, NodeStatus, PendingReason, Role,
@@ -14,7 +14,7 @@ use fleet_proto::{
     v1::{Problem, agent::State as AgentState, channel_status::State as ChannelState},
 };
 
-use fleet_types::{AgentId, NodeId, Timestamp};
+use fleet_types::{AgentId, FleetName, NodeId, SecretName, Timestamp};
 
 use super::remedies::remedy;
 use crate::{
@@ -440,6 +440,19 @@ pub(super) fn of_copies(lagging: &Lagging) -> Vec<Problem> {
         problem("HOME_UNKEPT", message, action)
     });
     behind.into_iter().chain(without).collect()
+}
+
+/// Describes the secrets without a value that running agents are to get.
+pub(super) fn of_secrets(missing: &BTreeSet<(FleetName, SecretName)>) -> Option<Problem> {
+    let (fleet, name) = missing.first()?;
+    let more = match missing.len() - 1 {
+        0 => String::new(),
+        more => format!(" (and {more} more; see `fleet-cluster secret list`)"),
+    };
+    let message = format!("agents are to get the secret {fleet}/{name}, which has no value{more}");
+    let action =
+        format!("`fleet-cluster secret set {fleet}/{name}`, or remove the name from `secrets`");
+    Some(problem("SECRET_MISSING", message, &action))
 }
 
 /// Sums up the agents with problems that are not listed one by one.

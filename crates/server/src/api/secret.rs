@@ -2,7 +2,7 @@
 //!
 //! A value is encrypted here, before anything is proposed to Raft. No call returns a value.
 
-use std::ops::Bound;
+use std::{collections::BTreeSet, ops::Bound};
 
 use fleet_core::{
     ChangeState, DeleteSecret, Lifecycle, Operation, RULES_OF_SECRETS, Rejection,
@@ -18,10 +18,14 @@ use fleet_proto::{
         SetSecretRequest, SetSecretResponse, secret_service_server::SecretService,
     },
 };
-use fleet_types::{SecretName, limits::SECRET_BYTES_MAX};
+use fleet_types::{FleetName, SecretName, limits::SECRET_BYTES_MAX};
 use tonic::{Request, Response, Status};
 
-use super::{Api, change::parse_trial, paging::Page};
+use super::{
+    Api,
+    change::{parse_at_once, parse_trial},
+    paging::Page,
+};
 use crate::{
     auth::sealing::{Sealed, fingerprint, open, seal},
     proposer::{Build, SMALL},
@@ -34,23 +38,25 @@ fn asked_version(state: &State, secret: &Secret) -> u64 {
     settings.secret_values.get(&secret.name).copied().unwrap_or(0)
 }
 
-fn show(state: &State, secret: &Secret) -> v1::Secret {
+/// Returns a secret as the API shows it, also a secret that is only named.
+fn show(state: &State, fleet: &FleetName, name: &SecretName) -> v1::Secret {
+    let stored = state.secret(fleet, name);
     let mut shown = v1::Secret {
-        name: resource::secret(&secret.fleet, &secret.name),
-        version: asked_version(state, secret),
-        set_time: Some(convert::timestamp(secret.set)),
+        name: resource::secret(fleet, name),
+        version: stored.map_or(0, |secret| asked_version(state, secret)),
+        set_time: stored.map(|secret| convert::timestamp(secret.set)),
         ..v1::Secret::default()
     };
-    let Some(fleet) = state.fleets().get(&secret.fleet) else { return shown };
+    let Some(fleet) = state.fleets().get(fleet) else { return shown };
     let rollouts = state.rollouts(fleet);
-    let version = |key, spec| rollouts.settings.get(key)?.value_for(spec, &secret.name);
+    let version = |key, spec| rollouts.settings.get(key)?.value_for(spec, name);
     for agent in state.fleet_agents(&fleet.name).filter(|it| it.lifecycle == Lifecycle::Live) {
         shown.agents += u32::from(version(&fleet.config_revision, agent.wanted()).is_some());
         if let Some(version) = version(&agent.base, &agent.spec) {
             *shown.agents_by_version.entry(version).or_default() += 1;
         }
     }
-    let owner = rollouts.owners.get(&secret_value_part(&secret.name));
+    let owner = rollouts.owners.get(&secret_value_part(name));
     if let Some(change) = owner.and_then(|it| rollouts.get(*it)).filter(|it| it.is_unfinished()) {
         shown.change_number = change.number;
         shown.change_stopped = change.state == ChangeState::Stopped;
@@ -60,7 +66,7 @@ fn show(state: &State, secret: &Secret) -> v1::Secret {
 
 /// Returns the number of a value that is asked for or that agents have, if it equals `value`.
 fn stored_version(state: &State, root: &[u8; 32], secret: &Secret, value: &str) -> Option<u64> {
-    let shown = show(state, secret);
+    let shown = show(state, &secret.fleet, &secret.name);
     let mut versions = [shown.version].into_iter().chain(shown.agents_by_version.into_keys());
     let text = |version| open(root, &secret.with_version(version)?);
     versions.find(|version| text(*version).is_some_and(|text| text == value))
@@ -117,7 +123,8 @@ impl SecretService for Api {
         &self,
         request: Request<SetSecretRequest>,
     ) -> Result<Response<SetSecretResponse>, Status> {
-        let SetSecretRequest { name, value, request_id, trial_seconds } = request.into_inner();
+        let SetSecretRequest { name, value, request_id, trial_seconds, at_once } =
+            request.into_inner();
         let (fleet, name) = resource::parse_secret("name", &name)?;
         check_value(&value)?;
         let root = self.secrets.agent_token_key;
@@ -126,6 +133,7 @@ impl SecretService for Api {
             Idempotency { id, fingerprint }
         });
         let trial_ms = parse_trial(trial_seconds)?;
+        let at_once = parse_at_once(at_once)?;
         let _turn = self.change_turns.of(&fleet).lock().await;
         let stored = self.read(|state| {
             // A repeated request gets its earlier outcome from the state machine.
@@ -150,13 +158,14 @@ impl SecretService for Api {
                 }
             };
             let (fleet, name, is_stored) = (of, secret, stored.is_some());
-            let set = SetSecret { fleet, name, version, salt, sealed, is_stored, trial_ms };
+            let set =
+                SetSecret { fleet, name, version, salt, sealed, is_stored, trial_ms, at_once };
             Ok(Operation::SetSecret(set))
         });
         if !unchanged {
             self.proposer.commit(key, bytes, build).await?;
         }
-        let shown = |state: &State| state.secret(&fleet, &name).map(|secret| show(state, secret));
+        let shown = |state: &State| state.secret(&fleet, &name).map(|_| show(state, &fleet, &name));
         Ok(Response::new(SetSecretResponse { secret: self.read(shown).await?, unchanged }))
     }
 
@@ -172,10 +181,16 @@ impl SecretService for Api {
         let mut page = Page::new(request.page_size, &request.page_token)?;
         let start = page.start(|name| resource::parse_secret("page_token", name))?;
         self.read(|state| {
-            let all = state.secrets().range((start, Bound::Unbounded));
-            let all = all.map(|(_, secret)| secret);
-            let of_fleet = all.filter(|it| fleet.as_ref().is_none_or(|of| it.fleet == *of));
-            page.fill(of_fleet.map(|secret| show(state, secret)));
+            let is_listed = |name: &FleetName| fleet.as_ref().is_none_or(|of| name == of);
+            let stored = state.secrets().keys().filter(|(of, _)| is_listed(of));
+            let mut all: BTreeSet<(FleetName, SecretName)> = stored.cloned().collect();
+            let fleets = state.fleets().values();
+            for of in fleets.filter(|of| request.show_missing && is_listed(&of.name)) {
+                let named = state.named_secrets(of).into_iter();
+                all.extend(named.map(|name| (of.name.clone(), name.clone())));
+            }
+            let rest = all.range((start, Bound::Unbounded));
+            page.fill(rest.map(|(of, name)| show(state, of, name)));
         })
         .await?;
         let (secrets, next_page_token) = page.finish(|secret| &secret.name);

@@ -9,11 +9,16 @@ use fleet_proto::v1::{
 };
 use fleet_types::AgentClass;
 
-use super::{definition::Definition, ready::wait_ready, table};
+use super::{
+    definition::{Definition, named_secrets},
+    ready::wait_proved,
+    table,
+    trial::Proof,
+};
 use crate::{
-    args::{Global, Wait},
+    args::{Global, Wait, seconds},
     client::{call, request_id},
-    commands::change::Mask,
+    commands::{change::Mask, secret::name_missing},
     lookup::{display_agent, parse_agent},
     output::print,
 };
@@ -46,6 +51,12 @@ pub struct CreateAgent {
     /// Create the agent without starting it
     #[arg(long)]
     pub stopped: bool,
+    /// Time for which the agent must keep its first process, like 30s; 0 for none
+    ///
+    /// By default, only an agent without a probe has a trial. It lasts 2s, or as long as the
+    /// variable `FLEET_CLUSTER_FIRST_TRIAL` says, and the agent fails it with its third exit.
+    #[arg(long, value_parser = seconds, value_name = "TIME")]
+    pub trial: Option<u64>,
     /// Waiting for the result.
     #[command(flatten)]
     pub wait: Wait,
@@ -79,6 +90,8 @@ pub async fn run(global: &Global, client: &Client, args: CreateAgent) -> Result<
     let class = fleet_proto::convert::api::class(args.class).into();
     let mut spec = AgentSpec { runtime: args.runtime, class, ..AgentSpec::default() };
     args.definition.write(&mut spec, &mut Mask::default())?;
+    let proof = Proof::stated(args.trial)?;
+    let secrets = named_secrets(&spec);
     let desired = if args.stopped { DesiredState::Stopped } else { DesiredState::Running };
     let agent =
         v1::Agent { spec: Some(spec), desired_state: desired.into(), ..v1::Agent::default() };
@@ -91,8 +104,9 @@ pub async fn run(global: &Global, client: &Client, args: CreateAgent) -> Result<
         validate_only: args.dry_run,
     };
     let mut answer = call!(client, AgentServiceClient::create_agent, request).await?;
+    name_missing(client, id.fleet.as_str(), &secrets).await?;
     if !args.wait.no_wait && !args.stopped && !args.dry_run {
-        answer.agent = Some(wait_ready(client, &name, args.wait).await?);
+        answer.agent = Some(wait_proved(client, &name, args.wait, proof).await?);
     }
     let shown: Vec<_> = answer.agent.clone().into_iter().collect();
     print(global.output, "CreateAgentResponse", &answer, |wide| match &shown[..] {

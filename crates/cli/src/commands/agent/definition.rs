@@ -1,5 +1,7 @@
 //! Options that define an agent, for `agent create` and `agent update`.
 
+use std::collections::BTreeSet;
+
 use anyhow::Result;
 use clap::Parser;
 use fleet_proto::v1::AgentSpec;
@@ -83,6 +85,12 @@ fn public_path(text: &str) -> Result<(String, u32), String> {
     let number =
         number.map_err(|_| "expected PATH=NUMBER, like /in=2, with the number of a port")?;
     Ok((path.to_owned(), number))
+}
+
+/// Returns the secrets that a specification names as its own or in its environment, each once.
+pub fn named_secrets(spec: &AgentSpec) -> Vec<String> {
+    let names = spec.secrets.iter().chain(spec.secret_environment.values());
+    names.cloned().collect::<BTreeSet<_>>().into_iter().collect()
 }
 
 impl Definition {

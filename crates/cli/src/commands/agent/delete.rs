@@ -1,6 +1,6 @@
 //! The command `agent delete`, and its option `--purge`.
 
-use std::process::ExitCode;
+use std::{cell::Cell, process::ExitCode};
 
 use anyhow::Result;
 use clap::Parser;
@@ -15,6 +15,7 @@ use super::{
 use crate::{
     args::Wait,
     client::{call, request_id, wait_for},
+    exit::{NOT_FOUND, Refused},
     lookup::{get_agent, parse_agent},
 };
 
@@ -27,7 +28,7 @@ pub struct Delete {
     /// Also erase the HOME, its copies and its earlier states on all nodes; this cannot be undone
     ///
     /// Works for agents that were deleted earlier, too. A node that is down erases its files when it
-    /// returns.
+    /// returns. A name that the cluster does not know gives the exit code 4.
     #[arg(long)]
     pub purge: bool,
 }
@@ -35,13 +36,14 @@ pub struct Delete {
 /// Purges one agent and returns the result as a sentence.
 async fn purge(client: &Client, agent: &str, wait: Wait) -> Result<String> {
     let (_, name) = parse_agent(agent)?;
-    // A mistyped name must not look like a deleted agent.
-    let is_unknown =
+    let was_unknown = Cell::new(false);
+    let is_deleted =
         get_agent(client, &name).await.is_err_and(|error| error.code() == Code::NotFound);
     // The same request id makes each further call a question about the first one.
     let request = PurgeHomeRequest { name, request_id: request_id() };
     let look = || async {
         let now = call!(client, HomeServiceClient::purge_home, request).await?;
+        was_unknown.set(was_unknown.get() || now.was_unknown);
         Ok(match now.erasing_nodes.join(", ") {
             nodes if nodes.is_empty() || wait.no_wait => Ok(now),
             nodes => Err(format!("{nodes} must still erase its files")),
@@ -64,12 +66,20 @@ async fn purge(client: &Client, agent: &str, wait: Wait) -> Result<String> {
              retention removes them; see `fleet-cluster backup status`"
         ),
     };
-    if is_unknown {
+    if is_deleted {
         let backups = match now.backup_location.as_str() {
             "" => String::new(),
             location => format!(". If it existed, earlier backups at {location} may hold its HOME"),
         };
-        return Ok(format!("there is no agent {agent} to delete; {erased}{backups}"));
+        // A mistyped name must not look like a purged agent.
+        if was_unknown.get() {
+            let text = format!(
+                "there is no agent {agent}, and the cluster remembers no HOME of that name: check \
+                 the name, unless you have purged it before; {erased}{backups}"
+            );
+            return Err(Refused { text, exit: NOT_FOUND }.into());
+        }
+        return Ok(format!("agent {agent} was deleted before; {erased}{backups}"));
     }
     Ok(format!("agent {agent} deleted; {erased}. {backups}"))
 }

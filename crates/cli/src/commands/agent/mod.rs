@@ -3,6 +3,7 @@
 //! This file has the list of the commands. `definition.rs` reads the options that describe an
 //! agent, and the other files carry out one command each.
 
+pub mod awaited;
 mod change;
 mod connect;
 mod create;
@@ -17,6 +18,7 @@ mod reset_config;
 mod send;
 mod several;
 mod sheet;
+pub mod trial;
 pub mod update;
 
 use std::{collections::BTreeMap, process::ExitCode};
@@ -31,7 +33,6 @@ use fleet_proto::v1::{
 
 pub use change::Named;
 pub use create::{CreateAgent, home_left_behind};
-pub use ready::{failure, now as state_in_words};
 
 pub use self::home::{follow_accepted, replace_home};
 use crate::{
@@ -200,8 +201,11 @@ fn table(agents: &[v1::Agent], wide: bool) -> String {
         };
         let mut row = vec![
             display_agent(&agent.name),
-            short(agent.state().as_str_name()),
-            placement.node_display_name,
+            ready::state(agent),
+            match placement.next_node_display_name.as_str() {
+                next if next.is_empty() || !ready::is_moving(agent) => placement.node_display_name,
+                next => format!("{}->{next}", placement.node_display_name),
+            },
             newest_copy(&agent.home_copies),
             ports,
             agent.generation.to_string(),
@@ -234,7 +238,7 @@ async fn explain(global: &Global, client: &Client, agent: &str) -> Result<()> {
             vec![name, verdict.reason.clone(), verdict.message.clone()]
         });
         let nodes = columns(&["NODE", "VERDICT", "WHY"], rows);
-        let (name, state) = (display_agent(&shown.name), short(shown.state().as_str_name()));
+        let (name, state) = (display_agent(&shown.name), ready::state(&shown));
         let ways = answer.help.iter().map(|remedy| format!("\n  {}", remedy.message));
         let help = ways.collect::<String>();
         let help = if help.is_empty() { help } else { format!("\n\nWhat would help:{help}") };
@@ -273,7 +277,7 @@ async fn show_list(
 pub async fn run(global: &Global, command: Agent) -> Result<ExitCode> {
     let client = client(global)?;
     match command {
-        Agent::Create(args) => create::run(global, &client, *args).await?,
+        Agent::Create(args) => Box::pin(create::run(global, &client, *args)).await?,
         Agent::Import(args) => import::run(global, &client, *args).await?,
         Agent::Update(args) => Box::pin(update::run(global, &client, *args)).await?,
         Agent::List { fleet, named, labels, .. } => {

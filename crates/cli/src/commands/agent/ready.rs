@@ -1,12 +1,15 @@
 //! Waits until an agent is ready, and reports meanwhile if the agent ends by itself.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 
 use anyhow::{Result, bail};
 use fleet_client::Client;
 use fleet_proto::v1::{self, agent::State};
 
-use super::logs::last_lines;
+use super::{
+    logs::last_lines,
+    trial::{Observed, Proof, Verdict},
+};
 use crate::{
     args::Wait,
     client::wait_for,
@@ -27,10 +30,20 @@ pub fn message(agent: &v1::Agent) -> String {
     text.clone()
 }
 
+/// Returns an agent's state in one word. An agent that stops for a move is `moving`.
+pub fn state(agent: &v1::Agent) -> String {
+    if is_moving(agent) { "moving".into() } else { short(agent.state().as_str_name()) }
+}
+
+/// Returns whether an agent is leaving its node for another one.
+pub fn is_moving(agent: &v1::Agent) -> bool {
+    agent.placement.as_ref().is_some_and(|it| it.evicting) && !agent.deleting
+}
+
 /// Returns an agent's state and its reason, as the end of a message like "is not ready after 5 s:
 /// …".
 pub fn now(agent: &v1::Agent) -> String {
-    let state = short(agent.state().as_str_name());
+    let state = state(agent);
     match agent.state_message.as_str() {
         "" => state,
         why => format!("{state}: {why}"),
@@ -51,11 +64,14 @@ fn quoted(lines: &str) -> String {
 /// Describes an agent that has ended, with the last lines of its log.
 pub async fn failure(client: &Client, agent: &v1::Agent) -> String {
     let lines = quoted(&last_lines(client, &agent.name, LINES).await);
-    let why = match agent.state_message.as_str() {
+    format!("agent {}: {}{lines}", display_agent(&agent.name), why_failed(agent))
+}
+
+fn why_failed(agent: &v1::Agent) -> &str {
+    match agent.state_message.as_str() {
         "" => "ended by itself, and was started again",
         why => why,
-    };
-    format!("agent {}: {why}{lines}", display_agent(&agent.name))
+    }
 }
 
 /// Messages that were already printed about an agent, and its last observed state.
@@ -65,32 +81,33 @@ struct Said {
     start: Cell<Option<u32>>,
     /// True once the last lines of the log were printed.
     lines: Cell<bool>,
-    /// Number of the start and the process id of the agent when it was last seen ready.
-    ready: Cell<Option<(u32, u32)>>,
+    /// The agent's processes so far.
+    observed: RefCell<Observed>,
 }
 
 /// Polls an agent once, and reports if the agent has ended again.
-async fn look(client: &Client, name: &str, said: &Said) -> Result<Result<v1::Agent, String>> {
+async fn look(
+    client: &Client,
+    name: &str,
+    said: &Said,
+    proof: Proof,
+) -> Result<Result<v1::Agent, String>> {
     let agent = get_agent(client, name).await?.agent.unwrap_or_default();
     let shown = display_agent(name);
-    match agent.state() {
-        State::Ready => {
-            // An agent without a probe is ready as soon as it runs, and may end a moment later.
-            // Therefore the same process must be ready twice.
-            let now = (agent.starts, agent.pid);
-            if said.ready.replace(Some(now)) == Some(now) {
-                return Ok(Ok(agent));
-            }
-            return Ok(Err("its process became ready, and a second check follows".into()));
-        }
-        State::CrashLooping => {
+    let verdict = said.observed.borrow_mut().judge(&agent, proof);
+    match verdict {
+        Verdict::Works => return Ok(Ok(agent)),
+        Verdict::Failed => {
             let lines = match said.lines.get() {
                 true => String::new(),
                 false => last_lines(client, name, LINES).await,
             };
-            bail!("agent {shown}: {}{}", agent.state_message, quoted(&lines));
+            bail!("agent {shown}: {}{}", why_failed(&agent), quoted(&lines));
         }
-        _ if has_ended(&agent) && said.start.get() != Some(agent.starts) => {
+        Verdict::Waits if agent.state() == State::Ready => {
+            return Ok(Err("its process is ready, and must stay so".into()));
+        }
+        Verdict::Waits if has_ended(&agent) && said.start.get() != Some(agent.starts) => {
             let lines = match said.lines.get() {
                 true => String::new(),
                 false => last_lines(client, name, LINES).await,
@@ -101,19 +118,29 @@ async fn look(client: &Client, name: &str, said: &Said) -> Result<Result<v1::Age
             let why = &agent.state_message;
             eprintln!("agent {shown} on {node}: {why}, trying again{}", quoted(&lines));
         }
-        _ => {}
+        Verdict::Waits => {}
     }
     Ok(Err(now(&agent)))
 }
 
-/// Waits until an agent is ready.
+/// Waits until an agent has given the usual proof that it works.
+pub async fn wait_ready(client: &Client, name: &str, wait: Wait) -> Result<v1::Agent> {
+    wait_proved(client, name, wait, Proof::stated(None)?).await
+}
+
+/// Waits until an agent has given a proof that it works.
 ///
 /// # Errors
-/// Fails when the agent is parked, or is not ready in time.
-pub async fn wait_ready(client: &Client, name: &str, wait: Wait) -> Result<v1::Agent> {
+/// Fails when the agent is parked, fails its trial, or is not ready in time.
+pub async fn wait_proved(
+    client: &Client,
+    name: &str,
+    wait: Wait,
+    proof: Proof,
+) -> Result<v1::Agent> {
     let said = Said::default();
     let goal = format!("agent {} is not ready", display_agent(name));
-    wait_for(wait.timeout, &goal, || look(client, name, &said)).await
+    wait_for(wait.timeout, &goal, || look(client, name, &said, proof)).await
 }
 
 #[cfg(test)]
@@ -135,6 +162,14 @@ mod tests {
         assert_eq!(message(&agent(State::Starting, "")), "");
         let ended = "ended by itself with exit code 3";
         assert_eq!(message(&agent(State::Starting, ended)), ended);
+    }
+
+    #[test]
+    fn an_agent_that_stops_for_a_move_is_moving() {
+        let placement = Some(v1::Placement { evicting: true, ..v1::Placement::default() });
+        let moving = v1::Agent { placement, ..agent(State::Stopping, "moves to n2") };
+        assert_eq!(now(&moving), "moving: moves to n2");
+        assert_eq!(state(&v1::Agent { deleting: true, ..moving }), "stopping");
     }
 
     #[test]

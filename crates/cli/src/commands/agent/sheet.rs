@@ -2,11 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use fleet_proto::v1::{Agent, AgentSpec, HomePolicy, ResourceLimits, home_policy::Mode};
+use fleet_proto::{
+    convert::files::reference,
+    v1::{Agent, AgentSpec, HomePolicy, ResourceLimits, home_policy::Mode},
+};
 
 use super::{
     home::{all_copies, left_out},
-    ready::message,
+    ready::{message, state},
 };
 use crate::{
     commands::change::words::field,
@@ -125,6 +128,19 @@ fn pending(agent: &Agent) -> String {
     changes.into_iter().map(line).collect::<Vec<_>>().join("\n")
 }
 
+/// Returns the variables, secrets and files that an agent has from its fleet.
+fn from_fleet(agent: &Agent) -> String {
+    let Some(shared) = &agent.from_fleet else { return String::new() };
+    let files = output::files(reference(&shared.files_digest).as_ref());
+    let facts = [
+        ("environment", shared.variables.join(" ")),
+        ("secrets", shared.secrets.join(", ")),
+        ("files", files),
+    ];
+    let known = facts.into_iter().filter(|(_, fact)| !fact.is_empty());
+    known.map(|(name, fact)| format!("\n  {name:<13}{fact}")).collect()
+}
+
 /// Returns the state of each channel of an agent.
 fn channels(agent: &Agent) -> String {
     let lines = agent.channels.iter().map(|channel| {
@@ -147,7 +163,7 @@ pub fn sheet(agent: &Agent) -> String {
     };
     let mut lines = vec![
         ("agent", display_agent(&agent.name)),
-        ("state", short(agent.state().as_str_name())),
+        ("state", state(agent)),
         ("message", message(agent)),
         ("channels", channels(agent)),
         ("desired", short(agent.desired_state().as_str_name())),
@@ -173,6 +189,7 @@ pub fn sheet(agent: &Agent) -> String {
             }
         }
     }
+    lines.push(("from fleet", from_fleet(agent)));
     lines.push(("not in force", pending(agent)));
     lines.push(("own config", agent.own_config_keys.join(" ")));
     lines.push(("edit undone", agent.config_notice.clone()));

@@ -9,7 +9,11 @@ use fleet_proto::v1::{
 };
 use prost_types::FieldMask;
 
-use super::{definition::Definition, ready::wait_ready};
+use super::{
+    definition::{Definition, named_secrets},
+    ready::wait_proved,
+    trial::Proof,
+};
 use crate::{
     args::{Global, Wait},
     client::{call, request_id},
@@ -18,6 +22,7 @@ use crate::{
         follow::{Follow, Followed, Trial, awaited, until_done},
         forget_ignored_environment,
     },
+    commands::secret::name_missing,
     exit::{Refused, code_of, describe},
     lookup::{get_agent, parse_agent},
     output::print,
@@ -104,7 +109,8 @@ async fn wait_changed(
     let now = get_agent(client, &name).await?.agent.unwrap_or_default();
     match now.desired_state() {
         DesiredState::Stopped => Ok(now),
-        _ => wait_ready(client, &name, wait).await,
+        // The change has tried the agent already.
+        _ => wait_proved(client, &name, wait, Proof::Ready).await,
     }
 }
 
@@ -130,6 +136,8 @@ pub async fn run(global: &Global, client: &Client, args: UpdateAgent) -> Result<
     let now = get_agent(client, &name).await?.agent.unwrap_or_default();
     let request = request(args, v1::Agent { name, ..now })?;
     let mut answer = call!(client, ChangeServiceClient::update_agent, request).await?;
+    let spec = request.agent.and_then(|agent| agent.spec).unwrap_or_default();
+    name_missing(client, id.fleet.as_str(), &named_secrets(&spec)).await?;
     let effect: ChangeEffect = answer.effect.clone().unwrap_or_default();
     let stated = request.update_mask.unwrap_or_default().paths;
     let mut changes = awaited(&answer.unfinished, &stated, effect.fields.is_empty());

@@ -13,11 +13,13 @@ use fleet_types::limits::TRIAL_SECONDS_MAX;
 use futures::{StreamExt, stream};
 use tokio::time::{Instant, sleep};
 
-use super::words::{name, progress, stopped, what};
+use super::words::{name, progress, still_failing, stopped, what};
 use crate::{
     args::seconds,
     client::call,
+    commands::agent::awaited::maybe_put_back,
     exit::{INTERRUPTED, Refused, TimedOut, code_of, describe},
+    lookup::list_agents,
     output::{last, some_of},
 };
 
@@ -96,6 +98,8 @@ const POLL: Duration = Duration::from_millis(300);
 const PAUSE: Duration = Duration::from_secs(2);
 /// Time after which a command repeats the progress, because a silent command looks as if it hung.
 const SILENCE: Duration = Duration::from_secs(30);
+/// Longest wait for an agent that was put back.
+const RECOVERY_MAX: Duration = Duration::from_secs(60);
 /// Most fleets that a command follows at the same time.
 const AT_ONCE: usize = 16;
 
@@ -118,11 +122,25 @@ pub fn goes_on(changes: &[Followed]) -> String {
     )
 }
 
+/// Returns further lines for the message about a stopped change, if an agent that was put back does
+/// not work.
+async fn not_recovered(client: &Client, change: &Change) -> String {
+    // Without an answer, the reason for the stop is still worth printing.
+    let Ok(listed) = list_agents(client, Some(last(&change.fleet))).await else {
+        return String::new();
+    };
+    let recovered =
+        async { maybe_put_back(&listed.agents, change.number)?.wait(client, RECOVERY_MAX).await };
+    match recovered.await {
+        Ok(()) => String::new(),
+        Err(error) => format!("\n{}", still_failing(change, &error)),
+    }
+}
+
 /// Waits for one change, and prints the progress.
 async fn one(client: &Client, followed: &Followed, timeout: Duration) -> Result<()> {
     let begin = Instant::now();
     let (mut said, mut told) = (String::new(), begin);
-    let fleet = &followed.fleet;
     loop {
         let answer = get(client, followed).await.map_err(|error| {
             let goes_on = goes_on(std::slice::from_ref(followed));
@@ -132,17 +150,20 @@ async fn one(client: &Client, followed: &Followed, timeout: Duration) -> Result<
         });
         // A fleet without agents may have no change.
         let Some(change) = answer?.change else { return Ok(()) };
-        let now = progress(&change);
+        let (named, now) = (name(&change), progress(&change));
         match change.state() {
             State::Done => {
                 if said != now {
-                    eprintln!("fleet {fleet}: {now}");
+                    eprintln!("{named}: {now}");
                 }
                 return Ok(());
             }
-            State::Stopped => return Err(Refused { text: stopped(&change), exit: 1 }.into()),
+            State::Stopped => {
+                let text = stopped(&change) + &not_recovered(client, &change).await;
+                return Err(Refused { text, exit: 1 }.into());
+            }
             State::Replaced | State::Undone => {
-                let text = format!("{} did not reach its end: {}", name(&change), change.message);
+                let text = format!("{named} did not reach its end: {}", change.message);
                 return Err(Refused { text, exit: 1 }.into());
             }
             State::Running | State::Unspecified => {}
@@ -150,7 +171,7 @@ async fn one(client: &Client, followed: &Followed, timeout: Duration) -> Result<
         let is_news = said != now && (said.is_empty() || told.elapsed() >= PAUSE);
         if is_news || told.elapsed() >= SILENCE {
             let why = if is_news { String::new() } else { waits_for(&change) };
-            eprintln!("fleet {fleet}: {now}{why}");
+            eprintln!("{named}: {now}{why}");
             (said, told) = (now.clone(), Instant::now());
         }
         if begin.elapsed() >= timeout {

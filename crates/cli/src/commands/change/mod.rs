@@ -10,7 +10,7 @@ pub mod follow;
 mod mask;
 pub mod words;
 
-use std::process::ExitCode;
+use std::{process::ExitCode, time::Duration};
 
 use anyhow::Result;
 use clap::{Parser, Subcommand};
@@ -25,6 +25,9 @@ pub use mask::{Mask, forget_ignored_environment};
 use crate::{
     args::{Format, Global},
     client::{call, client, request_id},
+    commands::agent::awaited::maybe_put_back,
+    exit::{Refused, code_of},
+    lookup::list_agents,
     output::{print, short},
 };
 use follow::{Follow, Followed, get, until_done};
@@ -142,6 +145,9 @@ async fn undo(
     if dry_run {
         require_numbers(client, &named).await?;
     }
+    let waits = !dry_run && !follow.no_wait;
+    let before =
+        if waits { list_agents(client, Some(&named.fleet)).await?.agents } else { Vec::new() };
     let request = UndoChangeRequest {
         fleet: named.resource(),
         request_id: request_id(),
@@ -161,7 +167,14 @@ async fn undo(
         lines.iter().for_each(|line| eprintln!("{line}"));
     }
     let begun: Vec<Followed> = answer.change.iter().map(Followed::from).collect();
-    until_done(client, &begun, follow).await
+    until_done(client, &begun, follow).await?;
+    // The undo has nothing to give an agent that was put back, and so does not try that agent.
+    let Some(undone) = &answer.undone else { return Ok(()) };
+    let put_back = maybe_put_back(&before, undone.number)?;
+    put_back.wait(client, Duration::from_secs(follow.timeout)).await.map_err(|error| {
+        let (name, why) = (words::name(undone), words::still_failing(undone, &error));
+        Refused { text: format!("{name} is taken back.\n{why}"), exit: code_of(&error) }.into()
+    })
 }
 
 async fn carry_out(global: &Global, client: &Client, command: Change) -> Result<()> {

@@ -4,6 +4,7 @@ use fleet_proto::v1::{Change, change::State};
 
 use super::follow::Followed;
 use crate::{
+    exit::describe,
     keys::key_of,
     lookup::display_agent,
     output::{age, columns, duration, last, number_of, sheet, short},
@@ -80,6 +81,18 @@ pub fn stopped(change: &Change) -> String {
         name(change),
         change.message,
         what(change),
+    )
+}
+
+/// Explains that an agent does not work although it runs without a change.
+pub fn still_failing(change: &Change, error: &anyhow::Error) -> String {
+    let has_files = change.fields.iter().any(|field| field.ends_with(".files"));
+    let files = if has_files { ", and so does a stated file that it has changed" } else { "" };
+    format!(
+        "An agent does not work with its previous definition either: {}\nEverything that the agent \
+         wrote meanwhile stays in its HOME{files}. `fleet-cluster agent home list` shows earlier \
+         states of a HOME",
+        describe(error)
     )
 }
 

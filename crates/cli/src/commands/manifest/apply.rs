@@ -21,13 +21,15 @@ use super::{
     diff::Compared,
     lines::{Line, placed, show},
     plan::{Rehearsal, calls, counted, rehearse_all, service},
-    prune,
-    ready::{Awaited, check_none_failing},
-    update,
+    prune, update,
 };
 use crate::{
     args::{Format, Global},
     client::{call, client, request_id},
+    commands::agent::{
+        awaited::{Awaited, check_none_failing},
+        trial::Proof,
+    },
     commands::change::{
         follow::{Follow, Followed, Trial, until_done},
         words::stopped,
@@ -38,8 +40,8 @@ use crate::{
 };
 
 /// Time for which new agents must keep their processes before others are deleted, unless the user
-/// states one.
-const TRIAL_BEFORE_PRUNE: Duration = Duration::from_secs(5);
+/// states one. A changed agent has the same time by default.
+const TRIAL_BEFORE_PRUNE_S: u64 = 10;
 
 /// Arguments of `apply`.
 #[derive(Parser)]
@@ -156,18 +158,17 @@ fn has_unproved_agents(fleet: &Compared) -> bool {
 }
 
 /// Returns the agents that must work before the command succeeds, or deletes other agents.
-fn awaited(compared: &[Compared], created: &[Agent], args: &Apply, prunes: bool) -> Awaited {
+fn awaited(compared: &[Compared], created: &[Agent], proof: Proof, prunes: bool) -> Awaited {
     let switched = compared.iter().flat_map(|fleet| &fleet.switched);
     let started = switched.filter(|(_, desired)| *desired != DesiredState::Stopped);
     let created = created.iter().filter(|it| it.desired_state() != DesiredState::Stopped);
     let new = created.map(|agent| agent.name.clone()).chain(started.map(|(name, _)| name.clone()));
     // An earlier call may have created the agents that are to replace the deleted ones.
     let pruned = compared.iter().filter(|fleet| prunes && !fleet.unstated.is_empty());
-    let stated = args.trial.trial.map(|seconds| Duration::from_secs(seconds.into()));
     Awaited {
         new: new.collect(),
         others: pruned.flat_map(|fleet| &fleet.existing).map(|agent| agent.name.clone()).collect(),
-        trial: stated.or(prunes.then_some(TRIAL_BEFORE_PRUNE)),
+        proof,
     }
 }
 
@@ -236,6 +237,8 @@ pub(super) async fn carry_out(client: &Client, args: Apply) -> Result<Vec<Line>>
         ),
         true => {}
     }
+    let before_prune = (surplus > 0).then_some(TRIAL_BEFORE_PRUNE_S);
+    let proof = Proof::stated(args.trial.trial.map(u64::from).or(before_prune))?;
     // Only success allows a deletion, so the command must see the result.
     let follow = Follow { no_wait: args.follow.no_wait && surplus == 0, ..args.follow };
     // The settings of a fleet come before its new agents, because these take them over.
@@ -254,7 +257,7 @@ pub(super) async fn carry_out(client: &Client, args: Apply) -> Result<Vec<Line>>
         created = create(client, &rehearsal, manifest.allow_overcommit).await?;
     }
     if !follow.no_wait {
-        let awaited = awaited(compared, &created, &args, surplus > 0);
+        let awaited = awaited(compared, &created, proof, surplus > 0);
         let ready = awaited.wait(client, Duration::from_secs(follow.timeout)).await;
         ready.map_err(|error| with_rest(&error, "", surplus))?;
     }

@@ -19,7 +19,6 @@ mod numbers;
 mod parts;
 pub mod plan;
 mod prune;
-mod ready;
 mod sets;
 mod update;
 

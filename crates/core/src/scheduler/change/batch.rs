@@ -2,10 +2,16 @@
 
 use alloc::{collections::BTreeSet, format, string::String, vec::Vec};
 
-use super::{Hosts, Report, Tally, cost::cost, has_node, watch::Health};
+use super::{
+    Hosts, Report, Tally,
+    contents::{Contents, is_layered},
+    cost::cost,
+    has_node,
+    watch::Health,
+};
 use crate::{
     commands::RolledAgent,
-    model::{Agent, Cost, Desired, Rollout, may_fail},
+    model::{Agent, ChangeState, Cost, Desired, Rollout, may_fail},
     scheduler::planner::Planner,
     state::{State, fleet_draft::FleetDraft},
 };
@@ -17,6 +23,7 @@ const PART_AT_ONCE: usize = 10;
 pub(super) struct Batch<'a, H> {
     pub(super) state: &'a State,
     pub(super) draft: &'a FleetDraft<'a>,
+    pub(super) contents: &'a Contents<'a>,
     pub(super) hosts: &'a H,
     pub(super) planner: Planner<'a>,
     /// True if the fleet has numbered changes.
@@ -85,6 +92,19 @@ impl<H: Hosts> Batch<'_, H> {
         }
     }
 
+    /// Returns whether an agent must get an older change first. That change restarts nothing as long
+    /// as its variables or files are hidden, and `change` could uncover them.
+    fn awaits_older(&self, agent: &Agent, change: &Rollout) -> bool {
+        let layered = self.draft.pending(agent).into_iter().filter(|(part, _)| is_layered(part));
+        let owners: BTreeSet<u64> = layered.map(|(_, owner)| owner).collect();
+        let is_hidden = |number: &u64| {
+            let new = self.draft.with_change(agent, *number);
+            self.draft.rollouts.state_of(*number) == ChangeState::Running
+                && !self.contents.needs_restart(&agent.spec, &new.spec)
+        };
+        owners.contains(&change.number) && owners.range(..change.number).any(is_hidden)
+    }
+
     /// Chooses the next agents of a running change.
     pub(super) fn choose(&mut self, change: &Rollout, tally: &Tally) -> Result<Left, NoNode> {
         let draft = self.draft;
@@ -114,6 +134,7 @@ impl<H: Hosts> Batch<'_, H> {
             };
             if self.chosen.contains(&position)
                 || !(is_own_turn && is_free_of_others || is_harmless())
+                || self.awaits_older(agent, change)
             {
                 left.is_queued |= own_down == 0;
                 continue;
@@ -142,7 +163,8 @@ impl<H: Hosts> Batch<'_, H> {
     ) -> Result<Option<RolledAgent>, NoNode> {
         let agent: &Agent = &self.draft.agents[position];
         let new = self.draft.with_change(agent, change.number);
-        let cost = cost(self.state, self.hosts, agent, &self.draft.in_force(agent), &new);
+        let old = self.draft.in_force(agent);
+        let cost = cost(self.state, self.contents, self.hosts, agent, &old, &new);
         let mut to = None;
         if cost == Cost::Move {
             let node = self.planner.choose(&agent.id.fleet, &new.spec).ok_or(NoNode(position))?;

@@ -8,13 +8,19 @@ use alloc::{
 
 use fleet_types::{AgentId, Timestamp};
 
-use super::{Hosts, Report};
+use super::{
+    Hosts, Report,
+    contents::{Contents, is_layered},
+};
 use crate::{
     capacity::asked,
     commands::Rehearsed,
     constraints::matches,
-    model::{Agent, AgentSpec, Cost, Desired, FieldCost, Parts, field_of},
-    state::{State, fleet_draft::Definition},
+    model::{Agent, AgentSpec, Bundle, Cost, Desired, FieldCost, Parts, field_of},
+    state::{
+        State,
+        fleet_draft::{Definition, FleetDraft},
+    },
 };
 
 /// Effect of a change on one agent.
@@ -47,6 +53,7 @@ fn must_move(state: &State, agent: &Agent, new: &AgentSpec) -> bool {
 
 /// Returns what the step from one definition to another costs an agent that stays on its node.
 pub(super) fn cost_in_place(
+    contents: &Contents<'_>,
     hosts: &impl Hosts,
     agent: &Agent,
     old: &Definition,
@@ -56,9 +63,7 @@ pub(super) fn cost_in_place(
     if agent.desired == Desired::Stopped {
         return Cost::None;
     }
-    if old.spec.differs_at(&new.spec, FieldCost::Restart)
-        || new.settings.restart > old.settings.restart
-    {
+    if contents.needs_restart(&old.spec, &new.spec) || new.settings.restart > old.settings.restart {
         return Cost::Restart;
     }
     let must_read = old.spec.differs_at(&new.spec, FieldCost::Reload)
@@ -74,6 +79,7 @@ pub(super) fn cost_in_place(
 /// Returns what the step from one definition to another costs an agent.
 pub(super) fn cost(
     state: &State,
+    contents: &Contents<'_>,
     hosts: &impl Hosts,
     agent: &Agent,
     old: &Definition,
@@ -82,15 +88,31 @@ pub(super) fn cost(
     if must_move(state, agent, &new.spec) {
         Cost::Move
     } else {
-        cost_in_place(hosts, agent, old, new)
+        cost_in_place(contents, hosts, agent, old, new)
     }
+}
+
+/// Returns whether another change may alter the variables or files of an agent before the change
+/// with this number arrives. A value that is hidden now may then cost a restart.
+fn may_be_uncovered(draft: &FleetDraft<'_>, agent: &Agent, number: u64) -> bool {
+    let on_trial = agent.edits.iter().flat_map(|edits| &edits.on_trial).cloned();
+    let mut parts = draft.pending(agent).into_iter().map(|(part, _)| part).chain(on_trial);
+    agent.desired == Desired::Running
+        && parts.any(|part| is_layered(&part) && draft.owner(agent, &part) != number)
 }
 
 /// Returns the effects of a command on the agents. Agents without an entry are not affected.
 ///
-/// The effects include everything that the command takes over from unfinished changes.
-pub fn effects(state: &State, rehearsed: &Rehearsed<'_>, hosts: &impl Hosts) -> Vec<Effect> {
+/// The effects include everything that the command takes over from unfinished changes. `stated`
+/// has the bundles of the command that are not stored yet.
+pub fn effects(
+    state: &State,
+    rehearsed: &Rehearsed<'_>,
+    stated: &[Bundle],
+    hosts: &impl Hosts,
+) -> Vec<Effect> {
     let Rehearsed { draft, number: Some(number) } = rehearsed else { return Vec::new() };
+    let contents = Contents::new(state, &draft.fleet.name, stated);
     let effect = |agent: &Agent| {
         let old = draft.in_force(agent);
         let new = draft.with_change(agent, *number);
@@ -98,6 +120,14 @@ pub fn effects(state: &State, rehearsed: &Rehearsed<'_>, hosts: &impl Hosts) -> 
         let own = own.filter(|(_, owner)| *owner == number).map(|(part, _)| part.clone());
         let mut parts: Vec<String> = own.chain(old.spec.differing(&new.spec)).collect();
         parts.extend(old.settings.differing(&new.settings));
+        parts.retain(|part| draft.reaches(agent, part));
+        let mut cost = cost(state, &contents, hosts, agent, &old, &new);
+        if cost < Cost::Restart
+            && old.spec.differs_at(&new.spec, FieldCost::Restart)
+            && may_be_uncovered(draft, agent, *number)
+        {
+            cost = Cost::Restart;
+        }
         let fields: BTreeSet<&str> = parts.iter().map(|part| field_of(part)).collect();
         let version = &new.spec.wants.version;
         let older_home = *version < agent.spec.wants.version;
@@ -113,7 +143,7 @@ pub fn effects(state: &State, rehearsed: &Rehearsed<'_>, hosts: &impl Hosts) -> 
                 .flat_map(|prefix| fields.iter().filter(move |field| field.starts_with(prefix)))
                 .map(ToString::to_string)
                 .collect(),
-            cost: cost(state, hosts, agent, &old, &new),
+            cost,
             older_home,
             home_time: Some(agent.upgraded).filter(|time| is_previous && time.0 > 0),
         })

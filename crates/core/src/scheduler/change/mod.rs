@@ -17,12 +17,15 @@
 //! - A change without progress stops after `Times::give_up_ms`, and says what it waited for.
 //!
 //! # Example
-//! Of 20 agents, one gets a new command. It stays ready for 10 s, so two more follow. Then the
-//! first agent ends. It gets its previous command back, and the other 17 agents keep theirs.
+//! A fleet has 20 agents, and one agent gets a new command. That agent stays ready for 10 s, so two
+//! more agents follow. Then the first agent ends, and gets its previous command back. The change
+//! stops before it reaches the remaining 17 agents.
 //!
-//! `cost.rs` tells what a step costs, `watch.rs` judges trials, and `batch.rs` chooses agents.
+//! `cost.rs` tells what a step costs, and `contents.rs` compares variables and files for it.
+//! `watch.rs` judges trials, and `batch.rs` chooses agents.
 
 mod batch;
+mod contents;
 mod cost;
 mod watch;
 
@@ -40,6 +43,7 @@ pub use watch::{Progress, Watch};
 
 use self::{
     batch::{Batch, NoNode, waits_for},
+    contents::Contents,
     watch::Health,
 };
 use crate::{
@@ -135,6 +139,7 @@ struct Look<'a, H> {
     state: &'a State,
     fleet: &'a Fleet,
     draft: &'a FleetDraft<'a>,
+    contents: &'a Contents<'a>,
     hosts: &'a H,
     times: &'a Times,
 }
@@ -148,7 +153,8 @@ pub fn next(
     times: &Times,
 ) -> Vec<Operation> {
     let draft = &state.draft(fleet);
-    let look = Look { state, fleet, draft, hosts, times };
+    let contents = &Contents::new(state, &fleet.name, &[]);
+    let look = Look { state, fleet, draft, contents, hosts, times };
     watch.retain(|number| draft.rollouts.state_of(number) == ChangeState::Running);
     let tallies = look.tallies(watch);
     let stops = look.failures(&tallies);
@@ -206,7 +212,7 @@ impl<H: Hosts> Look<'_, H> {
         let agent: &Agent = &self.draft.agents[position];
         let present = self.draft.in_force(agent);
         let previous = self.draft.without_change(agent, change.number);
-        let cost = cost::cost_in_place(self.hosts, agent, &present, &previous);
+        let cost = cost::cost_in_place(self.contents, self.hosts, agent, &present, &previous);
         let goes_on = still_runs && cost < Cost::Restart;
         self.steer(change, ChangeStep::Stop { why, put_back: Some(agent.id.clone()), goes_on })
     }
@@ -274,6 +280,7 @@ impl<H: Hosts> Look<'_, H> {
         Batch {
             state: self.state,
             draft: self.draft,
+            contents: self.contents,
             hosts: self.hosts,
             planner: Planner::beside_moves(self.state),
             is_numbered: self.fleet.rollouts.is_some(),

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use fleet_types::{AgentId, NodeId, Revision, Timestamp};
+use fleet_types::{AgentId, FleetName, NodeId, Revision, Timestamp};
 
 use crate::{
+    model::{Bundle, BundleFile},
     scheduler::change::{Exit, Hosts, Report},
     *,
 };
@@ -30,6 +31,7 @@ pub(super) fn values(state: &State, spec: &AgentSpec, key: Revision) -> Values {
         ("spec.command".into(), spec.command.first().map_or(0, |word| number(word))),
         ("spec.priority".into(), spec.priority.try_into().unwrap()),
         ("fleet.files".into(), number(&spec.shared.files)),
+        ("fleet.environment".into(), number(spec.shared.environment.trim_start_matches('e'))),
         ("fleet.config_json".into(), number(&settings.config)),
     ]);
     for (name, value) in &spec.environment {
@@ -44,6 +46,39 @@ pub(super) fn values(state: &State, spec: &AgentSpec, key: Revision) -> Values {
         }
     }
     values.retain(|_, value| *value > 0);
+    values
+}
+
+/// Values of `fleet.files` whose file is written once, so that a process cannot tell them apart.
+const ONCE: [u64; 2] = [3, 4];
+/// The variable that `fleet.environment` sets, unless an agent sets the variable itself.
+pub(super) const SHARED_VARIABLE: &str = "spec.environment.A";
+
+/// Returns the bundles to which the values of `fleet.files` and `fleet.environment` refer.
+pub(super) fn bundles(fleet: &FleetName) -> impl Iterator<Item = Bundle> {
+    (1..=HANGS).flat_map(move |value| {
+        let text = value.to_string();
+        let (content, once) = (text.clone().into(), ONCE.contains(&value));
+        let files = Bundle {
+            fleet: fleet.clone(),
+            digest: text.clone(),
+            files: [BundleFile { path: "f".into(), content, once, executable: false }].into(),
+            environment: [].into(),
+            stored: Timestamp(0),
+        };
+        let (digest, environment) = (format!("e{text}"), [("A".into(), text)].into());
+        [Bundle { digest, files: [].into(), environment, ..files.clone() }, files]
+    })
+}
+
+/// Returns the values of a definition as a process sees them.
+pub(super) fn noticed(mut values: Values) -> Values {
+    if let Some(of_fleet) = values.remove("fleet.environment") {
+        values.entry(SHARED_VARIABLE.into()).or_insert(of_fleet);
+    }
+    if let Some(files) = values.get_mut("fleet.files").filter(|it| ONCE.contains(it)) {
+        *files = ONCE[0];
+    }
     values
 }
 
@@ -88,7 +123,7 @@ impl Processes {
         let runs = |it: &Agent| it.desired == Desired::Running && it.lifecycle == Lifecycle::Live;
         self.all.retain(|id, _| state.agent(id).is_some_and(runs));
         for agent in state.agents().values().filter(|agent| runs(agent)) {
-            let assigned = values(state, &agent.spec, agent.base);
+            let assigned = noticed(values(state, &agent.spec, agent.base));
             let (restarts, definition, since_ms) = (agent.restarts, agent.rolled, self.now_ms);
             let new =
                 || Process { values: assigned.clone(), restarts, definition, since_ms, exit: None };

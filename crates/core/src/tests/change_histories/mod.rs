@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use fleet_types::{AgentId, NodeId, SecretName, Timestamp};
 
 use self::{
-    hosts::{ENDS, HANGS, Processes, Values, values},
+    hosts::{ENDS, HANGS, Processes, Values, bundles, values},
     model::Notebook,
 };
 use crate::{
@@ -99,6 +99,7 @@ impl History {
             shared: Default::default(),
         };
         apply_by(rules, &mut state, 1_500, &command(Operation::CreateFleet(make))).unwrap();
+        bundles(&fleet(0)).for_each(|bundle| state.put_bundle(bundle));
         let mut history = Self {
             steps: Steps(vec![format!("seed {seed}")]),
             random: seed,
@@ -164,7 +165,7 @@ impl History {
         rehearsed: &Rehearsed<'_>,
     ) {
         if let Some(number) = rehearsed.number {
-            notebook.announce(number, effects(state, rehearsed, processes));
+            notebook.announce(number, effects(state, rehearsed, &[], processes));
         }
     }
 
@@ -209,9 +210,10 @@ impl History {
             }
         }
         if kind == 3 || kind == 4 {
-            let (part, value) = match self.below(3) {
+            let (part, value) = match self.below(5) {
                 0 => (format!("fleet.secrets.k{}", self.below(2)), self.below(2)),
                 1 if self.rules == RULES => ("fleet.files".into(), self.value()),
+                2 | 3 if self.rules == RULES => ("fleet.environment".into(), self.value()),
                 _ => ("fleet.config_json".into(), self.value()),
             };
             write(&mut self.notebook.of_fleet, &part, value);
@@ -243,6 +245,7 @@ impl History {
             ChangedAgent { name: id.agent.clone(), stated: None, spec }
         };
         let of_fleet = &self.notebook.of_fleet;
+        let variables = text(of_fleet, "fleet.environment").map(|value| format!("e{value}"));
         let is_named = |name: &SecretName| of_fleet.contains_key(&format!("fleet.secrets.{name}"));
         ChangeFleet {
             fleet: fleet(0),
@@ -254,7 +257,7 @@ impl History {
             secrets: (0..2).map(secret).filter(is_named).collect(),
             shared: Shared {
                 files: text(of_fleet, "fleet.files").unwrap_or_default(),
-                ..Shared::default()
+                environment: variables.unwrap_or_default(),
             },
             agents: named.iter().map(changed).collect(),
             at_once: 0,
@@ -278,6 +281,7 @@ impl History {
             salt: vec![1],
             sealed,
             is_stored: false,
+            at_once: 0,
             trial_ms: 0,
         };
         assert!(self.commit(Operation::SetSecret(set), None));

@@ -6,8 +6,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use fleet_types::AgentId;
 
-use super::hosts::{Processes, Values};
-use crate::{model::field_of, scheduler::change::Effect, *};
+use super::hosts::{Processes, SHARED_VARIABLE, Values, noticed};
+use crate::{
+    model::{RESTART_PART, field_of},
+    scheduler::change::Effect,
+    *,
+};
 
 #[derive(Default)]
 pub(super) struct Notebook {
@@ -101,6 +105,7 @@ impl Notebook {
                 // The value of a secret comes and goes with its name.
                 let is_named = |part: &&String| {
                     fields.contains(field_of(part))
+                        || *part == SHARED_VARIABLE && fields.contains("fleet.environment")
                         || part.starts_with("fleet.secret_values")
                             && fields.contains("fleet.secrets")
                 };
@@ -111,6 +116,10 @@ impl Notebook {
                 panic!("no dry run announced {parts:?} for {id}; restarted: {is_restarted}")
             });
             if is_restarted {
+                // Only the server finds out that a new value of a secret equals the previous one.
+                let is_meant = |field: &String| field == RESTART_PART || field.contains("secret");
+                let is_meant = self.fields[&(number, id.clone())].iter().any(is_meant);
+                assert!(is_meant || !parts.is_empty(), "{id} was restarted for nothing");
                 self.restarts.remove(&(number, id.clone()));
                 self.restarts_seen += 1;
             }
@@ -125,7 +134,10 @@ impl Notebook {
 
     /// Notes values that an agent had while it was stopped.
     pub(super) fn note_values(&mut self, id: &AgentId, values: Values) {
-        self.had.extend(values.into_iter().map(|(part, value)| (id.clone(), part, value)));
+        // A failed trial can uncover a value of the fleet.
+        let of_fleet = values.get("fleet.environment").map(|it| (SHARED_VARIABLE.into(), *it));
+        let all = noticed(values).into_iter().chain(of_fleet);
+        self.had.extend(all.map(|(part, value)| (id.clone(), part, value)));
     }
 
     /// Checks that the views show what is asked for, what the processes have, and the difference.
@@ -138,7 +150,7 @@ impl Notebook {
             assert_eq!(shown, asked, "asked for {id}");
             let in_force = super::hosts::values(state, &agent.spec, agent.base);
             if let Some(process) = processes.all.get(id) {
-                assert_eq!(in_force, process.values, "in force for {id}");
+                assert_eq!(noticed(in_force.clone()), process.values, "in force for {id}");
             }
             let pending = state.pending_parts(fleet, agent);
             for part in differing(&in_force, &asked) {

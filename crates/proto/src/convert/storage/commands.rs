@@ -34,6 +34,7 @@ fn get_set_secret(o: wire::SetSecret) -> Result<core::SetSecret> {
         sealed: o.sealed,
         is_stored: o.is_stored,
         trial_ms: o.trial_ms,
+        at_once: u16::try_from(o.at_once).unwrap_or(u16::MAX),
     })
 }
 
@@ -194,6 +195,7 @@ fn put_operation(operation: &core::Operation) -> wire::command::Operation {
             sealed: o.sealed.clone(),
             is_stored: o.is_stored,
             trial_ms: o.trial_ms,
+            at_once: o.at_once.into(),
         }),
         Op::DeleteSecret(o) => Wire::DeleteSecret(put_secret_ref(&o.fleet, &o.name)),
         Op::StoreBundles(o) => Wire::StoreBundles(wire::StoreBundles {

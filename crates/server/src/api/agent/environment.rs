@@ -1,12 +1,12 @@
 //! The environment variables that the host sets for each agent, so that an agent's owner cannot set
 //! them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use fleet_core::{Agent, AgentSpec, RULES_OF_SECRET_ENVIRONMENT, rules::RULES_OF_AGENT_SECRETS};
 use fleet_host::own_place::instead;
 use fleet_proto::{error::invalid_field, v1};
-use fleet_types::SecretName;
+use fleet_types::{SecretName, limits::COMMAND_WORDS_MAX};
 use tonic::Status;
 
 use crate::api::Api;
@@ -17,6 +17,23 @@ fn listed(texts: &[String]) -> String {
         [rest @ .., last] if !rest.is_empty() => format!("{} and {last}", rest.join(", ")),
         _ => texts.join(""),
     }
+}
+
+/// Checks the number of an agent's variables together with those of its fleet. The error continues
+/// a sentence about the agent.
+pub(in crate::api) fn check_variable_count(
+    of_fleet: &BTreeSet<String>,
+    spec: &AgentSpec,
+) -> Result<(), String> {
+    let own = spec.environment.iter().filter(|(name, _)| !of_fleet.contains(name)).count();
+    let shared = of_fleet.len();
+    if own + shared <= COMMAND_WORDS_MAX {
+        return Ok(());
+    }
+    Err(format!(
+        "would have {shared} variables of its fleet and {own} of its own, and at most \
+         {COMMAND_WORDS_MAX} are possible together: put some of them into `files`"
+    ))
 }
 
 impl Api {

@@ -52,6 +52,20 @@ impl Filter {
     }
 }
 
+/// Begins the message of an agent that stops for a move with its destination.
+fn note_move(shown: &mut v1::Agent) {
+    let placement = shown.placement.as_ref().filter(|it| it.evicting && !shown.deleting);
+    let Some(placement) = placement else { return };
+    let to = match placement.next_node_display_name.as_str() {
+        "" => "another node",
+        name => name,
+    };
+    shown.state_message = match shown.state_message.as_str() {
+        "" => format!("moves to {to}"),
+        more => format!("moves to {to}; {more}"),
+    };
+}
+
 impl Api {
     /// Returns an agent as the API shows it, with the observations of its host.
     pub(super) fn show_agent(&self, state: &State, agent: &Agent) -> v1::Agent {
@@ -59,6 +73,10 @@ impl Api {
         self.observed.fill_in(state, agent, &mut shown);
         self.complete_homes(state, agent, &mut shown);
         self.note_ignored_environment(agent, &mut shown);
+        note_move(&mut shown);
+        let of_fleet = state.fleets().get(&agent.id.fleet).map_or("", |fleet| &fleet.config);
+        let spec = &agent.spec;
+        shown.has_no_probe = self.runtimes.lacks_probe(&spec.runtime, [of_fleet, &spec.config]);
         shown
     }
 

@@ -39,7 +39,7 @@ use fleet_proto::{
         Agent, BatchCreateAgentsRequest, BatchCreateAgentsResponse, BatchDeleteAgentsRequest,
         BatchDeleteAgentsResponse, CreateAgentRequest, CreateAgentResponse,
         CreateFleetsAndAgentsRequest, CreateFleetsAndAgentsResponse, DeleteAgentRequest,
-        DeleteAgentResponse, ExplainAgentRequest, ExplainAgentResponse, GetAgentRequest,
+        DeleteAgentResponse, ExplainAgentRequest, ExplainAgentResponse, FromFleet, GetAgentRequest,
         GetAgentResponse, ListAgentsRequest, ListAgentsResponse, MoveAgentRequest,
         MoveAgentResponse, PlanAgentsRequest, PlanAgentsResponse, RestartAgentRequest,
         RestartAgentResponse, StartAgentRequest, StartAgentResponse, StopAgentRequest,
@@ -50,15 +50,18 @@ use fleet_types::AgentId;
 use prost::Name;
 use tonic::{Request, Response, Status};
 
-pub(super) use self::versions::check_version;
+pub(super) use self::{environment::check_variable_count, versions::check_version};
 
 use self::logs::Logs;
 use super::Api;
 
 impl Api {
     pub(in crate::api) async fn agent(&self, id: AgentId) -> Result<Agent, Status> {
-        let found =
-            self.read(|state| state.agent(&id).map(|agent| self.show_agent(state, agent))).await?;
+        let show = |state: &State| {
+            let agent = state.agent(&id)?;
+            Some(Agent { from_fleet: from_fleet(state, agent), ..self.show_agent(state, agent) })
+        };
+        let found = self.read(show).await?;
         found.ok_or_else(|| from_rejection(&Rejection::AgentUnknown(id)))
     }
 
@@ -75,6 +78,23 @@ impl Api {
         self.change(request_id, content, operation).await?;
         Ok(Some(self.agent(agent).await?))
     }
+}
+
+/// Returns the variables, secrets and files that an agent has from its fleet.
+fn from_fleet(state: &State, agent: &fleet_core::Agent) -> Option<FromFleet> {
+    let spec = &agent.spec;
+    let settings = state.settings(state.fleets().get(&agent.id.fleet)?, agent.base);
+    let is_own = |name: &String| {
+        spec.environment.iter().any(|(own, _)| own == name)
+            || spec.secret_environment.iter().any(|(own, _)| own == name)
+    };
+    let bundle = state.bundle(&agent.id.fleet, &spec.shared.environment).into_iter();
+    let variables = bundle.flat_map(|bundle| &bundle.environment).map(|(name, _)| name);
+    Some(FromFleet {
+        variables: variables.filter(|name| !is_own(name)).cloned().collect(),
+        secrets: settings.secrets.iter().map(ToString::to_string).collect(),
+        files_digest: spec.shared.files.clone(),
+    })
 }
 
 /// Returns all named agents, in the given order.

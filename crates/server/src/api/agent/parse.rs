@@ -10,6 +10,7 @@ use fleet_proto::{
 use fleet_types::{AgentName, FleetName, RuntimeName};
 use tonic::Status;
 
+use super::check_variable_count;
 use crate::api::{Api, fleet::FleetDefaults};
 
 /// An agent to be created, checked as far as possible without the state.
@@ -106,6 +107,9 @@ impl Api {
             return Err(invalid_field("COMMAND_INVALID", "agent.spec.command", "", why));
         }
         self.check_environment(&spec)?;
+        check_variable_count(&fleet.variables, &spec).map_err(|why| {
+            invalid_field("LIMIT_REACHED", "agent.spec.environment", "", format!("the agent {why}"))
+        })?;
         self.check_secret_environment(&spec, &fleet.secrets)?;
         if !spec.public_paths.is_empty() {
             self.check_node_rules(RULES_OF_PUBLIC_PATHS)?;

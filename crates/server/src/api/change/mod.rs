@@ -27,7 +27,7 @@ use prost::Name;
 use prost_types::FieldMask;
 use tonic::{Request, Response, Status};
 
-pub(super) use self::update::parse_trial;
+pub(super) use self::update::{parse_at_once, parse_trial};
 
 use self::update::{Options, Updated};
 use super::Api;

@@ -106,7 +106,7 @@ impl Api {
             let (fleet, change) = find(state, &name, request.number, Rollouts::next_to_undo)?;
             let undo = SteerChange::of(fleet, &change, ChangeStep::Undo);
             let rehearsed = undo.rehearse_undo(state).map_err(|it| from_rejection(&it))?;
-            let effects = effects(state, &rehearsed, &self.host_view(state));
+            let effects = effects(state, &rehearsed, &[], &self.host_view(state));
             let is_undone = |it: &Rollout| it.number == change.number;
             let undone = self.show_changes(state, &state.draft(fleet), is_undone).pop();
             Ok::<_, Status>((undo, effects.into_iter().map(convert::effect).collect(), undone))

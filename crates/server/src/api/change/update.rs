@@ -6,7 +6,7 @@ use fleet_core::{
     Agent as Record, ChangeFleet, ChangedAgent, Operation, RULES_OF_CHANGES,
     RULES_OF_JOINED_CHANGES, State,
     commands::Rehearsed,
-    model::{Parts, RESTART_PART, field_of, is_secret_value},
+    model::{Bundle, Parts, RESTART_PART, field_of, is_secret_value},
     scheduler::change::effects,
 };
 use fleet_host::config_merge;
@@ -22,7 +22,12 @@ use tonic::{Code, Status};
 
 use super::{sets::check_none_carried, view::number_at};
 use crate::{
-    api::{Api, agent::check_version, files::of_agents, fleet::FleetDefaults},
+    api::{
+        Api,
+        agent::{check_variable_count, check_version},
+        files::of_agents,
+        fleet::FleetDefaults,
+    },
     proposer::voter_too_old,
 };
 
@@ -64,6 +69,44 @@ pub(in crate::api) fn parse_trial(seconds: u32) -> Result<u32, Status> {
         return Err(invalid_field("LIMIT_REACHED", "trial_seconds", &seconds.to_string(), why));
     }
     Ok(seconds * 1_000)
+}
+
+/// Reads the largest number of agents that may be down at the same time.
+pub(in crate::api) fn parse_at_once(at_once: u32) -> Result<u16, Status> {
+    let why = "use at most 65535";
+    u16::try_from(at_once)
+        .map_err(|_| invalid_field("LIMIT_REACHED", "at_once", &at_once.to_string(), why))
+}
+
+/// Refuses an edit that would restart an agent for a secret without a value.
+fn check_secret_values(state: &State, rehearsed: &Rehearsed<'_>) -> Result<(), Status> {
+    let Some((agent, name)) = rehearsed.missing_secret(state) else { return Ok(()) };
+    let secret = format!("{}/{name}", agent.fleet);
+    let why = format!(
+        "agent {agent} would restart for the secret {secret}, which has no value: first run \
+         `fleet-cluster secret set {secret}`"
+    );
+    Err(status(Code::FailedPrecondition, "SECRET_MISSING", why, &[("subject", &secret)]))
+}
+
+/// Refuses variables of a fleet that are too many for an agent that the command does not name.
+fn check_variables(
+    state: &State,
+    op: &ChangeFleet,
+    of_fleet: &BTreeSet<String>,
+) -> Result<(), Status> {
+    let fleet = state.fleets().get(&op.fleet);
+    if op.agents_only || fleet.is_some_and(|it| it.shared.environment == op.shared.environment) {
+        return Ok(());
+    }
+    let named: BTreeSet<_> = op.agents.iter().map(|it| &it.name).collect();
+    for agent in state.fleet_agents(&op.fleet).filter(|it| !named.contains(&it.id.agent)) {
+        check_variable_count(of_fleet, agent.wanted()).map_err(|why| {
+            let why = format!("agent {} {why}", agent.id);
+            invalid_field("LIMIT_REACHED", "fleet.environment", "", why)
+        })?;
+    }
+    Ok(())
 }
 
 /// Refuses new versions of agents that no node has. Agents may keep a version that is gone.
@@ -183,16 +226,22 @@ impl Api {
     }
 
     /// Returns the result of a command without carrying it out, and whether the command changes
-    /// anything.
-    fn rehearse(&self, state: &State, op: &ChangeFleet) -> Result<(Updated, bool), Status> {
+    /// anything. `stated` has the bundles of the command that are not stored yet.
+    fn rehearse(
+        &self,
+        state: &State,
+        op: &ChangeFleet,
+        stated: &[Bundle],
+    ) -> Result<(Updated, bool), Status> {
         let rehearsed = op.rehearse(state).map_err(|rejection| from_rejection(&rejection))?;
         check_versions(state, op)?;
+        check_secret_values(state, &rehearsed)?;
         let before = state.fleets().get(&op.fleet).map(|fleet| state.fleet_spec(fleet));
         let parts = before.unwrap_or_default().differing(&rehearsed.draft.asked());
         let mut fleet_fields: Vec<String> =
             parts.iter().map(|part| field_of(part).trim_start_matches("fleet.").into()).collect();
         fleet_fields.dedup();
-        let effects = effects(state, &rehearsed, &self.host_view(state));
+        let effects = effects(state, &rehearsed, stated, &self.host_view(state));
         let earlier = earlier_changes(op, &rehearsed);
         let updated = Updated {
             effects: effects.into_iter().map(convert::effect).collect(),
@@ -211,7 +260,7 @@ impl Api {
         let Some(fleet) = state.fleets().get(name) else { return Updated::default() };
         let number = number_at(state, name, revision);
         let rehearsed = Rehearsed { draft: state.draft(fleet), number: Some(number) };
-        let effects = effects(state, &rehearsed, &self.host_view(state));
+        let effects = effects(state, &rehearsed, &[], &self.host_view(state));
         let effects = effects.into_iter().map(convert::effect).collect();
         Updated { effects, number, ..Updated::default() }
     }
@@ -239,7 +288,6 @@ impl Api {
         let (definition, defaults) = self.creation(name.clone(), fleet)?;
         let agents = self.parse_changed(&name, &defaults, agents)?;
         let joins = self.raft.rules() >= RULES_OF_JOINED_CHANGES;
-        let at_once = options.at_once;
         let op = ChangeFleet {
             fleet: name.clone(),
             config: definition.config,
@@ -250,16 +298,15 @@ impl Api {
             secrets: definition.secrets,
             shared: definition.shared,
             agents,
-            at_once: u16::try_from(at_once).map_err(|_| {
-                let why = "use at most 65535";
-                invalid_field("LIMIT_REACHED", "at_once", &at_once.to_string(), why)
-            })?,
+            at_once: parse_at_once(options.at_once)?,
             known: known.filter(|_| joins && !options.agents_only),
             agents_only: joins && options.agents_only,
             trial_ms: parse_trial(options.trial_seconds)?,
             restart: options.restart,
         };
-        let (mut updated, is_change) = self.read(|state| self.rehearse(state, &op)).await??;
+        let (mut updated, is_change) =
+            self.read(|state| self.rehearse(state, &op, &bundles)).await??;
+        self.raft.read(|state| check_variables(state, &op, &defaults.variables))?;
         self.raft.read(|state| check_none_carried(state, &op, &bundles))?;
         self.check_config(&op)?;
         self.check_secrets(&op)?;

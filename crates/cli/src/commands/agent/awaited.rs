@@ -1,4 +1,4 @@
-//! Waits until the new agents of manifests work.
+//! Waits until many agents work, such as the new agents of manifests.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -13,11 +13,14 @@ use fleet_proto::v1::{
 };
 use tokio::time::{Instant, sleep};
 
+use super::{
+    ready::{failure, now as state_in_words},
+    trial::{Observed, Proof, Verdict, first_trial},
+};
 use crate::{
-    commands::agent::{failure, state_in_words},
     exit::{Refused, TimedOut},
     lookup::{display_agent, list_agents},
-    output::some_of,
+    output::{since, some_of},
 };
 
 /// Pause between two looks at the agents.
@@ -30,28 +33,38 @@ const STALL_MAX: Duration = Duration::from_secs(300);
 const UNPLACED_MAX: Duration = Duration::from_secs(5);
 
 /// Agents that have to be ready.
-pub(super) struct Awaited {
+pub struct Awaited {
     /// Resource names of the agents that the command has created or started.
-    pub(super) new: BTreeSet<String>,
-    /// Resource names of further agents. Those that run their first process need no trial.
-    pub(super) others: BTreeSet<String>,
-    /// Time for which an agent must keep its process. With none, an agent may end and try again.
-    pub(super) trial: Option<Duration>,
+    pub new: BTreeSet<String>,
+    /// Resource names of further agents. Those that have long run their first process need no trial.
+    pub others: BTreeSet<String>,
+    /// The proof that the agents must give.
+    pub proof: Proof,
 }
-
-/// Time since which each agent is ready, with the number of its start and its process id.
-type ReadySince = BTreeMap<String, ((u32, u32), Instant)>;
 
 /// Fails if one of the agents with these resource names keeps ending.
 ///
 /// Otherwise a repeated `apply` would succeed where the first one has failed.
-pub(super) async fn check_none_failing(client: &Client, names: BTreeSet<String>) -> Result<()> {
-    let stated = Awaited { new: BTreeSet::new(), others: names, trial: None };
+pub async fn check_none_failing(client: &Client, names: BTreeSet<String>) -> Result<()> {
+    let stated = Awaited { new: BTreeSet::new(), others: names, proof: Proof::stated(None)? };
     let agents = stated.list(client).await?;
-    match agents.iter().find(|it| matches!(it.state(), State::BackingOff | State::CrashLooping)) {
-        Some(agent) => Err(Refused { text: failure(client, agent).await, exit: 1 }.into()),
-        None => Ok(()),
+    let is_down = |it: &&Agent| matches!(it.state(), State::BackingOff | State::CrashLooping);
+    if let Some(agent) = agents.iter().find(is_down) {
+        return Err(Refused { text: failure(client, agent).await, exit: 1 }.into());
     }
+    // An agent without a probe looks ready between its exits.
+    let doubtful = agents.into_iter().filter(|it| it.has_no_probe && it.state() == State::Ready);
+    let others = doubtful.filter(|it| stated.needs_trial(it)).map(|it| it.name).collect();
+    Awaited { others, ..stated }.wait(client, STALL_MAX).await
+}
+
+/// Returns the agents of a fleet that a change may have tried and put back: they lack the change,
+/// and were started more than once.
+pub fn maybe_put_back(agents: &[Agent], change: u64) -> Result<Awaited> {
+    let lacks = |agent: &Agent| agent.pending_fields.iter().any(|it| it.change_number == change);
+    let agents = agents.iter().filter(|agent| agent.starts > 1 && lacks(agent));
+    let others = agents.map(|agent| agent.name.clone()).collect();
+    Ok(Awaited { new: BTreeSet::new(), others, proof: Proof::Strict(first_trial()?) })
 }
 
 impl Awaited {
@@ -65,47 +78,34 @@ impl Awaited {
         Ok(agents)
     }
 
-    /// Returns whether an agent works; none if the agent has failed.
-    fn works(&self, agent: &Agent, since: &mut ReadySince) -> Option<bool> {
-        let process = (agent.starts, agent.pid);
-        let seen = since.get(&agent.name).copied();
-        let has_ended = agent.state() == State::BackingOff
-            || seen.is_some_and(|((starts, _), _)| agent.starts != starts);
-        if agent.state() == State::CrashLooping || has_ended && self.trial.is_some() {
-            return None;
-        }
-        if agent.state() != State::Ready {
-            return Some(false);
-        }
-        // An agent without a probe is ready as soon as it runs, and may end a moment later.
-        // Therefore the same process must be ready twice.
-        let Some((_, first)) = seen.filter(|(known, _)| *known == process) else {
-            since.insert(agent.name.clone(), (process, Instant::now()));
-            return Some(false);
-        };
-        let is_tried = self.new.contains(&agent.name) || agent.starts > 1;
-        Some(self.trial.is_none_or(|trial| !is_tried || first.elapsed() >= trial))
+    /// Returns false if an agent has kept its first process for longer than a trial.
+    fn needs_trial(&self, agent: &Agent) -> bool {
+        let placed = agent.placement.as_ref().and_then(|it| it.place_time.as_ref());
+        let is_young = placed.is_some_and(|at| since(at) <= self.proof.time_for(agent).as_secs());
+        self.new.contains(&agent.name) || agent.starts > 1 || is_young
     }
 
     /// Waits until all agents work.
     ///
     /// # Errors
     /// Fails when an agent is parked or ends during its trial, or when the time is over.
-    pub(super) async fn wait(&self, client: &Client, timeout: Duration) -> Result<()> {
+    pub async fn wait(&self, client: &Client, timeout: Duration) -> Result<()> {
         if self.new.is_empty() && self.others.is_empty() {
             return Ok(());
         }
         let begin = Instant::now();
-        let (mut since, mut told) = (ReadySince::new(), begin);
+        let mut observed: BTreeMap<String, Observed> = BTreeMap::new();
+        let mut told = begin;
         let (mut fewest, mut advanced) = (usize::MAX, begin);
         loop {
             let agents = self.list(client).await?;
             let mut left = Vec::new();
             for agent in &agents {
-                match self.works(agent, &mut since) {
-                    Some(true) => {}
-                    Some(false) => left.push(agent),
-                    None => {
+                let proof = if self.needs_trial(agent) { self.proof } else { Proof::Ready };
+                match observed.entry(agent.name.clone()).or_default().judge(agent, proof) {
+                    Verdict::Works => {}
+                    Verdict::Waits => left.push(agent),
+                    Verdict::Failed => {
                         return Err(Refused { text: failure(client, agent).await, exit: 1 }.into());
                     }
                 }
