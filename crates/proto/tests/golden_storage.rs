@@ -9,6 +9,8 @@
 mod backups;
 #[path = "golden_storage/changes.rs"]
 mod changes;
+#[path = "golden_storage/commands.rs"]
+mod commands;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -27,6 +29,10 @@ use fleet_types::{
     ResourceLimits, Resources, Revision, SecretName, Timestamp,
 };
 use prost_reflect::{DescriptorPool, DynamicMessage, ReflectMessage, Value};
+
+use self::commands::{
+    operations, operations_of_rules_9, operations_with_bundles, operations_with_one_new_field,
+};
 
 const FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden_storage.txt");
 
@@ -70,34 +76,6 @@ fn bundle() -> core::model::Bundle {
         environment: [("TZ".into(), "UTC".into())].into(),
         stored: Timestamp(17),
     }
-}
-
-/// Returns commands that store bundles or refer to them, and one with an agent's own secret.
-fn operations_with_bundles() -> Vec<Op> {
-    let shared = core::model::Shared { files: "0f".into(), environment: "1e".into() };
-    let specs = [
-        core::AgentSpec { files: "2d".into(), ..spec() },
-        core::AgentSpec { shared: shared.clone(), ..spec() },
-        core::AgentSpec { secrets: secrets().into(), ..spec() },
-    ];
-    let create_agent = |spec| {
-        let name = "support".parse().unwrap();
-        let draft = core::AgentDraft { name, spec, desired: core::Desired::Running, node: None };
-        let (fleet, admission) = (agent().fleet, core::Admission::SurviveLoss);
-        Op::CreateAgents(core::CreateAgents { fleet, agents: vec![draft], admission })
-    };
-    let create_fleet = Op::CreateFleet(core::CreateFleet {
-        fleet: agent().fleet,
-        config: String::new(),
-        labels: labels(),
-        wants: wants(),
-        ports: 0,
-        priority: 0,
-        secrets: Vec::new(),
-        shared,
-    });
-    let store = Op::StoreBundles(core::commands::StoreBundles { bundles: vec![bundle()] });
-    specs.map(create_agent).into_iter().chain([create_fleet, store]).collect()
 }
 
 fn spec() -> core::AgentSpec {
@@ -400,251 +378,16 @@ fn records() -> Vec<core::Record> {
     .collect()
 }
 
-fn operations() -> Vec<Op> {
-    let token: fleet_types::TokenId = "0123456789ab".parse().unwrap();
-    let node = NodeId(5);
-    let fleet: fleet_types::FleetName = "shop".parse().unwrap();
-    vec![
-        Op::InitCluster(core::InitCluster {
-            cluster: "0123456789abcdef".parse().unwrap(),
-            profile: LeaseProfile::Aggressive,
-            node: NodeId(1),
-            name: "n1".parse().unwrap(),
-            address: address(),
-            storage: "s".into(),
-        }),
-        Op::CreateToken(core::CreateToken {
-            token: token.clone(),
-            secret_sha256: [7; 32],
-            role: core::Role::Worker,
-            ttl_ms: 1_000,
-            uses: 3,
-        }),
-        Op::RevokeToken(core::RevokeToken { token: token.clone() }),
-        Op::AdmitNode(core::AdmitNode {
-            token,
-            secret_sha256: [7; 32],
-            name: "n2".parse().unwrap(),
-            address: address(),
-            storage: "s".into(),
-        }),
-        Op::RegisterNode(core::RegisterNode {
-            node,
-            storage: "s".into(),
-            held: Some(Epoch(2)),
-            report: report(),
-        }),
-        Op::FenceNode(core::FenceNode {
-            node,
-            epoch: Epoch(4),
-            evidence: core::Evidence::ConfirmedEmpty,
-            moves: vec![(agent(), NodeId(1))],
-            paused: true,
-            reach: AgentClass::Sticky,
-            homes: homes(),
-            left: Timestamp(0),
-        }),
-        Op::HoldNode(core::HoldNode { node, change: core::HoldChange::Set { lease_ms: 60_000 } }),
-        Op::HoldNode(core::HoldNode { node, change: core::HoldChange::Release }),
-        Op::HoldNode(core::HoldNode { node, change: core::HoldChange::End { since: Revision(8) } }),
-        Op::SetMovePolicy(core::SetMovePolicy {
-            policy: core::MovePolicy { rule: core::MoveRule::Always, lost_percent_max: 50 },
-        }),
-        Op::SetSchedulable(core::SetSchedulable {
-            node,
-            schedulable: core::Schedulable::Draining,
-            drain: Some(core::Drain { moves_max: 4, deadline: None }),
-        }),
-        Op::RemoveNode(core::RemoveNode { node }),
-        Op::CreateFleet(core::CreateFleet {
-            shared: core::model::Shared::default(),
-            fleet: fleet.clone(),
-            config: "{}".into(),
-            labels: labels(),
-            wants: wants(),
-            ports: 32,
-            priority: 4,
-            secrets: secrets(),
-        }),
-        Op::DeleteFleet(core::DeleteFleet { fleet: fleet.clone() }),
-        Op::CreateAgents(core::CreateAgents {
-            fleet,
-            agents: vec![core::AgentDraft {
-                name: "support".parse().unwrap(),
-                spec: spec(),
-                desired: core::Desired::Running,
-                node: Some(node),
-            }],
-            admission: core::Admission::SurviveLoss,
-        }),
-        Op::SetSecret(core::SetSecret {
-            fleet: "shop".parse().unwrap(),
-            name: "openai".parse().unwrap(),
-            version: 3,
-            salt: vec![5; 32],
-            sealed: vec![6; 20],
-            is_stored: false,
-            at_once: 0,
-            trial_ms: 0,
-        }),
-        Op::DeleteSecret(core::DeleteSecret {
-            fleet: "shop".parse().unwrap(),
-            name: "openai".parse().unwrap(),
-        }),
-        Op::NoteBackup(core::NoteBackup { taken: Timestamp(9) }),
-        Op::SetNodeAddress(core::SetNodeAddress { node, address: address() }),
-        Op::SetAgentDesired(core::SetAgentDesired {
-            agent: agent(),
-            desired: core::Desired::Stopped,
-        }),
-        Op::RestartAgent(core::RestartAgent { agent: agent() }),
-        Op::DeleteAgent(core::DeleteAgent { agent: agent() }),
-        Op::DeleteAgents(core::DeleteAgents { agents: vec![agent(), agent()] }),
-        Op::CreateAll(core::CreateAll {
-            fleets: vec![core::CreateFleet {
-                shared: core::model::Shared::default(),
-                fleet: "shop".parse().unwrap(),
-                config: "{}".into(),
-                labels: labels(),
-                wants: wants(),
-                ports: 32,
-                priority: 4,
-                secrets: Vec::new(),
-            }],
-            agents: vec![(
-                "shop".parse().unwrap(),
-                vec![core::AgentDraft {
-                    name: "support".parse().unwrap(),
-                    spec: spec(),
-                    desired: core::Desired::Running,
-                    node: Some(node),
-                }],
-            )],
-            admission: core::Admission::SurviveLoss,
-        }),
-        Op::PlaceAgents(core::PlaceAgents { moves: vec![(agent(), node)], homes: homes() }),
-        Op::AcceptHome(core::AcceptHome { agent: agent() }),
-        Op::ChangeFleet(core::ChangeFleet {
-            shared: core::model::Shared::default(),
-            fleet: "shop".parse().unwrap(),
-            config: "{}".into(),
-            labels: labels(),
-            wants: wants(),
-            ports: 32,
-            priority: 4,
-            secrets: secrets(),
-            agents: vec![core::ChangedAgent {
-                name: "support".parse().unwrap(),
-                stated: Some(Revision(0)),
-                spec: spec(),
-            }],
-            at_once: 5,
-            known: Some(Revision(7)),
-            agents_only: true,
-            trial_ms: 0,
-            restart: false,
-        }),
-        Op::RollAgents(core::RollAgents {
-            agents: vec![core::RolledAgent {
-                agent: agent(),
-                change: 0,
-                skips_trial: false,
-                stated: Revision(6),
-                cost: core::Cost::Move,
-                to: Some(node),
-            }],
-        }),
-        Op::SteerChange(core::SteerChange {
-            fleet: "shop".parse().unwrap(),
-            since: Revision(6),
-            number: 0,
-            has_failed: false,
-            step: core::ChangeStep::Stop {
-                why: "exit code 1".into(),
-                put_back: Some(agent()),
-                goes_on: false,
-            },
-        }),
-        Op::ConfirmStopped(core::ConfirmStopped {
-            agent: agent(),
-            generation: Generation(3),
-            node,
-            epoch: Epoch(4),
-            next: Some(NodeId(1)),
-            has_not_arrived: false,
-        }),
-        Op::SetPlacementPolicy(core::SetPlacementPolicy { policy: placement_policy() }),
-        Op::EvictAgents(core::EvictAgents {
-            agents: vec![core::Eviction {
-                agent: agent(),
-                generation: Generation(3),
-                to: Some(node),
-            }],
-            cause: core::Cause::Drain,
-        }),
-        Op::QuarantinePorts(core::QuarantinePorts {
-            agent: agent(),
-            generation: Generation(3),
-            node,
-            epoch: Epoch(4),
-            by: "nginx".into(),
-        }),
-        Op::ReleasePorts(core::ReleasePorts {
-            node,
-            epoch: Epoch(4),
-            blocks: vec![PortBlock { base: 10_240, size: 16 }],
-        }),
-        Op::SetRole(core::SetRole {
-            node,
-            role: core::Role::Worker,
-            cause: core::RoleCause::TooMany,
-        }),
-        Op::ReportDoubleRun(core::ReportDoubleRun {
-            agent: agent(),
-            generation: Generation(3),
-            start: 2,
-            node,
-            epoch: Epoch(4),
-            line: "conflict".into(),
-        }),
-        Op::ReportParked(core::ReportParked {
-            node,
-            epoch: Epoch(4),
-            agents: vec![core::Parked {
-                agent: agent(),
-                revision: Revision(8),
-                start: 2,
-                why: "exit code 78".into(),
-            }],
-        }),
-        Op::ReportRestarted(core::ReportRestarted {
-            node,
-            epoch: Epoch(4),
-            agents: vec![core::Restarted {
-                agent: agent(),
-                generation: Generation(3),
-                start: 2,
-                ended: Timestamp(10),
-                why: "exit code 1".into(),
-            }],
-        }),
-        Op::ReportVersions(core::ReportVersions {
-            node,
-            epoch: Epoch(4),
-            installed: versions(&["2026.10.1", "2026.9.6"]),
-            running: vec![core::RunningVersion {
-                agent: agent(),
-                generation: Generation(3),
-                version: "2026.9.6".parse().unwrap(),
-            }],
-        }),
-        Op::RegisterNode(core::RegisterNode {
-            node,
-            storage: "s".into(),
-            held: None,
-            report: core::NodeReport { older_versions: versions(&["2026.9.6"]), ..report() },
-        }),
-    ]
+/// Returns the records of a node that was shut down, and of an agent that expects its HOME.
+fn records_with_flags() -> impl Iterator<Item = core::Record> {
+    records().into_iter().filter_map(|mut record| {
+        match &mut record {
+            core::Record::Node(node) => node.is_shut_down = true,
+            core::Record::Agent(agent) => agent.placement.as_mut()?.expects_home = true,
+            _ => return None,
+        }
+        Some(record)
+    })
 }
 
 fn hex(bytes: &[u8]) -> String {
@@ -668,7 +411,7 @@ fn decoded(bytes: &[u8]) -> Result<Vec<core::Command>, Malformed> {
 #[test]
 fn stored_bytes_stay_what_they_are() {
     let mut lines = Vec::new();
-    for record in records().into_iter().chain(changes::records()) {
+    for record in records().into_iter().chain(changes::records()).chain(records_with_flags()) {
         let bytes = encode_record(&record);
         assert_eq!(decode_record(&bytes).unwrap(), record);
         lines.push(format!("record {}", hex(&bytes)));
@@ -806,89 +549,6 @@ fn has_unknown_fields(value: &Value) -> bool {
         Value::List(values) => values.iter().any(has_unknown_fields),
         _ => false,
     }
-}
-
-fn operations_of_rules_9() -> Vec<Op> {
-    let node = NodeId(5);
-    let epoch = Epoch(4);
-    let lost = core::LostHome { agent: agent(), generation: Generation(3), left: Timestamp(6) };
-    vec![
-        Op::ReportHomesLost(core::ReportHomesLost { node, epoch, agents: vec![lost] }),
-        Op::ConfirmStopped(core::ConfirmStopped {
-            agent: agent(),
-            generation: Generation(3),
-            node,
-            epoch,
-            next: None,
-            has_not_arrived: true,
-        }),
-        Op::PurgeHome(core::PurgeHome { agent: agent() }),
-        Op::ConfirmPurged(core::ConfirmPurged { node, epoch, purged: vec![(agent(), 2_000_001)] }),
-        Op::FenceNode(core::FenceNode {
-            node,
-            epoch,
-            evidence: core::Evidence::LeaseExpired { waited_ms: 6_701 },
-            moves: Vec::new(),
-            paused: false,
-            reach: AgentClass::Strict,
-            homes: core::HomePlan::default(),
-            left: Timestamp(6),
-        }),
-        Op::ShutDownNode(core::commands::ShutDownNode {
-            node,
-            epoch,
-            agents: vec![core::Eviction {
-                agent: agent(),
-                generation: Generation(3),
-                to: Some(NodeId(7)),
-            }],
-        }),
-    ]
-    .into_iter()
-    .chain(backups::operations())
-    .collect()
-}
-
-/// Returns commands that differ from a command of the first release in at most one field.
-fn operations_with_one_new_field() -> Vec<Op> {
-    let old_wants = core::Wants { home: core::HomePolicy::default(), ..wants() };
-    let old = core::AgentSpec { wants: old_wants.clone(), ..spec() };
-    let version = Some("2026.9.6".parse().unwrap());
-    let specs = [
-        core::AgentSpec { wants: core::Wants { version, ..old_wants.clone() }, ..old.clone() },
-        core::AgentSpec { public_paths: Box::new([("/hook".into(), 1)]), ..old.clone() },
-        core::AgentSpec {
-            secret_environment: Box::new([("S".into(), "openai".parse().unwrap())]),
-            ..old.clone()
-        },
-        old,
-    ];
-    let create_agent = |spec| {
-        let name = "support".parse().unwrap();
-        let draft = core::AgentDraft { name, spec, desired: core::Desired::Running, node: None };
-        let admission = core::Admission::SurviveLoss;
-        Op::CreateAgents(core::CreateAgents {
-            fleet: agent().fleet,
-            agents: vec![draft],
-            admission,
-        })
-    };
-    let create_fleet = |(wants, secrets)| {
-        Op::CreateFleet(core::CreateFleet {
-            shared: core::model::Shared::default(),
-            fleet: agent().fleet,
-            config: String::new(),
-            labels: labels(),
-            wants,
-            ports: 0,
-            priority: 0,
-            secrets,
-        })
-    };
-    let fleets = [(wants(), Vec::new()), (old_wants.clone(), secrets()), (old_wants, Vec::new())];
-    let moves = vec![(agent(), NodeId(1))];
-    let place = Op::PlaceAgents(core::PlaceAgents { moves, homes: core::HomePlan::default() });
-    specs.map(create_agent).into_iter().chain(fleets.map(create_fleet)).chain([place]).collect()
 }
 
 #[test]
