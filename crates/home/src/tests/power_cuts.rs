@@ -5,7 +5,7 @@ use std::{
     os::unix::fs::symlink,
     path::{Path, PathBuf},
     process::Command,
-    time::SystemTime,
+    time::{Duration, Instant, SystemTime},
 };
 
 use tempfile::TempDir;
@@ -54,7 +54,17 @@ impl Disk {
         assert_ne!(device(&self.root()), device(self.dir.path()), "the image is not mounted");
         // Without `-f`, the file system does not write its journal first. ext4 knows the call, too.
         run(Command::new("xfs_io").args(["-x", "-c", "shutdown"]).arg(self.root()));
-        run(Command::new("umount").arg(self.root()));
+        run(Command::new("umount").arg("--lazy").arg(self.root()));
+        // Namespaces of other tests may have the mount, and only its removed directory ends that.
+        // Otherwise the next mount would get the file system that was shut down.
+        fs::remove_dir(self.root()).unwrap();
+        fs::create_dir(self.root()).unwrap();
+        let mut devices = Command::new("losetup");
+        devices.arg("--associated").arg(self.image());
+        let began = Instant::now();
+        while !devices.output().unwrap().stdout.is_empty() {
+            assert!(began.elapsed() < Duration::from_secs(30), "the image is still in use");
+        }
         self.mount();
     }
 }
