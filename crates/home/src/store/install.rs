@@ -144,7 +144,14 @@ impl Work {
 
     /// Makes a point with the same files as the copy, because a state that does not follow from the
     /// copy is about to replace the copy.
+    ///
+    /// An empty copy gets no point. The copy is empty before the first start of an agent, and an
+    /// operator would take its point for a HOME that was set aside.
     pub(crate) fn save_copy(&mut self, copy: &CopyLabel) -> Result<(), StoreError> {
+        let directory = self.path("copy");
+        if fs::read_dir(&directory).at(&directory)?.next().is_none() {
+            return Ok(());
+        }
         self.make_point(LEFT.prefix, copy, SystemTime::now())
     }
 

@@ -11,6 +11,11 @@ use crate::{HomeLabel, HomeStore, Homes, store::Work};
 /// Writes `text` into the HOME, and updates the copy as from a HOME of this line.
 fn sync(fixture: &mut Fixture, text: &str, line: u64, continues: u64) {
     fixture.write("file", text);
+    update_copy(fixture, line, continues);
+}
+
+/// Updates the copy as from a HOME of this line.
+fn update_copy(fixture: &mut Fixture, line: u64, continues: u64) {
     let mut receiver = fixture.receive();
     for mut message in fixture.read(None).unwrap().1 {
         if let Some(end) = &mut message.end {
@@ -41,6 +46,14 @@ fn a_copy_is_saved_before_a_state_of_another_line_replaces_it() {
     sync(&mut fixture, "", 4, 0);
     fixture.assert_equal();
     assert_eq!(saved(&fixture.store), ["333"]);
+}
+
+#[test]
+fn the_empty_copy_from_before_the_first_start_is_not_saved() {
+    let mut fixture = Fixture::new();
+    update_copy(&mut fixture, 1, 0);
+    sync(&mut fixture, "first", 7, 0);
+    assert_eq!(saved(&fixture.store), [""; 0]);
 }
 
 #[test]
