@@ -1,8 +1,8 @@
 //! Watches the configuration file of a running agent for the agent's own edits.
 //!
 //! The host lists the keys that it keeps, and writes the file again if an edit broke the file or
-//! overrode a key of the cluster. When the agent refuses the file, the host looks at the file first:
-//! a change of the cluster gets the blame only if no edit can be the cause.
+//! overrode a key of the cluster. When the agent refuses the file, the host looks at the file
+//! first, so that a change of the cluster gets the blame only if no edit can be the cause.
 
 use std::time::Duration;
 

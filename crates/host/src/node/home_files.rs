@@ -4,8 +4,8 @@
 //! - Root writes here, and the agent may have left anything in its HOME. Each directory is
 //!   therefore opened below the previous one without following a link, and a file is replaced by a
 //!   rename.
-//! - A file or folder that the agent had before the owner stated its path stays beside the new file.
-//!   It comes back when the owner no longer states the path.
+//! - A file or folder that the agent had before the owner stated its path stays beside the new
+//!   file. It comes back when the owner no longer states the path.
 //! - A file that is no longer stated is removed only if the host wrote the file and the agent has
 //!   not changed it. A folder that the host made is removed only if it is empty.
 //!

@@ -7,9 +7,9 @@
 //! file are the agent's own. The note lies in HOME, so it follows the agent.
 //!
 //! Guarantees: a stated key wins. A key that the cluster no longer states disappears. Whenever the
-//! host drops an edit, the earlier file stays beside the new one. An agent that refuses its own edits
-//! gets the own keys back that the agent accepted last. Gap: an edit in the milliseconds between the
-//! host's read and its write is lost.
+//! host drops an edit, the earlier file stays beside the new one. An agent that refuses its own
+//! edits gets the own keys back that the agent accepted last. Gap: an edit in the milliseconds
+//! between the host's read and its write is lost.
 //!
 //! Example: the cluster stated `{model: a}`, and the file has `{model: b, owner: 7}`. A change to
 //! `{theme: dark}` gives `{owner: 7, theme: dark}`.

@@ -70,8 +70,8 @@ impl Reference {
             let known = if known.is_empty() { "none".into() } else { known.join(", ") };
             format!(
                 "refers to the secret {name:?}, which the agent does not get (it gets {known}): \
-                 correct the name, or give the agent the secret with --secret, or with `secrets` in \
-                 a manifest"
+                 correct the name, or give the agent the secret with --secret, or with `secrets` \
+                 in a manifest"
             )
         })
     }

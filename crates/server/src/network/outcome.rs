@@ -1,7 +1,7 @@
 //! Tells a caller when its call may have taken effect although it ends without a leader.
 //!
-//! `NO_LEADER` and `NOT_LEADER` usually mean that nothing has happened. That is not so if the leader
-//! is lost after it got the call, or between the commit and the read for the response.
+//! `NO_LEADER` and `NOT_LEADER` usually mean that nothing has happened. That is not so if the
+//! leader is lost after it got the call, or between the commit and the read for the response.
 
 use std::{cell::Cell, error::Error, iter::successors};
 
