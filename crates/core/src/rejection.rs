@@ -444,12 +444,27 @@ impl Rejection {
     }
 }
 
+/// Name of the resource memory in rejections.
+pub(crate) const MEMORY: &str = "bytes of memory";
+
+/// Returns an amount of the resource with this name, for messages.
+pub(crate) fn amount_in_words(name: &str, amount: u64) -> String {
+    const MIB: u64 = 1 << 20;
+    if name != MEMORY || (1..MIB).contains(&amount) {
+        return alloc::format!("{amount} {name}");
+    }
+    match amount / MIB {
+        mib if mib > 0 && mib.is_multiple_of(1_024) => {
+            alloc::format!("{} GiB of memory", mib / 1_024)
+        }
+        mib => alloc::format!("{mib} MiB of memory"),
+    }
+}
+
 impl fmt::Display for Rejection {
     #[expect(clippy::too_many_lines, reason = "one line of prose a variant")]
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         use Rejection as R;
-
-        use crate::capacity::Dimension;
         match self {
             R::ClusterExists => f.write_str("the cluster exists already"),
             R::NoCluster => f.write_str("the cluster is not initialised"),
@@ -481,16 +496,16 @@ impl fmt::Display for Rejection {
                 "agent {agent} requests {}, but no node that matches it offers more than {}: \
                  request less, add a larger node, or raise the overcommit factor with \
                  `fleet-cluster placement set`",
-                Dimension::in_words(what, *asked),
-                Dimension::in_words(what, *most)
+                amount_in_words(what, *asked),
+                amount_in_words(what, *most)
             ),
             R::NoRoomAfterLoss { what, asked, left, largest } => write!(
                 f,
                 "the new agents request {}, but only {} would be left for them if node \
                  {largest} were lost: add a node, delete agents, or call with --allow-overcommit \
                  (allow_overcommit)",
-                Dimension::in_words(what, *asked),
-                Dimension::in_words(what, *left)
+                amount_in_words(what, *asked),
+                amount_in_words(what, *left)
             ),
             R::NoPlaceAfterLoss { agent, lost, anti_affine: true } => write!(
                 f,

@@ -22,23 +22,9 @@ impl Dimension {
     /// Returns its name with its unit, for messages.
     pub const fn name(self) -> &'static str {
         match self {
-            Self::Memory => "bytes of memory",
+            Self::Memory => crate::rejection::MEMORY,
             Self::Cpu => "thousandths of a core",
             Self::Ports => "ports",
-        }
-    }
-
-    /// Returns an amount of the resource with this [name](Self::name), for messages.
-    pub(crate) fn in_words(name: &str, amount: u64) -> alloc::string::String {
-        const MIB: u64 = 1 << 20;
-        if name != Self::Memory.name() || (1..MIB).contains(&amount) {
-            return alloc::format!("{amount} {name}");
-        }
-        match amount / MIB {
-            mib if mib > 0 && mib.is_multiple_of(1_024) => {
-                alloc::format!("{} GiB of memory", mib / 1_024)
-            }
-            mib => alloc::format!("{mib} MiB of memory"),
         }
     }
 }

@@ -16,7 +16,7 @@ use crate::{
         Agent, AgentSpec, ChangeState, Desired, Evidence, HomeMode, Lifecycle, Rollout, Shared,
         Wants,
     },
-    rejection::Rejection,
+    rejection::{Rejection, amount_in_words},
     rules::{RULES_OF_DESCENT, RULES_OF_FIRST_RELEASE},
     state::State,
 };
@@ -185,7 +185,7 @@ fn check(draft: &AgentDraft) -> Result<(), Rejection> {
         (Dimension::Cpu, requests.cpu_millis, limits.cpu_millis.into()),
     ] {
         if most > 0 && asked > most {
-            let [asked, most] = [asked, most].map(|it| Dimension::in_words(of.name(), it));
+            let [asked, most] = [asked, most].map(|it| amount_in_words(of.name(), it));
             return Err(Rejection::Contradiction(format!(
                 "agent {} asks for {asked} and may use {most}: lower its requests, which \
                  are its fleet's or its runtime's where it states none, or raise its limits",
