@@ -30,6 +30,32 @@ def check_listeners() -> None:
             sys.exit(f"listen({where}) listens on {address}")
 
 
+def check_watch(folder: Path) -> None:
+    """Expects OpenClaw's watcher to notice a change after two replacements in quick succession."""
+    program = """
+    import { renameSync, writeFileSync } from "node:fs";
+    const [library, file] = process.argv.slice(1);
+    const { watch } = await import(library);
+    const replace = (text) => { writeFileSync(`${file}.new`, text); renameSync(`${file}.new`, file); };
+    replace("first");
+    const watcher = watch(file, { ignoreInitial: true, awaitWriteFinish: { stabilityThreshold: 200 } });
+    const next = (event) => new Promise((resolve) => watcher.once(event, resolve));
+    await next("ready");
+    for (const texts of [["second", "third"], ["fourth"]]) {
+      texts.forEach(replace);
+      await next("change");
+    }
+    process.exit(0);
+    """
+    library = Path(NODE).parent / "node_modules/chokidar/index.js"
+    command = [NODE, f"--import=data:text/javascript,{DEFINITION['script']}", "--input-type=module"]
+    command += ["--eval", program, str(library), str(folder / "openclaw.json")]
+    try:
+        subprocess.run(command, check=True, timeout=20)
+    except subprocess.TimeoutExpired:
+        sys.exit("the watcher has lost the configuration file")
+
+
 def check_preflight(home: Path) -> None:
     """Expects the check before an upgrade to refuse exactly the unusable databases of sessions."""
     state = home / "state/openclaw.sqlite"
@@ -62,4 +88,5 @@ def check_preflight(home: Path) -> None:
 
 check_listeners()
 with tempfile.TemporaryDirectory() as folder:
+    check_watch(Path(folder))
     check_preflight(Path(folder))
