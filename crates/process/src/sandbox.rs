@@ -238,24 +238,51 @@ pub(crate) fn restrict(ruleset: RulesetCreated) -> io::Result<Option<String>> {
     let own = own.into_iter().chain([(crate::user_name::PASSWD, AccessFs::ReadFile.into())]);
     let status = allow(ruleset, own)?.restrict_self().map_err(io::Error::other)?;
     Ok(match status.ruleset {
-        RulesetStatus::FullyEnforced => None,
-        RulesetStatus::PartiallyEnforced => Some("Landlock is older than version 6".into()),
+        // The node reports the rules that an older Landlock lacks. They do not concern the agent's
+        // owner, who reads the agent's log.
+        RulesetStatus::FullyEnforced | RulesetStatus::PartiallyEnforced => None,
         RulesetStatus::NotEnforced => Some("no Landlock".into()),
+    })
+}
+
+/// Returns the version of this kernel's Landlock, up to [`LANDLOCK`]; 0 if Landlock is off.
+fn landlock_version() -> usize {
+    let offers = |abi: &ABI| {
+        let strict = Ruleset::default().set_compatibility(CompatLevel::HardRequirement);
+        let mut ruleset = strict.handle_access(AccessFs::from_all(*abi));
+        if *abi >= ABI::V4 {
+            ruleset = ruleset.and_then(|it| it.handle_access(AccessNet::BindTcp));
+        }
+        if *abi >= ABI::V6 {
+            ruleset = ruleset.and_then(|it| it.scope(Scope::from_all(*abi)));
+        }
+        ruleset.and_then(Ruleset::create).is_ok()
+    };
+    [ABI::V1, ABI::V2, ABI::V3, ABI::V4, ABI::V5, LANDLOCK].into_iter().take_while(offers).count()
+}
+
+/// Describes the rules that a version of Landlock lacks; none if it has all rules.
+fn landlock_lacks(version: usize) -> Option<String> {
+    /// Rules with the version that added them.
+    const LATER_RULES: [(usize, &str); 4] = [
+        (3, "truncating files"),
+        (4, "TCP ports"),
+        (5, "ioctls of devices"),
+        (6, "signals and abstract sockets"),
+    ];
+    if version == 0 {
+        return Some("Landlock is off, so only their uids separate the agents".into());
+    }
+    let missing = LATER_RULES.iter().filter(|(since, _)| *since > version);
+    let missing = missing.map(|(_, rules)| *rules).collect::<Vec<_>>().join(", ");
+    (!missing.is_empty()).then(|| {
+        format!("Landlock {version} confines the files of agents, but has no rules for {missing}")
     })
 }
 
 /// Lists the features that this kernel lacks to confine agents fully.
 pub fn lacking() -> Vec<String> {
-    let mut lacking = Vec::new();
-    let required = Ruleset::default()
-        .set_compatibility(CompatLevel::HardRequirement)
-        .handle_access(AccessFs::from_all(LANDLOCK))
-        .and_then(|ruleset| ruleset.handle_access(AccessNet::BindTcp))
-        .and_then(|ruleset| ruleset.scope(Scope::from_all(LANDLOCK)))
-        .and_then(Ruleset::create);
-    if required.is_err() {
-        lacking.push("no Landlock, or one older than version 6 (Linux 6.12)".into());
-    }
+    let mut lacking = Vec::from_iter(landlock_lacks(landlock_version()));
     if !Path::new("/proc/sys/kernel/seccomp/actions_avail").exists() {
         lacking.push("no seccomp filters".into());
     }
@@ -291,6 +318,16 @@ mod tests {
             let hidden = ["/usr/lib", "/etc"].map(Path::new);
             assert!(hidden.iter().all(|hidden| !hidden.starts_with(path)), "{}", path.display());
         }
+    }
+
+    #[test]
+    fn an_older_landlock_lacks_only_the_later_rules() {
+        let of_debian_12 = "Landlock 2 confines the files of agents, but has no rules for \
+                            truncating files, TCP ports, ioctls of devices, signals and abstract sockets";
+        assert_eq!(landlock_lacks(2).unwrap(), of_debian_12);
+        assert!(landlock_lacks(5).unwrap().ends_with("rules for signals and abstract sockets"));
+        assert!(landlock_lacks(0).unwrap().contains("only their uids"));
+        assert_eq!(landlock_lacks(6), None);
     }
 
     #[test]

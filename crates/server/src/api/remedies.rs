@@ -2,12 +2,11 @@
 //! documentation.
 
 /// Pairs of a text that occurs in a node's report, and the remedy.
-const REMEDIES: [(&str, &str); 12] = [
-    (
-        "Landlock",
-        "only their uids separate the agents: run Linux 6.12 or newer with `landlock` among its \
-         security modules",
-    ),
+const REMEDIES: [(&str, &str); 14] = [
+    ("Landlock is off", "run a kernel with `landlock` among its security modules (`lsm=` at boot)"),
+    ("but has no rules for", "Linux 6.12 or newer has all rules"),
+    // Earlier releases do not say which of the two is the case.
+    ("no Landlock, or", "run Linux 6.12 or newer with `landlock` among its security modules"),
     ("seccomp", "no agent can start there: run a kernel with CONFIG_SECCOMP_FILTER"),
     (
         "no control group limits",
