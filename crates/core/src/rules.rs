@@ -60,6 +60,8 @@ pub const RULES_OF_BUNDLES: u32 = 9;
 /// First version in which an agent can name secrets of its own, and in which the limit for the
 /// secrets of a fleet counts only their values.
 pub const RULES_OF_AGENT_SECRETS: u32 = 9;
+/// First version in which a backup replaces the note of a backup that is dated in the future.
+pub(crate) const RULES_OF_CORRECTED_CLOCKS: u32 = 9;
 /// First version that stores a target for backups.
 pub const RULES_OF_BACKUP_TARGETS: u32 = 9;
 /// First version in which each edit is a numbered change of its own, so that a fleet can have

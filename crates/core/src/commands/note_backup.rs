@@ -5,7 +5,7 @@ use fleet_types::Timestamp;
 use crate::{
     commands::{Apply, Context, Outcome},
     rejection::Rejection,
-    rules::RULES_OF_BACKUPS,
+    rules::{RULES_OF_BACKUPS, RULES_OF_CORRECTED_CLOCKS},
     state::State,
 };
 
@@ -22,11 +22,13 @@ impl Apply for NoteBackup {
     }
 
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
-        let Context { revision, at, .. } = context;
+        let Context { revision, at, rules } = context;
         let mut cluster = state.cluster().ok_or(Rejection::NoCluster)?.clone();
         // A time in the future would hide that later backups are missing.
         let taken = self.taken.min(at);
-        if taken > cluster.backed_up {
+        // A leader whose clock was ahead may have stored such a time nevertheless.
+        let is_corrected = rules >= RULES_OF_CORRECTED_CLOCKS && cluster.backed_up > at;
+        if taken > cluster.backed_up || is_corrected {
             (cluster.backed_up, cluster.revision) = (taken, revision);
             state.put_cluster(cluster);
         }
@@ -53,5 +55,18 @@ mod tests {
         assert_eq!(noted(700), Timestamp(700));
         assert_eq!(noted(600), Timestamp(700));
         assert_eq!(noted(NOW.0 + 5_000), NOW);
+    }
+
+    #[test]
+    fn a_backup_replaces_the_note_of_a_clock_that_was_ahead() {
+        let ahead = NOW.plus_ms(1_000_000);
+        for (rules, expected) in [(RULES_OF_BACKUPS, ahead), (RULES_OF_CORRECTED_CLOCKS, NOW)] {
+            let (mut state, _) = with_nodes(1);
+            for at in [ahead, NOW] {
+                let context = Context { rules, revision: fleet_types::Revision(2_000), at };
+                NoteBackup { taken: at }.apply(&mut state, context).unwrap();
+            }
+            assert_eq!(state.cluster().unwrap().backed_up, expected);
+        }
     }
 }
