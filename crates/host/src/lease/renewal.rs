@@ -223,7 +223,11 @@ impl Renewal {
                 None => match connect_node(&self.identity, node, &member.lease_address) {
                     Ok(channel) => channels.entry(place).or_insert(channel).clone(),
                     Err(error) => {
-                        tracing::warn!(%node, %error, "cannot connect to a member to renew the lease");
+                        tracing::warn!(
+                            node.id = node.0,
+                            error = cause(&error),
+                            "cannot connect to a member to renew the lease"
+                        );
                         continue;
                     }
                 },

@@ -84,7 +84,11 @@ fn explained(refusal: Status, place: &Place) -> Status {
             status(Code::FailedPrecondition, "BUILD_TOO_OLD", why, &[("node", node)])
         }
         Code::Unavailable if reason(&refusal).is_none() => {
-            let why = format!("node {node}, which has the agent, does not answer: {refusal}");
+            let why = format!(
+                "node {node}, which has the agent, does not answer at {} ({})",
+                place.api_address,
+                fleet_client::cause(&refusal)
+            );
             status(Code::Unavailable, "AGENT_AWAY", why, &[("node", node)])
         }
         _ => refusal,
@@ -181,7 +185,8 @@ fn lost(id: &AgentId, error: Status) -> Status {
     if reason(&error).is_some() {
         return error;
     }
-    let why = format!("the node of agent {id} is gone, and its reply with it: {error}");
+    let cause = fleet_client::cause(&error);
+    let why = format!("the node of agent {id} is gone, and its reply with it: {cause}");
     status(Code::Aborted, "REPLY_LOST", why, &[("subject", &id.to_string())])
 }
 

@@ -67,7 +67,8 @@ pub(super) async fn run(leader: Leader) {
                     continue;
                 }
                 if let Err(status) = pulse.wait(leader.proposer.submit(operation)).await {
-                    tracing::warn!(%fleet, %status, "a change does not go on yet");
+                    let status = fleet_client::cause(&status);
+                    tracing::warn!(%fleet, status, "a change does not go on yet");
                     tokio::time::sleep(RETRY).await;
                     break;
                 }

@@ -182,7 +182,10 @@ pub(super) async fn run(leader: Leader) {
             match pulse.wait(leader.proposer.submit(Operation::EvictAgents(evict))).await {
                 Ok(_) => tracing::info!(agents, ?cause, "asked agents to leave their nodes"),
                 Err(status) => {
-                    tracing::warn!(%status, "could not ask agents to leave; trying again");
+                    tracing::warn!(
+                        status = fleet_client::cause(&status),
+                        "could not ask agents to leave; trying again"
+                    );
                     tokio::time::sleep(RETRY).await;
                 }
             }

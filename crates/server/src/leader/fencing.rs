@@ -38,7 +38,11 @@ pub(super) async fn run(leader: Leader) {
             match pulse.wait(leader.proposer.submit(operation)).await {
                 Ok(_) => tracing::info!(node.id = node.0, "ended the hold of a node"),
                 Err(status) => {
-                    tracing::warn!(node.id = node.0, %status, "could not end the hold of a node")
+                    tracing::warn!(
+                        node.id = node.0,
+                        status = fleet_client::cause(&status),
+                        "could not end the hold of a node"
+                    )
                 }
             }
         }
@@ -96,7 +100,11 @@ async fn fence(leader: &Leader, pulse: &Pulse, overdue: OverdueNode) {
             // The node has registered under another epoch, or was removed.
             Err(status) if matches!(status.code(), Code::Aborted | Code::NotFound) => return,
             Err(status) => {
-                tracing::warn!(node.id = node.0, %status, "could not fence the node; trying again");
+                tracing::warn!(
+                    node.id = node.0,
+                    status = fleet_client::cause(&status),
+                    "could not fence the node; trying again"
+                );
                 tokio::time::sleep(RETRY).await;
             }
         }

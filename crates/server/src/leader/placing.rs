@@ -69,7 +69,10 @@ pub(super) async fn run(leader: Leader) {
         match pulse.wait(leader.proposer.submit(operation)).await {
             Ok(_) => tracing::info!(agents = count, "placed waiting agents"),
             Err(status) => {
-                tracing::warn!(%status, "could not place waiting agents; trying again");
+                tracing::warn!(
+                    status = fleet_client::cause(&status),
+                    "could not place waiting agents; trying again"
+                );
                 tokio::time::sleep(RETRY).await;
             }
         }

@@ -71,7 +71,11 @@ pub(super) async fn run(leader: Leader) {
                     tracing::info!(node.id = node, ?role, ?cause, "changed the role of a node")
                 }
                 Err(status) => {
-                    tracing::warn!(node.id = node, %status, "could not change a role; trying again");
+                    tracing::warn!(
+                        node.id = node,
+                        status = fleet_client::cause(&status),
+                        "could not change a role; trying again"
+                    );
                     tokio::time::sleep(RETRY).await;
                 }
             }

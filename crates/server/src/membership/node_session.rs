@@ -240,7 +240,12 @@ impl Life<'_> {
                 if code != Code::Unavailable && news != said {
                     let removed = reason(&status).as_deref() == Some("NODE_NOT_FOUND");
                     let help = if removed { REMOVED } else { "" };
-                    tracing::error!(member, %status, help, "the cluster refused to register this node");
+                    tracing::error!(
+                        member,
+                        status = fleet_client::cause(&status),
+                        help,
+                        "the cluster refused to register this node"
+                    );
                     said = news;
                 }
             }

@@ -84,8 +84,9 @@ impl Api {
         let log =
             self.open_log(node, &address, asked).await.map_err(|error| match error.code() {
                 Code::Unavailable => {
+                    let (at, why) = (&address.api, fleet_client::cause(&error));
                     let message =
-                        format!("node {name}, which has the log, does not answer: {error}");
+                        format!("node {name}, which has the log, does not answer at {at} ({why})");
                     let about = [("node", name.as_str())];
                     status(Code::Unavailable, "NODE_UNREACHABLE", message, &about)
                 }

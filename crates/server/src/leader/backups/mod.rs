@@ -88,7 +88,10 @@ async fn back_up(leader: &Leader, backups: &Backups) {
     }
     let operation = Operation::NoteBackupRun(NoteBackupRun { run });
     while let Err(status) = leader.proposer.submit(operation.clone()).await {
-        tracing::warn!(%status, "could not record the result of a backup; trying again");
+        tracing::warn!(
+            status = fleet_client::cause(&status),
+            "could not record the result of a backup; trying again"
+        );
         sleep(POLL).await;
     }
 }

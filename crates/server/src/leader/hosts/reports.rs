@@ -75,7 +75,10 @@ impl Session {
         // Propose all stops at once, so that they share a log entry if they fit.
         for result in futures::future::join_all(confirms).await {
             if let Err(status) = result {
-                tracing::warn!(%status, "could not record a confirmed stop; trying again");
+                tracing::warn!(
+                    status = fleet_client::cause(&status),
+                    "could not record a confirmed stop; trying again"
+                );
             }
         }
     }
@@ -97,7 +100,10 @@ impl Session {
             let quarantine = QuarantinePorts { agent: id, generation, node, epoch, by };
             let done = self.leader.proposer.submit(Operation::QuarantinePorts(quarantine)).await;
             if let Err(status) = done {
-                tracing::warn!(%status, "could not record taken ports; trying again");
+                tracing::warn!(
+                    status = fleet_client::cause(&status),
+                    "could not record taken ports; trying again"
+                );
             }
         }
     }
@@ -119,7 +125,10 @@ impl Session {
             let report = ReportDoubleRun { agent: id, generation, start, node, epoch, line };
             let done = self.leader.proposer.submit(Operation::ReportDoubleRun(report)).await;
             if let Err(status) = done {
-                tracing::warn!(%status, "could not record that an agent runs twice; trying again");
+                tracing::warn!(
+                    status = fleet_client::cause(&status),
+                    "could not record that an agent runs twice; trying again"
+                );
             }
         }
     }
@@ -131,8 +140,13 @@ impl Session {
             return false;
         }
         let done = self.leader.proposer.commit(None, bytes, Box::new(|_| Ok(report))).await;
-        done.inspect_err(|status| tracing::warn!(%status, "could not record {what}; trying again"))
-            .is_ok()
+        done.inspect_err(|status| {
+            tracing::warn!(
+                status = fleet_client::cause(status),
+                "could not record {what}; trying again"
+            )
+        })
+        .is_ok()
     }
 
     /// Records that the host lacks the HOMEs of agents, so that the agents leave and get a copy.
@@ -292,7 +306,10 @@ impl Session {
         }
         let release = ReleasePorts { node: self.node, epoch: self.epoch, blocks: kept };
         if let Err(status) = self.leader.proposer.submit(Operation::ReleasePorts(release)).await {
-            tracing::warn!(%status, "could not release unused ports; trying again");
+            tracing::warn!(
+                status = fleet_client::cause(&status),
+                "could not release unused ports; trying again"
+            );
         }
     }
 
