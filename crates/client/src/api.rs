@@ -15,6 +15,7 @@ use fleet_proto::error::{is_outcome_unknown, reason};
 use tonic::{Code, Status, transport::Channel};
 
 use crate::{
+    certificate_errors::is_refused_by_clock,
     channel::{cause, connect_any_member},
     context::Context,
     identity::Identity,
@@ -53,7 +54,9 @@ fn had_no_effect(status: &Status) -> bool {
     let mut causes = successors(status.source(), |cause| (*cause).source());
     let is_refused =
         matches!(reason(status).as_deref(), Some("NO_LEADER" | "NOT_LEADER" | "OVERLOADED"));
+    let is_certificate_refused = status.source().is_some() && !broke_off(status);
     is_refused && !is_outcome_unknown(status)
+        || is_certificate_refused
         || causes.any(|cause| cause.is::<tonic::ConnectError>())
 }
 
@@ -203,8 +206,12 @@ impl Client {
                 };
                 let is_unknown = reason(&status).is_some_and(|why| why == "OUTCOME_UNKNOWN");
                 *may_have_arrived |= !had_no_effect(&status);
-                if broke_off(&status) {
+                // The clock of the next node may be right.
+                if broke_off(&status) || is_refused_by_clock(&status) {
                     silent.push((address.as_str(), cause(&status)));
+                } else if status.source().is_some() {
+                    let message = format!("{address}: {}", cause(&status));
+                    return Err(Status::new(status.code(), message));
                 } else if status.code() == Code::Unavailable || is_unknown {
                     answered = Some(status);
                 } else {

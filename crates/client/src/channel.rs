@@ -12,7 +12,10 @@ use tonic::{
     transport::{Channel, Endpoint},
 };
 
-use crate::identity::{Identity, member_name, node_name};
+use crate::{
+    certificate_errors,
+    identity::{Identity, member_name, node_name},
+};
 
 /// Longest time that connecting may take.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -133,6 +136,9 @@ pub fn connect_any_member(identity: &Identity, address: &str) -> Result<Channel,
 /// Returns the reason why a call got no answer, in the system's words, such as `connection
 /// refused`.
 pub fn cause(status: &Status) -> String {
+    if let Some(meaning) = certificate_errors::explain(status) {
+        return meaning.into();
+    }
     let deepest = successors(status.source(), |cause| (*cause).source()).last();
     let text = deepest.map_or_else(|| status.message().to_owned(), ToString::to_string);
     let text = text.split(" (os error").next().unwrap_or_default();

@@ -7,6 +7,7 @@
 #![forbid(unsafe_code)]
 
 mod api;
+mod certificate_errors;
 mod channel;
 mod context;
 pub mod identity;
@@ -15,6 +16,7 @@ pub mod private_file;
 mod token;
 
 pub use api::Client;
+pub use certificate_errors::is_refused_by_clock;
 pub use channel::{
     STREAMS_MAX, cause, connect_any_member, connect_for_one_call, connect_node, connect_to_agents,
 };
