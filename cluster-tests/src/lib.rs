@@ -19,6 +19,7 @@ mod leftovers;
 mod operator;
 pub mod oracle;
 mod programs;
+mod shell;
 pub mod transcript;
 
 use std::{

@@ -31,6 +31,7 @@ mod joining;
 mod limits;
 mod live;
 mod long;
+mod machines;
 mod manifests;
 mod mass_failure;
 mod paused;

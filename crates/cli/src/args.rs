@@ -21,7 +21,7 @@ pub const GLOBAL: &str = "Options of every command";
 #[derive(Clone, Parser)]
 pub struct Global {
     /// File with the cluster's addresses and your certificate [default:
-    /// ~/.config/fleet-cluster/context.json]
+    /// ~/.config/fleet-cluster/context.json; root on a voter needs none]
     #[arg(
         long,
         global = true,

@@ -7,12 +7,20 @@ use std::{
 };
 
 use anyhow::{Context as _, Result};
-use fleet_client::{Client, Context};
+use fleet_client::{Client, Context, ContextError};
 use fleet_proto::v1::{ListNodesRequest, node_service_client::NodeServiceClient};
+use fleet_runtime::Config;
+use fleet_server::{
+    data_dir::{DataDir, DataDirError},
+    setup::{self, SetupError},
+};
 use rand::RngCore;
 use tonic::{Response, Status, transport::Channel};
 
-use crate::{args::Global, exit::TimedOut};
+use crate::{
+    args::{CONFIG, Global},
+    exit::TimedOut,
+};
 
 /// Longest time for updating the addresses in the context file.
 const LEARNING: Duration = Duration::from_secs(1);
@@ -38,33 +46,61 @@ pub fn context_path(global: &Global) -> Result<PathBuf> {
     }
 }
 
+/// Creates a context with the keys of this machine; none if the machine is no node.
+fn context_of_node(config: &Path) -> Result<Option<Context>> {
+    // A mistake in the daemon's settings must not keep an operator from the cluster.
+    let settings = match config == Path::new(CONFIG) {
+        true => Config::load(config, false).unwrap_or_default(),
+        false => Config::load(config, true)?,
+    };
+    match setup::context(&DataDir::new(&settings.data_dir)) {
+        Ok(context) => Ok(Some(context)),
+        Err(SetupError::DataDir(DataDirError::Missing(_))) => Ok(None),
+        Err(error @ (SetupError::DataDir(DataDirError::NeedsRoot(_)) | SetupError::Worker(_))) => {
+            anyhow::bail!("{error}, or name a context file with --context")
+        }
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// Returns the context file's content. Without a file, a voter uses its own keys, which the
+/// settings in `config` lead to.
+fn context(global: &Global, config: &Path) -> Result<Context> {
+    let no_file = match context_path(global).map(|path| Context::load(&path)) {
+        Ok(Err(missing @ ContextError::Missing(_))) if global.context.is_none() => missing.into(),
+        Ok(loaded) => return Ok(loaded?),
+        Err(no_home) => no_home,
+    };
+    context_of_node(config)?.ok_or(no_file)
+}
+
 /// The connection, which remembers the node that answered last.
 static CLIENT: OnceLock<Client> = OnceLock::new();
 
-/// Returns the connection to the cluster that the context file names.
+/// Returns the connection to the cluster that the context file names, or else to the cluster of
+/// this machine.
 pub fn client(global: &Global) -> Result<Client> {
+    client_by_config(global, Path::new(CONFIG))
+}
+
+/// Returns the connection like [`client`], for a command that names the daemon's settings.
+pub fn client_by_config(global: &Global, config: &Path) -> Result<Client> {
     if let Some(client) = CLIENT.get() {
         return Ok(client.clone());
     }
-    let path = context_path(global)?;
-    let context = Context::load(&path)?;
-    let identity = context.identity(&path)?;
-    let client = Client::new(&context, &identity, Duration::from_secs(global.connect_timeout))?;
+    let client = client_with(global, &context(global, config)?)?;
     Ok(CLIENT.get_or_init(|| client).clone())
 }
 
-/// Returns a connection for a context that is in no file.
-pub fn client_with(global: &Global, context: &Context) -> Result<Client> {
-    let identity = context.identity(Path::new("the context"))?;
+fn client_with(global: &Global, context: &Context) -> Result<Client> {
+    let identity = context.identity(&context_path(global).unwrap_or_default())?;
     Ok(Client::new(context, &identity, Duration::from_secs(global.connect_timeout))?)
 }
 
 /// Returns a connection that calls only these endpoints.
 pub fn client_to(global: &Global, endpoints: Vec<String>) -> Result<Client> {
-    let path = context_path(global)?;
-    let context = Context { endpoints, members: Vec::new(), ..Context::load(&path)? };
-    let identity = context.identity(&path)?;
-    Ok(Client::new(&context, &identity, Duration::from_secs(global.connect_timeout))?)
+    let context = context(global, Path::new(CONFIG))?;
+    client_with(global, &Context { endpoints, members: Vec::new(), ..context })
 }
 
 /// Writes the present addresses of all nodes into the context file, so that the next command finds
@@ -73,7 +109,8 @@ pub async fn learn_members(global: &Global) {
     let learnt = async {
         let path = context_path(global)?;
         let mut context = Context::load(&path)?;
-        let client = client(global)?;
+        // A command that has not called the cluster must not wait for the cluster now.
+        let client = CLIENT.get().context("no call was made")?;
         let list = |channel| async move {
             NodeServiceClient::new(channel).list_nodes(ListNodesRequest::default()).await
         };
@@ -92,7 +129,7 @@ pub async fn learn_members(global: &Global) {
 
 /// Returns the addresses of the nodes in the context file that accept no connection.
 pub async fn silent_nodes(global: &Global) -> Result<Vec<String>> {
-    let context = Context::load(&context_path(global)?)?;
+    let context = context(global, Path::new(CONFIG))?;
     let mut addresses =
         if context.members.is_empty() { context.endpoints } else { context.members };
     addresses.sort();

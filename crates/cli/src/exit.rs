@@ -11,7 +11,10 @@ use tonic::{Code, Status};
 
 use crate::keys::message;
 
-/// Exit code of `status` when something is wrong.
+/// Exit code of wrong usage.
+pub const USAGE: u8 = 2;
+
+/// Exit code of `status` and `doctor` when something is wrong.
 pub const UNHEALTHY: u8 = 6;
 
 /// Exit code when the named thing does not exist.
@@ -77,19 +80,12 @@ fn of_status(status: &Status) -> u8 {
     }
 }
 
-/// Returns the causes of a transport error, which its message leaves out.
-fn causes(status: &Status) -> String {
-    let mut text = String::new();
-    let mut source = std::error::Error::source(status);
-    while let Some(cause) = source {
-        let cause_text = cause.to_string();
-        if !text.contains(&cause_text) {
-            text.push_str(": ");
-            text.push_str(&cause_text);
-        }
-        source = cause.source();
+/// Returns the message of a failed call. A broken connection has its cause instead of a message.
+fn in_words(status: &Status) -> String {
+    match std::error::Error::source(status) {
+        Some(_) => format!("the connection to the node failed: {}", fleet_client::cause(status)),
+        None => message(status),
     }
-    text
 }
 
 /// Returns the exit code for an error.
@@ -121,18 +117,34 @@ pub fn describe(error: &anyhow::Error) -> String {
     if let Some(status) = error.downcast_ref::<Status>() {
         let reason = fleet_proto::error::reason(status);
         let reason = reason.unwrap_or_else(|| format!("{:?}", status.code()));
-        return format!("{}{} [{reason}]", message(status), causes(status));
+        return format!("{} [{reason}]", in_words(status));
     }
     match error.downcast_ref() {
         Some(SetupError::Join(join)) => format!("{join} [{}]", join.reason()),
-        _ => format!("{error:#}"),
+        _ => chain(error),
     }
+}
+
+/// Joins an error and its causes. A failed call among them ends the list, because its own text and
+/// its causes show the insides of libraries.
+fn chain(error: &anyhow::Error) -> String {
+    let mut parts = Vec::new();
+    for cause in error.chain() {
+        if let Some(status) = cause.downcast_ref::<Status>() {
+            parts.push(in_words(status));
+            break;
+        }
+        parts.push(cause.to_string());
+    }
+    parts.join(": ")
 }
 
 /// Prints a line to standard error. Ignores a failure, so that a daemon whose log is gone still
 /// ends with the right code.
 fn say(line: impl std::fmt::Display) {
-    let _ = writeln!(stderr(), "{}", crate::output::escape::visible(&line.to_string()));
+    let line = line.to_string();
+    let line = crate::output::escape::visible(&line);
+    let _ = writeln!(stderr(), "{}", fleet_runtime::journal::last_error(&line));
 }
 
 /// Prints the error of a command, if there is one, and returns the exit code.
@@ -158,9 +170,10 @@ pub fn code(result: anyhow::Result<ExitCode>) -> ExitCode {
 fn hint(reason: Option<&str>) -> Option<&'static str> {
     match reason {
         Some("NODE_UNREACHABLE") => None,
-        Some("AGENT_AWAY" | "AGENT_MOVED") => {
-            Some("`fleet-cluster agent explain` says why the agent does not run")
-        }
+        Some("AGENT_AWAY" | "AGENT_MOVED") => Some(
+            "`fleet-cluster agent explain` says why the agent does not run, and `fleet-cluster \
+                  status` names blocked ports",
+        ),
         _ => Some(
             "check that most voters run, with `systemctl status fleet-cluster` on each of them",
         ),
@@ -175,6 +188,14 @@ mod tests {
     fn an_absent_agent_does_not_send_the_operator_to_the_voters() {
         assert!(hint(Some("AGENT_AWAY")).unwrap().contains("agent explain"));
         assert!(hint(None).unwrap().contains("most voters"));
+    }
+
+    #[test]
+    fn a_failed_call_inside_another_error_is_no_dump() {
+        let broken = Status::from_error(Box::new(std::io::Error::from_raw_os_error(104)));
+        let said = "the connection to the node failed: connection reset by peer";
+        let wrapped = anyhow::Error::from(JoinError::Refused(broken)).context("reading");
+        assert!(describe(&wrapped).ends_with(said), "{}", describe(&wrapped));
     }
 
     #[test]

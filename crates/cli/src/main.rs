@@ -124,11 +124,12 @@ async fn run(args: Args) -> anyhow::Result<ExitCode> {
 
 async fn carry_out(args: Args) -> anyhow::Result<ExitCode> {
     match args.command {
-        Command::Init(init) => commands::setup::init(&args.global, init),
+        Command::Init(init) => commands::setup::init(&args.global, init).await,
         Command::Join(join) => commands::setup::join(&args.global, join).await,
+        Command::Doctor(doctor) => commands::doctor::run(&args.global, doctor).await,
         Command::Context { config } => commands::setup::context(&args.global, &config),
         Command::Backup(command) => Box::pin(commands::backup::run(&args.global, command)).await,
-        Command::SetAddress(address) => commands::set_address::run(address),
+        Command::SetAddress(address) => commands::set_address::run(address).await,
         Command::Recover(recover) => commands::recover::run(recover).await,
         Command::Restore(restore) => commands::restore::run(&args.global, restore).await,
         Command::Run(run) => commands::daemon::run(run).await,

@@ -9,7 +9,8 @@ use std::{sync::Arc, time::Duration};
 
 use base64::Engine;
 use fleet_proto::v1::{
-    JoinClusterRequest, JoinClusterResponse, join_service_client::JoinServiceClient,
+    CheckJoinRequest, CheckJoinResponse, JoinClusterRequest, JoinClusterResponse,
+    join_service_client::JoinServiceClient,
 };
 use fleet_types::HostPort;
 use rustls::{
@@ -22,7 +23,7 @@ use sha2::{Digest, Sha256};
 use tokio::{io::AsyncReadExt, net::TcpStream};
 use tonic::{
     Status,
-    transport::{Certificate, ClientTlsConfig, Endpoint},
+    transport::{Certificate, Channel, ClientTlsConfig, Endpoint},
 };
 
 use crate::token::Token;
@@ -195,6 +196,42 @@ fn pem(der: &[u8]) -> String {
     format!("-----BEGIN CERTIFICATE-----\n{}\n-----END CERTIFICATE-----\n", lines.join("\n"))
 }
 
+/// Connects to the node at `address`, which must prove that it belongs to the token's cluster.
+async fn connect(
+    address: &HostPort,
+    token: &Token,
+) -> Result<JoinServiceClient<Channel>, JoinError> {
+    let ca = pem(&fetch_ca(address, token).await?);
+    // We do not know the cluster's id yet. Therefore we ask for the name that every node of any
+    // cluster has in its certificate. This is safe, because the CA in the token signs for one
+    // cluster only.
+    let tls =
+        ClientTlsConfig::new().ca_certificate(Certificate::from_pem(ca)).domain_name("join.fleet");
+    let refused = |e: tonic::transport::Error| failed(Status::from_error(e.into()));
+    let channel = Endpoint::from_shared(format!("https://{address}"))
+        .and_then(|endpoint| endpoint.tls_config(tls))
+        .map_err(refused)?
+        .connect_timeout(PATIENCE)
+        .connect()
+        .await
+        .map_err(refused)?;
+    Ok(JoinServiceClient::new(channel))
+}
+
+/// Returns the error of a call, with the cause in words if the connection has failed.
+fn failed(status: Status) -> JoinError {
+    match std::error::Error::source(&status) {
+        Some(_) => JoinError::Refused(Status::new(status.code(), crate::cause(&status))),
+        None => JoinError::Refused(status),
+    }
+}
+
+fn with_patience<T>(message: T) -> tonic::Request<T> {
+    let mut request = tonic::Request::new(message);
+    request.set_timeout(PATIENCE);
+    request
+}
+
 /// Joins the cluster at `address`.
 ///
 /// The token's secret is sent only after the server has proved that it belongs to the cluster that
@@ -207,26 +244,28 @@ pub async fn join(
     token: &Token,
     mut request: JoinClusterRequest,
 ) -> Result<JoinClusterResponse, JoinError> {
-    let ca = pem(&fetch_ca(address, token).await?);
-    // We do not know the cluster's id yet. Therefore we ask for the name that every node of any
-    // cluster has in its certificate. This is safe, because the CA in the token signs for one
-    // cluster only.
-    let tls =
-        ClientTlsConfig::new().ca_certificate(Certificate::from_pem(ca)).domain_name("join.fleet");
-    let refused = |e: tonic::transport::Error| JoinError::Refused(Status::from_error(e.into()));
-    let channel = Endpoint::from_shared(format!("https://{address}"))
-        .and_then(|endpoint| endpoint.tls_config(tls))
-        .map_err(refused)?
-        .connect_timeout(PATIENCE)
-        .connect()
-        .await
-        .map_err(refused)?;
     request.token_id = token.id.to_string();
     request.token_secret = const_hex::encode(token.secret);
-    let mut request = tonic::Request::new(request);
-    request.set_timeout(PATIENCE);
-    let answer = JoinServiceClient::new(channel).join_cluster(request).await;
-    Ok(answer.map_err(JoinError::Refused)?.into_inner())
+    let answer = connect(address, token).await?.join_cluster(with_patience(request)).await;
+    Ok(answer.map_err(failed)?.into_inner())
+}
+
+/// Asks the cluster at `address` to try the ports of this machine, whose API will be at `own`.
+///
+/// # Errors
+/// As [`join()`]. A cluster of an earlier release refuses the call with `NOT_ALLOWED`.
+pub async fn check_join(
+    address: &HostPort,
+    token: &Token,
+    own: &str,
+) -> Result<CheckJoinResponse, JoinError> {
+    let request = CheckJoinRequest {
+        token_id: token.id.to_string(),
+        token_secret: const_hex::encode(token.secret),
+        api_address: own.to_owned(),
+    };
+    let answer = connect(address, token).await?.check_join(with_patience(request)).await;
+    Ok(answer.map_err(failed)?.into_inner())
 }
 
 #[cfg(test)]

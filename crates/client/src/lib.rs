@@ -22,5 +22,5 @@ pub use channel::{
 };
 pub use context::{Context, ContextError};
 pub use identity::{Identity, OwnNode};
-pub use join::{JoinError, join};
+pub use join::{JoinError, check_join, join};
 pub use token::{InvalidToken, Token};

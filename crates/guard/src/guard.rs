@@ -17,7 +17,7 @@ use std::{
     time::Duration,
 };
 
-use fleet_guard::{Lease, Status};
+use fleet_guard::{Delegation, Lease, Status};
 use fleet_mutants::{Mutant, planted};
 use fleet_types::AgentClass;
 use nix::{
@@ -112,7 +112,7 @@ pub(crate) fn run(options: Options, start: Start) -> io::Result<()> {
             if lock.is_none() || UnixStream::connect(&options.socket).is_ok() {
                 return Err(io::Error::other("another guard is running"));
             }
-            empty(&options.group)?;
+            empty_groups(&options, directory)?;
             // Remove the old status before init starts. Otherwise init would start agents under a
             // lease that nobody holds any more.
             remove(&options.socket.with_file_name("status"))?;
@@ -199,9 +199,24 @@ fn has_namespace() -> bool {
     planted(Mutant::NoPidNamespace) || namespace("pid") != namespace("pid_for_children")
 }
 
+/// Empties each control group in which the daemon may have started agents of the guard's class.
+fn empty_groups(options: &Options, directory: &Path) -> io::Result<()> {
+    let Some(delegation) = directory.parent().and_then(Delegation::read) else {
+        fs::create_dir_all(&options.group)?;
+        return empty(&options.group);
+    };
+    for group in [&options.group, &delegation.group.join(options.class.as_str())] {
+        match empty(group) {
+            // The daemon creates only the group that it uses, and removes the other one.
+            Err(_) if !group.exists() => {}
+            emptied => emptied?,
+        }
+    }
+    Ok(())
+}
+
 /// Kills all processes that an earlier guard's init may have left, and waits until none is left.
 fn empty(group: &Path) -> io::Result<()> {
-    fs::create_dir_all(group)?;
     let mut looks = 0_u32;
     loop {
         fs::write(group.join("cgroup.kill"), "1")?;

@@ -37,6 +37,9 @@
 //! SIGHUP, the guard replaces its program by the current file at its path, keeps the lease and
 //! touches no agent.
 //!
+//! `fleet-guard hold GUARD_DIR CGROUP` is no guard. It holds the control group that systemd
+//! delegates to the agents, which then stands for the daemon's setting CGROUP; see `delegation.rs`.
+//!
 //! Other programs have the neighbouring tasks: `fleet-init` starts agents, `fleet-launch`
 //! configures and confines them, and the daemon renews the lease.
 #![deny(unsafe_code)]
@@ -45,9 +48,19 @@ mod book;
 mod guard;
 mod stand_in;
 
-use std::{fmt::Display, io, io::Write, path::PathBuf, process::ExitCode};
+use std::{fmt::Display, io, path::PathBuf, process::ExitCode};
 
-use fleet_guard::Lease;
+use fleet_guard::{Delegation, Lease};
+use fleet_init::journal::{self, Priority};
+
+/// Keeps the control group of this process in existence for the agents. Returns only an error.
+fn hold(guard_dir: &str, replaces: &str) -> io::Result<()> {
+    Delegation::announce(guard_dir.as_ref(), replaces)?;
+    sd_notify::notify(&[sd_notify::NotifyState::Ready])?;
+    loop {
+        std::thread::park();
+    }
+}
 
 fn run() -> io::Result<()> {
     let args: Vec<String> = std::env::args().skip(1).collect();
@@ -55,6 +68,9 @@ fn run() -> io::Result<()> {
     let number = |text: &str| {
         text.parse::<u64>().map_err(|_| io::Error::other(format!("{text:?} is not a number")))
     };
+    if let ["hold", guard_dir, replaces] = args.as_slice() {
+        return hold(guard_dir, replaces);
+    }
     let [socket, group, class, rest @ ..] = args.as_slice() else {
         return Err(io::Error::other("usage: fleet-guard SOCKET CGROUP strict|sticky|pinned"));
     };
@@ -75,13 +91,13 @@ fn run() -> io::Result<()> {
     guard::run(options, start)
 }
 
-/// Logs a line. A failed write is ignored, because a panic would end every agent.
+/// Logs a warning.
 fn say(what: impl Display) {
-    let _ = writeln!(io::stderr(), "fleet-guard: {what}");
+    journal::log("fleet-guard", Priority::Warning, what);
 }
 
 fn main() -> ExitCode {
     let Err(error) = run() else { return ExitCode::SUCCESS };
-    say(error);
+    journal::log("fleet-guard", Priority::Error, error);
     ExitCode::FAILURE
 }

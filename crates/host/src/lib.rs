@@ -59,7 +59,7 @@ pub mod service;
 pub use access::{Answers, Connection, Logs, Running};
 pub use agent::context::{ClassContext, Observed};
 pub use assignments::freshness::AssignError;
-pub use host::{Host, HostOptions};
+pub use host::{Host, HostOptions, readiness::Readiness};
 pub use lease::{egress, guard, renewal};
 pub use node::{disk, log_cleanup::cut_logs, reserved_ports};
 pub use runtimes::{config_merge, own_place};

@@ -8,6 +8,8 @@
 //! `fleet-init` and its launcher use the same messages.
 #![forbid(unsafe_code)]
 
+pub mod journal;
+
 use std::{
     fmt, io,
     io::{IoSlice, IoSliceMut},

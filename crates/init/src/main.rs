@@ -15,11 +15,13 @@ mod init;
 mod launcher;
 mod scheduling;
 
-use std::{fmt::Display, io, io::Write, process::ExitCode};
+use std::{fmt::Display, io, process::ExitCode};
 
-/// Logs a line. Ignores errors, because a panic would end every agent.
+use fleet_init::journal::{self, Priority};
+
+/// Logs a warning.
 fn say(what: impl Display) {
-    let _ = writeln!(io::stderr(), "fleet-init: {what}");
+    journal::log("fleet-init", Priority::Warning, what);
 }
 
 fn main() -> ExitCode {
@@ -30,7 +32,7 @@ fn main() -> ExitCode {
     match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            say(error);
+            journal::log("fleet-init", Priority::Error, error);
             ExitCode::FAILURE
         }
     }

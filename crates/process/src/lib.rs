@@ -33,7 +33,7 @@ pub use fleet_init::{LAUNCH_FAILED, LAUNCH_HINDERED};
 pub use freezer::{Freezer, thaw_all};
 pub use home_folder::{FileStamp, HomeFolder};
 pub use launch::{LaunchFile, LaunchSpec, LeaseCheck, serve};
-pub use limits::Limiter;
+pub use limits::{Limiter, missing_controllers};
 pub use logs::{LogFile, READ_BYTES_MAX, read_from};
 pub use ports::{Holder, holders, unused};
 pub use sandbox::{Confinement, lacking};

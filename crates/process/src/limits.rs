@@ -18,6 +18,19 @@ const PERIOD_US: u64 = 100_000;
 /// Controllers that the limits need.
 const CONTROLLERS: [&str; 2] = ["memory", "cpu"];
 
+/// Returns the controllers for limits that no hierarchy of this machine offers. Changes nothing.
+pub fn missing_controllers(root: &Path) -> Vec<&'static str> {
+    let mounts = fs::read_to_string("/proc/self/mounts").unwrap_or_default();
+    let is_missing = |name: &&str| find(&mounts, name, offers(root, name)) == Place::None;
+    CONTROLLERS.into_iter().filter(is_missing).collect()
+}
+
+/// Returns whether a group of version 2 may use a controller.
+fn offers(group: &Path, controller: &str) -> bool {
+    let available = fs::read_to_string(group.join("cgroup.controllers")).unwrap_or_default();
+    available.split_whitespace().any(|name| name == controller)
+}
+
 /// The hierarchy that offers a controller.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Place {
@@ -70,8 +83,16 @@ impl Limiter {
     /// Creates a limiter for the groups below `parent`, a path relative to the version 2 hierarchy
     /// at `root`.
     pub fn new(root: &Path, parent: &Path) -> Self {
+        Self::below(root, Path::new(""), parent)
+    }
+
+    /// Creates a limiter like [`Limiter::new`] that changes nothing above `delegated`, which is an
+    /// ancestor of `parent`. The groups above belong to the service manager.
+    pub fn below(root: &Path, delegated: &Path, parent: &Path) -> Self {
+        let inside = parent.strip_prefix(delegated).unwrap_or(parent);
         let mounts = fs::read_to_string("/proc/self/mounts").unwrap_or_default();
-        let in_two = CONTROLLERS.map(|controller| enable(root, parent, controller));
+        let in_two =
+            CONTROLLERS.map(|controller| enable(&root.join(delegated), inside, controller));
         let mut places = CONTROLLERS.map(|_| Place::None);
         for (position, controller) in CONTROLLERS.iter().enumerate() {
             places[position] = find(&mounts, controller, in_two[position]);
@@ -233,8 +254,7 @@ fn only_if_there(path: &Path, value: impl ToString) -> io::Result<()> {
 /// Enables a controller for the children of `parent`, level by level from the root. Returns false
 /// if this hierarchy does not offer the controller.
 fn enable(root: &Path, parent: &Path, controller: &str) -> bool {
-    let available = fs::read_to_string(root.join("cgroup.controllers")).unwrap_or_default();
-    if !available.split_whitespace().any(|name| name == controller) {
+    if !offers(root, controller) {
         return false;
     }
     let below: Vec<&Path> = parent.ancestors().collect();
@@ -256,6 +276,20 @@ mod tests {
         assert_eq!(find(mounts, "cpu", false), one);
         assert_eq!(find(mounts, "cpu", true), Place::Two);
         assert_eq!(find(mounts, "memory", false), Place::None);
+    }
+
+    #[test]
+    fn groups_above_a_delegated_one_are_left_alone() {
+        let root = tempfile::tempdir().unwrap();
+        let delegated = Path::new("system.slice/agents.service");
+        let top = root.path().join(delegated);
+        fs::create_dir_all(top.join("strict")).unwrap();
+        fs::write(top.join("cgroup.controllers"), "cpu memory\n").unwrap();
+        let limiter = Limiter::below(root.path(), delegated, &delegated.join("strict"));
+        assert_eq!(limiter.places, [Place::Two, Place::Two]);
+        let is_changed = |group: &Path| group.join("cgroup.subtree_control").exists();
+        assert!(is_changed(&top) && is_changed(&top.join("strict")));
+        assert!(!is_changed(root.path()) && !is_changed(&root.path().join("system.slice")));
     }
 
     #[test]

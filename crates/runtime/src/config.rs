@@ -5,7 +5,7 @@ use std::{
     fs, io,
     net::{IpAddr, SocketAddr},
     ops::RangeInclusive,
-    path::{Path, PathBuf},
+    path::{Component, Path, PathBuf},
 };
 
 use fleet_text::{Text, TextError, amount, toml};
@@ -27,6 +27,19 @@ pub enum OnShutdown {
     Stop,
     /// The agents are killed at once, for machines that must shut down quickly.
     Kill,
+}
+
+/// Format of the daemon's log.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum LogFormat {
+    /// Text for a terminal and for systemd's journal, and JSON elsewhere.
+    #[default]
+    Auto,
+    /// Text. In the journal, each line has its priority.
+    Text,
+    /// One JSON object in each line.
+    Json,
 }
 
 /// The entry for requests from outside the cluster.
@@ -76,6 +89,8 @@ pub struct Config {
     pub log_bytes_max: u64,
     /// Log filter, e.g. `info`.
     pub log: String,
+    /// Format of the log.
+    pub log_format: LogFormat,
     /// Times for which this node waits before it acts.
     pub timers: Timers,
     /// Where this node receives webhooks; none if it receives none.
@@ -99,6 +114,7 @@ impl Default for Config {
             on_shutdown: OnShutdown::Keep,
             log_bytes_max: 16 << 20,
             log: "info,openraft=error".into(),
+            log_format: LogFormat::Auto,
             timers: Timers::default(),
             webhooks: None,
         }
@@ -201,6 +217,15 @@ impl Config {
                 return Err(wrong("agents have a /tmp and a /dev/shm of their own: use /run"));
             }
         }
+        if self.guard_dir == self.data_dir {
+            let why = "data_dir is the same directory: use one below /run";
+            return Err(ConfigError::Path { key: "guard_dir", path: self.guard_dir.clone(), why });
+        }
+        let mut names = self.cgroup.components().peekable();
+        if names.peek().is_none() || !names.all(|name| matches!(name, Component::Normal(_))) {
+            let why = "write the name of a control group without / before it, like fleet-cluster";
+            return Err(ConfigError::Path { key: "cgroup", path: self.cgroup.clone(), why });
+        }
         telemetry::check(&self.log)
             .map_err(|why| ConfigError::Log { filter: self.log.clone(), why })
     }
@@ -296,6 +321,10 @@ mod tests {
                 "guard_dir = \"/tmp/x\": agents have",
             ),
             (Config { runtime_dirs: vec!["r".into()], ..config() }, "runtime_dirs = \"r\""),
+            (Config { guard_dir: config().data_dir, ..config() }, "guard_dir = "),
+            (Config { cgroup: "/agents".into(), ..config() }, "cgroup = \"/agents\": write"),
+            (Config { cgroup: "../agents".into(), ..config() }, "cgroup = "),
+            (Config { cgroup: "".into(), ..config() }, "cgroup = "),
             (Config { log: "banana==".into(), ..config() }, "log = \"banana==\""),
             (Config { log: "inof".into(), ..config() }, "log = \"inof\""),
             (Config { labels: [("a b".into(), "c".into())].into(), ..config() }, "labels: "),

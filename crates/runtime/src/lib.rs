@@ -3,12 +3,13 @@
 
 pub mod clock;
 mod config;
+pub mod journal;
 pub mod priority;
 pub mod telemetry;
 mod timers;
 pub mod watchdog;
 
-pub use config::{Config, ConfigError, OnShutdown, Webhooks};
+pub use config::{Config, ConfigError, LogFormat, OnShutdown, Webhooks};
 pub use timers::Timers;
 
 /// Number of the release.

@@ -1,4 +1,4 @@
-//! Logs to standard error, as text for people or as JSON for log collectors.
+//! Logs to standard error, as text for people and the journal, or as JSON for log collectors.
 
 use std::{
     backtrace::{Backtrace, BacktraceStatus},
@@ -11,6 +11,8 @@ use nix::{
     unistd::alarm,
 };
 use tracing_subscriber::{EnvFilter, filter::LevelFilter};
+
+use crate::{LogFormat, journal};
 
 /// Maximum time in seconds that logging a panic may delay the end of the process, because the log
 /// may hang.
@@ -28,12 +30,12 @@ pub fn check(filter: &str) -> Result<(), String> {
     if filter.split(',').any(is_level) { Ok(()) } else { Err("no level is in it".into()) }
 }
 
-/// Starts logging at `level` (a `tracing` filter, e.g. `info` or `info,openraft=error`). Text on a
-/// terminal, JSON lines elsewhere. A filter that does not parse means `info`.
+/// Starts logging at `level` (a `tracing` filter, e.g. `info` or `info,openraft=error`). A filter
+/// that does not parse means `info`.
 ///
 /// A line that cannot be written is lost and has no other effect, because standard error may be a
 /// pipe without a reader or a file on a full disk.
-pub fn start(level: &str) {
+pub fn start(level: &str, format: LogFormat) {
     let filter = EnvFilter::try_new(level).unwrap_or_else(|_| EnvFilter::new("info"));
     let builder = tracing_subscriber::fmt()
         .with_env_filter(filter)
@@ -41,8 +43,12 @@ pub fn start(level: &str) {
         // that write fails, too.
         .log_internal_errors(false)
         .with_writer(std::io::stderr);
-    if std::io::stderr().is_terminal() {
-        builder.init();
+    let is_terminal = std::io::stderr().is_terminal();
+    if format != LogFormat::Json && journal::is_connected() {
+        builder.event_format(journal::Format).init();
+    } else if format == LogFormat::Text || (format == LogFormat::Auto && is_terminal) {
+        // Colours stay on for a terminal, unless the variable `NO_COLOR` turns them off.
+        if is_terminal { builder.init() } else { builder.with_ansi(false).init() }
     } else {
         builder.json().flatten_event(true).init();
     }

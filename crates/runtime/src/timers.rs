@@ -54,6 +54,9 @@ pub struct Timers {
     /// Pause between two readings of the certificate for webhooks, on the node that has the entry.
     #[serde(deserialize_with = "amount::milliseconds")]
     pub certificate_pause_ms: u64,
+    /// Pause between two checks of the ports and clocks of all nodes.
+    #[serde(deserialize_with = "amount::milliseconds")]
+    pub port_check_pause_ms: u64,
 }
 
 impl Default for Timers {
@@ -69,6 +72,7 @@ impl Default for Timers {
             voter_gone_leases: 10,
             home_copy_pause_ms: 5_000,
             certificate_pause_ms: 10_000,
+            port_check_pause_ms: 30_000,
         }
     }
 }
@@ -90,6 +94,7 @@ impl Timers {
             voter_gone_leases,
             home_copy_pause_ms,
             certificate_pause_ms,
+            port_check_pause_ms,
         } = *self;
         let timers = [
             ("change_trial_ms", change_trial_ms, MILLISECONDS),
@@ -102,6 +107,7 @@ impl Timers {
             ("voter_gone_leases", voter_gone_leases, LEASES),
             ("home_copy_pause_ms", home_copy_pause_ms, COPY_PAUSE),
             ("certificate_pause_ms", certificate_pause_ms, 100..=*MILLISECONDS.end()),
+            ("port_check_pause_ms", port_check_pause_ms, 100..=*MILLISECONDS.end()),
         ];
         match timers.into_iter().find(|(_, value, range)| !range.contains(value)) {
             Some((key, value, range)) => Err(ConfigError::Timer { key, value, range }),

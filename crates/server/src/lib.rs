@@ -17,6 +17,7 @@
 //! - `access`: reaches agents from any node.
 //! - `webhooks`: passes requests from outside the cluster on to agents.
 //! - `daemon`: starts and stops everything.
+//! - [`doctor`]: examines a machine, for the command line.
 //!
 //! Begin with `daemon`, because its file `mod.rs` shows all parts together.
 //!
@@ -35,6 +36,7 @@ pub mod auth;
 pub mod backup;
 mod daemon;
 pub mod data_dir;
+pub mod doctor;
 mod leader;
 mod lease;
 mod membership;
@@ -45,4 +47,4 @@ pub mod recovery;
 mod tests;
 mod webhooks;
 
-pub use daemon::{Ended, check::check, restore, run, setup};
+pub use daemon::{Ended, advertise, check::check, restore, run, setup};

@@ -66,6 +66,7 @@ const ORDER: &[(&str, &[&str])] = &[
             "access",
             "webhooks",
             "daemon",
+            "doctor",
         ],
     ),
     (

@@ -14,6 +14,7 @@ use crate::{
         backup::Backup,
         change::Change,
         daemon::Run,
+        doctor::Doctor,
         events::Events,
         failover::Failover,
         fleet::Fleet,
@@ -56,7 +57,7 @@ Exit codes:
 - 3: no node answers
 - 4: not found
 - 5: refused in the present state of the cluster
-- 6: something is wrong (only `status`)
+- 6: something is wrong (only `status` and `doctor`)
 - 7: the result did not come in time
 
 `plan` exits with 0 when nothing would change, with 1 when something would, and with 2 when it failed.";
@@ -89,18 +90,26 @@ impl Args {
 pub enum Command {
     /// Create a cluster with this machine as its first node
     ///
-    /// Writes your certificate to the context file and starts the daemon through systemd. Other
-    /// machines then join with a token.
+    /// Checks the machine as `doctor` does, writes your certificate to the context file, and starts
+    /// the daemon through systemd. Other machines then join with a token.
     ///
     /// Example: `fleet-cluster init --advertise 10.0.0.1`
     Init(Init),
     /// Add this machine to an existing cluster
     ///
-    /// Needs a join token, which `fleet-cluster token create` prints on any machine with a context
-    /// file.
+    /// `fleet-cluster token create` prints this command with a join token, ready to paste. Before
+    /// the machine joins, the command checks it as `doctor` does.
     ///
-    /// Example: `fleet-cluster join 10.0.0.1 --advertise 10.0.0.2 --token-file token`
+    /// Example: `fleet-cluster join 10.0.0.1 --token-file token`
     Join(Join),
+    /// Check this machine, as root: kernel, control groups, disks, clock and ports
+    ///
+    /// On a node, the command also checks the daemon, and the ports to and from each voter. Before
+    /// joining, give it the arguments of `join` for the same check of the ports; this spends no use
+    /// of the token. Exits with 6 when a finding blocks the machine, and with 0 after mere warnings.
+    ///
+    /// Example: `fleet-cluster doctor 10.0.0.1 --token-file token`
+    Doctor(Doctor),
     /// Create another operator certificate, on a voter as root
     ///
     /// Writes a context file with the certificate. Copy this file to the machine from which you

@@ -44,7 +44,7 @@ pub async fn run(args: Run) -> Result<ExitCode> {
     config.port_range()?;
     config.labels()?;
     config.timers.check()?;
-    telemetry::start(&config.log);
+    telemetry::start(&config.log, config.log_format);
     // `start_anew` leaves the process with the name `exe`. Only `ps` and `pgrep` mind a failure.
     let _ = std::fs::write("/proc/self/comm", "fleet-cluster");
     match fleet_server::run(config, crate::VERSION).await? {

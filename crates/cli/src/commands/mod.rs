@@ -6,6 +6,7 @@ pub mod agent;
 pub mod backup;
 pub mod change;
 pub mod daemon;
+pub mod doctor;
 pub mod events;
 pub mod failover;
 pub mod fleet;
@@ -26,6 +27,7 @@ pub mod setup;
 pub mod status;
 pub mod token;
 pub mod upgrade;
+pub mod wait_ready;
 
 use std::process::ExitCode;
 

@@ -18,6 +18,7 @@ use crate::{
     commands::{
         events::{self, Latest},
         port,
+        wait_ready::{self, WaitReady},
     },
     lookup::{display_agent, list_nodes, node_name},
     output::{age, columns, last, print, short},
@@ -35,6 +36,14 @@ pub enum Node {
         /// Name or number of the node
         node: String,
     },
+    /// Wait until the node on this machine is ready, as root
+    ///
+    /// Exits with 0 once the daemon runs the installed program, holds a lease of its cluster, and
+    /// has all its agents ready. Agents that the previous daemon had parked do not count. The
+    /// command works on every node, and needs no context file.
+    ///
+    /// Example: `systemctl restart fleet-cluster && fleet-cluster node wait-ready`
+    WaitReady(WaitReady),
     /// Place no new agents on a node; its present agents stay
     Cordon {
         /// Name or number of the node
@@ -412,9 +421,17 @@ async fn show_votes(client: &Client) -> Result<()> {
 
 /// Carries out a `node` command.
 pub async fn run(global: &Global, command: Node) -> Result<ExitCode> {
+    match command {
+        Node::WaitReady(args) => wait_ready::run(global, &args).await,
+        command => ask_cluster(global, command).await,
+    }
+}
+
+async fn ask_cluster(global: &Global, command: Node) -> Result<ExitCode> {
     let client = client(global)?;
     let request_id = request_id();
     match command {
+        Node::WaitReady(_) => unreachable!("`run` carries this command out"),
         Node::List => {
             let all = list_nodes(&client).await?;
             print(global.output, "ListNodesResponse", &all, |wide| table(&all.nodes, wide))?;

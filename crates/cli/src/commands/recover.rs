@@ -14,7 +14,10 @@ use prost_types::Timestamp;
 
 use crate::{
     args::CONFIG,
-    commands::{backup::data_dir, setup::start_daemon},
+    commands::{
+        backup::data_dir,
+        setup::{START_SECONDS, start_daemon},
+    },
     output::passed,
 };
 
@@ -129,7 +132,7 @@ pub async fn run(args: Recover) -> Result<ExitCode> {
     survivor.check_others().await?;
     let old = survivor.recover()?;
     eprintln!("{}", next_steps(&name, &old, &others));
-    start_daemon(&args.config, args.no_start)?;
+    start_daemon(&args.config, args.no_start, START_SECONDS).await?;
     Ok(ExitCode::SUCCESS)
 }
 

@@ -82,7 +82,7 @@ async fn confirm_loss(restore: &restore::Restore, at: &Timestamp) -> Result<()> 
 
 /// Carries out `restore`.
 pub async fn run(global: &Global, args: Restore) -> Result<ExitCode> {
-    let (_, data, place) = place(&args.place)?;
+    let (_, data, place) = place(&args.place, None)?;
     let (backup, source) = match &args.from {
         Some(location) => {
             // The download must not touch the HOMEs of a node.
@@ -133,7 +133,7 @@ pub async fn run(global: &Global, args: Restore) -> Result<ExitCode> {
         context.cluster,
         path.display()
     );
-    start(&args.place)?;
+    start(&args.place).await?;
     eprintln!("next, to add a machine: fleet-cluster token create");
     Ok(ExitCode::SUCCESS)
 }

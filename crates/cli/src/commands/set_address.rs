@@ -16,7 +16,7 @@ use fleet_server::{
 
 use crate::{
     args::{CONFIG, ip},
-    commands::setup::{start_daemon, warn},
+    commands::setup::{START_SECONDS, start_daemon, warn},
 };
 
 /// Arguments of `set-address`.
@@ -45,7 +45,7 @@ fn stop_daemon() -> Result<()> {
 }
 
 /// Carries out `set-address`.
-pub fn run(args: SetAddress) -> Result<ExitCode> {
+pub async fn run(args: SetAddress) -> Result<ExitCode> {
     let config = Config::load(&args.config, args.config != Path::new(CONFIG))?;
     let data = DataDir::new(&config.data_dir);
     let place = Place::new(data.load()?.name, &args.address, args.listen)?;
@@ -55,6 +55,6 @@ pub fn run(args: SetAddress) -> Result<ExitCode> {
     }
     setup::set_address(&data, &place)?;
     eprintln!("this node is at {} now; the cluster learns it from the daemon", place.address.api);
-    start_daemon(&args.config, args.no_start)?;
+    start_daemon(&args.config, args.no_start, START_SECONDS).await?;
     Ok(ExitCode::SUCCESS)
 }

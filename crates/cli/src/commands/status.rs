@@ -47,6 +47,8 @@ const REASONS: &[&str] = &[
     "NODE_HELD",
     "NODE_REFUSED",
     "NODE_UNREACHABLE",
+    "PORT_BLOCKED",
+    "CLOCKS_DIFFER",
     "NODE_COPIED",
     "NODE_RESTLESS",
     "NODE_UNFIT",

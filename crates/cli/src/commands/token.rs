@@ -4,14 +4,16 @@ use std::process::ExitCode;
 
 use anyhow::Result;
 use clap::{Subcommand, ValueEnum};
+use fleet_client::Client;
 use fleet_proto::v1::{
     CreateTokenRequest, ListTokensRequest, ListTokensResponse, RevokeTokenRequest, Role as ApiRole,
-    token_service_client::TokenServiceClient,
+    node::State, token_service_client::TokenServiceClient,
 };
 
 use crate::{
     args::{Format, Global, seconds},
     client::{call, client, request_id},
+    lookup::list_nodes,
     output::{columns, last, print, short},
 };
 
@@ -20,7 +22,10 @@ use crate::{
 pub enum Token {
     /// Create a join token and print it; it cannot be shown again
     ///
-    /// Example: `fleet-cluster token create --uses 2 --quiet > token`
+    /// Standard output has the token. Standard error has a line that joins a machine when you paste
+    /// it into a root shell there. The token is in the arguments of no process that way.
+    ///
+    /// Example: `fleet-cluster token create --line | ssh root@node2 sh`
     Create {
         /// The best role that a node gets with this token
         #[arg(long, value_enum, default_value_t = Role::Voter)]
@@ -34,6 +39,9 @@ pub enum Token {
         /// Print only the token
         #[arg(short, long)]
         quiet: bool,
+        /// Print only the line that joins a machine, on standard output
+        #[arg(long, conflicts_with = "quiet")]
+        line: bool,
     },
     /// List the join tokens, without their secrets
     #[command(alias = "ls")]
@@ -70,27 +78,52 @@ fn table(tokens: &ListTokensResponse) -> String {
     columns(&["ID", "ROLE", "USES LEFT", "EXPIRES"], rows)
 }
 
+/// Returns the addresses through which a machine can join: those of the voters that are up.
+async fn join_addresses(client: &Client) -> Result<Vec<String>> {
+    let mut voters = list_nodes(client).await?.nodes;
+    voters.retain(|node| node.role() == ApiRole::Voter);
+    if voters.iter().any(|node| node.state() == State::Active) {
+        voters.retain(|node| node.state() == State::Active);
+    }
+    Ok(voters.into_iter().map(|node| node.api_address).collect())
+}
+
+/// Returns the shell command that joins a machine. `echo` is a part of every shell, so no process
+/// gets the token as an argument.
+fn join_line(token: &str, addresses: &[String]) -> String {
+    let words = addresses.iter().map(|address| {
+        let is_plain = address.chars().all(|it| it.is_ascii_alphanumeric() || ".:-".contains(it));
+        if is_plain { address.clone() } else { format!("'{}'", address.replace('\'', "'\\''")) }
+    });
+    let words: Vec<String> = words.collect();
+    format!("echo {token} | fleet-cluster join {} --token-file -", words.join(" "))
+}
+
 /// Carries out a `token` command.
 pub async fn run(global: &Global, command: Token) -> Result<ExitCode> {
     let client = client(global)?;
     match command {
-        Token::Create { role, ttl, uses, quiet } => {
+        Token::Create { role, ttl, uses, quiet, line } => {
+            // Ask first, because a token is lost if the command fails after creating it.
+            let addresses = if quiet { Vec::new() } else { join_addresses(&client).await? };
             let role = if role == Role::Worker { ApiRole::Worker } else { ApiRole::Voter };
             let seconds = i64::try_from(ttl).unwrap_or(i64::MAX);
             let ttl = Some(prost_types::Duration { seconds, nanos: 0 });
             let (role, request_id) = (role.into(), request_id());
             let request = CreateTokenRequest { role, ttl, uses, request_id };
             let answer = call!(client, TokenServiceClient::create_token, request).await?;
-            if quiet || global.output == Format::Table {
+            let command = join_line(&answer.secret, &addresses);
+            if line {
+                println!("{command}");
+            } else if quiet || global.output == Format::Table {
                 println!("{}", answer.secret);
             } else {
                 print(global.output, "CreateTokenResponse", &answer, |_| answer.secret.clone())?;
             }
-            if !quiet {
-                let address = client.endpoint().unwrap_or("NODE:7400");
+            if !quiet && !line {
                 eprintln!(
-                    "This token cannot be shown again. On the new machine, write it into a file and run:\n  \
-                     fleet-cluster join {address} --advertise ITS-ADDRESS --token-file FILE"
+                    "This token cannot be shown again. Paste this line into a root shell on the new \
+                     machine:\n\n{command}"
                 );
             }
         }
@@ -112,4 +145,16 @@ pub async fn run(global: &Global, command: Token) -> Result<ExitCode> {
         }
     }
     Ok(ExitCode::SUCCESS)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_line_quotes_addresses_that_a_shell_would_expand() {
+        let line = join_line("FC1.a", &["n1.example:7400".into(), "[fd00::1]:7400".into()]);
+        let join = "fleet-cluster join n1.example:7400 '[fd00::1]:7400' --token-file -";
+        assert_eq!(line, format!("echo FC1.a | {join}"));
+    }
 }

@@ -11,6 +11,7 @@
 mod adoption;
 mod homes;
 mod points;
+pub(crate) mod readiness;
 mod secrets;
 mod shares;
 mod stopping;

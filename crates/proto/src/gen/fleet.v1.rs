@@ -6505,6 +6505,78 @@ pub mod backup_service_server {
         const NAME: &'static str = SERVICE_NAME;
     }
 }
+/// Request for JoinService.CheckJoin.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CheckJoinRequest {
+    /// Public id of the join token.
+    #[prost(string, tag = "1")]
+    pub token_id: ::prost::alloc::string::String,
+    /// Secret of the join token, in hexadecimal.
+    #[prost(string, tag = "2")]
+    pub token_secret: ::prost::alloc::string::String,
+    /// Address of the machine's public API: "host:port". The voters also try the next two ports.
+    #[prost(string, tag = "3")]
+    pub api_address: ::prost::alloc::string::String,
+}
+impl ::prost::Name for CheckJoinRequest {
+    const NAME: &'static str = "CheckJoinRequest";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.CheckJoinRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.CheckJoinRequest".into()
+    }
+}
+/// Response of JoinService.CheckJoin.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct CheckJoinResponse {
+    /// The voters that answer the leader.
+    #[prost(message, repeated, tag = "1")]
+    pub voters: ::prost::alloc::vec::Vec<JoinCheck>,
+    /// Time on the leader's clock.
+    #[prost(message, optional, tag = "2")]
+    pub time: ::core::option::Option<::prost_types::Timestamp>,
+}
+impl ::prost::Name for CheckJoinResponse {
+    const NAME: &'static str = "CheckJoinResponse";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.CheckJoinResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.CheckJoinResponse".into()
+    }
+}
+/// Result of one voter's attempt to reach a machine.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct JoinCheck {
+    /// The voter, with the addresses that the machine must reach.
+    #[prost(message, optional, tag = "1")]
+    pub voter: ::core::option::Option<Member>,
+    /// Name that the operator gave the voter.
+    #[prost(string, tag = "2")]
+    pub display_name: ::prost::alloc::string::String,
+    /// Addresses of the machine that accepted no connection, each with the reason in words.
+    #[prost(btree_map = "string, string", tag = "3")]
+    pub blocked: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
+    /// False if the voter runs a release that cannot try ports.
+    #[prost(bool, tag = "4")]
+    pub has_tried: bool,
+}
+impl ::prost::Name for JoinCheck {
+    const NAME: &'static str = "JoinCheck";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.JoinCheck".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.JoinCheck".into()
+    }
+}
 /// Request for JoinService.JoinCluster.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct JoinClusterRequest {
@@ -6757,6 +6829,34 @@ pub mod join_service_client {
                 .insert(GrpcMethod::new("fleet.v1.JoinService", "JoinCluster"));
             self.inner.unary(req, path, codec).await
         }
+        /// Lets the voters try the ports of a machine that presents a valid join token.
+        ///
+        /// The call changes nothing and spends no use of the token. The machine must listen on its three
+        /// ports meanwhile.
+        pub async fn check_join(
+            &mut self,
+            request: impl tonic::IntoRequest<super::CheckJoinRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::CheckJoinResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.v1.JoinService/CheckJoin",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("fleet.v1.JoinService", "CheckJoin"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -6778,6 +6878,17 @@ pub mod join_service_server {
             request: tonic::Request<super::JoinClusterRequest>,
         ) -> std::result::Result<
             tonic::Response<super::JoinClusterResponse>,
+            tonic::Status,
+        >;
+        /// Lets the voters try the ports of a machine that presents a valid join token.
+        ///
+        /// The call changes nothing and spends no use of the token. The machine must listen on its three
+        /// ports meanwhile.
+        async fn check_join(
+            &self,
+            request: tonic::Request<super::CheckJoinRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::CheckJoinResponse>,
             tonic::Status,
         >;
     }
@@ -6892,6 +7003,51 @@ pub mod join_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = JoinClusterSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.v1.JoinService/CheckJoin" => {
+                    #[allow(non_camel_case_types)]
+                    struct CheckJoinSvc<T: JoinService>(pub Arc<T>);
+                    impl<
+                        T: JoinService,
+                    > tonic::server::UnaryService<super::CheckJoinRequest>
+                    for CheckJoinSvc<T> {
+                        type Response = super::CheckJoinResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::CheckJoinRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as JoinService>::check_join(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = CheckJoinSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
@@ -12406,7 +12562,7 @@ pub struct Problem {
     /// One of NODE_FENCED, NODE_JOINING, NODE_DRAINING, NODE_HELD, NODE_REFUSED, NODE_UNREACHABLE,
     /// NODE_COPIED, NODE_RESTLESS, NODE_UNFIT, NODE_DEGRADED, NODE_DISK_LOW, NO_SPARE_VOTER,
     /// NODES_AWAITED, BACKUP_OLD, BACKUP_FAILING, BACKUP_STALE, CERTIFICATES_END, MOVES_PAUSED,
-    /// AGENT_CHANNEL_DOWN, CHANGE_STOPPED,
+    /// PORT_BLOCKED, CLOCKS_DIFFER, AGENT_CHANNEL_DOWN, CHANGE_STOPPED,
     /// CHANGE_STALLED, HOME_BEHIND, HOME_UNKEPT, AGENT_PENDING, AGENT_UNREADY, AGENT_UNKNOWN,
     /// AGENT_CRASH_LOOPING, WEBHOOKS_DOWN, WEBHOOK_CERTIFICATE_ENDS, AGENT_RUNS_TWICE or
     /// AGENTS_UNWELL, which sums up many agents. Later releases may add codes.

@@ -75,6 +75,7 @@ impl Api {
         let raft = self.raft.status();
         let mut unreachable = self.observed.unreachable();
         let unstable = self.leases.machines.unstable();
+        let links = self.links.findings();
         let ends = self.authority.ends();
         let certificates = ends.and_then(|ends| problems::of_certificates(ends, clock::now()));
         // Nodes that do not renew their lease soon count as lost, or are held, so do not report
@@ -92,6 +93,8 @@ impl Api {
             problems: problems::find(state, moves, &self.leases.refused(), &unreachable, &unstable)
                 .into_iter()
                 .chain(self.own_address(state))
+                .chain(problems::of_ports(state, &links))
+                .chain(problems::of_clocks(state, &links))
                 .chain(certificates)
                 .chain(cluster.and_then(|it| problems::of_backups(it, clock::now())))
                 .chain(

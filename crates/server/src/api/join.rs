@@ -1,21 +1,30 @@
 //! `fleet.v1.JoinService`, the only service of this API that asks for no certificate.
 
+use std::time::Duration;
+
 use fleet_core::{
     AdmitNode, Node, NodeAddress, NodeStatus, Operation, Outcome, Rejection, Role, State,
 };
 use fleet_proto::{
     convert::api as convert,
     error::{from_rejection, invalid_field, reason, status},
-    v1::{JoinClusterRequest, JoinClusterResponse, join_service_server::JoinService},
+    v1::{
+        CheckJoinRequest, CheckJoinResponse, JoinCheck, JoinClusterRequest, JoinClusterResponse,
+        join_service_server::JoinService,
+    },
 };
 use fleet_runtime::clock;
 use fleet_types::{HostPort, InvalidName, NodeName};
+use futures::future::join_all;
 use sha2::{Digest, Sha256};
 use subtle::ConstantTimeEq;
 use tonic::{Code, Request, Response, Status};
 
 use super::Api;
-use crate::proposer::{Build, SMALL};
+use crate::{
+    network::ports::{self, Reaction},
+    proposer::{Build, SMALL},
+};
 
 /// Reads an address of the node. The default port is `offset` ports after that of the API.
 fn address(field: &str, text: &str, offset: u16) -> Result<HostPort, Status> {
@@ -108,7 +117,36 @@ fn parse(request: &JoinClusterRequest) -> Result<AdmitNode, Status> {
 /// Most attempts to admit a node while other nodes join at the same time.
 const TRIES: usize = 100;
 
+/// Longest time to wait for a voter that tries the ports of a new machine.
+const CHECKING: Duration = Duration::from_secs(6);
+
+/// Refuses a token with which no machine could join now.
+fn check_token(state: &State, request: &CheckJoinRequest) -> Result<(), Rejection> {
+    let token = request.token_id.parse().ok().and_then(|id| state.tokens().get(&id));
+    let secret = const_hex::decode(&request.token_secret).unwrap_or_default();
+    let hash: [u8; 32] = Sha256::digest(secret).into();
+    match token.filter(|token| token.secret_sha256.ct_eq(&hash).into()) {
+        None => Err(Rejection::TokenUnknown),
+        Some(token) if token.expires < clock::now() => Err(Rejection::TokenExpired),
+        Some(token) if token.uses_left == 0 => Err(Rejection::TokenUsedUp),
+        Some(_) => Ok(()),
+    }
+}
+
 impl Api {
+    /// Lets a voter try `addresses`; none if the voter does not answer.
+    async fn check_from(&self, voter: Node, addresses: &[String]) -> Option<JoinCheck> {
+        let asked = ports::ask(&self.identity, voter.id, &voter.address, addresses);
+        let (blocked, has_tried) = match tokio::time::timeout(CHECKING, asked).await.ok()? {
+            Reaction::Tried { blocked, .. } => (blocked, true),
+            Reaction::TooOld => (ports::Blocked::new(), false),
+            Reaction::WrongClock | Reaction::Silent(_) => return None,
+        };
+        let display_name = voter.name.to_string();
+        let voter = Some(convert::voter(voter.id, &voter.address));
+        Some(JoinCheck { voter, display_name, blocked, has_tried })
+    }
+
     /// Admits a node.
     ///
     /// A log entry can admit only one node. If several nodes join at the same time, the others are
@@ -131,6 +169,31 @@ impl Api {
 
 #[tonic::async_trait]
 impl JoinService for Api {
+    async fn check_join(
+        &self,
+        request: Request<CheckJoinRequest>,
+    ) -> Result<Response<CheckJoinResponse>, Status> {
+        let is_from_elsewhere = is_from_elsewhere(&request);
+        let request = request.into_inner();
+        let checked = self.read(|state| check_token(state, &request)).await?;
+        checked.map_err(|rejection| from_rejection(&rejection))?;
+        let invalid = |e| invalid_field("ADDRESS_INVALID", "api_address", &request.api_address, e);
+        let api = HostPort::parse_api(&request.api_address).map_err(invalid)?;
+        let voters: Vec<Node> = self.raft.read(|state| {
+            let is_up = |it: &&Node| it.role == Role::Voter && it.status == NodeStatus::Active;
+            state.nodes().values().filter(is_up).cloned().collect()
+        });
+        if is_from_elsewhere {
+            let own = voters.iter().find(|voter| voter.id == self.raft.id());
+            check_loopback(&api, own.map_or("", |own| &own.address.api))?;
+        }
+        let addresses = ports::addresses(&ports::address_at(&api));
+        let checks = join_all(voters.into_iter().map(|voter| self.check_from(voter, &addresses)));
+        let voters = checks.await.into_iter().flatten().collect();
+        let time = Some(convert::timestamp(clock::now()));
+        Ok(Response::new(CheckJoinResponse { voters, time }))
+    }
+
     async fn join_cluster(
         &self,
         request: Request<JoinClusterRequest>,

@@ -24,7 +24,7 @@ mod join;
 mod node;
 mod paging;
 mod problems;
-mod remedies;
+pub(crate) mod remedies;
 mod secret;
 pub(crate) mod shutdown;
 mod token;
@@ -48,7 +48,7 @@ use tonic::{Status, codec::CompressionEncoding, service::RoutesBuilder};
 use crate::{
     auth::pki::Authority,
     data_dir::VoterSecrets,
-    leader::{Copies, Observed},
+    leader::{Copies, Observed, links::Links},
     lease::table::Leases,
     proposer::{Proposer, not_leader},
 };
@@ -65,6 +65,8 @@ pub struct Api {
     pub observed: Arc<Observed>,
     /// The HOMEs and copies that the hosts have.
     pub copies: Arc<Copies>,
+    /// The blocked ports and wrong clocks that the leader has found.
+    pub links: Arc<Links>,
     /// The nodes whose orderly shutdown is complete.
     pub finished_nodes: shutdown::FinishedNodes,
     /// The runtime definitions, for the sizes of port blocks and for reserved settings.

@@ -18,9 +18,10 @@ use fleet_types::{AgentId, FleetName, NodeId, SecretName, Timestamp};
 
 use super::remedies::remedy;
 use crate::{
-    leader::{Observed, copies::Lagging},
+    leader::{Observed, copies::Lagging, links::Findings},
     lease::machines::Instability,
     membership::node_session::{LOW_DISK, WEBHOOK_CERTIFICATE_ENDS, WEBHOOKS_DOWN},
+    network::ports,
 };
 
 fn problem(reason: &str, message: String, action: &str) -> Problem {
@@ -117,13 +118,21 @@ pub(super) fn of_certificates(ends: Timestamp, now: Timestamp) -> Option<Problem
 /// Age of the latest backup from which on `status` warns, in milliseconds. It is one week.
 const BACKUP_MS: u64 = 7 * 24 * 3_600 * 1_000;
 
-/// Warns when the latest backup is old, or when an old cluster has none.
+/// Time by which a stored time may be ahead of the leader's clock, in milliseconds. A later time
+/// comes from a wrong clock, and would hide that backups are missing.
+const AHEAD_MAX_MS: u64 = 3_600 * 1_000;
+
+/// Warns when the latest backup is old or dated in the future, or when an old cluster has none.
 pub(super) fn of_backups(cluster: &Cluster, now: Timestamp) -> Option<Problem> {
-    let latest = cluster.backed_up.max(cluster.created);
-    (latest.plus_ms(BACKUP_MS) <= now).then(|| {
+    let latest = Some(cluster.backed_up).filter(|at| at.0 > 0).unwrap_or(cluster.created);
+    let is_ahead = latest > now.plus_ms(AHEAD_MAX_MS);
+    (is_ahead || latest.plus_ms(BACKUP_MS) <= now).then(|| {
         let days = now.0.saturating_sub(latest.0) / (24 * 3_600 * 1_000);
         let message = match cluster.backed_up {
             Timestamp(0) => "nobody has stored a backup of this cluster yet".to_owned(),
+            _ if is_ahead => "the latest backup is dated in the future, so its age is unknown; a \
+                              clock is wrong, or was wrong then"
+                .to_owned(),
             _ => format!("the latest backup is {days} days old"),
         };
         let action = "`fleet-cluster backup create FILE`; if a daily timer should do this, see \
@@ -149,7 +158,8 @@ pub(super) fn of_target(backups: &Backups, now: Timestamp) -> Vec<Problem> {
         problem("BACKUP_FAILING", message, action)
     });
     let allowed_ms = 2_000 * u64::from(backups.target.interval_s) + BACKUP_GRACE_MS;
-    let latest = backups.complete.max(backups.since);
+    let times = [backups.complete, backups.since].into_iter();
+    let latest = times.filter(|at| *at <= now.plus_ms(AHEAD_MAX_MS)).max().unwrap_or(now);
     let stale = (latest.plus_ms(allowed_ms) <= now).then(|| {
         let minutes = (now.0 - latest.0) / 60_000;
         let message =
@@ -421,6 +431,54 @@ pub(super) fn of_own_address(state: &State, own: NodeId, why: &str) -> Option<Pr
     Some(problem("NODE_UNREACHABLE", message, action))
 }
 
+/// Most blocked ports, and most wrong clocks, that `status` lists.
+const LINKS_MAX: usize = 20;
+
+/// Returns a node as messages name it; none if the node was removed.
+fn called(state: &State, id: NodeId) -> Option<String> {
+    state.nodes().get(&id).map(|node| format!("node {id} ({})", node.name))
+}
+
+/// Describes each blocked port, with the nodes that cannot reach it.
+pub(super) fn of_ports(state: &State, found: &Findings) -> Vec<Problem> {
+    let links: Vec<_> = found.blocked.iter().collect();
+    let by_port = links.chunk_by(|(one, _), (other, _)| one.address == other.address);
+    let problems = by_port.filter_map(|links| {
+        let (link, why) = links.first()?;
+        let purposes = ports::purposes(&state.nodes().get(&link.to)?.address);
+        let (address, purpose) = purposes.into_iter().find(|(at, _)| *at == link.address)?;
+        let from: Vec<_> = links.iter().filter_map(|(it, _)| called(state, it.from)).collect();
+        let from = match from.as_slice() {
+            [] => return None,
+            [first, rest @ ..] if rest.len() > 2 => format!("{first} and {} more", rest.len()),
+            few => few.join(" and "),
+        };
+        let to = called(state, link.to)?;
+        let message =
+            format!("{from} cannot reach {to} at {address}, the port for {purpose}: {why}");
+        let action = "allow TCP to that port in the firewalls of the nodes and between them";
+        Some(problem("PORT_BLOCKED", message, action))
+    });
+    problems.take(LINKS_MAX).collect()
+}
+
+/// Describes the nodes whose clocks differ from those of most nodes.
+pub(super) fn of_clocks(state: &State, found: &Findings) -> Vec<Problem> {
+    let refusing = found.refusing.iter().filter_map(|node| {
+        let node = called(state, *node)?;
+        Some(format!("the clock of {node} is so wrong that the node refuses all certificates"))
+    });
+    let differing = found.clocks_ahead_ms.iter().filter_map(|(node, ahead_ms)| {
+        let (node, usual) = (called(state, *node)?, called(state, found.usual_clock?)?);
+        let difference = ports::clock_difference(*ahead_ms);
+        Some(format!("the clock of {node} is {difference} the clock of {usual}"))
+    });
+    let action = "compare `timedatectl` on the nodes, and turn on time synchronisation; until then, \
+                  the times of events, tokens, backups and copies of HOMEs may be wrong";
+    let messages = refusing.chain(differing).take(LINKS_MAX);
+    messages.map(|message| problem("CLOCKS_DIFFER", message, action)).collect()
+}
+
 /// Describes agents that would lose more than some seconds of work with their nodes.
 pub(super) fn of_copies(lagging: &Lagging) -> Vec<Problem> {
     let count = |agents: &[AgentId]| match agents {
@@ -473,6 +531,20 @@ mod tests {
         let late = Timestamp(150 * 60_000 + 1);
         assert!(of_target(&backups, late)[0].message.contains("for 150 minutes"));
         assert!(of_target(&Backups { is_on: false, ..backups }, late).is_empty());
+    }
+
+    #[test]
+    fn a_time_in_the_future_hides_no_missing_backup() {
+        let mut cluster = crate::tests::state().cluster().unwrap().clone();
+        let (now, ahead) = (Timestamp(2 * BACKUP_MS), Timestamp(50 * BACKUP_MS));
+        (cluster.created, cluster.backed_up) = (Timestamp(1), ahead);
+        assert!(of_backups(&cluster, now).unwrap().message.contains("dated in the future"));
+        (cluster.created, cluster.backed_up) = (ahead, Timestamp(1));
+        assert!(of_backups(&cluster, now).unwrap().message.contains("13 days old"));
+        cluster.backed_up = now.plus_ms(AHEAD_MAX_MS);
+        assert!(of_backups(&cluster, now).is_none());
+        let backups = Backups { is_on: true, complete: ahead, ..Backups::default() };
+        assert_eq!(of_target(&backups, now)[0].reason, "BACKUP_STALE");
     }
 
     #[test]

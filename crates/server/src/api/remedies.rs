@@ -39,7 +39,7 @@ const REMEDIES: [(&str, &str); 14] = [
 /// Returns what to do about `lack`, which is the node's own description.
 ///
 /// The description may name several things, and may come from a newer release than this one.
-pub(super) fn remedy(lack: &str) -> String {
+pub(crate) fn remedy(lack: &str) -> String {
     let known = REMEDIES.iter().filter(|(part, _)| lack.contains(part));
     let known: Vec<&str> = known.map(|(_, remedy)| *remedy).collect();
     match known.is_empty() {

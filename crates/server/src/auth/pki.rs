@@ -21,7 +21,7 @@ use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
 
 /// Certificates are valid from the start of the first year to the start of the second. They begin
 /// in the past, so that a machine whose clock is wrong at boot still reaches its cluster.
-const VALID: (i32, i32) = (2020, 2040);
+pub(crate) const VALID: (i32, i32) = (2020, 2040);
 
 /// A certificate could not be made or read.
 #[derive(Debug, thiserror::Error)]

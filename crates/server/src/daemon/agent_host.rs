@@ -9,11 +9,11 @@ use anyhow::{Context, Result, anyhow, bail};
 use fleet_host::{
     ClassContext, Host, HostOptions, disk::DiskProbe, guard::Guard, runtimes::Runtimes,
 };
-use fleet_process::{Group, Launcher, Limiter};
+use fleet_process::Launcher;
 use fleet_proto::convert::api::HOMES;
 use fleet_types::AgentClass;
 
-use super::{Daemon, boot_id};
+use super::{Daemon, boot_id, groups::AgentGroups};
 
 /// Longest time to wait for a guard to answer.
 const GUARD_TIMEOUT: Duration = Duration::from_secs(10);
@@ -40,11 +40,11 @@ impl Daemon {
     }
 
     /// Opens the control group, the limiter and the launcher for the agents of a guard's class.
-    fn class_context(&self, root: &Group, guard: &Guard) -> Result<ClassContext> {
-        let below = self.config.cgroup.join(guard.class().as_str());
+    fn class_context(groups: &AgentGroups, guard: &Guard) -> Result<ClassContext> {
+        let (group, limiter) = groups.open(guard.class())?;
         Ok(ClassContext {
-            group: root.child(&below.to_string_lossy())?,
-            limiter: Limiter::new(root.path(), &below),
+            group,
+            limiter,
             launcher: Launcher::new(guard.init_socket())
                 .context("the launcher is missing; it is installed beside fleet-cluster")?,
             guard: guard.clone(),
@@ -52,9 +52,13 @@ impl Daemon {
     }
 
     /// Opens the agent host, with a guard for each class.
-    pub(super) async fn host(&self, runtimes: Runtimes, guards: &[Guard]) -> Result<Host> {
-        let root = Group::root()?;
-        let classes = guards.iter().map(|guard| self.class_context(&root, guard));
+    pub(super) async fn host(
+        &self,
+        runtimes: Runtimes,
+        groups: &AgentGroups,
+        guards: &[Guard],
+    ) -> Result<Host> {
+        let classes = guards.iter().map(|guard| Self::class_context(groups, guard));
         let classes: Vec<ClassContext> = classes.collect::<Result<_>>()?;
         let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
         let starts_at_once =

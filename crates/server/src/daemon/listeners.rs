@@ -9,11 +9,12 @@ use std::{
 
 use anyhow::{Context, Result};
 use fleet_client::{Identity, STREAMS_MAX};
-use fleet_host::{Host, home_service::HomeService, service::Service as HostService};
+use fleet_host::{Host, Readiness, home_service::HomeService, service::Service as HostService};
 use fleet_proto::{
     home::home_copy_service_server::HomeCopyServiceServer,
     host::{
         agent_host_service_server::AgentHostServiceServer,
+        machine_service_server::MachineServiceServer,
         registration_service_server::RegistrationServiceServer,
     },
     lease::lease_service_server::LeaseServiceServer,
@@ -28,7 +29,7 @@ use tonic::{
     transport::Server,
 };
 
-use super::{Daemon, listen_ip, reflection, voter::VoterServices};
+use super::{Daemon, listen_ip, machine, reflection, voter::VoterServices};
 use crate::{
     access::{self, Agents},
     api,
@@ -146,7 +147,9 @@ impl Daemon {
         let cluster = &self.me.cluster;
         let raft = voter.map(|voter| voter.raft.clone());
 
+        let machine = self.machine_service(host, raft.clone());
         let mut peer = RoutesBuilder::default();
+        peer.add_service(machine.clone());
         peer.add_service(
             AgentHostServiceServer::new(HostService::new(host.clone()))
                 .max_decoding_message_size(limits::ASSIGNMENT_BYTES_MAX),
@@ -183,6 +186,7 @@ impl Daemon {
 
         let mut api = RoutesBuilder::default();
         reflection::add_services(&mut api).await?;
+        api.add_service(machine);
         api.add_service(
             HomeCopyServiceServer::new(HomeService::new(host.clone()))
                 .max_decoding_message_size(limits::ASSIGNMENT_BYTES_MAX),
@@ -206,6 +210,21 @@ impl Daemon {
         let address = self.address(&self.me.address.lease)?;
         self.listen_for_leases(address, service)?;
         Ok(agents)
+    }
+
+    fn machine_service(
+        &self,
+        host: &Host,
+        raft: Option<Node>,
+    ) -> MachineServiceServer<machine::Service> {
+        MachineServiceServer::new(machine::Service {
+            name: self.me.name.clone(),
+            version: self.version,
+            host: Readiness::begin(host),
+            raft,
+            registered: self.ready.subscribe(),
+            told: self.told.clone(),
+        })
     }
 
     /// Receives webhooks, if the configuration says where.

@@ -19,9 +19,12 @@
 //! - One task for each listener. The one for leases has a thread of its own.
 //! - A task that stores the list of voters whenever the list changes.
 
+pub mod advertise;
 mod agent_host;
 pub(crate) mod check;
+mod groups;
 mod listeners;
+mod machine;
 mod reflection;
 pub mod restore;
 pub mod setup;
@@ -36,7 +39,7 @@ use fleet_host::{
     Host, cut_logs, egress, guard::Guard, renewal::Renewal, reserved_ports::reserve,
     runtimes::Runtimes,
 };
-use fleet_process::{Group, capacity, disk_bytes, lacking, thaw_all};
+use fleet_process::{capacity, disk_bytes, lacking};
 use fleet_proto::{
     convert::{
         api::{HOMES, labels, port_range},
@@ -44,7 +47,7 @@ use fleet_proto::{
     },
     host::{NodeAddresses, RegisterRequest},
 };
-use fleet_runtime::{Config, OnShutdown, telemetry, watchdog::Watchdog};
+use fleet_runtime::{Config, OnShutdown, journal, telemetry, watchdog::Watchdog};
 use fleet_types::{AgentClass, Epoch, LeaseTiming};
 use sd_notify::NotifyState;
 use tokio::{
@@ -53,7 +56,7 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use self::voter::VoterServices;
+use self::{groups::AgentGroups, voter::VoterServices};
 use crate::{
     data_dir::{DataDir, NodeFile, lock},
     lease::table::Leases,
@@ -95,6 +98,8 @@ struct Daemon {
     /// Why this node cannot be called at the address that it advertises; none while it can be
     /// called.
     unreached: watch::Sender<Option<String>>,
+    /// True once the node is registered and holds a lease.
+    ready: watch::Sender<bool>,
     watchdog: Watchdog,
 }
 
@@ -117,7 +122,9 @@ pub async fn run(config: Config, version: &'static str) -> Result<Ended> {
     let stop = CancellationToken::new();
     let unreached = watch::Sender::new(None);
     let told = CancellationToken::new();
-    Daemon { config, version, data, me, identity, timing, stop, told, unreached, watchdog }
+    let ready = watch::Sender::new(false);
+    journal::name_nodes([(me.node, me.name.clone())]);
+    Daemon { config, version, data, me, identity, timing, stop, told, unreached, ready, watchdog }
         .run()
         .await
 }
@@ -182,8 +189,8 @@ impl Daemon {
     ) -> Result<Ended> {
         let range = self.config.port_range()?;
         runtimes.available().1.into_iter().for_each(|why| tracing::info!("{why}"));
-        let agents = Group::root()?.child(&self.config.cgroup.to_string_lossy())?;
-        let leased = egress::can_be_leased(&agents);
+        let groups = AgentGroups::find(&self.config)?;
+        let leased = egress::can_be_leased(&groups.own()?);
         if let Err(why) = &leased {
             tracing::warn!(
                 why,
@@ -194,8 +201,8 @@ impl Daemon {
         for class in AgentClass::ALL {
             guards.push(self.guard(class, leased.is_ok()).await?);
         }
-        thaw_all(&agents);
-        let host = self.host(runtimes, &guards).await?;
+        groups.thaw();
+        let host = self.host(runtimes, &groups, &guards).await?;
 
         let reached = self.listen(voter, &host, leases).await?;
         let webhooks = self.receive_webhooks(reached).await;
@@ -297,7 +304,7 @@ impl Daemon {
     ) -> Result<(watch::Receiver<bool>, tokio::task::AbortHandle, watch::Sender<Epoch>)> {
         let (epoch, epochs) = watch::channel(Epoch(0));
         let (refused, refusals) = mpsc::channel(16);
-        let (ready, readiness) = watch::channel(false);
+        let (ready, readiness) = (self.ready.clone(), self.ready.subscribe());
         let own_ms = watch::Sender::new(self.timing.lease_ms);
         let guard = guards[AgentClass::Strict as usize].clone();
         for guard in guards {

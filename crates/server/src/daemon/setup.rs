@@ -18,7 +18,7 @@ use crate::{
         recovery_code::RecoveryCode,
     },
     data_dir::{DataDir, DataDirError, NodeFile, VoterSecrets, lock},
-    network::reachability,
+    network::{ports::address_at, reachability},
 };
 
 /// The number of the first node of a cluster. Later numbers are log indexes, which are larger.
@@ -50,9 +50,10 @@ pub enum SetupError {
     NameTaken(NodeName),
     /// Only voters hold the key of the cluster's certificates.
     #[error(
-        "this machine is a worker: run the command on a voter, which `fleet-cluster node list` shows"
+        "this machine is a worker, which has no keys of the cluster: run the command on a voter as \
+         root ({0})"
     )]
-    Worker,
+    Worker(String),
     /// The node's name is a number.
     #[error(
         "{0} is a number, and numbers identify nodes already: pass a name with a letter with --name"
@@ -84,7 +85,7 @@ pub struct Place {
     /// The address that the node's listeners bind, without a port.
     pub listen: IpAddr,
     /// The address that `address` was made from.
-    api: HostPort,
+    pub(crate) api: HostPort,
 }
 
 /// Reads the address of a node to join the cluster by.
@@ -116,8 +117,7 @@ impl Place {
         }
         let invalid = |source| SetupError::Address { what: "--advertise", source };
         let api = HostPort::parse_api(advertise).map_err(invalid)?;
-        let at = |offset: u16| HostPort::new(api.host().clone(), api.port() + offset).to_string();
-        let address = NodeAddress { api: at(0), peer: at(1), lease: at(2) };
+        let address = address_at(&api);
         let listen = listen.unwrap_or_else(|| listen_for(api.host()));
         Ok(Self { name, address, listen, api })
     }
@@ -229,18 +229,26 @@ fn way_inside(node: &NodeFile) -> Option<String> {
     })
 }
 
+/// Refuses a worker, with the addresses of the voters.
+fn check_voter(node: &NodeFile) -> Result<(), SetupError> {
+    let hosts = node.members.iter().filter_map(|it| HostPort::parse_stored(&it.api_address).ok());
+    let hosts: Vec<String> = hosts.map(|address| address.host().to_string()).collect();
+    if node.voter { Ok(()) } else { Err(SetupError::Worker(hosts.join(", "))) }
+}
+
 /// Creates a new context for an operator, with the keys that a voter holds.
 ///
 /// # Errors
 /// When the directory holds no voter or cannot be read.
 pub fn context(data: &DataDir) -> Result<Context, SetupError> {
     let node = data.load()?;
-    if !node.voter {
-        return Err(SetupError::Worker);
-    }
+    check_voter(&node)?;
     let admin = data.authority(&node.cluster)?.issue_admin()?;
     let inside = way_inside(&node);
-    let members = node.members.into_iter().map(|member| member.api_address);
+    // The stored voters may lack this node, which is the one that most likely answers here.
+    let others = node.members.into_iter().map(|member| member.api_address);
+    let others = others.filter(|address| *address != node.address.api);
+    let members = [node.address.api.clone()].into_iter().chain(others);
     Ok(Context {
         members: Vec::new(),
         cluster: node.cluster.to_string(),
@@ -256,9 +264,7 @@ pub fn context(data: &DataDir) -> Result<Context, SetupError> {
 /// # Errors
 /// When the directory holds no voter or cannot be read.
 pub fn recovery_code(data: &DataDir) -> Result<RecoveryCode, SetupError> {
-    if !data.load()?.voter {
-        return Err(SetupError::Worker);
-    }
+    check_voter(&data.load()?)?;
     Ok(RecoveryCode::of(&data.voter_secrets()?.agent_token_key))
 }
 

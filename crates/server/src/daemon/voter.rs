@@ -10,11 +10,12 @@ use fleet_client::connect_node;
 use fleet_core::{InitCluster, Operation};
 use fleet_host::{disk::previous_daemon, runtimes::Runtimes};
 use fleet_raft::{LogLimits, Node, RaftConfig};
+use fleet_types::NodeId;
 
 use super::Daemon;
 use crate::{
     api::{Api, shutdown::FinishedNodes},
-    leader::{Copies, Leader, Observed},
+    leader::{Copies, Leader, Observed, links::Links},
     lease::table::Leases,
     proposer::Proposer,
 };
@@ -24,6 +25,26 @@ pub(super) struct VoterServices {
     pub(super) raft: Node,
     pub(super) proposer: Proposer,
     pub(super) api: Arc<Api>,
+}
+
+/// Pause between two checks for nodes that the log does not know by name.
+const NAMES_POLL: Duration = Duration::from_millis(500);
+
+/// Tells the log the name of each node that joins. Never returns.
+///
+/// The log cannot look names up by itself, because code may log while it reads the state.
+async fn name_nodes_in_log(raft: Node) {
+    let mut last_named = NodeId(0);
+    loop {
+        // Later nodes have higher numbers.
+        let new: Vec<_> = raft.read(|state| {
+            let new = state.nodes().values().rev().take_while(|node| node.id > last_named);
+            new.map(|node| (node.id, node.name.clone())).collect()
+        });
+        last_named = new.first().map_or(last_named, |(id, _)| *id);
+        fleet_runtime::journal::name_nodes(new);
+        tokio::time::sleep(NAMES_POLL).await;
+    }
 }
 
 impl Daemon {
@@ -51,6 +72,7 @@ impl Daemon {
         let proposer = Proposer::start(raft.clone());
         let observed = Arc::new(Observed::default());
         let copies = Arc::new(Copies::default());
+        let links = Arc::new(Links::default());
         let leader = Leader {
             raft: raft.clone(),
             proposer: proposer.clone(),
@@ -65,7 +87,9 @@ impl Daemon {
             observed: observed.clone(),
             watchdog: self.watchdog.clone(),
             copies: copies.clone(),
+            links: links.clone(),
         };
+        tokio::spawn(name_nodes_in_log(raft.clone()));
         tokio::spawn(leader.run());
         let api = Arc::new(Api {
             raft: raft.clone(),
@@ -73,6 +97,7 @@ impl Daemon {
             leases: leases.clone(),
             observed,
             copies,
+            links,
             runtimes: runtimes.clone(),
             authority,
             secrets,

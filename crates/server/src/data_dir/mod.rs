@@ -65,6 +65,9 @@ pub enum DataDirError {
         /// The node's cluster.
         cluster: ClusterId,
     },
+    /// The directory belongs to root, and the caller is another user.
+    #[error("this command needs root, because it uses {}: run it with sudo", .0.display())]
+    NeedsRoot(PathBuf),
     /// A daemon runs in the directory.
     #[error("another daemon runs in {}: `systemctl status fleet-cluster` shows it", .0.display())]
     InUse(PathBuf),
@@ -92,13 +95,21 @@ pub struct DataDir {
     path: PathBuf,
 }
 
+/// Returns the error for a file or directory that cannot be used.
+fn unusable(path: PathBuf, source: io::Error) -> DataDirError {
+    if source.kind() == io::ErrorKind::PermissionDenied && !nix::unistd::geteuid().is_root() {
+        return DataDirError::NeedsRoot(path.components().collect());
+    }
+    DataDirError::Io { path, source }
+}
+
 /// Keeps other daemons out of a directory until the returned file is dropped. Creates the directory
 /// if it is missing.
 ///
 /// # Errors
 /// When another daemon has locked the directory, or the directory cannot be opened.
 pub fn lock(path: &Path) -> Result<fs::File, DataDirError> {
-    let failed = |source| DataDirError::Io { path: path.to_owned(), source };
+    let failed = |source| unusable(path.to_owned(), source);
     fs::create_dir_all(path).map_err(failed)?;
     let directory = fs::File::open(path).map_err(failed)?;
     directory.try_lock().map_err(|error| match error {
@@ -131,7 +142,7 @@ impl DataDir {
 
     fn failed(&self, name: &str) -> impl FnOnce(io::Error) -> DataDirError {
         let path = self.path.join(name);
-        move |source| DataDirError::Io { path, source }
+        move |source| unusable(path, source)
     }
 
     fn read(&self, name: &str) -> Result<String, DataDirError> {
@@ -216,7 +227,7 @@ impl DataDir {
     /// When the directory holds no node, or the file is damaged.
     pub fn load(&self) -> Result<NodeFile, DataDirError> {
         let path = self.path.join("node.json");
-        if !path.exists() {
+        if !path.try_exists().map_err(self.failed("."))? {
             return Err(DataDirError::Missing(self.path.clone()));
         }
         let text = self.read("node.json")?;

@@ -8,6 +8,7 @@
 //! - `voters.rs` keeps the number of voters.
 //! - `raft_members.rs` keeps the members of Raft in step with the nodes.
 //! - `backups/` makes backups to the target.
+//! - `links.rs` looks for blocked ports and wrong clocks.
 //! - `hosts/` assigns agents to the hosts, and receives their reports.
 //!
 //! `copies/` decides which nodes keep copies of the HOMEs, `host_view.rs` which agents take
@@ -25,6 +26,7 @@ mod evictions;
 mod fencing;
 mod host_view;
 mod hosts;
+pub(crate) mod links;
 mod meeting;
 mod placing;
 mod raft_members;
@@ -79,6 +81,8 @@ pub struct Leader {
     pub observed: Arc<Observed>,
     /// The HOMEs and copies that the hosts have.
     pub copies: Arc<Copies>,
+    /// The blocked ports and wrong clocks that the leader has found.
+    pub links: Arc<links::Links>,
     /// Notices when one of the tasks hangs.
     pub watchdog: Watchdog,
 }
@@ -120,6 +124,7 @@ impl Leader {
             loops.spawn(backups::run(leader.clone()));
             loops.spawn(raft_members::run(leader.clone()));
             loops.spawn(voters::run(leader.clone()));
+            loops.spawn(links::run(leader.clone()));
             loops.spawn(meeting::run(leader.clone()));
             loops.spawn(hosts::run(leader, term));
             while status.is_leader && status.term == term {

@@ -107,6 +107,7 @@ const METHODS: &[Method<'static>] = &[
     row("/fleet.v1.HomeService/GetImportRules", Operators, Leader),
     row("/fleet.v1.HomeService/PurgeHome", Operators, Leader),
     row("/fleet.v1.JoinService/JoinCluster", Anyone, Leader),
+    row("/fleet.v1.JoinService/CheckJoin", Anyone, Leader),
     row("/fleet.v1.NodeService/GetNode", Operators, Leader),
     row("/fleet.v1.NodeService/ListNodes", Operators, Leader),
     row("/fleet.v1.NodeService/CordonNode", Operators, Leader),
@@ -148,6 +149,8 @@ const METHODS: &[Method<'static>] = &[
     row("/fleet.internal.host.v1.AgentHostService/DownloadHome", Nodes, CalledNode),
     row("/fleet.internal.host.v1.AgentHostService/DropBackupFiles", Nodes, CalledNode),
     row("/fleet.internal.host.v1.LogService/TailLogs", Nodes, CalledNode),
+    row("/fleet.internal.host.v1.MachineService/TryPorts", Nodes, CalledNode),
+    row("/fleet.internal.host.v1.MachineService/GetReadiness", Nodes, CalledNode),
     row("/fleet.internal.host.v1.RegistrationService/Register", Nodes, CalledNode),
     row("/fleet.internal.host.v1.RegistrationService/TakeOffice", Nodes, CalledNode),
     row("/fleet.internal.host.v1.RegistrationService/Meet", NodesEvenIfRemoved, CalledNode),
@@ -239,7 +242,11 @@ mod tests {
     #[test]
     fn only_joining_and_the_health_check_need_no_certificate() {
         let open = METHODS.iter().filter(|it| it.callers == Anyone).map(|it| it.path);
-        let expected = ["/fleet.v1.JoinService/JoinCluster", "/grpc.health.v1.Health/Check"];
+        let expected = [
+            "/fleet.v1.JoinService/JoinCluster",
+            "/fleet.v1.JoinService/CheckJoin",
+            "/grpc.health.v1.Health/Check",
+        ];
         assert_eq!(open.collect::<Vec<_>>(), expected);
     }
 

@@ -7,6 +7,7 @@
 //! - `deadline.rs` answers a call before its caller gives up.
 //! - `outcome.rs` says when a call without a leader may have taken effect.
 //! - `reachability.rs` finds out whether nodes can be called.
+//! - `ports.rs` tries single ports, also from other nodes.
 //!
 //! This folder may import `proposer`.
 
@@ -15,4 +16,5 @@ pub(crate) mod deadline;
 pub(crate) mod forwarding;
 pub(crate) mod methods;
 pub(crate) mod outcome;
+pub(crate) mod ports;
 pub(crate) mod reachability;

@@ -9,19 +9,18 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, bail};
-use fleet_client::Client;
 use fleet_proto::v1::{
     ConfirmBackupRequest, CreateBackupRequest, CreateBackupResponse,
     backup_service_client::BackupServiceClient,
 };
-use fleet_server::{backup::Backup, setup};
+use fleet_server::backup::Backup;
 use futures::{Stream, TryStreamExt};
 use tonic::Status;
 
-use super::{content, data_dir, taken};
+use super::{content, taken};
 use crate::{
     args::Global,
-    client::{call, client, client_with, request_id},
+    client::{call, client_by_config, request_id},
     exit,
     output::file::{directory_of, save},
 };
@@ -34,19 +33,6 @@ const KEPT: usize = 14;
 const EXTENSION: &str = "backup";
 /// Longest time that the leader may take to copy its state.
 const COPYING: Duration = Duration::from_secs(120);
-
-/// Returns a connection by the context file or, on a voter without one, by the voter's own keys.
-fn connect(global: &Global, config: &Path) -> Result<Client> {
-    let no_context = match client(global) {
-        Ok(client) => return Ok(client),
-        Err(error) => error,
-    };
-    let own = data_dir(config).and_then(|data| Ok(setup::context(&data)?));
-    match own {
-        Ok(context) if global.context.is_none() => client_with(global, &context),
-        _ => Err(no_context),
-    }
-}
 
 /// Writes all pieces of a backup.
 async fn write(
@@ -84,7 +70,7 @@ pub async fn run(global: &Global, file: Option<PathBuf>, config: &Path) -> Resul
     if let Some(file) = file.as_ref().filter(|file| file.exists() && !file.is_file()) {
         bail!("{} is no file: name a new file", file.display());
     }
-    let client = connect(global, config)?;
+    let client = client_by_config(global, config)?;
     let directory = file.as_deref().map_or(Path::new(DIRECTORY), directory_of).to_owned();
     if file.is_none() {
         DirBuilder::new().recursive(true).mode(0o700).create(&directory)?;

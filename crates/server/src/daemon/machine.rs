@@ -1,0 +1,96 @@
+//! `MachineService`, which tries ports for other nodes and says whether this daemon is ready.
+
+use fleet_host::Readiness;
+use fleet_proto::{
+    convert::api::count,
+    host::{
+        GetReadinessRequest, GetReadinessResponse, TryPortsRequest, TryPortsResponse,
+        machine_service_server::MachineService,
+    },
+};
+use fleet_raft::Node;
+use fleet_runtime::clock;
+use fleet_types::NodeName;
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+use tonic::{Request, Response, Status};
+
+use crate::network::ports::{ADDRESSES_MAX, try_ports};
+
+/// Most awaited agents that an answer names.
+const NAMED_MAX: usize = 5;
+
+/// Serves `MachineService` on every node.
+pub(super) struct Service {
+    pub(super) name: NodeName,
+    pub(super) version: &'static str,
+    pub(super) host: Readiness,
+    /// This node's Raft instance; none on a worker.
+    pub(super) raft: Option<Node>,
+    /// True once the leader has registered this daemon.
+    pub(super) registered: watch::Receiver<bool>,
+    /// Cancelled once somebody has asked the daemon to end.
+    pub(super) told: CancellationToken,
+}
+
+impl Service {
+    /// Returns why the node does not take part in its cluster; none if it does.
+    fn absence(&self) -> Option<&'static str> {
+        if self.told.is_cancelled() {
+            Some("the daemon is stopping")
+        } else if !*self.registered.borrow() {
+            Some("no leader has registered the node and granted it a lease")
+        } else if !self.host.has_own_lease() {
+            Some("no leader renews the node's lease")
+        } else if self.raft.as_ref().is_some_and(|raft| raft.leader().is_none()) {
+            Some("this voter knows no leader")
+        } else {
+            None
+        }
+    }
+}
+
+/// Returns whether the file of the running program was replaced or removed; see `proc_pid_exe(5)`.
+fn is_replaced() -> bool {
+    let program = std::fs::read_link("/proc/self/exe").unwrap_or_default();
+    program.to_string_lossy().ends_with(" (deleted)")
+}
+
+#[tonic::async_trait]
+impl MachineService for Service {
+    async fn try_ports(
+        &self,
+        request: Request<TryPortsRequest>,
+    ) -> Result<Response<TryPortsResponse>, Status> {
+        let addresses = request.into_inner().addresses;
+        if addresses.len() > ADDRESSES_MAX {
+            return Err(Status::invalid_argument(format!("at most {ADDRESSES_MAX} addresses")));
+        }
+        let time_ms = clock::now().0;
+        let blocked = try_ports(addresses).await;
+        let node_display_name = self.name.to_string();
+        Ok(Response::new(TryPortsResponse { blocked, time_ms, node_display_name }))
+    }
+
+    async fn get_readiness(
+        &self,
+        _: Request<GetReadinessRequest>,
+    ) -> Result<Response<GetReadinessResponse>, Status> {
+        let agents = self.host.agents();
+        let unassigned = agents.is_none().then_some("the leader has not sent the node's agents");
+        let agents = agents.unwrap_or_default();
+        let first_awaited = agents.awaited.iter().take(NAMED_MAX).map(|(agent, state)| {
+            let state = state.as_str_name().trim_start_matches("STATE_");
+            format!("{agent} ({})", state.to_lowercase().replace('_', "-"))
+        });
+        Ok(Response::new(GetReadinessResponse {
+            version: self.version.into(),
+            is_replaced: is_replaced(),
+            absence: self.absence().or(unassigned).unwrap_or_default().into(),
+            agents: count(agents.all),
+            agents_awaited: count(agents.awaited.len()),
+            first_awaited: first_awaited.collect(),
+            agents_parked: count(agents.parked_before),
+        }))
+    }
+}

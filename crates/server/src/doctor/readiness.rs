@@ -1,0 +1,114 @@
+//! Asks the daemon of this machine whether it is ready.
+
+use std::time::Duration;
+
+use fleet_client::{Identity, OwnNode, cause, connect_node};
+use fleet_proto::host::{
+    GetReadinessRequest, GetReadinessResponse, machine_service_client::MachineServiceClient,
+};
+use tonic::{Code, Status};
+
+use super::Finding;
+use crate::{
+    data_dir::{DataDir, DataDirError, NodeFile},
+    network::reachability::local_address,
+};
+
+/// Longest time to wait for the daemon's answer.
+const PATIENCE: Duration = Duration::from_secs(3);
+
+const EARLIER_RELEASE: &str = "the daemon still runs an earlier release";
+const RESTART: &str = "`systemctl restart fleet-cluster`; the agents go on";
+
+/// Calls the daemon inside the machine, with the node's own certificate.
+async fn ask(
+    data: &DataDir,
+    me: &NodeFile,
+) -> Result<Result<GetReadinessResponse, Status>, DataDirError> {
+    let own = me.listen.parse().ok().map(|ip| OwnNode { node: me.node, ip: local_address(ip) });
+    let identity = Identity { own, ..data.identity(&me.cluster)? };
+    let call = async {
+        let channel = connect_node(&identity, me.node, &me.address.peer)?;
+        Ok(MachineServiceClient::new(channel)
+            .get_readiness(GetReadinessRequest {})
+            .await?
+            .into_inner())
+    };
+    let late = |_| Err(Status::deadline_exceeded("no answer"));
+    Ok(tokio::time::timeout(PATIENCE, call).await.unwrap_or_else(late))
+}
+
+fn silence(status: &Status) -> String {
+    format!("the daemon does not answer ({})", cause(status))
+}
+
+/// Returns why the daemon does not run the installed program, which has `version`.
+fn outdated(answer: &GetReadinessResponse, version: &str) -> Option<String> {
+    if answer.version != version {
+        return Some(format!("the daemon runs version {}, and not {version}", answer.version));
+    }
+    answer.is_replaced.then(|| "the daemon runs a program whose file was replaced".to_owned())
+}
+
+fn absent(answer: &GetReadinessResponse) -> Option<String> {
+    Some(answer.absence.clone()).filter(|why| !why.is_empty())
+}
+
+fn awaited(answer: &GetReadinessResponse) -> Option<String> {
+    let GetReadinessResponse { agents, agents_awaited, first_awaited, .. } = answer;
+    let first = first_awaited.join(", ");
+    (*agents_awaited > 0)
+        .then(|| format!("{agents_awaited} of {agents} agents are not ready: {first}"))
+}
+
+/// Returns the daemon's answer if the daemon runs the installed program, is in its cluster and has
+/// its agents back. Otherwise returns the reason in words. `version` is the installed version.
+///
+/// # Errors
+/// When the machine is no node, or its files cannot be read.
+pub async fn readiness(
+    data: &DataDir,
+    version: &str,
+) -> Result<Result<GetReadinessResponse, String>, DataDirError> {
+    Ok(match ask(data, &data.load()?).await? {
+        Ok(answer) => {
+            let lack = outdated(&answer, version).or(absent(&answer)).or(awaited(&answer));
+            lack.map_or(Ok(answer), Err)
+        }
+        Err(status) if status.code() == Code::Unimplemented => Err(EARLIER_RELEASE.into()),
+        Err(status) => Err(silence(&status)),
+    })
+}
+
+/// Checks the daemon of a node. Also returns whether the daemon listens on its ports.
+///
+/// # Errors
+/// When the node's certificate cannot be read.
+pub async fn examine_daemon(
+    data: &DataDir,
+    me: &NodeFile,
+    version: &str,
+) -> Result<(Vec<Finding>, bool), DataDirError> {
+    const CHECK: &str = "daemon";
+    let answer = match ask(data, me).await? {
+        Ok(answer) => answer,
+        Err(status) if status.code() == Code::Unimplemented => {
+            return Ok((vec![Finding::warning(CHECK, EARLIER_RELEASE, RESTART)], true));
+        }
+        Err(status) => {
+            let action = "`systemctl start fleet-cluster`; `journalctl -u 'fleet-*' -p warning` \
+                          says why a daemon ends";
+            return Ok((vec![Finding::blocks(CHECK, silence(&status), action)], false));
+        }
+    };
+    let to_join = "start most voters and open the ports to them; `journalctl -u fleet-cluster -p \
+                   warning` says what the daemon has tried";
+    let faults = [
+        outdated(&answer, version).map(|why| Finding::warning(CHECK, why, RESTART)),
+        absent(&answer).map(|why| Finding::blocks(CHECK, why, to_join)),
+        awaited(&answer).map(|why| Finding::warning(CHECK, why, "see `fleet-cluster agent get`")),
+    ];
+    let role = if me.voter { "voter" } else { "worker" };
+    let ok = format!("runs version {version} as {role} {} of cluster {}", me.name, me.cluster);
+    Ok((super::or_ok(faults.into_iter().flatten().collect(), CHECK, ok), true))
+}
