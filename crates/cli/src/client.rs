@@ -9,17 +9,13 @@ use std::{
 use anyhow::{Context as _, Result};
 use fleet_client::{Client, Context, ContextError};
 use fleet_proto::v1::{ListNodesRequest, node_service_client::NodeServiceClient};
-use fleet_runtime::Config;
-use fleet_server::{
-    data_dir::{DataDir, DataDirError},
-    setup::{self, SetupError},
-};
 use rand::RngCore;
 use tonic::{Response, Status, transport::Channel};
 
 use crate::{
     args::{CONFIG, Global},
     exit::TimedOut,
+    own_node,
 };
 
 /// Longest time for updating the addresses in the context file.
@@ -46,23 +42,6 @@ pub fn context_path(global: &Global) -> Result<PathBuf> {
     }
 }
 
-/// Creates a context with the keys of this machine; none if the machine is no node.
-fn context_of_node(config: &Path) -> Result<Option<Context>> {
-    // A mistake in the daemon's settings must not keep an operator from the cluster.
-    let settings = match config == Path::new(CONFIG) {
-        true => Config::load(config, false).unwrap_or_default(),
-        false => Config::load(config, true)?,
-    };
-    match setup::context(&DataDir::new(&settings.data_dir)) {
-        Ok(context) => Ok(Some(context)),
-        Err(SetupError::DataDir(DataDirError::Missing(_))) => Ok(None),
-        Err(error @ (SetupError::DataDir(DataDirError::NeedsRoot(_)) | SetupError::Worker(_))) => {
-            anyhow::bail!("{error}, or name a context file with --context")
-        }
-        Err(error) => Err(error.into()),
-    }
-}
-
 /// Returns the context file's content. Without a file, a voter uses its own keys, which the
 /// settings in `config` lead to.
 fn context(global: &Global, config: &Path) -> Result<Context> {
@@ -71,7 +50,7 @@ fn context(global: &Global, config: &Path) -> Result<Context> {
         Ok(loaded) => return Ok(loaded?),
         Err(no_home) => no_home,
     };
-    context_of_node(config)?.ok_or(no_file)
+    own_node::context(config)?.ok_or(no_file)
 }
 
 /// The connection, which remembers the node that answered last.

@@ -6,10 +6,9 @@ use std::{
 };
 
 use fleet_client::JoinError;
-use fleet_server::setup::SetupError;
 use tonic::{Code, Status};
 
-use crate::keys::message;
+use crate::{keys::message, own_node::join_error};
 
 /// Exit code of wrong usage.
 pub const USAGE: u8 = 2;
@@ -99,9 +98,9 @@ pub fn code_of(error: &anyhow::Error) -> u8 {
     if error.downcast_ref::<TimedOut>().is_some() {
         return 7;
     }
-    match error.downcast_ref() {
-        Some(SetupError::Join(JoinError::Refused(status))) if !is_unanswered(status) => 5,
-        Some(SetupError::Join(_)) => 3,
+    match join_error(error) {
+        Some(JoinError::Refused(status)) if !is_unanswered(status) => 5,
+        Some(_) => 3,
         _ => 1,
     }
 }
@@ -119,8 +118,8 @@ pub fn describe(error: &anyhow::Error) -> String {
         let reason = reason.unwrap_or_else(|| format!("{:?}", status.code()));
         return format!("{} [{reason}]", in_words(status));
     }
-    match error.downcast_ref() {
-        Some(SetupError::Join(join)) => format!("{join} [{}]", join.reason()),
+    match join_error(error) {
+        Some(join) => format!("{join} [{}]", join.reason()),
         _ => chain(error),
     }
 }

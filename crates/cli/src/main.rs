@@ -9,6 +9,10 @@
     clippy::print_stdout,
     reason = "printing is what a command line is for"
 )]
+#![cfg_attr(
+    not(feature = "server"),
+    allow(dead_code, unused_macros, reason = "some helpers serve only nodes")
+)]
 
 // These macros replace the standard ones in all modules below, so that no command can forget the
 // filter for escape codes. Code that steers the terminal on purpose calls `std::print!`.
@@ -37,6 +41,8 @@ mod lookup;
 #[cfg(test)]
 mod mock;
 mod output;
+#[cfg_attr(not(feature = "server"), path = "own_node/without_server.rs")]
+mod own_node;
 
 use std::{process::ExitCode, time::Duration};
 
@@ -45,11 +51,6 @@ use command_line::{Args, Command};
 
 /// Version of this program with its commit, like `0.3.0+1a2b3c4`.
 const VERSION: &str = env!("FLEET_VERSION");
-
-/// Replaces the C library's allocator, which took a tenth of the processor time of creating an
-/// agent. RocksDB uses jemalloc, too. `.cargo/config.toml` has its settings.
-#[global_allocator]
-static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 /// Ends the process quietly when the reader of its output is gone, as with `| head`. Without this
 /// hook,
@@ -72,7 +73,8 @@ const BLOCKING_THREADS_MAX: usize = 32;
 fn main() -> ExitCode {
     end_quietly_without_reader();
     let args = Args::read();
-    if matches!(args.command, Command::Run(_)) {
+    #[cfg(feature = "server")]
+    if matches!(args.command, Command::Machine(commands::machine::Machine::Run(_))) {
         fleet_runtime::priority::raise();
     }
     let runtime = tokio::runtime::Builder::new_multi_thread()
@@ -124,15 +126,9 @@ async fn run(args: Args) -> anyhow::Result<ExitCode> {
 
 async fn carry_out(args: Args) -> anyhow::Result<ExitCode> {
     match args.command {
-        Command::Init(init) => commands::setup::init(&args.global, init).await,
-        Command::Join(join) => commands::setup::join(&args.global, join).await,
-        Command::Doctor(doctor) => commands::doctor::run(&args.global, doctor).await,
-        Command::Context { config } => commands::setup::context(&args.global, &config),
+        #[cfg(feature = "server")]
+        Command::Machine(command) => commands::machine::run(&args.global, command).await,
         Command::Backup(command) => Box::pin(commands::backup::run(&args.global, command)).await,
-        Command::SetAddress(address) => commands::set_address::run(address).await,
-        Command::Recover(recover) => commands::recover::run(recover).await,
-        Command::Restore(restore) => commands::restore::run(&args.global, restore).await,
-        Command::Run(run) => commands::daemon::run(run).await,
         Command::Status(status) => commands::status::run(&args.global, &status).await,
         Command::Token(command) => commands::token::run(&args.global, command).await,
         Command::Node(command) => commands::node::run(&args.global, command).await,
@@ -152,5 +148,27 @@ async fn carry_out(args: Args) -> anyhow::Result<ExitCode> {
         Command::Version => commands::version(),
         Command::Completion { shell } => commands::completion(shell, Args::command()),
         Command::Manual(command) => commands::manual::run(command, Args::command()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::process::Command;
+
+    /// Returns the crates that a build with these options compiles, one in each line.
+    fn dependencies(options: &[&str]) -> String {
+        let mut cargo = Command::new(env!("CARGO"));
+        cargo.args(["tree", "--offline", "--locked", "--edges=no-dev", "--prefix=none"]);
+        let tree = cargo.args(options).current_dir(env!("CARGO_MANIFEST_DIR")).output().unwrap();
+        assert!(tree.status.success(), "{}", String::from_utf8_lossy(&tree.stderr));
+        String::from_utf8(tree.stdout).unwrap()
+    }
+
+    #[test]
+    fn a_build_without_the_server_needs_no_rocksdb() {
+        let (with, without) = (dependencies(&[]), dependencies(&["--no-default-features"]));
+        for heavy in ["fleet-server ", "librocksdb-sys ", "tikv-jemalloc-sys ", "bindgen "] {
+            assert!(with.contains(heavy) && !without.contains(heavy), "{heavy}");
+        }
     }
 }

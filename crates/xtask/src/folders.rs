@@ -71,7 +71,18 @@ const ORDER: &[(&str, &[&str])] = &[
     ),
     (
         "cli",
-        &["keys", "args", "output", "exit", "client", "mock", "lookup", "commands", "command_line"],
+        &[
+            "keys",
+            "args",
+            "output",
+            "own_node",
+            "exit",
+            "client",
+            "mock",
+            "lookup",
+            "commands",
+            "command_line",
+        ],
     ),
     (
         "raft",

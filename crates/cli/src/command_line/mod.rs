@@ -3,18 +3,16 @@
 mod habits;
 mod tips;
 
-use std::{ffi::OsString, path::PathBuf};
+use std::ffi::OsString;
 
 use clap::{CommandFactory, Parser, Subcommand};
 
 use crate::{
-    args::{CONFIG, Global},
+    args::Global,
     commands::{
         agent::Agent,
         backup::Backup,
         change::Change,
-        daemon::Run,
-        doctor::Doctor,
         events::Events,
         failover::Failover,
         fleet::Fleet,
@@ -24,11 +22,7 @@ use crate::{
         placement::Placement,
         port::Port,
         rebalance::Rebalance,
-        recover::Recover,
-        restore::Restore,
         secret::Secret,
-        set_address::SetAddress,
-        setup::{Init, Join},
         status::Status,
         token::Token,
     },
@@ -88,68 +82,13 @@ impl Args {
 /// All commands.
 #[derive(Subcommand)]
 pub enum Command {
-    /// Create a cluster with this machine as its first node
-    ///
-    /// Checks the machine as `doctor` does, writes your certificate to the context file, and starts
-    /// the daemon through systemd. Other machines then join with a token.
-    ///
-    /// Example: `fleet-cluster init --advertise 10.0.0.1`
-    Init(Init),
-    /// Add this machine to an existing cluster
-    ///
-    /// `fleet-cluster token create` prints this command with a join token, ready to paste. Before
-    /// the machine joins, the command checks it as `doctor` does.
-    ///
-    /// Example: `fleet-cluster join 10.0.0.1 --token-file token`
-    Join(Join),
-    /// Check this machine, as root: kernel, control groups, disks, clock and ports
-    ///
-    /// On a node, the command also checks the daemon, and the ports to and from each voter. Before
-    /// joining, give it the arguments of `join` for the same check of the ports; this spends no use
-    /// of the token. Exits with 6 when a finding blocks the machine, and with 0 after mere warnings.
-    ///
-    /// Example: `fleet-cluster doctor 10.0.0.1 --token-file token`
-    Doctor(Doctor),
-    /// Create another operator certificate, on a voter as root
-    ///
-    /// Writes a context file with the certificate. Copy this file to the machine from which you
-    /// want to operate the cluster.
-    Context {
-        /// The daemon's configuration file
-        #[arg(long, default_value = CONFIG, value_name = "FILE")]
-        config: PathBuf,
-    },
-    /// Give this machine another address in the cluster
-    ///
-    /// Run this command as root on the machine, once the machine has its new address. The daemon
-    /// starts again, and the agents go on. If all machines get new addresses, let each keep its old
-    /// one until every node has had its turn.
-    ///
-    /// Example: `fleet-cluster set-address 10.0.0.9`
-    SetAddress(SetAddress),
+    /// The commands that work on the machine itself.
+    #[cfg(feature = "server")]
+    #[command(flatten)]
+    Machine(crate::commands::machine::Machine),
     /// Back up the cluster and its HOMEs, and restore the HOME of one agent
     #[command(subcommand, alias = "backups")]
     Backup(Backup),
-    /// Continue the cluster on this voter, after the loss of most voters
-    ///
-    /// Run this command as root on the voter that is left, while its daemon is stopped. The command
-    /// says what this voter knows, and asks you to confirm that each lost voter is off. The agents
-    /// then start again, and the other machines come back by themselves. Changes that only the lost
-    /// voters knew are lost.
-    Recover(Recover),
-    /// Continue the cluster from a backup, after the loss of all voters
-    ///
-    /// Run this command as root on a machine that is no node. The machine becomes the only voter,
-    /// and the other nodes come back by themselves. Asks for the recovery code, and to confirm that
-    /// each voter of the backup is off.
-    ///
-    /// With --from, the command asks for the password instead, and downloads all HOMEs to this
-    /// machine. For S3, set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.
-    ///
-    /// Example: `fleet-cluster restore --from /mnt/backups --advertise 10.0.0.9`
-    Restore(Restore),
-    /// Run the daemon of this machine; systemd does this
-    Run(Run),
     /// Show the nodes, what is wrong, and what to do about each problem
     ///
     /// Exits with 6 when something is wrong, so that a monitoring system can call this command.

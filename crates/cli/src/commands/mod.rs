@@ -5,11 +5,11 @@
 pub mod agent;
 pub mod backup;
 pub mod change;
-pub mod daemon;
-pub mod doctor;
 pub mod events;
 pub mod failover;
 pub mod fleet;
+#[cfg(feature = "server")]
+pub mod machine;
 pub mod manifest;
 pub mod manual;
 pub mod node;
@@ -17,17 +17,12 @@ pub mod placement;
 pub mod plain_secret;
 pub mod port;
 pub mod rebalance;
-pub mod recover;
-pub mod restore;
 pub mod secret;
 mod secret_import;
 mod secret_value;
-pub mod set_address;
-pub mod setup;
 pub mod status;
 pub mod token;
 pub mod upgrade;
-pub mod wait_ready;
 
 use std::process::ExitCode;
 

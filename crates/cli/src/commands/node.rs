@@ -18,7 +18,6 @@ use crate::{
     commands::{
         events::{self, Latest},
         port,
-        wait_ready::{self, WaitReady},
     },
     lookup::{display_agent, list_nodes, node_name},
     output::{age, columns, last, print, short},
@@ -43,7 +42,8 @@ pub enum Node {
     /// command works on every node, and needs no context file.
     ///
     /// Example: `systemctl restart fleet-cluster && fleet-cluster node wait-ready`
-    WaitReady(WaitReady),
+    #[cfg(feature = "server")]
+    WaitReady(super::machine::wait_ready::WaitReady),
     /// Place no new agents on a node; its present agents stay
     Cordon {
         /// Name or number of the node
@@ -421,16 +421,18 @@ async fn show_votes(client: &Client) -> Result<()> {
 
 /// Carries out a `node` command.
 pub async fn run(global: &Global, command: Node) -> Result<ExitCode> {
-    match command {
-        Node::WaitReady(args) => wait_ready::run(global, &args).await,
-        command => ask_cluster(global, command).await,
+    #[cfg(feature = "server")]
+    if let Node::WaitReady(args) = &command {
+        return super::machine::wait_ready::run(global, args).await;
     }
+    ask_cluster(global, command).await
 }
 
 async fn ask_cluster(global: &Global, command: Node) -> Result<ExitCode> {
     let client = client(global)?;
     let request_id = request_id();
     match command {
+        #[cfg(feature = "server")]
         Node::WaitReady(_) => unreachable!("`run` carries this command out"),
         Node::List => {
             let all = list_nodes(&client).await?;

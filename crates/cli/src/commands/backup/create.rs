@@ -17,7 +17,7 @@ use fleet_server::backup::Backup;
 use futures::{Stream, TryStreamExt};
 use tonic::Status;
 
-use super::{content, taken};
+use super::local::{content, taken};
 use crate::{
     args::Global,
     client::{call, client_by_config, request_id},

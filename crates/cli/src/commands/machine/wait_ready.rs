@@ -10,7 +10,7 @@ use serde_json::json;
 use crate::{
     args::{CONFIG, Format, Global, seconds},
     client::wait_for,
-    commands::backup::data_dir,
+    commands::backup::local::data_dir,
     output::{number_of, print_json},
 };
 

@@ -15,8 +15,8 @@ use prost_types::Timestamp;
 use crate::{
     args::CONFIG,
     commands::{
-        backup::data_dir,
-        setup::{START_SECONDS, start_daemon},
+        backup::local::data_dir,
+        machine::setup::{START_SECONDS, start_daemon},
     },
     output::passed,
 };

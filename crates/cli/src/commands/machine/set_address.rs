@@ -16,7 +16,7 @@ use fleet_server::{
 
 use crate::{
     args::{CONFIG, ip},
-    commands::setup::{START_SECONDS, start_daemon, warn},
+    commands::machine::setup::{START_SECONDS, start_daemon, warn},
 };
 
 /// Arguments of `set-address`.

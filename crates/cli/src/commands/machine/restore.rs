@@ -13,12 +13,12 @@ use crate::{
     client::context_path,
     commands::{
         backup::{
-            Credentials, content, read_code,
+            Credentials,
+            local::{content, read_code, taken},
             source::{self, Source},
-            taken,
         },
-        recover::{confirm, confirm_unknown, list},
-        setup::{Address, place, start, warn},
+        machine::recover::{confirm, confirm_unknown, list},
+        machine::setup::{Address, place, start, warn},
     },
     output::{age, number_of, size},
 };

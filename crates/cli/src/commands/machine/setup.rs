@@ -23,7 +23,7 @@ use fleet_types::{HostPort, LeaseProfile, NodeName};
 use crate::{
     args::{CONFIG, Global, ip, read_text, seconds},
     client::{context_path, wait_for},
-    commands::{backup::data_dir, doctor::accept},
+    commands::{backup::local::data_dir, machine::doctor::accept},
     exit::{self, Refused, is_unanswered},
 };
 

@@ -1,0 +1,16 @@
+//! Stands for `mod.rs` in a build without the server, whose machine is never a node.
+
+use std::path::Path;
+
+use anyhow::Result;
+use fleet_client::{Context, JoinError};
+
+/// Returns no context, because only a context file can name the cluster.
+pub fn context(_config: &Path) -> Result<Option<Context>> {
+    Ok(None)
+}
+
+/// Returns no error, because this build cannot join.
+pub fn join_error(_error: &anyhow::Error) -> Option<&JoinError> {
+    None
+}
