@@ -119,6 +119,13 @@ pub fn describe(error: &anyhow::Error) -> String {
         return format!("{} [{reason}]", in_words(status));
     }
     match join_error(error) {
+        // The TLS library describes the bytes of another program with the names of its own types.
+        Some(join @ JoinError::NotACluster { address, source })
+            if source.kind() == std::io::ErrorKind::InvalidData =>
+        {
+            let why = "another program answers there";
+            format!("{address} is not a fleet-cluster API port: {why} [{}]", join.reason())
+        }
         Some(join) => format!("{join} [{}]", join.reason()),
         _ => chain(error),
     }
