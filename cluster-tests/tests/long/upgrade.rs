@@ -123,3 +123,41 @@ fn a_running_cluster_is_upgraded_node_by_node() {
     let found = oracle::overlaps(&oracle::runs(&cluster.stamps()));
     assert!(found.is_empty(), "{}", found[0]);
 }
+
+#[test]
+fn checks_of_ports_get_along_with_the_last_release() {
+    let old = release(LAST_RELEASE);
+    let mut cluster = Cluster::hosts(3);
+    cluster.install(1, &old);
+    let mut cluster = cluster.form(1, "default");
+    let joined = cluster.join(2, &cluster.token(&["--role", "worker"]));
+    assert!(joined.code == 0 && joined.err.contains("runs an earlier release"), "{joined:?}");
+    cluster.start(2);
+    let ready = cluster.on(2, &["node", "wait-ready", "--timeout", "60"], "");
+    assert_eq!(ready.code, 0, "{ready:?}");
+    let examined = cluster.on(2, &["doctor"], "");
+    assert!(examined.code == 0 && examined.out.contains("earlier release"), "{examined:?}");
+    cluster.install(3, &old);
+    assert_eq!(cluster.join(3, &cluster.token(&["--role", "worker"])).code, 0);
+    cluster.start(3);
+    let ready = ["node", "get", "n3"];
+    until(60, "n3", || cluster.ok(&ready).contains("active").then_some(()));
+
+    // The new programs are installed on the leader, and its previous daemon still runs.
+    cluster.install(1, &binary());
+    let waited = cluster.on(1, &["node", "wait-ready", "--timeout", "0"], "");
+    assert!(waited.code == 7 && waited.err.contains("an earlier release"), "{waited:?}");
+    let rule = cluster.shell(2, "ip rule add to 10.87.0.3 ipproto 6 dport 7402 prohibit");
+    assert_eq!(rule.code, 0, "{rule:?}");
+    cluster.end(1, "TERM");
+    cluster.start(1);
+    // The one true finding shows that the leader has checked all nodes.
+    let status = until(60, "the blocked port", || {
+        Some(cluster.cli(&["status"]).out).filter(|status| status.contains("[PORT_BLOCKED]"))
+    });
+    assert!(status.contains("(n3) at 10.87.0.3:7402"), "{status}");
+    assert!(
+        status.matches("[PORT_BLOCKED]").count() == 1 && !status.contains("CLOCKS"),
+        "{status}"
+    );
+}
