@@ -1,5 +1,5 @@
 //! Work on the machines themselves: joining with one line, `doctor`, blocked ports, wrong clocks,
-//! `node wait-ready`, the journal, and a delegated control group.
+//! `node wait-ready` and the journal.
 
 use std::{
     fs::{self, File},
@@ -179,7 +179,7 @@ fn wrong_clocks_are_named() {
 }
 
 /// Starts the daemon of the first host as systemd does, with a file that stands for the journal.
-fn start_with_journal(cluster: &mut Cluster) {
+pub fn start_with_journal(cluster: &mut Cluster) {
     let path = cluster.shared().join("journal");
     let journal = File::options().create(true).append(true).open(path).unwrap();
     let about = journal.metadata().unwrap();
@@ -188,7 +188,7 @@ fn start_with_journal(cluster: &mut Cluster) {
     });
 }
 
-fn assert_ready(cluster: &Cluster, said: &str) {
+pub fn assert_ready(cluster: &Cluster, said: &str) {
     assert_said(&cluster.shell(1, "fleet-cluster node wait-ready --timeout 60"), 0, &[said]);
 }
 
@@ -211,7 +211,7 @@ fn check_bundle(cluster: &Cluster, secrets: &[&str]) {
 }
 
 #[test]
-fn a_node_is_ready_again_with_its_agents_in_either_control_group() {
+fn a_node_reports_its_agents_and_its_log_but_no_secret() {
     let cluster = Cluster::hosts(1);
     cluster.configure(1, "runtime_variables = { key = \"in-the-settings\" }");
     let runtimes = cluster.folder(1, "etc").join("runtimes");
@@ -235,46 +235,12 @@ fn a_node_is_ready_again_with_its_agents_in_either_control_group() {
         &["in-the-settings", "in-a-secret", "in-a-variable", "in-a-command", &token],
     );
 
-    // An upgrade brings a delegated group, while an agent runs in the configured one.
-    let old_group = cluster.agent_group(1, "f.old");
-    let configured = old_group.ancestors().nth(2).unwrap().to_owned();
-    let delegated = configured.with_extension("service");
-    let processes = || fs::read_to_string(old_group.join("cgroup.procs")).unwrap();
-    let before = processes();
-    let hold = format!(
-        "mkdir {0} && echo $$ >{0}/cgroup.procs && exec fleet-guard hold {1} {2}\n",
-        delegated.display(),
-        cluster.guard_dir(1).display(),
-        configured.strip_prefix(cluster_tests::cgroup_root()).unwrap().display()
-    );
-    let mut holder = cluster.shell_command(1).stdin(Stdio::piped()).spawn().unwrap();
-    holder.stdin.take().unwrap().write_all(hold.as_bytes()).unwrap();
-    until(10, "a delegation", || fleet_guard::Delegation::read(&cluster.guard_dir(1)));
     cluster.end(1, "TERM");
     start_with_journal(&mut cluster);
     assert_ready(&cluster, "had parked 1 agent already");
-    assert_eq!(processes(), before, "the agent was restarted");
-    let pinned = ["agent", "create", "f/new", "--class", "pinned", "--runtime", "exec", "--"];
-    cluster.ok(&[&pinned[..], &["/bin/sleep", "infinity"]].concat());
-    assert!(delegated.join("pinned/f.new").is_dir() && !configured.join("pinned").exists());
-
-    // The next daemon that finds the configured group empty gives it up.
-    cluster.ok(&["agent", "stop", "f/old"]);
-    cluster.end(1, "TERM");
-    start_with_journal(&mut cluster);
-    cluster.ok(&["agent", "start", "f/old"]);
-    assert_ready(&cluster, "2 agents");
-    assert!(delegated.join("strict/f.old").is_dir() && !configured.exists());
-    cluster.ok(&["agent", "delete", "f/broken"]);
-    cluster.signal_guards(1, "KILL");
-    let journal = || fs::read_to_string(cluster.shared().join("journal")).unwrap();
-    until(30, "a warning", || journal().contains("\n<4>the lease is over").then_some(()));
-    assert_ready(&cluster, "2 agents");
-    assert!(!configured.exists(), "a new guard has created the configured group");
-    assert!(journal().contains("<6>this node is ready node=n1\n"), "{}", journal());
-    assert!(journal().lines().all(|line| line.starts_with('<')), "{}", journal());
-    holder.kill().unwrap();
-    holder.wait().unwrap();
+    let journal = fs::read_to_string(cluster.shared().join("journal")).unwrap();
+    assert!(journal.contains("<6>this node is ready node=n1\n"), "{journal}");
+    assert!(journal.lines().all(|line| line.starts_with('<')), "{journal}");
 }
 
 #[test]

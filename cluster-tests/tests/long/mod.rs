@@ -2,6 +2,7 @@
 
 mod backup_servers;
 mod backups;
+mod delegation;
 mod moving_in;
 mod sticky;
 mod upgrade;
