@@ -58,13 +58,14 @@ need_build_tools() {
 
 programs=(fleet-cluster fleet-guard fleet-init fleet-launch)
 
-# Builds the programs, unless this is a package that holds them: build_programs [PROFILE].
+# Builds the programs, unless FLEET_BIN_DIR or an unpacked archive holds them: build_programs [PROFILE].
 #
 # Sets `built` to the folder that they are in.
 build_programs() {
   local profile=${1:-release}
-  built=$root/bin
+  built=${FLEET_BIN_DIR:-$root/bin}
   [ -x "$built/fleet-cluster" ] && return
+  [ -z "${FLEET_BIN_DIR:-}" ] || die "FLEET_BIN_DIR is $FLEET_BIN_DIR, which has no fleet-cluster: correct or unset it"
   need_build_tools
   say "building fleet-cluster"
   cargo build --locked --profile "$profile" --manifest-path "$root/Cargo.toml" -p fleet-cluster -p fleet-guard \
@@ -85,13 +86,23 @@ install_openclaw() {
   done
 }
 
+# Compares a download with its sum in the file `locked_sums`, or adds the sum there: check_sum PACKAGE FILE.
+check_sum() {
+  [ -n "${locked_sums:-}" ] || return 0
+  local sum locked
+  sum=$(sha256sum <"$2" | cut -d ' ' -f 1)
+  locked=$(awk -v package="$1" '$2 == package { print $1 }' "$locked_sums")
+  [ -n "$locked" ] || echo "$sum  $1" >>"$locked_sums"
+  [ "${locked:-$sum}" = "$sum" ] || die "$1 has the SHA-256 sum $sum, but the lock has $locked: check your npm registry"
+}
+
 # Unpacks a package of the registry, and runs none of its scripts: unpack PACKAGE FOLDER.
 unpack() {
   local package=$1 folder=$2
   need npm npm
   rm -rf "$folder"
   mkdir -p "$folder"
-  (cd "$folder" && npm pack --ignore-scripts --loglevel=error "$package" >/dev/null &&
+  (cd "$folder" && npm pack --ignore-scripts --loglevel=error "$package" >/dev/null && check_sum "$package" ./*.tgz &&
     tar --extract --no-same-owner --strip-components=1 --file ./*.tgz && rm ./*.tgz && chmod -R a+rX,go-w .) ||
     { rm -rf "$folder"; return 1; }
 }
@@ -115,7 +126,7 @@ install_plugin() {
     die "the plugin @openclaw/$name could not be downloaded in version $version, and a plugin must have the version \
 of OpenClaw: check the name, and choose a version from \`npm view @openclaw/$name versions\`"
   # Published plugins name their source files as entry points, which they do not contain.
-  "$into/node" --eval '
+  node --eval '
     const fs = require("node:fs");
     const [file, version] = process.argv.slice(1);
     const about = JSON.parse(fs.readFileSync(file, "utf8"));
@@ -150,6 +161,12 @@ install_gateway() {
   (cd "$into" && npm install --ignore-scripts --no-audit --no-fund --loglevel=error \
     "node-linux-$machine@$node_version" "openclaw@$openclaw_version" >&2) ||
     die "npm did not install OpenClaw"
+  finish_gateway "$into" "$openclaw_version" "$machine"
+}
+
+# Makes the packages that npm has installed runnable: finish_gateway FOLDER VERSION MACHINE.
+finish_gateway() {
+  local into=$1 openclaw_version=$2 machine=$3
   ln -sfn "node_modules/node-linux-$machine/bin/node" "$into/node"
   # Agents have this folder in their PATH.
   cat >"$into/openclaw" <<'SH'

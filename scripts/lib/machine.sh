@@ -1,0 +1,260 @@
+# shellcheck shell=bash disable=SC2154
+# Installs and upgrades fleet-cluster on this machine, for scripts/install and for the Debian packages.
+#
+# An upgrade has three steps:
+#
+# 1. The new program checks the settings. After a failure, nothing has changed.
+# 2. Each file that differs is written beside its place, synced and renamed.
+# 3. The guards change their program, the daemon restarts, and the upgrade waits for the agents.
+#
+# The same call completes an interrupted upgrade.
+
+umask 022
+config=/etc/fleet-cluster/config.toml
+guards=(fleet-guard@strict.service fleet-guard@sticky.service fleet-guard@pinned.service)
+units=(fleet-agents.service fleet-guard@.service fleet-cluster.service fleet-cluster-backup.{service,timer})
+# The package runs copies of its programs, so that dpkg replaces no program before step 1.
+in_use_by_package=/usr/lib/fleet-cluster/active
+cgroup_drop_in=/etc/systemd/system/fleet-guard@.service.d/00-cgroup2.conf
+needrestart_settings=/etc/needrestart/conf.d/fleet-cluster.conf
+# Exists while the daemon runs with files that were replaced.
+restart_marker=/run/fleet-cluster.restart
+ready_seconds=${FLEET_READY_SECONDS:-600}
+
+# A daemon that was given other settings with `systemctl edit` is checked with those settings.
+if [ -d /run/systemd/system ]; then
+  other_config=$(systemctl show --value -p ExecStart fleet-cluster.service |
+    sed -n 's/.* --config[ =]\([^ ]*\) .*/\1/p')
+  config=${other_config:-$config}
+fi
+
+has_systemd() { [ -d /run/systemd/system ]; }
+has_package() { [ -e /usr/lib/fleet-cluster/scripts/lib/machine.sh ]; }
+main_pid() { systemctl show --value -p MainPID "$1"; }
+runs_program() { [ "/proc/$(main_pid "$1")/exe" -ef "$in_use/$2" ]; }
+cgroup2_mount() { awk '$3 == "cgroup2" { print $2; exit }' /proc/self/mounts; }
+
+# The folder of the programs that run.
+in_use=/usr/local/bin
+! has_package || in_use=$in_use_by_package
+
+# Prints a text of the settings: setting KEY DEFAULT.
+#
+# Reads the file itself if the program is gone or refuses the file.
+setting() {
+  local value
+  value=$({ "$in_use/fleet-cluster" run --config "$config" --print-config || cat "$config" || true; } 2>/dev/null |
+    sed -n "s/^[[:space:]]*$1[[:space:]]*=[[:space:]]*[\"']\([^\"']*\)[\"'].*/\1/p")
+  echo "${value:-$2}"
+}
+
+is_node() { [ -f "$(setting data_dir /var/lib/fleet-cluster)/node.json" ]; }
+
+# Ends the script unless this machine can run a program with its settings: check_machine PROGRAM.
+check_machine() {
+  local program=$1 said
+  [[ $ready_seconds =~ ^[1-9][0-9]*$ ]] ||
+    die "FLEET_READY_SECONDS is '$ready_seconds': write a number of seconds, like 600"
+  exec 9>/run/fleet-cluster.install
+  flock --nonblock 9 || die "another installation of fleet-cluster is running: wait until it has ended"
+  ! has_systemd || [ -n "$(cgroup2_mount)" ] ||
+    die "no cgroup v2 is mounted: boot with systemd.unified_cgroup_hierarchy=1"
+  "$program" --version >/dev/null ||
+    die "the programs do not run here: build them on this release of the system, or an older one"
+  said=$("$program" run --config "$config" --check-config 2>&1) || {
+    printf '%s\n' "$said" >&2
+    die "the new version refuses the settings of $(uname -n). No program was replaced, and agents go on. \
+Correct the settings, and run the same command again"
+  }
+}
+
+# Writes a file beside its place and syncs it, unless the place has that content: stage SOURCE PLACE MODE.
+stage() {
+  rm -f "$2.new"
+  if [ ! -L "$2" ] && cmp -s "$1" "$2" && [ "$(stat -c %a "$2")" = "$3" ]; then return; fi
+  { install -D -m "$3" "$1" "$2.new" && sync "$2.new"; } || {
+    rm -f "$2.new"
+    die "$2 could not be written, and stays as it was. Remove the cause, and run the same command again"
+  }
+}
+
+# Renames a staged file to its place, if there is such a file.
+publish() {
+  [ -e "$1.new" ] || return 0
+  mv -T "$1.new" "$1"
+  sync "${1%/*}"
+}
+
+# Replaces a file so that a power cut leaves the old or the new content: put SOURCE PLACE MODE.
+put() {
+  stage "$@"
+  publish "$2"
+}
+
+# Like `put`, for a file that the daemon reads only when it starts.
+put_for_daemon() {
+  stage "$@"
+  [ ! -e "$2.new" ] || touch "$restart_marker"
+  publish "$2"
+}
+
+# Like `put`, for a text: put_text TEXT PLACE.
+put_text() {
+  local file
+  file=$(mktemp)
+  printf '%s\n' "$1" >"$file"
+  put "$file" "$2" 644
+  rm "$file"
+}
+
+# Makes a symbolic link, or replaces a file by the link in one step: put_link TARGET PLACE.
+put_link() {
+  [ "$(readlink "$2")" != "$1" ] || return 0
+  ln -sfn "$1" "$2.new"
+  mv -T "$2.new" "$2"
+  sync "${2%/*}"
+}
+
+# Replaces the programs by those of a folder. All are on the disk before the first one is replaced.
+put_programs() {
+  local program
+  for program in "${programs[@]}"; do stage "$1/$program" "$in_use/$program" 755; done
+  for program in "${programs[@]}"; do publish "$in_use/$program"; done
+}
+
+put_machine_settings() {
+  local cgroup2
+  mkdir -p /etc/fleet-cluster/runtimes
+  # Ubuntu restarts each service that uses an updated library, and a guard that ends takes its agents along.
+  # shellcheck disable=SC2016
+  put_text '$nrconf{override_rc}{qr(^fleet-(guard|agents))} = 0;' "$needrestart_settings"
+  cgroup2=$(cgroup2_mount)
+  if has_systemd && [ "$cgroup2" != /sys/fs/cgroup ]; then
+    put_text "[Service]"$'\n'"Environment=CGROUP2=$cgroup2" "$cgroup_drop_in"
+  else
+    rm -f "$cgroup_drop_in"
+  fi
+}
+
+# Prints the settings with one more runtime variable: with_variable FILE 'NAME = "VALUE"'.
+with_variable() {
+  sed '1s/^\xEF\xBB\xBF//' "$1" | awk -v entry="$2" '
+    !added && /^[ \t]*\[[ \t]*runtime_variables[ \t]*\]/ { $0 = $0 "\n" entry; added = 1 }
+    !added && /^[ \t]*runtime_variables\./ { $0 = $0 "\nruntime_variables." entry; added = 1 }
+    !added && /^[ \t]*runtime_variables[ \t]*=/ {
+      sub(/\{/, "{ " entry ($0 ~ /^[^{]*\{[ \t]*\}/ ? " " : ","))
+      added = 1
+    }
+    { text = text $0 "\n" }
+    # A new key stands first, because a table would take the key in.
+    END { printf "%s%s", (added ? "" : "runtime_variables = { " entry " }\n"), text }'
+}
+
+# Adds the lines of a runtime's file `variables` to the settings. Variables that the operator has set stay.
+add_runtime_variables() {
+  local draft known entry own file
+  file=$(readlink -m "$config")
+  draft=$(mktemp)
+  [ ! -e "$file" ] || cat "$file" >"$draft"
+  known=$("$in_use/fleet-cluster" run --config "$draft" --print-config | sed -n '/^\[runtime_variables]/,/^$/p')
+  while IFS= read -r entry; do
+    if own=$(grep "^${entry%% *} = " <<<"$known"); then
+      [[ $own == *'{version}'* ]] || say "$config has $own; write $entry there, and the node has all versions"
+    else
+      with_variable "$draft" "$entry" >"$draft.next"
+      cat "$draft.next" >"$draft"
+    fi
+  done <"$1"
+  "$in_use/fleet-cluster" run --config "$draft" --check-config 2>/dev/null ||
+    die "add these to runtime_variables in $config, and run the same command again: $(paste -s -d , "$1")"
+  put_for_daemon "$draft" "$file" "$(stat -c %a "$file" 2>/dev/null || echo 644)"
+  rm -f "$draft" "$draft.next"
+}
+
+# Lets each guard take the new program. A guard keeps its process, its lease and its agents.
+reload_guards() {
+  local guard end=$((SECONDS + 20))
+  for guard in "${guards[@]}"; do
+    # A guard refuses while little of its lease is left.
+    until runs_program "$guard" fleet-guard; do
+      sleep 0.5
+      ! runs_program "$guard" fleet-guard || break
+      [ $SECONDS -lt $end ] || die "$guard does not run the new program: see journalctl -u $guard"
+      systemctl reload "$guard" || true
+    done
+  done
+}
+
+die_with_journal() {
+  journalctl --no-pager --lines 15 --output cat --unit fleet-cluster.service >&2 || true
+  die "the new version is installed on $(uname -n), but $1. Upgrade no other node yet. \
+See fleet-cluster status, and then run the same command again"
+}
+
+# Restarts the daemon if it runs with replaced files, and waits until the daemon is back with its agents.
+restart_daemon() {
+  if ! is_node; then
+    rm -f "$restart_marker"
+    say "installed; next: fleet-cluster init, or the line that fleet-cluster token create --line prints"
+    return
+  fi
+  if [ "$(systemctl is-active fleet-cluster.service)" = inactive ]; then
+    rm -f "$restart_marker"
+    say "installed, but the daemon is stopped. To start it: systemctl enable --now fleet-cluster"
+    return
+  fi
+  if [ -e "$restart_marker" ] || ! runs_program fleet-cluster.service fleet-cluster; then
+    say "restarting the daemon while its agents go on"
+    # The unit counts as started once the node holds a lease, which takes a majority of the voters.
+    timeout "$ready_seconds" systemctl restart fleet-cluster.service ||
+      die_with_journal "the daemon failed, or got no lease within $ready_seconds s"
+    rm -f "$restart_marker"
+  fi
+  # A version of OpenClaw can be added to release 0.2.0, which lacks the command.
+  "$in_use/fleet-cluster" node wait-ready --help >/dev/null 2>&1 || return 0
+  "$in_use/fleet-cluster" node wait-ready --config "$config" --timeout "$ready_seconds" ||
+    die_with_journal "the daemon is not back with its agents"
+  say "installed; the daemon runs with its agents"
+}
+
+# Carries out step 3.
+start_services() {
+  local enabled=("${guards[@]}")
+  if ! has_systemd; then
+    # The image of a machine has systemd, which does not run yet.
+    systemctl --quiet enable "${guards[@]}" fleet-cluster-backup.timer 2>/dev/null || true
+    say "installed, but systemd does not run here: start fleet-guard and fleet-cluster run with what you have"
+    return
+  fi
+  systemctl daemon-reload
+  [ "$(readlink /etc/systemd/system/fleet-cluster-backup.timer)" = /dev/null ] ||
+    enabled+=(fleet-cluster-backup.timer)
+  systemctl start fleet-agents.service
+  systemctl --quiet --no-reload enable --now "${enabled[@]}"
+  sync /etc /etc/systemd/system /etc/systemd/system/*.wants
+  reload_guards
+  restart_daemon
+}
+
+# Removes the units and the manual that scripts/install wrote. A unit that the operator masked stays masked.
+remove_script_files() {
+  local unit share=/usr/local/share
+  for unit in "${units[@]}"; do
+    [ -L "/etc/systemd/system/$unit" ] || rm -f "/etc/systemd/system/$unit"
+  done
+  rm -rf /usr/local/lib/fleet-cluster /usr/local/bin/fleet-cluster-uninstall
+  rm -f "$share"/man/man1/fleet-cluster{,-*}.1 "$share/bash-completion/completions/fleet-cluster" \
+    "$share/zsh/site-functions/_fleet-cluster" "$share/fish/vendor_completions.d/fleet-cluster.fish"
+}
+
+# Replaces an installation of scripts/install by the package.
+take_over_from_script() {
+  local program link
+  [ -e /usr/local/bin/fleet-guard ] || return 0
+  # A running guard looks for its new program at the path with which the guard was started.
+  for program in "${programs[@]}"; do put_link "$in_use/$program" "/usr/local/bin/$program"; done
+  for link in /etc/systemd/system/*.wants/fleet-{cluster,guard@}*; do
+    [[ $(readlink "$link") != /etc/* ]] || put_link "/usr/lib$(readlink "$link" | cut -c 5-)" "$link"
+  done
+  remove_script_files
+}

@@ -1,0 +1,58 @@
+# shellcheck shell=bash disable=SC2154
+# Builds the runtimes of packaging/runtimes, for scripts/install and scripts/package.
+
+# Reads `--openclaw [VERSION]` and `--plugin NAME`, and leaves all other arguments in `others`.
+#
+# Sets `version` (empty without --openclaw), `named_version` and `plugins`.
+# shellcheck disable=SC2034
+read_runtime_options() {
+  version='' named_version='' plugins=() others=()
+  while [ $# -gt 0 ]; do
+    case $1 in
+      --openclaw)
+        if [[ ${2:--} != -* ]]; then named_version=$2 && shift; fi
+        version=${named_version:-$openclaw_version}
+        [[ $version =~ ^[0-9][0-9A-Za-z.+_-]*$ ]] ||
+          die "$version is no version of OpenClaw: write one like $openclaw_version"
+        ;;
+      --plugin)
+        [[ ${2:-} =~ ^[a-z0-9][a-z0-9-]*$ ]] || die "--plugin '${2:-}' names no plugin: write line for @openclaw/line"
+        plugins+=("$2")
+        shift
+        ;;
+      *) others+=("$1") ;;
+    esac
+    shift
+  done
+  [ -n "$version" ] || [ ${#plugins[@]} = 0 ] || die "--plugin needs --openclaw"
+}
+
+# Runs a command in a folder that is its HOME, as nobody if the caller is root: without_root FOLDER COMMAND...
+#
+# The command gets only the variables that say how to reach the registry.
+without_root() {
+  local folder=$1 name variables=() drop=()
+  for name in PATH NODE_VERSION NODE_EXTRA_CA_CERTS {http,https,no}_proxy {HTTP,HTTPS,NO}_PROXY; do
+    [ -z "${!name:-}" ] || variables+=("$name=${!name}")
+  done
+  if [ "$(id -u)" = 0 ]; then
+    chown -R -h 65534:65534 "$folder"
+    drop=(setpriv --reuid=65534 --regid=65534 --clear-groups --no-new-privs)
+  fi
+  (cd "$folder" && umask 022 &&
+    env -i "${variables[@]}" HOME="$folder" TMPDIR="$folder" "${drop[@]}" setsid --wait "${@:2}" </dev/null)
+}
+
+# Builds a runtime without root into WORK/built: build_runtime WORK NAME VERSION [PLUGIN...].
+#
+# The recipe is copied into WORK, because nobody may be unable to read the checkout.
+build_runtime() {
+  local work=$1 name=$2
+  need npm npm
+  mkdir -p "$work/scripts/lib" "$work/packaging/runtimes"
+  cp "$root/scripts/lib/common.sh" "$work/scripts/lib/"
+  cp -r "$root/packaging/runtimes/$name" "$work/packaging/runtimes/"
+  echo "registry=$(npm config get registry)" >"$work/.npmrc"
+  without_root "$work" "$work/packaging/runtimes/$name/build" "$work/built" "${@:3}"
+  without_root "$work" chmod -R a+rX,go-w,ug-s "$work/built"
+}
