@@ -19,7 +19,7 @@ fn agents_stay_in_their_control_group_and_later_ones_use_the_delegated_one() {
     let processes = || fs::read_to_string(old_group.join("cgroup.procs")).unwrap();
     let before = processes();
     let hold = format!(
-        "mkdir {0} && echo $$ >{0}/cgroup.procs && exec fleet-guard hold {1} {2}\n",
+        "mkdir {0} && echo $$ >{0}/cgroup.procs && exec fleet-init hold {1} {2}\n",
         delegated.display(),
         cluster.guard_dir(1).display(),
         configured.strip_prefix(cluster_tests::cgroup_root()).unwrap().display()

@@ -1,12 +1,10 @@
-//! The status and the control group that `fleet-guard` reports, for programs that read them. The
-//! documentation of the binary explains the guard itself.
+//! The status that `fleet-guard` reports, for programs that read it. The documentation of the
+//! binary explains the guard itself.
 #![forbid(unsafe_code)]
-
-mod delegation;
 
 use std::{fmt, str::FromStr};
 
-pub use delegation::Delegation;
+pub use fleet_init::delegation::Delegation;
 
 /// A lease in force.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

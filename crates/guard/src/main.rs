@@ -37,9 +37,6 @@
 //! SIGHUP, the guard replaces its program by the current file at its path, keeps the lease and
 //! touches no agent.
 //!
-//! `fleet-guard hold GUARD_DIR CGROUP` is no guard. It holds the control group that systemd
-//! delegates to the agents, which then stands for the daemon's setting CGROUP; see `delegation.rs`.
-//!
 //! Other programs have the neighbouring tasks: `fleet-init` starts agents, `fleet-launch`
 //! configures and confines them, and the daemon renews the lease.
 #![deny(unsafe_code)]
@@ -50,17 +47,8 @@ mod stand_in;
 
 use std::{fmt::Display, io, path::PathBuf, process::ExitCode};
 
-use fleet_guard::{Delegation, Lease};
+use fleet_guard::Lease;
 use fleet_init::journal::{self, Priority};
-
-/// Keeps the control group of this process in existence for the agents. Returns only an error.
-fn hold(guard_dir: &str, replaces: &str) -> io::Result<()> {
-    Delegation::announce(guard_dir.as_ref(), replaces)?;
-    sd_notify::notify(&[sd_notify::NotifyState::Ready])?;
-    loop {
-        std::thread::park();
-    }
-}
 
 fn run() -> io::Result<()> {
     let args: Vec<String> = std::env::args().skip(1).collect();
@@ -68,9 +56,6 @@ fn run() -> io::Result<()> {
     let number = |text: &str| {
         text.parse::<u64>().map_err(|_| io::Error::other(format!("{text:?} is not a number")))
     };
-    if let ["hold", guard_dir, replaces] = args.as_slice() {
-        return hold(guard_dir, replaces);
-    }
     let [socket, group, class, rest @ ..] = args.as_slice() else {
         return Err(io::Error::other("usage: fleet-guard SOCKET CGROUP strict|sticky|pinned"));
     };

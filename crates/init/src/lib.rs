@@ -8,6 +8,7 @@
 //! `fleet-init` and its launcher use the same messages.
 #![forbid(unsafe_code)]
 
+pub mod delegation;
 pub mod journal;
 
 use std::{

@@ -205,7 +205,7 @@ pub fn context(global: &Global, config: &Path) -> Result<ExitCode> {
 
 /// Checks the machine for `init` and `join`. Returns its ports, which accept connections.
 async fn check_machine(config: &Config, data: &DataDir, place: &Place) -> Result<OwnPorts> {
-    // On a node, the daemon has the ports. Say that the machine is a node, not that ports are taken.
+    // On a node, the daemon has the ports. Report the node, and not the taken ports.
     data.claim()?;
     let (open, of_ports) = OwnPorts::open(place);
     accept(&[doctor::examine_machine(config).await, of_ports].concat())?;

@@ -1,7 +1,7 @@
 //! The control group that systemd has delegated to the agents.
 //!
 //! systemd allows a program to create control groups only below a service with `Delegate=yes`, and
-//! removes the group of a service that has no process. So `fleet-guard hold` stays in that service
+//! removes the group of a service that has no process. So `fleet-init hold` stays in that service
 //! for as long as the machine runs, and tells the guards and the daemon where the group is.
 
 use std::{
