@@ -51,3 +51,15 @@ impl Served {
         home_files::write_record(home, self.uid, RECORD, &serde_json::to_vec(self)?)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stored_record_keeps_its_format() {
+        let stored = r#"{"uid":7,"settings":"0f","connected":["telegram"]}"#;
+        let read: Served = serde_json::from_str(stored).unwrap();
+        assert_eq!(serde_json::to_string(&read).unwrap(), stored);
+    }
+}

@@ -368,4 +368,12 @@ mod tests {
         assert_eq!(fs::read_to_string(home.path().join("file")).unwrap(), "new");
         assert_eq!(fs::read_to_string(outside.path().join("x")).unwrap(), "outside");
     }
+
+    #[test]
+    fn a_stored_record_keeps_its_format() {
+        let stored =
+            r#"{"files":{"a/b":{"written":"0f","is_restored":true,"kept":2}},"folders":["a"]}"#;
+        let read: Record = serde_json::from_str(stored).unwrap();
+        assert_eq!(serde_json::to_string(&read).unwrap(), stored);
+    }
 }

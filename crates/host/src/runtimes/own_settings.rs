@@ -563,4 +563,11 @@ mod tests {
         assert_eq!(gateway.state(&stated)["mine"], 2);
         assert!(!gateway.path(".last-good").exists());
     }
+
+    #[test]
+    fn a_stored_note_keeps_its_format() {
+        let stored = r#"{"stated":{"model":"a"},"own":{"owner":7},"accepted":{"owner":6}}"#;
+        let read: Note = serde_json::from_str(stored).unwrap();
+        assert_eq!(serde_json::to_string(&read).unwrap(), stored);
+    }
 }
