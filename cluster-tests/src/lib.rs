@@ -74,8 +74,19 @@ fn sh(command: &str) {
     assert!(output.status.success(), "{command}: {:?}", said(&output));
 }
 
-/// Calls `look` until it returns a value. Fails after `seconds`, with `what` in the message.
-pub fn until<T>(seconds: u64, what: &str, mut look: impl FnMut() -> Option<T>) -> T {
+/// Time that each wait gets in addition, because other tests can starve a process for many seconds.
+const BUSY_MACHINE_SECONDS: u64 = 30;
+
+/// Calls `look` until it returns a value. Fails with `what` in the message.
+///
+/// `seconds` is enough time on an idle machine. The wait lasts longer, so it asserts no duration.
+pub fn until<T>(seconds: u64, what: &str, look: impl FnMut() -> Option<T>) -> T {
+    until_deadline(seconds + BUSY_MACHINE_SECONDS, what, look)
+}
+
+/// As [`until`], but fails after exactly `seconds`, for an event that must come before a timer of
+/// the product.
+pub fn until_deadline<T>(seconds: u64, what: &str, mut look: impl FnMut() -> Option<T>) -> T {
     let end = Instant::now() + Duration::from_secs(seconds);
     // Other processes cannot notify the test, so it has to poll, quickly at first.
     let mut pause = Duration::from_millis(2);

@@ -2,7 +2,7 @@
 
 use std::{fs, path::PathBuf};
 
-use cluster_tests::{Cluster, SHORT_TRIAL, host_of, until};
+use cluster_tests::{Cluster, SHORT_TRIAL, host_of, until, until_deadline};
 use serde_json::{Value, json};
 
 use crate::access::WEBSOCKET_SERVER;
@@ -251,7 +251,7 @@ fn keys_that_an_agent_writes_stay_until_a_reset_or_a_lock() {
     // The bot does not answer these repairs, and the host must not wait 30 s for an answer.
     for broken in ["{broken", "{again"] {
         write(&cluster, broken);
-        until(25, "a whole file", || config(&cluster).is_object().then_some(()));
+        until_deadline(25, "a whole file", || config(&cluster).is_object().then_some(()));
         assert_eq!(fs::read_to_string(in_home(&cluster, "config.json.replaced")).unwrap(), broken);
     }
     shows(&cluster, "line 1 on; the earlier file is ~/config.json.replaced");

@@ -3,6 +3,7 @@
 mod backup_servers;
 mod backups;
 mod delegation;
+mod many_agents;
 mod moving_in;
 mod sticky;
 mod upgrade;
