@@ -289,10 +289,18 @@ step_port() {
   await 120 "status still names the port" is_quiet_about 'cannot reach'
 }
 
+# Prints the warnings of all daemons.
+warnings() {
+  local guest
+  for guest in "${guests[@]}"; do on "$guest" journalctl --priority warning --unit fleet-cluster; done
+}
+
 step_clock() {
   need_cluster
   on 3 "date --set '+1 hour'" >/dev/null
   await 120 "status does not name the clock" says 'clock of .*n3' cli status
+  says 'clock of a node differs node=n3' warnings || die "the journal has no warning that names n3"
+  [[ $(warnings) != *'this node is ready'* ]] || die "the journal shows good news as a warning"
   set_clock 3
   await 120 "status still names the clock" is_quiet_about 'clock of'
 }
