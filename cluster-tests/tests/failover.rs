@@ -294,6 +294,7 @@ fn a_drained_node_is_empty_and_can_be_removed() {
     let refused = cluster.cli(&["node", "remove", &name]);
     assert_eq!(refused.code, 5);
     assert!(refused.err.contains("NODE_NOT_EMPTY"), "{refused:?}");
+    assert!(refused.err.contains(&format!("({name})")), "{refused:?}");
     cluster.ok(&["node", "drain", &name, "--timeout", "30s"]);
     let moved = cluster.wait_ready("f/a1", 2, 10);
     assert_ne!(moved, node);

@@ -6,7 +6,8 @@
 
 use std::collections::HashMap;
 
-use fleet_core::{Kind, Rejection};
+use fleet_core::{Kind, Rejection, State};
+use fleet_types::NodeId;
 use tonic::{Code, Status};
 use tonic_types::{ErrorDetails, StatusExt};
 
@@ -115,6 +116,22 @@ fn field(rejection: &Rejection) -> Option<&'static str> {
 
 /// Returns the status for a rejection by the state machine.
 pub fn from_rejection(rejection: &Rejection) -> Status {
+    with_message(rejection, rejection.to_string())
+}
+
+/// As [`from_rejection`], but the message also has the name of the node that it is about, because
+/// operators know nodes by name.
+pub fn from_rejection_in(state: &State, rejection: &Rejection) -> Status {
+    let message = rejection.to_string();
+    let number = rejection.subject();
+    let Some(node) = number.parse().ok().and_then(|id| state.nodes().get(&NodeId(id))) else {
+        return with_message(rejection, message);
+    };
+    let named = format!("node {number} ({})", node.name);
+    with_message(rejection, message.replacen(&format!("node {number}"), &named, 1))
+}
+
+fn with_message(rejection: &Rejection, message: String) -> Status {
     let code = match rejection.kind() {
         Kind::InvalidArgument => Code::InvalidArgument,
         Kind::NotFound => Code::NotFound,
@@ -129,7 +146,7 @@ pub fn from_rejection(rejection: &Rejection) -> Status {
     if let Some(field) = field(rejection) {
         metadata.extend([("field", field), ("value", subject.as_str())]);
     }
-    status(code, rejection.reason(), rejection.to_string(), &metadata)
+    status(code, rejection.reason(), message, &metadata)
 }
 
 /// Returns the metadata value of a status for `key`, if there is one.

@@ -24,7 +24,7 @@ use tokio::sync::{mpsc, oneshot};
 use tonic::{Code, Status};
 
 use fleet_proto::{
-    error::{from_rejection, status},
+    error::{from_rejection_in, status},
     resource,
 };
 
@@ -111,7 +111,7 @@ fn too_old(state: &State, voters: &BTreeSet<NodeId>, operation: &Operation) -> S
     // Released clients know another reason, or more details, for some calls.
     match (operation, voters.iter().find(lacks_batches)) {
         (Operation::CreateAll(_) | Operation::DeleteAgents(_), Some(voter)) => {
-            from_rejection(&Rejection::TooOld(*voter))
+            from_rejection_in(state, &Rejection::TooOld(*voter))
         }
         (Operation::AcceptHome(op), _) => voter_too_old(&[("agent", &resource::agent(&op.agent))]),
         _ => voter_too_old(&[]),
@@ -207,7 +207,7 @@ async fn run(raft: Node, mut queue: mpsc::Receiver<Job>) {
                 let built = match (job.build)(&mut draft) {
                     Ok(operation) if operation.min_rules() <= rules => Ok(operation),
                     Ok(operation) => Err(too_old(state, &voters, &operation)),
-                    Err(rejection) => Err(from_rejection(&rejection)),
+                    Err(rejection) => Err(from_rejection_in(state, &rejection)),
                 };
                 match built {
                     Ok(operation) => {
@@ -235,9 +235,10 @@ async fn run(raft: Node, mut queue: mpsc::Receiver<Job>) {
         }
         match raft.propose(term, rules, &commands).await {
             Ok(results) => {
+                let refusal = |rejection| raft.read(|state| from_rejection_in(state, &rejection));
                 for (reply, result) in replies.into_iter().zip(results) {
                     // A caller that hung up does not want its answer.
-                    let _ = reply.send(result.map_err(|rejection| from_rejection(&rejection)));
+                    let _ = reply.send(result.map_err(refusal));
                 }
             }
             Err(error) => {

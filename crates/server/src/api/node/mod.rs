@@ -20,7 +20,7 @@ use fleet_core::{
 };
 use fleet_proto::{
     convert::{api as convert, placement},
-    error::{from_rejection, invalid_field, status},
+    error::{from_rejection, from_rejection_in, invalid_field, status},
     resource,
     v1::{
         ConfirmNodeDeadRequest, ConfirmNodeDeadResponse, CordonNodeRequest, CordonNodeResponse,
@@ -110,7 +110,8 @@ impl Api {
                     voters::check_demotion(state, node, &lost)
                 }
             });
-            checked.await?.map_err(|rejection| from_rejection(&rejection))?;
+            let refusal = |rejection| self.raft.read(|state| from_rejection_in(state, &rejection));
+            checked.await?.map_err(refusal)?;
         }
         let cause = RoleCause::Operator;
         let operation = Operation::SetRole(SetRole { node, role, cause });
