@@ -117,6 +117,7 @@ fn a_refused_join_spends_nothing() {
     let other = cluster.token(&[]);
     let again = join(&cluster, 2, "10.87.0.1", "10.87.0.2", &other);
     assert!(again.code == 1 && again.err.contains("already belongs to node"), "{again:?}");
+    assert!(again.err.contains("node remove n2"), "{again:?}");
     cluster.add_hosts(3);
     assert_eq!(join(&cluster, 3, "10.87.0.1", "10.87.0.3", &other).code, 0);
 }

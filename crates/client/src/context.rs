@@ -41,7 +41,7 @@ pub enum ContextError {
     #[error(
         "no cluster to talk to: {} does not exist; copy it from where you have one, name one with \
          --context, or make one on a voter, as root: `fleet-cluster context`. A new cluster begins \
-         with `fleet-cluster init`",
+         with `fleet-cluster init`, and a further machine with `fleet-cluster join`",
         .0.display()
     )]
     Missing(PathBuf),

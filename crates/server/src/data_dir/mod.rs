@@ -53,8 +53,11 @@ pub enum DataDirError {
     Missing(PathBuf),
     /// The directory holds a node already.
     #[error(
-        "{path} already belongs to node {node} of cluster {cluster}; a node cannot change its \
-         cluster. To start over, stop the daemon and remove the directory",
+        "{path} already belongs to node {node} ({name}) of cluster {cluster}, so nothing was \
+         changed. To go on as that node: `systemctl enable --now fleet-cluster`. To start over, \
+         run `fleet-cluster node drain {name}`, stop the daemon, and run `fleet-cluster node \
+         remove {name}` on another node. Only then remove the directory, which holds the node's \
+         keys and a voter's copy of the cluster's state",
         path = path.display()
     )]
     Occupied {
@@ -62,6 +65,8 @@ pub enum DataDirError {
         path: PathBuf,
         /// The node in it.
         node: NodeId,
+        /// The node's name.
+        name: NodeName,
         /// The node's cluster.
         cluster: ClusterId,
     },
@@ -179,6 +184,7 @@ impl DataDir {
                 return Err(DataDirError::Occupied {
                     path,
                     node: node.node,
+                    name: node.name,
                     cluster: node.cluster,
                 });
             }

@@ -276,7 +276,7 @@ pub async fn join(global: &Global, args: Join) -> Result<ExitCode> {
     let node =
         until_answered(global, || setup::join_cluster(&data, &place, &target, &token)).await?;
     let role = if node.voter { "voter" } else { "worker" };
-    eprintln!("joined cluster {} as node {} ({role})", node.cluster, node.node);
+    eprintln!("joined cluster {} as node {} ({role})", node.cluster, node.name);
     start(&args.place).await?;
     Ok(ExitCode::SUCCESS)
 }
