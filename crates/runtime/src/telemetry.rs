@@ -37,6 +37,9 @@ pub fn check(filter: &str) -> Result<(), String> {
 /// pipe without a reader or a file on a full disk.
 pub fn start(level: &str, format: LogFormat) {
     let filter = EnvFilter::try_new(level).unwrap_or_else(|_| EnvFilter::new("info"));
+    // This module dumps each message that arrives after Raft has stopped. The daemon logs the
+    // reason for the stop by itself.
+    let filter = filter.add_directive("openraft::raft::raft_inner=off".parse().expect("a filter"));
     let builder = tracing_subscriber::fmt()
         .with_env_filter(filter)
         // Otherwise the subscriber reports a failed write with `eprintln!`, which panics because
