@@ -185,14 +185,15 @@ reload_guards() {
   done
 }
 
-die_with_journal() {
-  journalctl --no-pager --lines 15 --output cat --unit fleet-cluster.service >&2 || true
+# Ends an upgrade whose files are in place: die_installed FAULT WAY_OUT.
+die_installed() {
   die "the new version is installed on $(uname -n), but $1. Upgrade no other node yet. \
-See fleet-cluster status, and then run the same command again"
+$2, and then run the same command again"
 }
 
 # Restarts the daemon if it runs with replaced files, and waits until the daemon is back with its agents.
 restart_daemon() {
+  local guard_pid
   if ! is_node; then
     rm -f "$restart_marker"
     say "installed; next: fleet-cluster init, or the line that fleet-cluster token create --line prints"
@@ -203,17 +204,25 @@ restart_daemon() {
     say "installed, but the daemon is stopped. To start it: systemctl enable --now fleet-cluster"
     return
   fi
+  guard_pid=$(main_pid "${guards[0]}")
   if [ -e "$restart_marker" ] || ! runs_program fleet-cluster.service fleet-cluster; then
     say "restarting the daemon while its agents go on"
     # The unit counts as started once the node holds a lease, which takes a majority of the voters.
-    timeout "$ready_seconds" systemctl restart fleet-cluster.service ||
-      die_with_journal "the daemon failed, or got no lease within $ready_seconds s"
+    timeout "$ready_seconds" systemctl restart fleet-cluster.service || {
+      journalctl --no-pager --lines 15 --output cat --unit fleet-cluster.service >&2 || true
+      die_installed "the daemon failed, or got no lease within $ready_seconds s" "See fleet-cluster doctor"
+    }
     rm -f "$restart_marker"
   fi
   # A version of OpenClaw can be added to release 0.2.0, which lacks the command.
   "$in_use/fleet-cluster" node wait-ready --help >/dev/null 2>&1 || return 0
   "$in_use/fleet-cluster" node wait-ready --config "$config" --timeout "$ready_seconds" ||
-    die_with_journal "the daemon is not back with its agents"
+    die_installed "the node is not ready, for the reason above" \
+      "Mend or stop each agent that is named there, see fleet-cluster status"
+  # A guard ends together with the lease.
+  [ "$(main_pid "${guards[0]}")" = "$guard_pid" ] ||
+    say "warning: the node lost its lease during the upgrade, so its agents have started again, here or elsewhere. \
+Upgrade one node at a time, and only while all voters are up"
   say "installed; the daemon runs with its agents"
 }
 
@@ -226,11 +235,12 @@ start_services() {
     say "installed, but systemd does not run here: start fleet-guard and fleet-cluster run with what you have"
     return
   fi
-  systemctl daemon-reload
   [ "$(readlink /etc/systemd/system/fleet-cluster-backup.timer)" = /dev/null ] ||
     enabled+=(fleet-cluster-backup.timer)
+  systemctl --quiet --no-reload enable "${enabled[@]}"
+  systemctl daemon-reload
   systemctl start fleet-agents.service
-  systemctl --quiet --no-reload enable --now "${enabled[@]}"
+  systemctl start "${enabled[@]}"
   sync /etc /etc/systemd/system /etc/systemd/system/*.wants
   reload_guards
   restart_daemon
