@@ -10,7 +10,9 @@ openclaw_plugins=(whatsapp slack discord)
 # Tests keep OpenClaw in the build folder, so that a fresh clone does not install it again.
 openclaw_of_tests=${CARGO_TARGET_DIR:-$root/target}/openclaw-$openclaw_version
 
-say() { printf '\033[1m==>\033[0m %s\n' "$*" >&2; }
+say() {
+  if [ -t 2 ]; then printf '\033[1m==>\033[0m %s\n' "$*" >&2; else printf '==> %s\n' "$*" >&2; fi
+}
 die() { printf 'error: %s\n' "$*" >&2; exit 1; }
 
 # Runs apt-get, and waits while another one works: a new machine installs updates in its first minutes.
