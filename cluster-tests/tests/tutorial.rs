@@ -80,7 +80,9 @@ fn the_tutorial_shows_what_its_commands_print() {
                     (masked(&output) == masked(expected)).then_some(())
                 });
             } else {
-                assert_eq!(masked(last_line(&output)), masked(last_line(expected)), "{command}");
+                // A new agent may have its first copy before the command ends.
+                let result = |text| masked(last_line(text)).replace(" COPY ", " - ");
+                assert_eq!(result(&output), result(expected), "{command}");
             }
             written += &format!("$ {command}\n{}\n", output.trim_end()).replace("\n\n", "\n");
         }
