@@ -7,8 +7,8 @@ use clap::Parser;
 
 use crate::check::{PLANTED, cargo};
 
-/// Number of cluster tests that share a core. `.config/nextest.toml` counts with this number.
-const TESTS_PER_CORE: usize = 2;
+/// Number of slots for each core. `.config/nextest.toml` says how many slots a test takes.
+const SLOTS_PER_CORE: usize = 3;
 
 /// Arguments of `cargo xtask test`.
 #[derive(Parser)]
@@ -43,7 +43,7 @@ pub fn nextest(root: &Path, chosen: &[&str]) -> Result<()> {
     let programs = own.parent().and_then(Path::to_str).context("no folder of the programs")?;
     let cores = thread::available_parallelism().map_or(1, NonZero::get);
     let threads = env::var("NEXTEST_TEST_THREADS");
-    let threads = threads.unwrap_or_else(|_| (cores * TESTS_PER_CORE).to_string());
+    let threads = threads.unwrap_or_else(|_| (cores * SLOTS_PER_CORE).to_string());
     // Unit tests that need root are marked as ignored, so that plain `cargo test` leaves them out.
     let run = ["nextest", "run", "--workspace", "--features", PLANTED, "--run-ignored", "all"];
     let variables = [("FLEET_BIN_DIR", programs), ("NEXTEST_TEST_THREADS", threads.as_str())];
