@@ -681,12 +681,15 @@ impl Cluster {
 
     /// Returns the number of the host that leads.
     pub fn leader(&self) -> u32 {
-        let status = self.cli(&["status", "-o", "json"]);
-        let status: Value = serde_json::from_str(&status.out).unwrap();
-        let leader = &status["status"]["leader"];
-        let nodes = status["status"]["nodes"].as_array().unwrap();
-        let node = nodes.iter().find(|node| node["name"] == *leader).unwrap();
-        number_of(node["displayName"].as_str().unwrap())
+        // A busy machine may hold an election at any time.
+        until(30, "a leader", || {
+            let status = self.cli(&["status", "-o", "json"]);
+            let status: Value = serde_json::from_str(&status.out).ok()?;
+            let leader = &status["status"]["leader"];
+            let nodes = status["status"]["nodes"].as_array()?;
+            let node = nodes.iter().find(|node| node["name"] == *leader)?;
+            node["displayName"].as_str().map(number_of)
+        })
     }
 }
 

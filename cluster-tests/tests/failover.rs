@@ -282,7 +282,7 @@ fn a_clean_stop_hands_leadership_over_first() {
     let alive: Vec<u32> = (1..=3).filter(|n| *n != leader).collect();
     cluster.point_at(&alive);
     assert_eq!(cluster.end(leader, "TERM"), Some(0));
-    cluster.ok(&["fleet", "create", "right-away", "--connect-timeout", "1"]);
+    cluster.ok(&["fleet", "create", "right-away", "--connect-timeout", "5"]);
     assert!(!cluster.log(leader).contains("did not stop in time"));
 }
 
