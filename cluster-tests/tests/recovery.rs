@@ -175,7 +175,8 @@ fn start_old_voters(cluster: &mut Cluster, left: u32, old: &[(u32, TempDir)]) {
         let note = cluster.folder(*host, "data").join("raft/removed");
         until(30, "the old voter gives up its vote", || note.exists().then_some(()));
     }
-    cluster.end(old[1].0, "TERM");
+    // A daemon that gives up its vote executes its program again, and may miss a SIGTERM meanwhile.
+    cluster.end(old[1].0, "KILL");
     let left = format!("n{left}");
     assert_refused(
         &recover(cluster, old[1].0, &[&left]),
