@@ -10,42 +10,25 @@
 #![allow(unsafe_code, reason = "no library loads a program that is not in a file of its own")]
 
 use std::{
-    fs::File,
     io,
-    os::fd::{AsFd, AsRawFd, FromRawFd, OwnedFd, RawFd},
+    os::fd::{AsRawFd, FromRawFd, OwnedFd, RawFd},
 };
 
-use crate::Group;
+use crate::{
+    Group,
+    bpf::{Hook, Instruction, bpf, instruction, number},
+};
 
-/// Constants from `linux/bpf.h`: commands, map types and program types.
+/// Constants from `linux/bpf.h`: commands and map types.
 const MAP_CREATE: libc::c_int = 0;
 const MAP_UPDATE: libc::c_int = 2;
-const PROG_LOAD: libc::c_int = 5;
-const PROG_ATTACH: libc::c_int = 8;
-const PROG_DETACH: libc::c_int = 9;
 const MAP_ARRAY: u32 = 2;
-const PROG_CGROUP_SKB: u32 = 8;
-const CGROUP_INET_EGRESS: u32 = 1;
-
+/// Checks each packet that a socket of the group sends.
+const EGRESS: Hook = Hook { kind: 8, attached: 1 };
 /// Number of the kernel function that returns `CLOCK_BOOTTIME` in nanoseconds (Linux 5.8).
 const KTIME_GET_BOOT_NS: i32 = 125;
 /// Marks the constant of an instruction as the address of a map's value.
 const MAP_VALUE: u8 = 2;
-
-/// One eBPF instruction. <https://docs.kernel.org/bpf/standardization/instruction-set.html>
-#[repr(C)]
-struct Instruction {
-    code: u8,
-    /// Destination register in the lower half and source register in the upper half, as
-    /// little-endian machines expect them. A big-endian kernel refuses the program.
-    registers: u8,
-    offset: i16,
-    constant: i32,
-}
-
-const fn instruction(code: u8, to: u8, from: u8, offset: i16, constant: i32) -> Instruction {
-    Instruction { code, registers: to | from << 4, offset, constant }
-}
 
 const INSTRUCTIONS: u32 = 9;
 
@@ -84,49 +67,6 @@ struct MapUpdate {
     flags: u64,
 }
 
-#[repr(C)]
-struct ProgLoad {
-    kind: u32,
-    instructions: u32,
-    at: u64,
-    license: u64,
-    log: [u32; 4],
-    kernel: u32,
-    flags: u32,
-    name: [u8; 16],
-    interface: u32,
-    attached: u32,
-}
-
-#[repr(C)]
-struct ProgAttach {
-    group: u32,
-    program: u32,
-    attached: u32,
-    flags: u32,
-}
-
-/// Makes the system call `bpf`.
-///
-/// # Safety
-/// `Given` must have the layout that `command` expects, and the addresses in it must stay valid
-/// during the call.
-unsafe fn bpf<Given>(command: libc::c_int, given: &Given) -> io::Result<RawFd> {
-    // SAFETY: the caller guarantees layout and addresses. The kernel reads only as many bytes as we
-    // name.
-    let answer = unsafe {
-        libc::syscall(libc::SYS_bpf, command, std::ptr::from_ref(given), size_of::<Given>())
-    };
-    if answer < 0 {
-        return Err(io::Error::last_os_error());
-    }
-    RawFd::try_from(answer).map_err(io::Error::other)
-}
-
-fn number(fd: impl AsFd) -> u32 {
-    fd.as_fd().as_raw_fd().cast_unsigned()
-}
-
 /// Deadline up to which the processes of the covered control groups may send, dead ones included.
 /// The kernel enforces the deadline even when this process is gone.
 #[derive(Debug)]
@@ -144,21 +84,7 @@ impl EgressLease {
         let map = MapCreate { kind: MAP_ARRAY, key_bytes: 4, value_bytes: 8, entries: 1 };
         // SAFETY: the struct has the kernel's layout, and nobody else owns the new descriptor.
         let deadline = unsafe { OwnedFd::from_raw_fd(bpf(MAP_CREATE, &map)?) };
-        let instructions = program(deadline.as_raw_fd());
-        let load = ProgLoad {
-            kind: PROG_CGROUP_SKB,
-            instructions: INSTRUCTIONS,
-            at: instructions.as_ptr() as u64,
-            license: c"Apache-2.0".as_ptr() as u64,
-            log: [0; 4],
-            kernel: 0,
-            flags: 0,
-            name: *b"fleet_lease\0\0\0\0\0",
-            interface: 0,
-            attached: CGROUP_INET_EGRESS,
-        };
-        // SAFETY: the struct has the kernel's layout. Instructions and license outlive the call.
-        let program = unsafe { OwnedFd::from_raw_fd(bpf(PROG_LOAD, &load)?) };
+        let program = EGRESS.load(*b"fleet_lease\0\0\0\0\0", &program(deadline.as_raw_fd()))?;
         let lease = Self { deadline, program };
         lease.extend(deadline_ms)?;
         Ok(lease)
@@ -169,15 +95,7 @@ impl EgressLease {
     /// # Errors
     /// When a program on a parent group does not allow further programs below it.
     pub fn cover(&self, group: &Group) -> io::Result<()> {
-        let group = File::open(group.path())?;
-        let attach = ProgAttach {
-            group: number(&group),
-            program: number(&self.program),
-            attached: CGROUP_INET_EGRESS,
-            flags: 0,
-        };
-        // SAFETY: the struct has the kernel's layout.
-        unsafe { bpf(PROG_ATTACH, &attach) }.map(drop)
+        EGRESS.attach(&self.program, group)
     }
 
     /// Removes any lease from `group`.
@@ -185,24 +103,7 @@ impl EgressLease {
     /// # Errors
     /// When the kernel refuses. A group without a lease is no error.
     pub fn lift(group: &Group) -> io::Result<()> {
-        let group = File::open(group.path())?;
-        // The kernel ignores the program's number and detaches the only program of the group.
-        let detach = ProgAttach {
-            group: number(&group),
-            program: u32::MAX,
-            attached: CGROUP_INET_EGRESS,
-            flags: 0,
-        };
-        // SAFETY: the struct has the kernel's layout.
-        match unsafe { bpf(PROG_DETACH, &detach) } {
-            // The group has no lease, or the kernel does not support such programs.
-            Err(e)
-                if matches!(e.raw_os_error(), Some(libc::ENOENT | libc::EINVAL | libc::ENOSYS)) =>
-            {
-                Ok(())
-            }
-            done => done.map(drop),
-        }
+        EGRESS.detach(group)
     }
 
     /// Moves the deadline.

@@ -5,6 +5,7 @@
 #![deny(unsafe_code)]
 
 mod beside;
+mod bpf;
 mod capacity;
 mod cgroup;
 mod child;
@@ -15,10 +16,12 @@ mod home_folder;
 mod launch;
 mod limits;
 mod logs;
+mod network;
 mod ports;
 mod reaper;
 mod sandbox;
 mod seccomp;
+mod signals;
 mod thawer;
 mod uids;
 mod usage;
@@ -35,8 +38,10 @@ pub use home_folder::{FileStamp, HomeFolder};
 pub use launch::{LaunchFile, LaunchSpec, LeaseCheck, serve};
 pub use limits::{Limiter, missing_controllers};
 pub use logs::{LogFile, READ_BYTES_MAX, read_from};
+pub use network::{AddressRule, lift_network_limits, limit_network, own_addresses};
 pub use ports::{Holder, holders, unused};
 pub use sandbox::{Confinement, lacking};
+pub use signals::end_on_signals;
 pub use thawer::{THAW, Thawer, thaw_at_the_end};
 pub use uids::{agent_uids, note_agent_uid};
 pub use usage::{disk_usage, walk};
