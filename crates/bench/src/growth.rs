@@ -41,7 +41,7 @@ pub(crate) struct Grown {
 impl Grown {
     pub(crate) fn apply(&mut self, operation: Operation) -> Result<()> {
         self.index += 1;
-        let command = Command { at: Timestamp(self.index), request: None, operation };
+        let command = Command { at: Timestamp(self.index), request: None, operation, audit: None };
         apply(&mut self.state, self.index, &command)?;
         self.state.take_changed();
         Ok(())
@@ -84,6 +84,7 @@ impl Grown {
                 ports,
                 priority,
                 secrets: Vec::new(),
+                models: fleet_core::model::Models::default(),
             };
             grown.apply(Operation::CreateFleet(made))?;
         }

@@ -20,7 +20,7 @@ pub const GLOBAL: &str = "Options of every command";
 /// Options that every command has.
 #[derive(Clone, Parser)]
 pub struct Global {
-    /// File with the cluster's addresses and your certificate [default:
+    /// File with the cluster's addresses and your grant or certificate [default:
     /// ~/.config/fleet-cluster/context.json; root on a voter needs none]
     #[arg(
         long,
@@ -115,7 +115,7 @@ pub fn seconds(text: &str) -> Result<u64, InvalidAmount> {
 ///
 /// # Errors
 /// When a key has two values, because one of them would be lost.
-pub fn unique(option: &str, pairs: Vec<(String, String)>) -> Result<BTreeMap<String, String>> {
+pub fn unique<V>(option: &str, pairs: Vec<(String, V)>) -> Result<BTreeMap<String, V>> {
     let mut map = BTreeMap::new();
     for (key, value) in pairs {
         // The message leaves out the values, because they may be secrets.

@@ -7,10 +7,10 @@ use std::{
 };
 
 use anyhow::{Context as _, Result};
-use fleet_client::{Client, Context, ContextError};
-use fleet_proto::v1::{ListNodesRequest, node_service_client::NodeServiceClient};
+use fleet_client::{Client, Context, ContextError, Link};
+use fleet_proto::v1::{ListNodesRequest, Role, node_service_client::NodeServiceClient};
 use rand::RngCore;
-use tonic::{Response, Status, transport::Channel};
+use tonic::{Response, Status};
 
 use crate::{
     args::{CONFIG, Global},
@@ -47,6 +47,14 @@ pub fn context_path(global: &Global) -> Result<PathBuf> {
 fn context(global: &Global, config: &Path) -> Result<Context> {
     let no_file = match context_path(global).map(|path| Context::load(&path)) {
         Ok(Err(missing @ ContextError::Missing(_))) if global.context.is_none() => missing.into(),
+        // The context that `init` wrote on a voter stops working with all other certificates.
+        Ok(Ok(stored))
+            if global.context.is_none()
+                && stored.token.is_empty()
+                && own_node::have_certificates_ended(config, &stored.cluster) =>
+        {
+            return Ok(own_node::context(config).ok().flatten().unwrap_or(stored));
+        }
         Ok(loaded) => return Ok(loaded?),
         Err(no_home) => no_home,
     };
@@ -71,7 +79,17 @@ pub fn client_by_config(global: &Global, config: &Path) -> Result<Client> {
     Ok(CLIENT.get_or_init(|| client).clone())
 }
 
-fn client_with(global: &Global, context: &Context) -> Result<Client> {
+/// Returns the context that a command uses, or with `own_keys` the context of root on this voter.
+pub fn chosen_context(global: &Global, own_keys: bool) -> Result<Context> {
+    if !own_keys {
+        return context(global, Path::new(CONFIG));
+    }
+    let own = own_node::context(Path::new(CONFIG))?;
+    own.context("--own-keys needs the keys of a voter: run this command as root on a voter")
+}
+
+/// Returns a connection with the endpoints and the credential of a context.
+pub fn client_with(global: &Global, context: &Context) -> Result<Client> {
     let identity = context.identity(&context_path(global).unwrap_or_default())?;
     Ok(Client::new(context, &identity, Duration::from_secs(global.connect_timeout))?)
 }
@@ -93,7 +111,9 @@ pub async fn learn_members(global: &Global) {
         let list = |channel| async move {
             NodeServiceClient::new(channel).list_nodes(ListNodesRequest::default()).await
         };
-        let nodes = client.call(list).await?.nodes;
+        let mut nodes = client.call(list).await?.nodes;
+        // The node that gets a call sees its token, so workers get no calls with a token.
+        nodes.retain(|node| context.token.is_empty() || node.role() == Role::Voter);
         let mut members: Vec<String> = nodes.into_iter().map(|node| node.api_address).collect();
         let answered = client.endpoint().map(str::to_owned);
         members.sort_by_key(|address| Some(address) != answered.as_ref());
@@ -165,7 +185,7 @@ const READING: [&str; 6] = ["get_", "list_", "explain_", "plan_", "watch_", "tai
 pub async fn call_method<T, F>(
     client: &Client,
     method: &str,
-    call: impl FnMut(Channel) -> F,
+    call: impl FnMut(Link) -> F,
 ) -> Result<T, Status>
 where
     F: Future<Output = Result<Response<T>, Status>>,

@@ -102,6 +102,8 @@ async fn run(args: Args) -> anyhow::Result<ExitCode> {
         args.command,
         Command::Status(_)
             | Command::Token(_)
+            | Command::Audit(_)
+            | Command::Usage(_)
             | Command::Node(_)
             | Command::Port(_)
             | Command::Fleet(_)
@@ -131,6 +133,9 @@ async fn carry_out(args: Args) -> anyhow::Result<ExitCode> {
         Command::Backup(command) => Box::pin(commands::backup::run(&args.global, command)).await,
         Command::Status(status) => commands::status::run(&args.global, &status).await,
         Command::Token(command) => commands::token::run(&args.global, command).await,
+        Command::Access(command) => commands::access::run(&args.global, command).await,
+        Command::Audit(command) => commands::audit::run(&args.global, command).await,
+        Command::Usage(command) => commands::usage::run(&args.global, command).await,
         Command::Node(command) => commands::node::run(&args.global, command).await,
         Command::Port(command) => commands::port::run(&args.global, command).await,
         Command::Fleet(command) => commands::fleet::run(&args.global, command).await,

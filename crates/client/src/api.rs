@@ -12,12 +12,13 @@ use std::{
 };
 
 use fleet_proto::error::{is_outcome_unknown, reason};
-use tonic::{Code, Status, transport::Channel};
+use tonic::{Code, Status};
 
 use crate::{
     certificate_errors::is_refused_by_clock,
     channel::{cause, connect_any_member},
     context::Context,
+    grant::{Link, with_token},
     identity::Identity,
 };
 
@@ -31,7 +32,7 @@ const NAMED_MAX: usize = 8;
 /// A client for the public API, which knows several endpoints of the cluster.
 #[derive(Clone)]
 pub struct Client {
-    channels: Vec<(String, Channel)>,
+    channels: Vec<(String, Link)>,
     /// Position of the endpoint that answered last. The next call tries this endpoint first.
     answered: Arc<AtomicUsize>,
     patience: Duration,
@@ -101,9 +102,15 @@ impl Client {
     /// over.
     ///
     /// # Errors
-    /// When an endpoint is malformed.
+    /// When an endpoint or the token is malformed.
     pub fn new(context: &Context, identity: &Identity, patience: Duration) -> Result<Self, Status> {
-        let open = |address: &String| Ok((address.clone(), connect_any_member(identity, address)?));
+        let token = context.token().map_err(|error| Status::invalid_argument(error.to_string()))?;
+        let open = |address: &String| {
+            Ok((
+                address.clone(),
+                with_token(connect_any_member(identity, address)?, token.as_ref()),
+            ))
+        };
         let mut known: Vec<&String> = Vec::new();
         for address in context.members.iter().chain(&context.endpoints) {
             if !known.contains(&address) {
@@ -133,13 +140,13 @@ impl Client {
     ///
     /// # Errors
     /// When the context names no endpoint.
-    pub fn channel(&self) -> Result<Channel, Status> {
+    pub fn channel(&self) -> Result<Link, Status> {
         let answered = self.channels.get(self.answered.load(Ordering::Relaxed));
         answered.map(|(_, channel)| channel.clone()).ok_or_else(|| out_of_reach(&[]))
     }
 
     /// Returns all endpoints with their positions, beginning at position `first`.
-    fn from(&self, first: usize) -> impl Iterator<Item = (usize, &(String, Channel))> {
+    fn from(&self, first: usize) -> impl Iterator<Item = (usize, &(String, Link))> {
         let all = self.channels.iter().enumerate();
         all.clone().skip(first).chain(all.take(first))
     }
@@ -153,7 +160,7 @@ impl Client {
     /// # Errors
     /// Returns the error that an endpoint answered. When no endpoint answered in time, the error
     /// names the addresses that were tried.
-    pub async fn call<T, F>(&self, call: impl FnMut(Channel) -> F) -> Result<T, Status>
+    pub async fn call<T, F>(&self, call: impl FnMut(Link) -> F) -> Result<T, Status>
     where
         F: Future<Output = Result<tonic::Response<T>, Status>>,
     {
@@ -165,7 +172,7 @@ impl Client {
     ///
     /// # Errors
     /// As [`Client::call`]. The message also says if the cluster may have carried out the call.
-    pub async fn change<T, F>(&self, call: impl FnMut(Channel) -> F) -> Result<T, Status>
+    pub async fn change<T, F>(&self, call: impl FnMut(Link) -> F) -> Result<T, Status>
     where
         F: Future<Output = Result<tonic::Response<T>, Status>>,
     {
@@ -179,7 +186,7 @@ impl Client {
     /// open whether an attempt has taken effect.
     async fn attempts<T, F>(
         &self,
-        mut call: impl FnMut(Channel) -> F,
+        mut call: impl FnMut(Link) -> F,
         may_have_arrived: &mut bool,
     ) -> Result<T, Status>
     where

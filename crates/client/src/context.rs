@@ -1,6 +1,6 @@
 //! The context file, which holds the addresses of a cluster and the identity for calling it.
 //!
-//! The file has mode 0600, because it holds a private key.
+//! The file has mode 0600, because it holds a private key or a token.
 
 use std::{
     fs, io,
@@ -10,7 +10,11 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
-use crate::{identity::Identity, private_file};
+use crate::{
+    grant::{GrantToken, InvalidGrantToken},
+    identity::Identity,
+    private_file,
+};
 
 /// Endpoints and credentials of one cluster.
 #[derive(Clone, Serialize, Deserialize)]
@@ -28,10 +32,15 @@ pub struct Context {
     pub members: Vec<String>,
     /// Certificate of the cluster's CA, PEM.
     pub ca_pem: String,
-    /// Own certificate, PEM.
+    /// Own certificate, PEM. Empty in the context of a grant.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
     pub certificate_pem: String,
-    /// Own private key, PEM.
+    /// Own private key, PEM. Empty in the context of a grant.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
     pub key_pem: String,
+    /// Token of a grant. Empty in a context with a certificate.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub token: String,
 }
 
 /// Reasons why a context file cannot be used.
@@ -46,7 +55,7 @@ pub enum ContextError {
     )]
     Missing(PathBuf),
     /// Other users can read the file.
-    #[error("{} holds a private key and is open to others: chmod 600 it", .0.display())]
+    #[error("{} holds a private key or a token, and is open to others: chmod 600 it", .0.display())]
     Exposed(PathBuf),
     /// The file cannot be read.
     #[error("cannot read {}", .0.display())]
@@ -71,8 +80,28 @@ impl Context {
             return Err(ContextError::Exposed(path.to_owned()));
         }
         let text = fs::read_to_string(path).map_err(read)?;
-        serde_json::from_str(&text)
-            .map_err(|e| ContextError::Malformed(path.to_owned(), e.to_string()))
+        let malformed = |why: String| ContextError::Malformed(path.to_owned(), why);
+        let text = text.trim_start_matches('\u{feff}');
+        if text.parse::<GrantToken>().is_ok() {
+            let why = "it has only a token; `access grant` without --token prints a whole context";
+            return Err(malformed(why.into()));
+        }
+        let context: Self = serde_json::from_str(text).map_err(|e| malformed(e.to_string()))?;
+        match context.token() {
+            Err(error) => Err(malformed(format!("token: {error}"))),
+            Ok(None) if context.key_pem.is_empty() => {
+                Err(malformed("it has neither a token nor a key".into()))
+            }
+            Ok(_) => Ok(context),
+        }
+    }
+
+    /// Returns the token of the context's grant; none for a context with a certificate.
+    ///
+    /// # Errors
+    /// When the token is malformed.
+    pub fn token(&self) -> Result<Option<GrantToken>, InvalidGrantToken> {
+        (!self.token.is_empty()).then(|| self.token.parse()).transpose()
     }
 
     /// Writes the context file with mode 0600, and creates its directory if needed.

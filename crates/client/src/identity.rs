@@ -65,10 +65,11 @@ impl Identity {
 
     /// Returns the TLS settings for calling a server whose certificate must contain `name`.
     pub(crate) fn client_tls(&self, name: String) -> ClientTlsConfig {
-        ClientTlsConfig::new()
+        let tls = ClientTlsConfig::new()
             .ca_certificate(Certificate::from_pem(&self.ca_pem))
-            .identity(self.pair())
-            .domain_name(name)
+            .domain_name(name);
+        // The holder of a grant has no certificate.
+        if self.key_pem.is_empty() { tls } else { tls.identity(self.pair()) }
     }
 
     /// Returns the TLS settings for a server.

@@ -10,6 +10,7 @@ mod api;
 mod certificate_errors;
 mod channel;
 mod context;
+mod grant;
 pub mod identity;
 mod join;
 pub mod private_file;
@@ -21,6 +22,7 @@ pub use channel::{
     STREAMS_MAX, cause, connect_any_member, connect_for_one_call, connect_node, connect_to_agents,
 };
 pub use context::{Context, ContextError};
+pub use grant::{Bearer, GrantToken, InvalidGrantToken, Link, with_token};
 pub use identity::{Identity, OwnNode};
 pub use join::{JoinError, check_join, join};
 pub use token::{InvalidToken, Token};

@@ -85,4 +85,5 @@ pub use state::{
     headroom::{Headroom, headroom},
     placing::{is_failover_allowed, why_pending},
     recovery::{Circumstances, LEAP, NewVoter, recovered},
+    usage::usage_on,
 };

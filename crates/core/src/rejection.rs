@@ -10,8 +10,8 @@ use alloc::{
 use core::fmt;
 
 use fleet_types::{
-    AgentId, AgentName, Epoch, FleetName, Generation, InvalidLimit, NodeId, NodeName, RequestId,
-    SecretName, TokenId, limits,
+    AgentId, AgentName, Epoch, FleetName, Generation, GrantName, InvalidLimit, NodeId, NodeName,
+    RequestId, SecretName, TokenId, limits,
 };
 
 /// Class of a refusal, named after the gRPC status codes.
@@ -57,6 +57,10 @@ pub enum Rejection {
     TokenExpired,
     /// The token has admitted all the nodes that it may admit.
     TokenUsedUp,
+    /// A grant of this name exists and has not expired.
+    GrantExists(GrantName),
+    /// There is no grant of this name.
+    GrantUnknown(GrantName),
     /// Another node has the name.
     NodeNameTaken(NodeName),
     /// Another node has the address.
@@ -281,10 +285,12 @@ impl Rejection {
             | R::RequestIdReused(_) => Kind::InvalidArgument,
             R::NodeUnknown(_)
             | R::FleetUnknown(_)
+            | R::GrantUnknown(_)
             | R::AgentUnknown(_)
             | R::SecretUnknown { .. } => Kind::NotFound,
             R::ClusterExists
             | R::TokenExists(_)
+            | R::GrantExists(_)
             | R::NodeNameTaken(_)
             | R::NodeAddressTaken { .. }
             | R::FleetExists(_)
@@ -348,6 +354,8 @@ impl Rejection {
             R::TokenUnknown => "TOKEN_UNKNOWN",
             R::TokenExpired => "TOKEN_EXPIRED",
             R::TokenUsedUp => "TOKEN_USED_UP",
+            R::GrantExists(_) => "GRANT_EXISTS",
+            R::GrantUnknown(_) => "GRANT_NOT_FOUND",
             R::NodeNameTaken(_) => "NODE_NAME_TAKEN",
             R::NodeAddressTaken { .. } => "NODE_ADDRESS_TAKEN",
             R::NodeNumberTaken(_) => "NODE_NUMBER_TAKEN",
@@ -393,6 +401,7 @@ impl Rejection {
         use Rejection as R;
         match self {
             R::TokenExists(token) => token.to_string(),
+            R::GrantExists(name) | R::GrantUnknown(name) => name.to_string(),
             R::SecretUnknown { fleet, name }
             | R::SecretInUse { fleet, name }
             | R::SecretStillHeld { fleet, name }
@@ -531,6 +540,14 @@ impl fmt::Display for Rejection {
                 "without the vote of node {node}, {up} of {voters} voters would be up, which is no \
                  majority; bring one back first"
             ),
+            R::GrantExists(name) => write!(
+                f,
+                "the grant {name} exists already: choose another name, or first run `fleet-cluster \
+                 access revoke {name}`"
+            ),
+            R::GrantUnknown(name) => {
+                write!(f, "there is no grant {name}; `fleet-cluster access list` shows them")
+            }
             R::TooOld(node) => write!(
                 f,
                 "node {node} has an older version than the cluster's voters: upgrade it first"
@@ -637,7 +654,7 @@ impl fmt::Display for Rejection {
             }
             R::SecretInUse { fleet, name } => write!(
                 f,
-                "fleet {fleet} or one of its agents names the secret {name}: take the name out first, \
+                "fleet {fleet}, one of its routes or one of its agents names the secret {name}: take the name out first, \
                  with `fleet-cluster fleet update {fleet} --remove-secret {name}`, or with `agent \
                  update` for an agent that names the secret itself"
             ),

@@ -72,6 +72,15 @@ pub const RULES_OF_SEPARATE_CHANGES: u32 = 9;
 /// pass the key on to the agent.
 pub const RULES_OF_DIRECTIVES: u32 = 9;
 
+/// First version that stores grants and the audit, and whose nodes check the tokens of grants.
+pub const RULES_OF_GRANTS: u32 = 9;
+
+/// First version that stores model routes, budgets and usage, and whose hosts serve the routes.
+pub const RULES_OF_MODELS: u32 = 9;
+
+/// First version whose hosts limit the addresses that an agent can reach.
+pub const RULES_OF_NETWORKS: u32 = 9;
+
 /// Returns the version that content needs: `rules` if the content `is_used`, and otherwise the
 /// version of the first release.
 pub(crate) fn needed_if(is_used: bool, rules: u32) -> u32 {

@@ -56,7 +56,7 @@ pub mod restic;
 pub mod runtimes;
 pub mod service;
 
-pub use access::{Answers, Connection, Logs, Running};
+pub use access::{Answers, Connection, KeyHolder, Logs, Running};
 pub use agent::context::{ClassContext, Observed};
 pub use assignments::freshness::AssignError;
 pub use host::{Host, HostOptions, readiness::Readiness};

@@ -10,6 +10,7 @@
 
 pub mod convert;
 pub mod error;
+pub mod inspect;
 pub mod json;
 pub mod mask;
 pub mod resource;

@@ -11,6 +11,8 @@ mod backups;
 mod changes;
 #[path = "golden_storage/commands.rs"]
 mod commands;
+#[path = "golden_storage/team.rs"]
+mod team;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -102,6 +104,9 @@ fn spec() -> core::AgentSpec {
         class: AgentClass::Pinned,
         priority: -7,
         wants: wants(),
+        model: String::new(),
+        network: core::model::Network::All,
+        tokens_per_day: 0,
     }
 }
 
@@ -279,6 +284,7 @@ fn records() -> Vec<core::Record> {
                 lapsed: [NodeId(6)].into(),
             },
             revision: Revision(2),
+            certificates_ended: None,
         }),
         core::Record::Node(Box::new(core::Node {
             id: NodeId(5),
@@ -324,11 +330,13 @@ fn records() -> Vec<core::Record> {
                     ports: 32,
                     priority: 4,
                     secrets: secrets(),
+                    models: core::model::Models::default(),
                 },
             })),
             secrets: secrets(),
             created: Timestamp(4),
             revision: Revision(7),
+            models: core::model::Models::default(),
         })),
         core::Record::Agent(Box::new(placed)),
         core::Record::Agent(Box::new(pending)),
@@ -375,6 +383,7 @@ fn records() -> Vec<core::Record> {
     ]
     .into_iter()
     .chain(happenings().into_iter().map(event))
+    .chain(team::records())
     .collect()
 }
 
@@ -411,19 +420,26 @@ fn decoded(bytes: &[u8]) -> Result<Vec<core::Command>, Malformed> {
 #[test]
 fn stored_bytes_stay_what_they_are() {
     let mut lines = Vec::new();
-    for record in records().into_iter().chain(changes::records()).chain(records_with_flags()) {
+    for record in records()
+        .into_iter()
+        .chain(changes::records())
+        .chain(records_with_flags())
+        .chain(team::changed_records())
+    {
         let bytes = encode_record(&record);
         assert_eq!(decode_record(&bytes).unwrap(), record);
         lines.push(format!("record {}", hex(&bytes)));
     }
     let all = operations().into_iter().chain(operations_of_rules_9()).enumerate();
     let all = all.chain(changes::operations().into_iter().enumerate());
+    let all = all.chain(team::operations().into_iter().enumerate());
     for (number, operation) in all.chain(operations_with_bundles().into_iter().enumerate()) {
         let request =
             (number % 2 == 0).then(|| core::Request { id: "key".parse().unwrap(), fingerprint: 1 });
         // Older commands keep the version of their golden bytes.
         let rules = operation.min_rules().max(8);
-        let commands = vec![core::Command { at: Timestamp(7), request, operation }];
+        let audit = matches!(operation, Op::RecordAccess(_)).then(|| Box::new(team::note()));
+        let commands = vec![core::Command { at: Timestamp(7), request, operation, audit }];
         let bytes = encode_batch(rules, &commands);
         assert_eq!(decode_batch(&bytes).unwrap().0, rules);
         assert_eq!(decoded(&bytes).unwrap(), commands);
@@ -467,7 +483,7 @@ fn dynamic(pool: &DescriptorPool, message: &str, bytes: &[u8]) -> DynamicMessage
 
 /// Returns the stored message of a command, as a build with these descriptors reads it.
 fn stored_command(pool: &DescriptorPool, operation: Op) -> DynamicMessage {
-    let command = core::Command { at: Timestamp(7), request: None, operation };
+    let command = core::Command { at: Timestamp(7), request: None, operation, audit: None };
     let batch = dynamic(pool, "Batch", &encode_batch(core::RULES, &[command]));
     let commands = batch.get_field_by_name("commands").unwrap();
     commands.as_list().unwrap()[0].as_message().unwrap().clone()
@@ -489,7 +505,7 @@ fn every_kind_and_every_command_has_golden_bytes() {
     assert_every_choice(&records().into_iter().map(record).collect::<Vec<_>>());
     let command = |operation| stored_command(&pool, operation);
     let operations = operations().into_iter().chain(operations_of_rules_9());
-    let operations = operations.chain(operations_with_bundles());
+    let operations = operations.chain(operations_with_bundles()).chain(team::operations());
     assert_every_choice(&operations.map(command).collect::<Vec<_>>());
 }
 
@@ -561,6 +577,7 @@ fn a_command_needs_newer_rules_exactly_if_a_release_cannot_read_it() {
             .chain(operations_of_rules_9())
             .chain(operations_with_bundles())
             .chain(changes::operations())
+            .chain(team::operations())
         {
             let read = Value::Message(stored_command(&pool, operation.clone()));
             let is_refused = operation.min_rules() > *rules;

@@ -229,6 +229,18 @@ fn the_page_of_limits_has_the_numbers_of_the_code() {
             "backups that one rule keeps, credentials of a target",
             &[BACKUPS_KEPT_MAX as usize, BACKUP_CREDENTIALS_BYTES_MAX],
         ),
+        row(
+            "grants, fleets of a grant, life of a grant that expires",
+            &[GRANTS_MAX as u64, GRANT_FLEETS_MAX as u64, GRANT_TTL_S_MAX],
+        ),
+        row(
+            "model routes of a fleet, address of a provider or name of a model",
+            &[ROUTES_MAX, ROUTE_TEXT_BYTES_MAX],
+        ),
+        row(
+            "request to a model, open calls of an agent to models",
+            &[MODEL_REQUEST_BYTES_MAX, MODEL_CALLS_MAX],
+        ),
         row("records in a page of a list", &[PAGE_SIZE_MAX, PAGE_SIZE_DEFAULT]),
         row("request ids that the cluster remembers", &[REQUESTS_REMEMBERED_MAX]),
         row(
@@ -236,6 +248,8 @@ fn the_page_of_limits_has_the_numbers_of_the_code() {
             &[REQUESTS_REMEMBERED_MIN as u64, REQUESTS_REMEMBERED_MS / 1_000],
         ),
         row("events that the cluster keeps", &[EVENTS_MAX]),
+        row("entries of the audit", &[AUDIT_ENTRIES_MAX]),
+        row("time for which the cluster keeps usage", &[USAGE_DAYS * 24 * 3_600]),
     ];
     let page = read("docs/reference/limits.md");
     let in_page: Vec<_> = rows(&page).map(|cells| row(cells[0], &numbers(cells[1]))).collect();

@@ -143,7 +143,7 @@ mod tests {
         let mut state = State::default();
         let operations = [Operation::InitCluster(init), Operation::RegisterNode(register)];
         for (index, operation) in (1..).zip(operations) {
-            let command = Command { at: Timestamp(1), request: None, operation };
+            let command = Command { at: Timestamp(1), request: None, operation, audit: None };
             apply(&mut state, index, &command).unwrap();
         }
         let with_role = |mut record| {

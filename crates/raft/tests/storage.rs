@@ -90,7 +90,7 @@ async fn first(dir: &Path) -> Node {
 }
 
 async fn propose(node: &Node, operation: Operation) {
-    let command = fleet_core::Command { at: Timestamp(1), request: None, operation };
+    let command = fleet_core::Command { at: Timestamp(1), request: None, operation, audit: None };
     let results = node.propose(node.status().term, node.rules(), &[command]).await.unwrap();
     assert!(results.iter().all(Result::is_ok), "{results:?}");
 }
@@ -107,6 +107,7 @@ async fn create_fleet(node: &Node, name: &str) {
         ports: 0,
         priority: 0,
         secrets: Vec::new(),
+        models: fleet_core::model::Models::default(),
     };
     propose(node, Operation::CreateFleet(create)).await;
 }
@@ -127,7 +128,8 @@ async fn a_proposal_from_another_term_is_refused() {
     let leader = first(dir.path()).await;
     let before = digest(&leader);
     let remove = Operation::RemoveNode(RemoveNode { node: NodeId(1) });
-    let command = fleet_core::Command { at: Timestamp(1), request: None, operation: remove };
+    let command =
+        fleet_core::Command { at: Timestamp(1), request: None, operation: remove, audit: None };
     let refused = leader.propose(leader.status().term - 1, leader.rules(), &[command]).await;
     assert!(matches!(refused, Err(ProposeError::NotLeader { .. })), "{refused:?}");
     assert_eq!(digest(&leader), before);

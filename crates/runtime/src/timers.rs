@@ -15,6 +15,9 @@ const LEASES: RangeInclusive<u64> = 1..=15_000;
 /// of at most 15 s.
 const COPY_PAUSE: RangeInclusive<u64> = 100..=10_000;
 
+/// A year, in milliseconds.
+const YEAR_MS: u64 = 365 * 24 * 3_600 * 1_000;
+
 /// Times for which a node waits before it acts. The values of the node that leads count, unless a
 /// field names another node.
 ///
@@ -57,6 +60,12 @@ pub struct Timers {
     /// Pause between two checks of the ports and clocks of all nodes.
     #[serde(deserialize_with = "amount::milliseconds")]
     pub port_check_pause_ms: u64,
+    /// Pause between two log entries with the tokens that agents have used.
+    #[serde(deserialize_with = "amount::milliseconds")]
+    pub usage_pause_ms: u64,
+    /// Lifetime of the certificate that a node asks for, on that node.
+    #[serde(deserialize_with = "amount::milliseconds")]
+    pub node_certificate_ms: u64,
 }
 
 impl Default for Timers {
@@ -73,6 +82,8 @@ impl Default for Timers {
             home_copy_pause_ms: 5_000,
             certificate_pause_ms: 10_000,
             port_check_pause_ms: 30_000,
+            usage_pause_ms: 60_000,
+            node_certificate_ms: YEAR_MS,
         }
     }
 }
@@ -95,6 +106,8 @@ impl Timers {
             home_copy_pause_ms,
             certificate_pause_ms,
             port_check_pause_ms,
+            usage_pause_ms,
+            node_certificate_ms,
         } = *self;
         let timers = [
             ("change_trial_ms", change_trial_ms, MILLISECONDS),
@@ -108,6 +121,8 @@ impl Timers {
             ("home_copy_pause_ms", home_copy_pause_ms, COPY_PAUSE),
             ("certificate_pause_ms", certificate_pause_ms, 100..=*MILLISECONDS.end()),
             ("port_check_pause_ms", port_check_pause_ms, 100..=*MILLISECONDS.end()),
+            ("usage_pause_ms", usage_pause_ms, 100..=*MILLISECONDS.end()),
+            ("node_certificate_ms", node_certificate_ms, 10_000..=YEAR_MS),
         ];
         match timers.into_iter().find(|(_, value, range)| !range.contains(value)) {
             Some((key, value, range)) => Err(ConfigError::Timer { key, value, range }),

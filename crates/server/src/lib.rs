@@ -15,6 +15,7 @@
 //! - `leader`: the tasks that run only on the leader.
 //! - `api`: the public API.
 //! - `access`: reaches agents from any node.
+//! - `models`: passes the calls of agents on to providers of models.
 //! - `webhooks`: passes requests from outside the cluster on to agents.
 //! - `daemon`: starts and stops everything.
 //! - [`doctor`]: examines a machine, for the command line.
@@ -40,6 +41,7 @@ pub mod doctor;
 mod leader;
 mod lease;
 mod membership;
+mod models;
 mod network;
 mod proposer;
 pub mod recovery;

@@ -8,13 +8,15 @@
 //! voter of an older release could not read.
 
 use std::{
-    cell::Cell,
+    cell::{Cell, RefCell},
     collections::BTreeSet,
     time::{Duration, Instant},
 };
 
 use fleet_core::{
     Command, Operation, Outcome, RULES_OF_TOGETHER, Rejection, Request, State,
+    model::AuditNote,
+    rules::RULES_OF_GRANTS,
     scheduler::{loss_check::LossCheck, planner::Planner},
 };
 use fleet_raft::{Node, ProposeError, RaftStatus};
@@ -47,6 +49,9 @@ const BUILDING_MAX: Duration = Duration::from_millis(20);
 tokio::task_local! {
     /// Says whether the call that this task answers has committed a command.
     pub(crate) static HAS_COMMITTED: Cell<bool>;
+    /// The audit's note on the call that this task answers. The first command of the call that
+    /// takes effect carries the note.
+    pub(crate) static AUDIT: RefCell<Option<AuditNote>>;
 }
 
 /// A log entry that is being built.
@@ -69,6 +74,7 @@ struct Job {
     bytes: usize,
     build: Build,
     reply: oneshot::Sender<Result<Outcome, Status>>,
+    audit: Option<Box<AuditNote>>,
 }
 
 /// A handle to the proposer. Clones share it.
@@ -118,6 +124,12 @@ fn too_old(state: &State, voters: &BTreeSet<NodeId>, operation: &Operation) -> S
     }
 }
 
+/// Returns whether commands carry notes for the audit. They do not while a node runs an older
+/// version, so that the voters can still go back to that version.
+pub(crate) fn has_audit(state: &State) -> bool {
+    state.node_before_rules(RULES_OF_GRANTS).is_none()
+}
+
 impl Proposer {
     /// Starts the proposing task.
     pub fn start(raft: Node) -> Self {
@@ -155,7 +167,8 @@ impl Proposer {
     ) -> Result<Outcome, Status> {
         let (reply, answer) = oneshot::channel();
         let term = self.term.unwrap_or_else(|| self.raft.status().term);
-        self.jobs.try_send(Job { term, request, bytes, build, reply }).map_err(|_| {
+        let audit = AUDIT.try_with(|note| note.borrow().clone()).ok().flatten().map(Box::new);
+        self.jobs.try_send(Job { term, request, bytes, build, reply, audit }).map_err(|_| {
             let message = "too many calls wait to be committed; try again";
             status(Code::Unavailable, "OVERLOADED", message, &[])
         })?;
@@ -166,6 +179,7 @@ impl Proposer {
         let outcome = answer.map_err(|_| Status::unavailable("the node is stopping"))??;
         // The leader's own tasks answer no call, and so have no such value.
         let _ = HAS_COMMITTED.try_with(|has_committed| has_committed.set(true));
+        let _ = AUDIT.try_with(RefCell::take);
         Ok(outcome)
     }
 
@@ -212,7 +226,9 @@ async fn run(raft: Node, mut queue: mpsc::Receiver<Job>) {
                 match built {
                     Ok(operation) => {
                         replies.push(job.reply);
-                        commands.push(Command { at, request: job.request, operation });
+                        let audit =
+                            job.audit.filter(|_| rules >= RULES_OF_GRANTS && has_audit(state));
+                        commands.push(Command { at, request: job.request, operation, audit });
                     }
                     Err(refusal) => {
                         // A caller that hung up does not want its answer.

@@ -41,7 +41,7 @@ pub(crate) fn state() -> State {
     let mut state = State::default();
     let operations = [Operation::InitCluster(init), Operation::RegisterNode(register)];
     for (index, operation) in (1..).zip(operations) {
-        let command = Command { at: Timestamp(1), request: None, operation };
+        let command = Command { at: Timestamp(1), request: None, operation, audit: None };
         apply(&mut state, index, &command).expect("an outcome");
     }
     state

@@ -37,6 +37,7 @@ pub(crate) fn found(machines: u64) -> Vec<Operation> {
             ports: 0,
             priority: 0,
             secrets: Vec::new(),
+            models: fleet_core::model::Models::default(),
         }),
     ];
     for n in 2..=machines {

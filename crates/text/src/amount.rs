@@ -64,6 +64,14 @@ pub fn thousandths_u64<'de, D: Deserializer<'de>>(from: D) -> Result<u64, D::Err
     thousandths(from).map(u64::from)
 }
 
+/// Reads a number of tokens.
+///
+/// # Errors
+/// When the value is not a number of tokens.
+pub fn tokens<'de, D: Deserializer<'de>>(from: D) -> Result<u64, D::Error> {
+    from.deserialize_any(Amount(units::tokens))
+}
+
 /// Reads a duration in seconds.
 ///
 /// # Errors

@@ -29,9 +29,12 @@ pub use descent::{Descent, Owner, Standing, Start};
 pub use id::{ClusterId, Epoch, Generation, InvalidId, NodeId, RequestId, Revision, TokenId};
 pub use label::{InvalidLabel, Labels};
 pub use lease::{LeaseProfile, LeaseTiming, UnknownProfile};
-pub use name::{AgentId, AgentName, FleetName, InvalidName, NodeName, RuntimeName, SecretName};
+pub use name::{
+    AgentId, AgentName, FleetName, GrantName, InvalidName, NodeName, RouteName, RuntimeName,
+    SecretName,
+};
 pub use port::{InvalidPortRange, PortBlock, PortRange};
 pub use principal::Principal;
 pub use resources::{InvalidLimit, ResourceLimits, Resources};
-pub use time::Timestamp;
+pub use time::{Day, Timestamp};
 pub use version::{ExactVersion, InvalidExactVersion, InvalidVersion, Version};

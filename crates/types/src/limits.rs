@@ -150,3 +150,23 @@ pub const BACKUP_INTERVALS_S: core::ops::RangeInclusive<u32> = 60..=7 * 24 * 3_6
 pub const BACKUPS_KEPT_MAX: u32 = 1_000;
 /// Size of all credentials of a target for backups, in bytes.
 pub const BACKUP_CREDENTIALS_BYTES_MAX: usize = 64 << 10;
+
+/// Maximum number of grants.
+pub const GRANTS_MAX: usize = 10_000;
+/// Maximum number of fleets that one grant names.
+pub const GRANT_FLEETS_MAX: usize = 64;
+/// Longest lifetime of a grant that expires, in seconds.
+pub const GRANT_TTL_S_MAX: u64 = 3_650 * 24 * 3_600;
+/// Maximum number of entries in the audit. When there are more, the oldest entry of the caller with
+/// the most entries is removed.
+pub const AUDIT_ENTRIES_MAX: usize = 50_000;
+/// Maximum number of model routes of a fleet.
+pub const ROUTES_MAX: usize = 32;
+/// Maximum length of the address of a provider, and of the name of a model, in bytes.
+pub const ROUTE_TEXT_BYTES_MAX: usize = 512;
+/// Maximum size of an agent's request to a model, in bytes.
+pub const MODEL_REQUEST_BYTES_MAX: usize = 32 << 20;
+/// Maximum number of calls to models that one agent has open.
+pub const MODEL_CALLS_MAX: usize = 128;
+/// Number of days for which the cluster keeps the usage of models.
+pub const USAGE_DAYS: u32 = 35;

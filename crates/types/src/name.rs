@@ -88,6 +88,8 @@ name!(AgentName, "agent name", "The name of an agent within its fleet.");
 name!(NodeName, "node name", "The name an operator gives a node.");
 name!(RuntimeName, "runtime name", "The name of a runtime, e.g. `openclaw` or `exec`.");
 name!(SecretName, "secret name", "The name of a secret within its fleet.");
+name!(GrantName, "grant name", "The name of the holder of a grant.");
+name!(RouteName, "route name", "The name of a model route within its fleet.");
 
 impl NodeName {
     /// Returns whether the name consists of digits only. Such a name could be confused with a

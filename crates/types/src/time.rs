@@ -21,3 +21,22 @@ impl fmt::Display for Timestamp {
         write!(f, "{} ms", self.0)
     }
 }
+
+/// Length of a day, in milliseconds.
+const DAY_MS: u64 = 24 * 3_600 * 1_000;
+
+/// A day in UTC, as the number of days since 1970.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Day(pub u32);
+
+impl Day {
+    /// Returns the day that contains a time.
+    pub fn of(at: Timestamp) -> Self {
+        Self(u32::try_from(at.0 / DAY_MS).unwrap_or(u32::MAX))
+    }
+
+    /// Returns the first moment of the day.
+    pub fn start(self) -> Timestamp {
+        Timestamp(u64::from(self.0) * DAY_MS)
+    }
+}

@@ -24,6 +24,8 @@ pub enum InvalidAmount {
     Thousandths,
     /// The text is not a duration.
     Duration,
+    /// The text is not a number of tokens.
+    Tokens,
     /// The amount is larger than any useful amount.
     TooLarge,
 }
@@ -43,6 +45,7 @@ impl fmt::Display for InvalidAmount {
             Self::Duration => {
                 "write a number with ms, s, m, h, d or w, like 90s, or several, like 1m30s"
             }
+            Self::Tokens => "write a number of tokens, like 500000, 500k or 5M",
             Self::TooLarge => "the amount is too large",
         })
     }
@@ -240,9 +243,45 @@ pub fn duration_s(text: &str) -> Result<u64, InvalidAmount> {
     duration_ms(text, 1_000).map(|ms| ms.div_ceil(1_000))
 }
 
+/// Reads a number of tokens: `500000`, `500_000`, `5e5`, `500k`, `1.5M` or `2B`.
+///
+/// Each letter stands for 1000 times the previous one.
+///
+/// # Errors
+/// When the text is no whole number of tokens.
+pub fn tokens(text: &str) -> Result<u64, InvalidAmount> {
+    let text = text.trim().replace('_', "");
+    let (number, unit) = Decimal::parse(&text).ok_or(InvalidAmount::Tokens)?;
+    let power = match unit.trim_start() {
+        "" => 0,
+        "k" | "K" => 3,
+        "m" | "M" => 6,
+        "b" | "B" | "g" | "G" => 9,
+        unit => exponent(unit).ok_or(InvalidAmount::Tokens)?,
+    };
+    // In many countries `5.000` means five thousand.
+    let is_ambiguous = power == 0 && number.decimals == 3;
+    match number.times(10_u128.pow(power)).ok_or(InvalidAmount::TooLarge)? {
+        (tokens, true) if !is_ambiguous => {
+            u64::try_from(tokens).map_err(|_| InvalidAmount::TooLarge)
+        }
+        _ => Err(InvalidAmount::Tokens),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn tokens_count_in_thousands() {
+        for text in ["1500000", "1_500_000", "1.5M", "1500k", " 1.5 m", "1.5e6", "1500000.0"] {
+            assert_eq!(tokens(text), Ok(1_500_000), "{text}");
+        }
+        for text in ["", "-1", "1.5", "5.000", "5,000", "5 tokens"] {
+            assert_eq!(tokens(text), Err(InvalidAmount::Tokens), "{text}");
+        }
+    }
 
     #[test]
     fn sizes() {

@@ -10,7 +10,9 @@ use clap::{CommandFactory, Parser, Subcommand};
 use crate::{
     args::Global,
     commands::{
+        access::Access,
         agent::Agent,
+        audit::Audit,
         backup::Backup,
         change::Change,
         events::Events,
@@ -25,6 +27,7 @@ use crate::{
         secret::Secret,
         status::Status,
         token::Token,
+        usage::Usage,
     },
     output::escape::visible,
 };
@@ -98,6 +101,21 @@ pub enum Command {
     /// Manage join tokens, which admit new machines
     #[command(subcommand, alias = "tokens")]
     Token(Token),
+    /// Give people and programs access to the cluster, and take it away
+    #[command(alias = "grants")]
+    Access(Access),
+    /// Show who changed what, and who opened an agent or a HOME
+    ///
+    /// Entries have the names of fields, and never values. Needs the role admin.
+    ///
+    /// Example: `fleet-cluster audit --by app --since 1d`
+    Audit(Audit),
+    /// Show the tokens that agents have used through the model routes of their fleets
+    ///
+    /// Days are counted in UTC. The usage of an agent that calls its provider itself is unknown.
+    ///
+    /// Example: `fleet-cluster usage shop --since 7d`
+    Usage(Usage),
     /// Manage nodes, the machines of the cluster
     #[command(subcommand, alias = "nodes")]
     Node(Node),

@@ -9,6 +9,7 @@ use fleet_proto::v1::{
     self, CreateFleetRequest, RestartFleetRequest, UpdateFleetRequest,
     change_service_client::ChangeServiceClient, fleet_service_client::FleetServiceClient,
 };
+use fleet_types::units;
 use prost_types::FieldMask;
 
 use crate::{
@@ -20,6 +21,7 @@ use crate::{
             follow::{Follow, Followed, Trial, awaited, until_done},
         },
         manifest::delete,
+        models,
         placement::{Wants, home_rule},
         secret::name_missing,
         upgrade::{Options, upgrade},
@@ -54,6 +56,16 @@ pub struct Definition {
     /// An agent's own variable of the same name wins. A change restarts the agents.
     #[arg(short, long = "env", value_parser = pair, value_name = "KEY=VALUE")]
     environment: Vec<(String, String)>,
+    /// Route to a provider of models, as NAME:api=FORMAT,url=URL,secret=SECRET; may be repeated
+    ///
+    /// FORMAT is openai, anthropic or gemini. Write agent=FLEET/AGENT in place of the url for a
+    /// provider that is an agent. The node adds the secret to each call, so no agent gets it.
+    #[arg(long = "route", value_parser = models::route, value_name = "ROUTE")]
+    routes: Vec<(String, v1::ModelRoute)>,
+    /// Most tokens that all agents together may use through routes on one day, like 50M; 0 for no
+    /// limit
+    #[arg(long, value_parser = units::tokens, value_name = "COUNT")]
+    tokens_per_day: Option<u64>,
 }
 
 impl Definition {
@@ -65,6 +77,8 @@ impl Definition {
         mask.set("priority", &mut fleet.priority, self.priority);
         mask.add("secrets", &mut fleet.secrets, self.secrets);
         mask.extend("environment", &mut fleet.environment, unique("--env", self.environment)?);
+        mask.extend("models", &mut fleet.models, unique("--route", self.routes)?);
+        mask.set("tokens_per_day", &mut fleet.tokens_per_day, self.tokens_per_day);
         self.wants.write(fleet.into(), mask)
     }
 }
@@ -89,6 +103,9 @@ pub struct UpdateFleet {
     /// Remove this environment variable of the fleet; may be repeated
     #[arg(long, value_name = "KEY")]
     remove_env: Vec<String>,
+    /// Remove this model route; may be repeated
+    #[arg(long, value_name = "NAME")]
+    remove_route: Vec<String>,
     /// Give all agents of the fleet this version of their runtime, like 2026.9.6
     ///
     /// The HOME of each agent is saved first. An agent that does not become ready gets its previous
@@ -186,6 +203,12 @@ pub enum Fleet {
     },
 }
 
+/// Returns the secrets that a fleet names for its agents and for its routes.
+pub(super) fn named_secrets(fleet: &v1::Fleet) -> Vec<String> {
+    let keys = fleet.models.values().map(|route| &route.secret).filter(|name| !name.is_empty());
+    fleet.secrets.iter().chain(keys).cloned().collect()
+}
+
 fn table(fleets: &[v1::Fleet]) -> String {
     let rows = fleets.iter().map(|fleet| {
         let labels: Vec<_> = fleet.labels.iter().map(|(k, v)| format!("{k}={v}")).collect();
@@ -223,10 +246,13 @@ fn sheet(fleet: &v1::Fleet) -> String {
         ("ports", number(fleet.ports.into())),
         ("priority", number(fleet.priority.into())),
         ("secrets", fleet.secrets.join(", ")),
+        ("models", models::routes(&fleet.models)),
+        ("budget", models::budget(fleet.tokens_per_day)),
         // Only the names, because the values may be secrets.
         ("environment", fleet.environment.keys().cloned().collect::<Vec<_>>().join(" ")),
         ("files", output::files(fleet.files.as_ref())),
         ("config", masked::yaml(&fleet.config_json)),
+        ("hidden", output::hidden(fleet.values_hidden)),
         ("in force", in_force.unwrap_or_default()),
     ];
     output::sheet(&lines)
@@ -249,9 +275,11 @@ pub(super) async fn update(global: &Global, client: &Client, args: UpdateFleet) 
     mask.remove("node_labels", &mut fleet.node_labels, &args.remove_node_label);
     mask.drop("secrets", &mut fleet.secrets, &args.remove_secret);
     mask.remove("environment", &mut fleet.environment, &args.remove_env);
+    mask.remove("models", &mut fleet.models, &args.remove_route);
     args.definition.write(&mut fleet, &mut mask)?;
+    models::check_known_for_fleet(client, &fleet).await?;
     if let Some(version) = &args.version {
-        name_missing(client, &name, &fleet.secrets).await?;
+        name_missing(client, &name, &named_secrets(&fleet)).await?;
         let options = Options {
             at_once: args.at_once.unwrap_or_default(),
             trial_seconds: args.trial.seconds(),
@@ -260,8 +288,10 @@ pub(super) async fn update(global: &Global, client: &Client, args: UpdateFleet) 
         return upgrade(global, client, fleet, version, options, args.follow).await;
     }
     mask.require_some()?;
-    name_missing(client, &name, &fleet.secrets).await?;
+    name_missing(client, &name, &named_secrets(&fleet)).await?;
     let is_same = fleet == before;
+    let are_routes_changed =
+        (&fleet.models, fleet.tokens_per_day) != (&before.models, before.tokens_per_day);
     let request = UpdateFleetRequest {
         fleet: Some(v1::Fleet { name: format!("fleets/{name}"), ..fleet }),
         update_mask: Some(FieldMask { paths: mask.paths("") }),
@@ -279,6 +309,9 @@ pub(super) async fn update(global: &Global, client: &Client, args: UpdateFleet) 
                 .into()
         }
         (true, _) => format!("nothing would change: fleet {name} has these settings already"),
+        (_, "") if are_routes_changed && !args.dry_run => {
+            format!("the routes and budgets of fleet {name} are in force within seconds")
+        }
         (_, "") => format!("the agents of fleet {name} go on as they are"),
         (_, effects) => effects.to_owned(),
     };
@@ -319,7 +352,8 @@ pub async fn run(global: &Global, command: Fleet) -> Result<ExitCode> {
         Fleet::Create { name, definition } => {
             let mut fleet = v1::Fleet::default();
             definition.write(&mut fleet, &mut Mask::default())?;
-            name_missing(&client, &name, &fleet.secrets).await?;
+            models::check_known_for_fleet(&client, &fleet).await?;
+            name_missing(&client, &name, &named_secrets(&fleet)).await?;
             create(global, &client, name, fleet).await?;
         }
         Fleet::Update(args) => update(global, &client, *args).await?,

@@ -2,7 +2,9 @@
 //!
 //! Read `token.rs` first, which is the shortest complete example.
 
+pub mod access;
 pub mod agent;
+pub mod audit;
 pub mod backup;
 pub mod change;
 pub mod events;
@@ -12,6 +14,7 @@ pub mod fleet;
 pub mod machine;
 pub mod manifest;
 pub mod manual;
+pub mod models;
 pub mod node;
 pub mod placement;
 pub mod plain_secret;
@@ -23,6 +26,7 @@ mod secret_value;
 pub mod status;
 pub mod token;
 pub mod upgrade;
+pub mod usage;
 
 use std::process::ExitCode;
 

@@ -328,7 +328,8 @@ async fn hold(client: &Client, node: &str, seconds: u64, request_id: String) -> 
     let request = HoldNodeRequest { name: node_name(node), lease, request_id };
     call!(client, NodeServiceClient::hold_node, request).await?;
     eprintln!(
-        "node {node} is held: its daemon may be away for 90 % of {seconds} s. End the hold with \
+        "node {node} is held: its daemon may be away for 90 % of {seconds} s. Without the daemon, \
+         its agents reach no model through a route. End the hold with \
          `fleet-cluster node release {node}`"
     );
     Ok(())

@@ -162,6 +162,12 @@ fn stored(stored: &v1::Secret, is_unchanged: bool) -> String {
     if is_unchanged {
         return format!("{name} is unchanged: this is its value number {version}");
     }
+    if !stored.routes.is_empty() {
+        let routes = stored.routes.join(", ");
+        return format!(
+            "{name} has value number {version} now, which route {routes} uses within seconds"
+        );
+    }
     if stored.agents > 0 && !is_on_its_way(stored) {
         return format!("{name} has value number {version} again, which its agents have already");
     }
@@ -185,7 +191,11 @@ fn table(secrets: &[v1::Secret]) -> String {
             if secret.version == 0 { "missing".into() } else { secret.version.to_string() },
             age(secret.set_time.as_ref()),
             secret.agents.to_string(),
-            in_force(secret),
+            if secret.routes.is_empty() {
+                in_force(secret)
+            } else {
+                format!("for route {}", secret.routes.join(", "))
+            },
         ]
     });
     columns(&["SECRET", "VERSION", "AGE", "AGENTS", "IN FORCE"], rows)

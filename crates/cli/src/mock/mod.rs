@@ -35,6 +35,7 @@ pub fn serve(add: impl FnOnce(&mut RoutesBuilder)) -> Client {
         ca_pem: admin.ca_pem.clone(),
         certificate_pem: admin.certificate_pem.clone(),
         key_pem: admin.key_pem.clone(),
+        token: String::new(),
     };
     Client::new(&context, &admin, Duration::from_secs(10)).unwrap()
 }

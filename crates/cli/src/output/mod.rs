@@ -159,6 +159,12 @@ pub fn files(set: Option<&fleet_proto::v1::FileSet>) -> String {
     set.map(|set| format!("set {:.8}; `export` shows them", set.digest)).unwrap_or_default()
 }
 
+/// Says that a definition lacks its values, if that is so.
+pub fn hidden(values_hidden: bool) -> String {
+    let text = "command, config and the values of variables, which need the role deployer";
+    if values_hidden { text.into() } else { String::new() }
+}
+
 /// Most names that a message lists.
 const NAMES_MAX: usize = 10;
 

@@ -14,3 +14,8 @@ pub fn context(_config: &Path) -> Result<Option<Context>> {
 pub fn join_error(_error: &anyhow::Error) -> Option<&JoinError> {
     None
 }
+
+/// Returns false, because this machine is no node.
+pub fn have_certificates_ended(_config: &Path, _cluster: &str) -> bool {
+    false
+}

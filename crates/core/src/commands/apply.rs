@@ -11,7 +11,7 @@ use crate::{
         self, Admission, AgentDraft, Command, Context, CreateAgents, CreateAll, InstalledRuntimes,
         RegisterNode,
     },
-    model::{Agent, Node, Role, Wants},
+    model::{Agent, AuditNote, Node, Role, Wants},
     rejection::Rejection,
     rules::{RULES, RULES_OF_REQUEST_TIMES},
     state::State,
@@ -70,6 +70,9 @@ pub fn apply_by(
     let context = Context { rules, revision, at: command.at };
     let outcome = command.operation.behaviour().apply(state, context)?;
     state.forget_events();
+    if let Some(note) = &command.audit {
+        state.record_audit(command.at, AuditNote::clone(note));
+    }
     if let Some(request) = &command.request {
         let keeps_times = rules >= RULES_OF_REQUEST_TIMES;
         state.remember(

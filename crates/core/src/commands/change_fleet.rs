@@ -15,8 +15,8 @@ use fleet_types::{
 use crate::{
     commands::{Apply, Context, Outcome, create_agents, create_fleet, edit::Edit, single_change},
     model::{
-        Agent, AgentSpec, ChangeState, Desired, FieldCost, Fleet, FleetSpec, Lifecycle, Settings,
-        Shared, Wants,
+        Agent, AgentSpec, ChangeState, Desired, FieldCost, Fleet, FleetSpec, Lifecycle, Models,
+        Settings, Shared, Wants,
     },
     rejection::Rejection,
     rules::{RULES_OF_CHANGES, RULES_OF_JOINED_CHANGES, RULES_OF_SEPARATE_CHANGES, needed_if},
@@ -65,6 +65,8 @@ pub struct ChangeFleet {
     pub trial_ms: u32,
     /// True if all running agents are to be restarted.
     pub restart: bool,
+    /// Model routes and the budget of the fleet.
+    pub models: Models,
 }
 
 /// Returns the revision at which the latest change of a fleet began; 0 if there was none.
@@ -165,6 +167,7 @@ impl ChangeFleet {
             fleet = FleetSpec {
                 settings: Settings { config, secrets: self.secrets.clone(), ..fleet.settings },
                 shared: self.shared.clone(),
+                models: self.models.clone(),
                 labels: self.labels.clone(),
                 wants: self.wants.clone(),
                 ports: self.ports,
@@ -199,6 +202,7 @@ impl Apply for ChangeFleet {
             needed_if(is_joined, RULES_OF_JOINED_CHANGES),
             needed_if(self.trial_ms > 0 || self.restart, RULES_OF_SEPARATE_CHANGES),
             self.wants.min_rules(),
+            self.models.min_rules(),
         ];
         let of_agents = self.agents.iter().map(|agent| agent.spec.min_rules());
         of_agents.chain(of_fleet).chain([self.shared.min_rules()]).fold(RULES_OF_CHANGES, u32::max)

@@ -1,9 +1,12 @@
 //! The parts that all commands share.
 
+use alloc::boxed::Box;
+
 use fleet_types::{RequestId, Revision, Timestamp};
 
 use crate::{
     commands::{Operation, Outcome},
+    model::AuditNote,
     rejection::Rejection,
     state::{Moment, State},
 };
@@ -17,6 +20,8 @@ pub struct Command {
     pub request: Option<Request>,
     /// The operation.
     pub operation: Operation,
+    /// Entry for the audit, which the state gets if the operation takes effect.
+    pub audit: Option<Box<AuditNote>>,
 }
 
 /// An idempotency key with the request that it belongs to.

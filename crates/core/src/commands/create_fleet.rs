@@ -9,7 +9,7 @@ use fleet_types::{
 
 use crate::{
     commands::{Apply, Context, Outcome},
-    model::{Fleet, Shared, Wants},
+    model::{Fleet, Models, Shared, Wants},
     rejection::Rejection,
     rules::{RULES_OF_SECRETS, RULES_OF_SEPARATE_CHANGES, needed_if},
     state::State,
@@ -34,12 +34,17 @@ pub struct CreateFleet {
     pub secrets: Vec<SecretName>,
     /// Files and variables that the fleet gives all its agents.
     pub shared: Shared,
+    /// Model routes and the budget of the fleet.
+    pub models: Models,
 }
 
 impl Apply for CreateFleet {
     fn min_rules(&self) -> u32 {
         let of_secrets = needed_if(!self.secrets.is_empty(), RULES_OF_SECRETS);
-        of_secrets.max(self.wants.min_rules()).max(self.shared.min_rules())
+        of_secrets
+            .max(self.wants.min_rules())
+            .max(self.shared.min_rules())
+            .max(self.models.min_rules())
     }
 
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
@@ -91,6 +96,7 @@ pub(crate) fn make(state: &mut State, context: Context, op: &CreateFleet) {
         rollouts: None,
         secrets: op.secrets.clone(),
         shared: op.shared.clone(),
+        models: op.models.clone(),
         created: at,
         revision,
     };

@@ -57,6 +57,7 @@ impl Apply for InitCluster {
             backed_up: Timestamp(0),
             recovery: Recovery::default(),
             revision,
+            certificates_ended: None,
         });
         state.put_node(Node {
             id: self.node,
@@ -105,7 +106,7 @@ mod tests {
             storage: String::new(),
         };
         let operation = Operation::InitCluster(init);
-        let command = Command { at: Timestamp(1), request: None, operation };
+        let command = Command { at: Timestamp(1), request: None, operation, audit: None };
         for (rules, first) in [(1, 2_000_000), (5, 2_000_000), (RULES, 1_879_048_192)] {
             let mut state = State::default();
             apply_by(rules, &mut state, 1, &command).unwrap();

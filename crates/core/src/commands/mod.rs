@@ -9,6 +9,7 @@
 //! May import: everything except `scheduler`.
 
 pub(crate) mod accept_home;
+pub(crate) mod access;
 pub(crate) mod admission;
 pub(crate) mod admit_node;
 pub(crate) mod apply;
@@ -33,6 +34,7 @@ pub(crate) mod note_backup;
 pub(crate) mod place_agents;
 pub(crate) mod purge_home;
 pub(crate) mod quarantine_ports;
+pub(crate) mod record_usage;
 pub(crate) mod register_node;
 pub(crate) mod release_ports;
 pub(crate) mod remove_node;
@@ -57,6 +59,7 @@ pub(crate) mod steer_change;
 pub(crate) mod store_bundles;
 
 pub use accept_home::AcceptHome;
+pub use access::{CreateGrant, EndCertificates, RecordAccess, RevokeGrant};
 pub use admission::Admission;
 pub use admit_node::AdmitNode;
 pub use apply::{
@@ -85,6 +88,7 @@ pub use note_backup::NoteBackup;
 pub use place_agents::PlaceAgents;
 pub use purge_home::{ConfirmPurged, PurgeHome};
 pub use quarantine_ports::QuarantinePorts;
+pub use record_usage::RecordUsage;
 pub use register_node::RegisterNode;
 pub use release_ports::ReleasePorts;
 pub use remove_node::RemoveNode;
@@ -201,6 +205,16 @@ pub enum Operation {
     ShutDownNode(ShutDownNode),
     /// Records that a node has erased the files of purged agents.
     ConfirmPurged(ConfirmPurged),
+    /// Creates a grant.
+    CreateGrant(CreateGrant),
+    /// Revokes a grant.
+    RevokeGrant(RevokeGrant),
+    /// Refuses the certificates of operators from now on.
+    EndCertificates(EndCertificates),
+    /// Changes nothing but the audit.
+    RecordAccess(RecordAccess),
+    /// Records the tokens that agents have used.
+    RecordUsage(RecordUsage),
 }
 
 impl Operation {
@@ -257,6 +271,11 @@ impl Operation {
             Self::PurgeHome(op) => op,
             Self::ShutDownNode(op) => op,
             Self::ConfirmPurged(op) => op,
+            Self::CreateGrant(op) => op,
+            Self::RevokeGrant(op) => op,
+            Self::EndCertificates(op) => op,
+            Self::RecordAccess(op) => op,
+            Self::RecordUsage(op) => op,
         }
     }
 }

@@ -16,7 +16,7 @@ use crate::{
     commands::{Apply, Context, Outcome, evict_agents},
     model::{Cause, EventKind, NodeReport, NodeStatus},
     rejection::Rejection,
-    rules::{RULES_OF_VERSIONS, needed_if},
+    rules::{RULES_OF_GRANTS, RULES_OF_VERSIONS, needed_if},
     state::{State, recovery::Certainty},
 };
 
@@ -33,10 +33,15 @@ pub struct RegisterNode {
     pub report: NodeReport,
 }
 
-/// Checks the identity of the node. A retry cannot change the result.
+/// Checks the identity and the version of the node. A retry cannot change the result.
 pub(crate) fn check(state: &State, op: &RegisterNode) -> Result<(), Rejection> {
     if state.require_node(op.node)?.storage != op.storage {
         return Err(Rejection::StorageMismatch(op.node));
+    }
+    // An older daemon would take every caller that another node forwards for an admin.
+    let has_grants = !state.grants().is_empty() || state.certificates_ended().is_some();
+    if has_grants && op.report.rules < RULES_OF_GRANTS {
+        return Err(Rejection::TooOld(op.node));
     }
     Ok(())
 }

@@ -85,6 +85,7 @@ mod tests {
             priority: 0,
             secrets: Vec::new(),
             shared: Shared { environment: "a".into(), ..Shared::default() },
+            models: crate::model::Models::default(),
         };
         let delete = DeleteFleet { fleet: create.fleet.clone() };
         assert_eq!(digests_after(0, store("a")), ["a"]);

@@ -10,8 +10,8 @@ use fleet_types::{
 use crate::{
     model::{Edits, Fleet, Shared, Wants},
     rules::{
-        RULES_OF_AGENT_SECRETS, RULES_OF_BUNDLES, RULES_OF_PUBLIC_PATHS,
-        RULES_OF_SECRET_ENVIRONMENT, needed_if,
+        RULES_OF_AGENT_SECRETS, RULES_OF_BUNDLES, RULES_OF_MODELS, RULES_OF_NETWORKS,
+        RULES_OF_PUBLIC_PATHS, RULES_OF_SECRET_ENVIRONMENT, needed_if,
     },
 };
 
@@ -51,6 +51,24 @@ pub struct AgentSpec {
     pub priority: i32,
     /// Constraints on its node, and requested resources.
     pub wants: Wants,
+    /// A route of the fleet and the name of a model there, as `route/model`; empty for none.
+    pub model: String,
+    /// Most tokens that the agent may use through routes on one day; 0 for no limit.
+    pub tokens_per_day: u64,
+    /// Addresses that the agent may connect to.
+    pub network: Network,
+}
+
+/// Addresses that an agent may connect to.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Network {
+    /// Every address that the node does not block for all agents.
+    #[default]
+    All,
+    /// Public addresses, and everything of [`Network::Local`].
+    Internet,
+    /// Only the agent's own ports and the model routes of its fleet.
+    Local,
 }
 
 impl AgentSpec {
@@ -75,6 +93,9 @@ impl AgentSpec {
             class: AgentClass::Strict,
             priority: 0,
             wants: Wants::default(),
+            model: String::new(),
+            tokens_per_day: 0,
+            network: Network::All,
         }
     }
 
@@ -97,6 +118,9 @@ impl AgentSpec {
             class: _,
             priority: _,
             wants,
+            model,
+            tokens_per_day,
+            network,
         } = self;
         wants
             .min_rules()
@@ -104,6 +128,8 @@ impl AgentSpec {
             .max(needed_if(!secrets.is_empty(), RULES_OF_AGENT_SECRETS))
             .max(needed_if(!files.is_empty(), RULES_OF_BUNDLES))
             .max(shared.min_rules())
+            .max(needed_if(!model.is_empty() || *tokens_per_day > 0, RULES_OF_MODELS))
+            .max(needed_if(*network != Network::All, RULES_OF_NETWORKS))
             .max(needed_if(!public_paths.is_empty(), RULES_OF_PUBLIC_PATHS))
     }
 }

@@ -4,7 +4,7 @@ use alloc::{string::String, vec::Vec};
 
 use fleet_types::{Labels, Revision, SecretName, Timestamp};
 
-use crate::model::{Shared, Wants};
+use crate::model::{Models, Shared, Wants};
 
 /// State of a change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,6 +51,8 @@ pub struct FleetDefinition {
     pub secrets: Vec<SecretName>,
     /// Files and variables that the fleet gives all its agents.
     pub shared: Shared,
+    /// Model routes and the budget of the fleet.
+    pub models: Models,
 }
 
 /// The only change of a fleet under rules before version 9.

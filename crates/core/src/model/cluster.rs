@@ -25,6 +25,8 @@ pub struct Cluster {
     pub recovery: Recovery,
     /// Revision of the last change.
     pub revision: Revision,
+    /// Time from which on the certificates of operators are refused; none while they work.
+    pub certificates_ended: Option<Timestamp>,
 }
 
 /// The last recovery after the loss of a majority.

@@ -7,7 +7,7 @@ use fleet_types::{
 };
 
 use crate::{
-    model::{AgentSpec, Change, FleetDefinition, HomePolicy, Rollouts, Shared},
+    model::{AgentSpec, Change, FleetDefinition, HomePolicy, Models, Rollouts, Shared},
     rules::{RULES_OF_HOME_COPIES, RULES_OF_VERSIONS, needed_if},
 };
 
@@ -45,6 +45,8 @@ pub struct Fleet {
     pub created: Timestamp,
     /// Revision of its last change.
     pub revision: Revision,
+    /// Model routes and the budget of the fleet.
+    pub models: Models,
 }
 
 impl Fleet {
@@ -58,6 +60,7 @@ impl Fleet {
             priority: self.priority,
             secrets: self.secrets.clone(),
             shared: self.shared.clone(),
+            models: self.models.clone(),
         }
     }
 

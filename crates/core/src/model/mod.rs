@@ -5,13 +5,16 @@
 //! May import: `rules`.
 
 mod agent;
+mod audit;
 mod backups;
 mod bundle;
 mod change;
 mod cluster;
 mod event;
 mod fleet;
+mod grant;
 mod home;
+mod models;
 mod node;
 mod parts;
 mod request;
@@ -19,10 +22,13 @@ mod rollout;
 mod secret;
 mod spec_fields;
 mod token;
+mod usage;
 
 pub use agent::{
-    Agent, AgentSpec, Desired, Evidence, Home, Lifecycle, PendingReason, Placement, Predecessor,
+    Agent, AgentSpec, Desired, Evidence, Home, Lifecycle, Network, PendingReason, Placement,
+    Predecessor,
 };
+pub use audit::{AuditEntry, AuditNote, fleet_in};
 pub use backups::{BackupRun, BackupTarget, Backups, Retention};
 pub use bundle::{Bundle, BundleFile, Shared};
 pub use change::{Change, ChangeState, Cost, FleetDefinition};
@@ -30,7 +36,9 @@ pub use cluster::{Cluster, MovePolicy, MoveRule, PlacementPolicy, Recovery};
 pub(crate) use event::EventGroup;
 pub use event::{Cause, Event, EventKind, RoleCause};
 pub use fleet::{Fleet, Wants};
+pub use grant::{Grant, GrantRole};
 pub use home::{HomeMode, HomePlan, HomePolicy, HomeSource, Purge};
+pub use models::{ModelApi, ModelRoute, Models, Provider};
 pub use node::{
     Drain, Hold, Node, NodeAddress, NodeReport, NodeStatus, Quarantine, QuarantineCause, Role,
     Schedulable, accepts_agents,
@@ -44,9 +52,10 @@ pub use rollout::{Edits, Rollout, Rollouts};
 pub use secret::{Secret, SecretValue};
 pub(crate) use spec_fields::FieldCost;
 pub use token::JoinToken;
+pub use usage::{TokenCounts, Usage};
 
 use alloc::{boxed::Box, string::String};
-use fleet_types::{AgentId, FleetName, NodeId, RequestId, SecretName, TokenId};
+use fleet_types::{AgentId, Day, FleetName, GrantName, NodeId, RequestId, SecretName, TokenId};
 
 /// Identifies a record.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -77,6 +86,12 @@ pub enum Key {
     Purge(AgentId),
     /// The backups.
     Backups,
+    /// A grant.
+    Grant(GrantName),
+    /// An entry of the audit, by its serial number.
+    Audit(u64),
+    /// The usage of an agent on a day.
+    Usage(Day, AgentId),
 }
 
 /// A record of any type, which is the unit of storage and of snapshots.
@@ -111,6 +126,12 @@ pub enum Record {
     Purge(Purge),
     /// The target of the backups, and their latest results.
     Backups(Box<Backups>),
+    /// A grant.
+    Grant(Box<Grant>),
+    /// An entry of the audit.
+    Audit(Box<AuditEntry>),
+    /// The tokens that an agent used on one day.
+    Usage(Usage),
 }
 
 impl Record {
@@ -119,6 +140,9 @@ impl Record {
         match self {
             Self::Cluster(_) => Key::Cluster,
             Self::Backups(_) => Key::Backups,
+            Self::Grant(grant) => Key::Grant(grant.name.clone()),
+            Self::Audit(entry) => Key::Audit(entry.serial),
+            Self::Usage(usage) => Key::Usage(usage.day, usage.agent.clone()),
             Self::Node(node) => Key::Node(node.id),
             Self::Fleet(fleet) => Key::Fleet(fleet.name.clone()),
             Self::Agent(agent) => Key::Agent(agent.id.clone()),

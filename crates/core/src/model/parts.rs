@@ -9,7 +9,7 @@ use core::fmt::Display;
 
 use fleet_types::{Labels, ResourceLimits, SecretName};
 
-use crate::model::{AgentSpec, Shared, Wants};
+use crate::model::{AgentSpec, Models, Shared, Wants};
 
 /// Begins the parts that are the values of secrets.
 const SECRET_VALUES: &str = "fleet.secret_values";
@@ -68,6 +68,8 @@ pub struct FleetSpec {
     pub ports: u16,
     /// Priority for new agents that do not state one.
     pub priority: i32,
+    /// Model routes and the budget of the fleet.
+    pub models: Models,
 }
 
 /// Is asked about each part that differs, and answers whether the part is to be copied.
@@ -168,6 +170,9 @@ impl Parts for AgentSpec {
             class,
             priority,
             wants,
+            model,
+            tokens_per_day,
+            network,
         } = self;
         chooser.field("spec.runtime", runtime, &other.runtime);
         chooser.field("spec.class", class, &other.class);
@@ -187,6 +192,9 @@ impl Parts for AgentSpec {
         chooser.field("spec.labels", labels, &other.labels);
         chooser.field("spec.priority", priority, &other.priority);
         offer_wants(wants, &other.wants, chooser);
+        chooser.field("spec.model", model, &other.model);
+        chooser.field("spec.tokens_per_day", tokens_per_day, &other.tokens_per_day);
+        chooser.field("spec.network", network, &other.network);
     }
 }
 
@@ -237,13 +245,16 @@ impl Parts for Settings {
 impl Parts for FleetSpec {
     #[deny(unused_variables, reason = "each field needs a row")]
     fn offer(&mut self, other: &Self, chooser: &mut Chooser<'_>) {
-        let Self { settings, shared, labels, wants, ports, priority } = self;
+        let Self { settings, shared, labels, wants, ports, priority, models } = self;
+        let Models { routes, tokens_per_day } = models;
         settings.offer(&other.settings, chooser);
         offer_shared(shared, &other.shared, chooser);
         chooser.field("fleet.labels", labels, &other.labels);
         chooser.field("fleet.wants", wants, &other.wants);
         chooser.field("fleet.ports", ports, &other.ports);
         chooser.field("fleet.priority", priority, &other.priority);
+        chooser.map("fleet.models", routes, &other.models.routes);
+        chooser.field("fleet.tokens_per_day", tokens_per_day, &other.models.tokens_per_day);
     }
 }
 
@@ -270,7 +281,10 @@ pub(crate) fn secret_of(part: &str) -> Option<SecretName> {
 /// Returns whether a part can be the reason why a change has failed. Only a new value of such a
 /// part corrects the change.
 pub(crate) fn may_fail(part: &str) -> bool {
-    const HARMLESS: [&str; 7] = [
+    const HARMLESS: [&str; 10] = [
+        "spec.tokens_per_day",
+        "fleet.models",
+        "fleet.tokens_per_day",
         "spec.labels",
         "spec.priority",
         "spec.public_paths",

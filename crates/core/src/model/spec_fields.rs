@@ -54,6 +54,9 @@ impl AgentSpec {
             class,
             priority,
             wants,
+            model,
+            tokens_per_day,
+            network,
         } = self;
         let Wants {
             requests,
@@ -87,6 +90,9 @@ impl AgentSpec {
             ("spread_by", Free, *spread_by != new.wants.spread_by),
             ("home", Free, *home != new.wants.home),
             ("version", Restart, *version != new.wants.version),
+            ("model", Restart, *model != new.model),
+            ("tokens_per_day", Free, *tokens_per_day != new.tokens_per_day),
+            ("network", Restart, *network != new.network),
         ];
         fields.into_iter().filter_map(|(name, cost, differs)| differs.then_some((name, cost)))
     }

@@ -209,6 +209,7 @@ fn fleet_spec(rollouts: &Rollouts, definition: &FleetDefinition) -> FleetSpec {
         wants: definition.wants.clone(),
         ports: definition.ports,
         priority: definition.priority,
+        models: definition.models.clone(),
     }
 }
 
@@ -382,15 +383,15 @@ impl FleetDraft<'_> {
 
     /// Returns a definition of the fleet in its stored form.
     pub(crate) fn definition_of(&mut self, spec: FleetSpec) -> FleetDefinition {
-        let FleetSpec { settings, shared, labels, wants, ports, priority } = spec;
+        let FleetSpec { settings, shared, labels, wants, ports, priority, models } = spec;
         let secrets = settings.secrets.clone();
         let config_revision = self.key_of(settings);
-        FleetDefinition { config_revision, labels, wants, ports, priority, secrets, shared }
+        FleetDefinition { config_revision, labels, wants, ports, priority, secrets, shared, models }
     }
 
     /// Makes a definition the one that the owner of the fleet asks for.
     pub(crate) fn ask(&mut self, spec: FleetSpec) {
-        let FleetSpec { settings, shared, labels, wants, ports, priority } = spec;
+        let FleetSpec { settings, shared, labels, wants, ports, priority, models } = spec;
         self.fleet.config.clone_from(&settings.config);
         self.fleet.secrets.clone_from(&settings.secrets);
         self.fleet.config_revision = self.key_of(settings);
@@ -400,6 +401,7 @@ impl FleetDraft<'_> {
             agent.to_mut().asked = asked;
         }
         self.fleet.shared = shared;
+        self.fleet.models = models;
         (self.fleet.labels, self.fleet.wants) = (labels, wants);
         (self.fleet.ports, self.fleet.priority) = (ports, priority);
     }

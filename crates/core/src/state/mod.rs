@@ -10,6 +10,7 @@
 //!
 //! May import: `rules`, `rejection`, `model`, `constraints`, `capacity`, `index`.
 
+mod access;
 pub(crate) mod audit;
 mod backups;
 mod bundles;
@@ -28,10 +29,12 @@ pub mod recovery;
 pub(crate) mod secrets;
 mod table;
 mod tables;
+pub(crate) mod usage;
 
 use alloc::{
     boxed::Box,
     collections::{BTreeMap, BTreeSet, VecDeque},
+    string::String,
     vec::Vec,
 };
 
@@ -60,6 +63,7 @@ pub struct State {
     request_order: BTreeMap<u64, RequestId>,
     events_by_kind: BTreeMap<EventGroup, VecDeque<u64>>,
     homes_by_age: BTreeSet<(Revision, AgentId)>,
+    audit_by_caller: BTreeMap<String, VecDeque<u64>>,
     index: Index,
     #[cfg(feature = "planted")]
     accepts_stale_epochs: bool,
@@ -81,6 +85,9 @@ impl State {
         state.homes_by_age = state.homes().map(|it| (it.revision, it.agent.clone())).collect();
         for (serial, event) in state.tables.events.iter() {
             state.events_by_kind.entry(event.what.group()).or_default().push_back(*serial);
+        }
+        for (serial, entry) in state.tables.audit.iter() {
+            state.audit_by_caller.entry(entry.note.caller.clone()).or_default().push_back(*serial);
         }
         let policy = state.placement_policy();
         for node in state.tables.nodes.values() {

@@ -173,6 +173,9 @@ pub fn recovered(before: &State, how: &Circumstances) -> State {
             // These records stay as they are. A new kind that names a node needs an arm above.
             Record::Fleet(_)
             | Record::Backups(_)
+            | Record::Grant(_)
+            | Record::Audit(_)
+            | Record::Usage(_)
             | Record::Token(_)
             | Record::Request(_)
             | Record::Quarantine(_)

@@ -42,9 +42,11 @@ impl State {
         })
     }
 
-    /// Returns whether a fleet or one of its agents names a secret.
+    /// Returns whether a fleet, one of its routes or one of its agents names a secret.
     pub fn is_secret_named(&self, fleet: &Fleet, name: &SecretName) -> bool {
-        fleet.secrets.contains(name) || self.agents_naming(&fleet.name, name).next().is_some()
+        fleet.secrets.contains(name)
+            || fleet.models.routes_with(name).next().is_some()
+            || self.agents_naming(&fleet.name, name).next().is_some()
     }
 
     /// Returns whether the owner of a fleet asks for a value of a secret. That is not so before the
@@ -65,10 +67,10 @@ impl State {
         })
     }
 
-    /// Returns the secrets that a fleet or one of its agents names.
+    /// Returns the secrets that a fleet, one of its routes or one of its agents names.
     pub fn named_secrets<'a>(&'a self, fleet: &'a Fleet) -> BTreeSet<&'a SecretName> {
         let of_agents = self.fleet_agents(&fleet.name).flat_map(|agent| &agent.wanted().secrets);
-        fleet.secrets.iter().chain(of_agents).collect()
+        fleet.secrets.iter().chain(fleet.models.secrets()).chain(of_agents).collect()
     }
 
     pub(crate) fn put_secret(&mut self, secret: Secret) {

@@ -5,12 +5,12 @@
 
 use alloc::{boxed::Box, collections::BTreeSet, string::String, vec::Vec};
 
-use fleet_types::{AgentId, FleetName, NodeId, RequestId, SecretName, TokenId};
+use fleet_types::{AgentId, Day, FleetName, GrantName, NodeId, RequestId, SecretName, TokenId};
 
 use crate::{
     model::{
-        Agent, Backups, Bundle, Cluster, Event, Fleet, Home, JoinToken, Key, Node, Purge,
-        Quarantine, Record, RequestRecord, Secret,
+        Agent, AuditEntry, Backups, Bundle, Cluster, Event, Fleet, Grant, Home, JoinToken, Key,
+        Node, Purge, Quarantine, Record, RequestRecord, Secret, Usage,
     },
     state::table::Table,
 };
@@ -32,6 +32,9 @@ pub(super) struct Tables {
     pub(super) bundles: Table<(FleetName, String), Bundle>,
     pub(super) secrets: Table<(FleetName, SecretName), Secret>,
     pub(super) purges: Table<AgentId, Purge>,
+    pub(super) grants: Table<GrantName, Box<Grant>>,
+    pub(super) audit: Table<u64, Box<AuditEntry>>,
+    pub(super) usage: Table<(Day, AgentId), Usage>,
 }
 
 impl Tables {
@@ -50,6 +53,9 @@ impl Tables {
         let mut bundles = Vec::new();
         let mut secrets = Vec::new();
         let mut purges = Vec::new();
+        let mut grants = Vec::new();
+        let mut audit = Vec::new();
+        let mut usage = Vec::new();
         for record in records {
             match record {
                 Record::Cluster(it) => cluster.push(((), it)),
@@ -65,6 +71,9 @@ impl Tables {
                 Record::Bundle(it) => bundles.push(((it.fleet.clone(), it.digest.clone()), it)),
                 Record::Secret(it) => secrets.push(((it.fleet.clone(), it.name.clone()), it)),
                 Record::Purge(it) => purges.push((it.agent.clone(), it)),
+                Record::Grant(it) => grants.push((it.name.clone(), it)),
+                Record::Audit(it) => audit.push((it.serial, it)),
+                Record::Usage(it) => usage.push(((it.day, it.agent.clone()), it)),
             }
         }
         Self {
@@ -81,6 +90,9 @@ impl Tables {
             bundles: Table::restore(bundles),
             secrets: Table::restore(secrets),
             purges: Table::restore(purges),
+            grants: Table::restore(grants),
+            audit: Table::restore(audit),
+            usage: Table::restore(usage),
         }
     }
 
@@ -100,6 +112,9 @@ impl Tables {
             bundles,
             secrets,
             purges,
+            grants,
+            audit,
+            usage,
         } = self;
         core::iter::empty()
             .chain(cluster.values().cloned().map(Record::Cluster))
@@ -114,6 +129,9 @@ impl Tables {
             .chain(secrets.values().cloned().map(Record::Secret))
             .chain(purges.values().cloned().map(Record::Purge))
             .chain(backups.values().cloned().map(Record::Backups))
+            .chain(grants.values().cloned().map(Record::Grant))
+            .chain(audit.values().cloned().map(Record::Audit))
+            .chain(usage.values().cloned().map(Record::Usage))
     }
 
     /// Returns the record with this key.
@@ -124,6 +142,11 @@ impl Tables {
             Key::Node(id) => self.nodes.get(id).cloned().map(Box::new).map(Record::Node),
             Key::Fleet(name) => self.fleets.get(name).cloned().map(Box::new).map(Record::Fleet),
             Key::Agent(id) => self.agents.get(id).cloned().map(Record::Agent),
+            Key::Grant(name) => self.grants.get(name).cloned().map(Record::Grant),
+            Key::Audit(serial) => self.audit.get(serial).cloned().map(Record::Audit),
+            Key::Usage(day, agent) => {
+                self.usage.get(&(*day, agent.clone())).cloned().map(Record::Usage)
+            }
             Key::Token(id) => self.tokens.get(id).cloned().map(Record::Token),
             Key::Request(id) => self.requests.get(id).cloned().map(Record::Request),
             Key::Quarantine(node, base) => {
@@ -157,6 +180,9 @@ impl Tables {
             bundles,
             secrets,
             purges,
+            grants,
+            audit,
+            usage,
         } = self;
         let mut keys = Vec::new();
         keys.extend(cluster.take_changed().map(|()| Key::Cluster));
@@ -172,6 +198,9 @@ impl Tables {
         keys.extend(bundles.take_changed().map(|(fleet, digest)| Key::Bundle(fleet, digest)));
         keys.extend(secrets.take_changed().map(|(fleet, name)| Key::Secret(fleet, name)));
         keys.extend(purges.take_changed().map(Key::Purge));
+        keys.extend(grants.take_changed().map(Key::Grant));
+        keys.extend(audit.take_changed().map(Key::Audit));
+        keys.extend(usage.take_changed().map(|(day, agent)| Key::Usage(day, agent)));
         keys.into_iter().collect()
     }
 }

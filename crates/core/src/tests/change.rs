@@ -30,6 +30,7 @@ fn with_fleet_by(rules: u32) -> State {
         ports: 0,
         priority: 0,
         secrets: Vec::new(),
+        models: crate::model::Models::default(),
     };
     apply_by(rules, &mut state, 1_500, &command(Operation::CreateFleet(make))).unwrap();
     for number in 0..20 {
@@ -60,6 +61,7 @@ fn change(config: &str, agents: Vec<ChangedAgent>) -> Operation {
         agents_only: false,
         trial_ms: 0,
         restart: false,
+        models: crate::model::Models::default(),
     })
 }
 

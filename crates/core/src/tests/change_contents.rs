@@ -49,6 +49,7 @@ fn with_fleet() -> State {
         priority: 0,
         secrets: Vec::new(),
         shared: shared(&of_fleet),
+        models: crate::model::Models::default(),
     };
     let own = AgentSpec {
         environment: of_agent.environment.clone(),
@@ -81,6 +82,7 @@ fn edit(shared: Shared, agents: Vec<ChangedAgent>) -> ChangeFleet {
         agents_only: false,
         trial_ms: 0,
         restart: false,
+        models: crate::model::Models::default(),
     }
 }
 

@@ -62,6 +62,7 @@ pub(crate) fn cluster(sizes: &[Size]) -> (State, Vec<NodeId>) {
             ports: 0,
             priority: 0,
             secrets: Vec::new(),
+            models: crate::model::Models::default(),
         };
         apply(&mut state, 1_200, &command(Operation::CreateFleet(make))).unwrap();
     }
@@ -221,7 +222,7 @@ pub(crate) fn report(ports: u16) -> NodeReport {
 pub(crate) const NOW: Timestamp = Timestamp(1_000);
 
 pub(crate) fn command(operation: Operation) -> Command {
-    Command { at: NOW, request: None, operation }
+    Command { at: NOW, request: None, operation, audit: None }
 }
 
 pub(crate) fn fleet(name: u8) -> FleetName {

@@ -33,6 +33,7 @@ fn with_agent(home: HomePolicy) -> (State, Vec<NodeId>) {
         ports: 0,
         priority: 0,
         secrets: Vec::new(),
+        models: crate::model::Models::default(),
     };
     apply(&mut state, 1_500, &command(Operation::CreateFleet(make))).unwrap();
     let mut spec = asking(Ask { ..PLAIN });
@@ -58,8 +59,12 @@ fn lose(state: &mut State, homes: &Homes) {
     let known = KnownAt { homes, left: LEFT };
     let evidence = Evidence::LeaseExpired { waited_ms: 6_000 };
     let fence = failover::fence(state, node, epoch, evidence, AgentClass::Strict, 0, Some(known));
-    let fence =
-        Command { at: LEFT.plus_ms(6_000), request: None, operation: Operation::FenceNode(fence) };
+    let fence = Command {
+        at: LEFT.plus_ms(6_000),
+        request: None,
+        operation: Operation::FenceNode(fence),
+        audit: None,
+    };
     apply(state, 3_000, &fence).unwrap();
     assert_eq!(state.agent(&id()).unwrap().left, LEFT);
     assert_eq!(audit(state), vec![]);
@@ -202,7 +207,7 @@ fn an_agent_whose_node_lost_its_home_gets_a_copy_or_waits() {
 
 /// Deletes the agent at [`LEFT`], and creates its name again without a node.
 fn create_again(state: &mut State, home: HomePolicy) {
-    let at_left = |operation| Command { at: LEFT, request: None, operation };
+    let at_left = |operation| Command { at: LEFT, request: None, operation, audit: None };
     let agent = state.agent(&id()).unwrap().clone();
     let node = agent.placement.unwrap().node;
     let epoch = state.nodes()[&node].epoch;

@@ -85,6 +85,7 @@ fn a_recreated_fleet_in_another_order_finds_its_homes() {
             ports: 0,
             priority: 0,
             secrets: Vec::new(),
+            models: crate::model::Models::default(),
         };
         apply(&mut state, 3_200, &command(Operation::CreateFleet(anew))).unwrap();
 

@@ -264,6 +264,7 @@ fn fleets_and_agents_are_created_together_or_not_at_all() {
         ports: 0,
         priority: 0,
         secrets: Vec::new(),
+        models: crate::model::Models::default(),
     };
     let all = |fleets: &[u8], agents: &[(u8, &[&str])]| {
         let drafts = |(name, agents): &(u8, &[&str])| {

@@ -80,6 +80,7 @@ fn make_fleet(state: &mut State) -> FleetName {
         ports: 0,
         priority: 0,
         secrets: vec![name("key")],
+        models: crate::model::Models::default(),
     };
     apply(state, 1_900, &command(Operation::CreateFleet(make))).unwrap();
     fleet(0)

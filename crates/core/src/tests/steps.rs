@@ -3,15 +3,18 @@
 //! Every command needs a step. `properties.rs` fails if a command never takes effect.
 
 use fleet_types::{
-    AgentClass, AgentId, AgentName, Epoch, Generation, Labels, RequestId, Revision, SecretName,
-    Timestamp, TokenId,
+    AgentClass, AgentId, AgentName, Day, Epoch, Generation, Labels, RequestId, Revision,
+    SecretName, Timestamp, TokenId,
 };
 use proptest::prelude::*;
 
 use super::fixed_hosts::{next_commands, steer_latest};
 use crate::{
-    commands::{NoteBackupRun, RequestBackup, SetBackupTarget},
-    model::{BackupRun, BackupTarget},
+    commands::{
+        CreateGrant, EndCertificates, NoteBackupRun, RecordAccess, RecordUsage, RequestBackup,
+        RevokeGrant, SetBackupTarget,
+    },
+    model::{AuditNote, BackupRun, BackupTarget, Grant, GrantRole, TokenCounts, Usage},
     scheduler::{change::Report, drain, failover, pending, planner::Planner, rebalance},
     tests::fixtures::{NOW, address, command, fleet, report, spec},
     *,
@@ -68,6 +71,11 @@ pub(super) enum Step {
     Change { fleet: usize, config: u8, secrets: u8, agents: usize },
     Roll { fleet: usize, fails: bool },
     Steer { fleet: usize, step: u8 },
+    Grant { name: u8, ttl_ms: u64 },
+    RevokeGrant { name: u8 },
+    EndCertificates,
+    Access { agent: usize },
+    Usage { agent: usize, run: u64, input: u64 },
 }
 
 pub(super) fn step() -> impl Strategy<Value = Step> {
@@ -134,6 +142,12 @@ pub(super) fn step() -> impl Strategy<Value = Step> {
         8 => (any::<usize>(), prop::bool::weighted(0.2))
             .prop_map(|(fleet, fails)| Step::Roll { fleet, fails }),
         3 => (any::<usize>(), 0_u8..3).prop_map(|(fleet, step)| Step::Steer { fleet, step }),
+        2 => (0_u8..3, 0_u64..2).prop_map(|(name, ttl_ms)| Step::Grant { name, ttl_ms }),
+        1 => (0_u8..3).prop_map(|name| Step::RevokeGrant { name }),
+        1 => Just(Step::EndCertificates),
+        1 => any::<usize>().prop_map(|agent| Step::Access { agent }),
+        1 => (any::<usize>(), 0_u64..2, 0_u64..100)
+            .prop_map(|(agent, run, input)| Step::Usage { agent, run, input }),
     ]
 }
 
@@ -152,6 +166,7 @@ fn plain_fleet(name: u8) -> CreateFleet {
         ports: 0,
         priority: 0,
         secrets: Vec::new(),
+        models: crate::model::Models::default(),
     }
 }
 
@@ -186,6 +201,7 @@ fn change_of_agents(state: &State, fleet: &Fleet, count: usize, number: usize) -
         agents_only: number.is_multiple_of(5),
         trial_ms: 0,
         restart: number.is_multiple_of(7),
+        models: crate::model::Models::default(),
     }
 }
 
@@ -483,6 +499,33 @@ pub(super) fn propose(state: &State, number: usize, step: &Step) -> Option<Comma
                 stored: Timestamp(0),
             };
             Operation::StoreBundles(crate::commands::StoreBundles { bundles: vec![bundle] })
+        }
+        Step::Grant { name, ttl_ms } => {
+            let grant = Grant {
+                name: format!("g{name}").parse().unwrap(),
+                id: format!("{number:012x}").parse().unwrap(),
+                secret_sha256: [7; 32],
+                role: GrantRole::Viewer,
+                fleets: vec![fleet(name)],
+                expires: None,
+                created: Timestamp(0),
+            };
+            Operation::CreateGrant(CreateGrant { grant, ttl_ms })
+        }
+        Step::RevokeGrant { name } => {
+            Operation::RevokeGrant(RevokeGrant { name: format!("g{name}").parse().unwrap() })
+        }
+        Step::EndCertificates => Operation::EndCertificates(EndCertificates),
+        Step::Access { agent: n } => {
+            let subjects = [format!("fleets/{}", agent(n)?.fleet)].into();
+            let note = AuditNote::new("g0", "Exec", &subjects, &[].into());
+            let command = command(Operation::RecordAccess(RecordAccess));
+            return Some(Command { audit: Some(Box::new(note)), ..command });
+        }
+        Step::Usage { agent: n, run, input } => {
+            let runs = vec![(run, TokenCounts { input, ..TokenCounts::default() })];
+            let usage = vec![Usage { day: Day::of(NOW), agent: agent(n)?, runs }];
+            Operation::RecordUsage(RecordUsage { usage })
         }
         Step::DeleteSecret { secret } => {
             let (fleet, name) = pick(state.secrets().keys(), secret)?.clone();

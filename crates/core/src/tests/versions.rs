@@ -121,6 +121,7 @@ fn change(state: &mut State, index: u64, spec: AgentSpec) -> Result<Outcome, Rej
         agents_only: false,
         trial_ms: 0,
         restart: false,
+        models: crate::model::Models::default(),
     };
     apply(state, index, &command(Operation::ChangeFleet(change)))
 }

@@ -3,13 +3,14 @@
 //! Read this file first, which finds the agent. `connect.rs` carries bytes to a port, `public.rs`
 //! says which port answers a request from outside the cluster, `command.rs` runs a command beside
 //! the agent, `conversation.rs` sends messages and calls tools, `settings.rs` resets the agent's
-//! own keys, and `logs.rs` reads logs.
+//! own keys, `logs.rs` reads logs, and `key.rs` finds the agent that calls the node's entry.
 //!
 //! This folder may import every folder before it except `homes`.
 
 mod command;
 mod connect;
 mod conversation;
+mod key;
 pub(crate) mod logs;
 mod public;
 mod settings;
@@ -18,6 +19,7 @@ use std::{path::Path, pin::Pin, sync::Arc};
 
 pub use command::Running;
 pub use connect::Connection;
+pub use key::KeyHolder;
 pub use logs::Logs;
 
 use fleet_proto::{convert::api::home, error::status, host::Assignment};

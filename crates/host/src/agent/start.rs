@@ -17,7 +17,7 @@ use crate::{
         preflight,
         start_key::StartKey,
     },
-    lease::egress::keep_from_metadata,
+    lease::{egress::keep_from_metadata, network},
     node::{home_files, log_watch::last_words},
     runtimes::launch_plan::{Plan, Prepared, Refusal, block},
 };
@@ -222,18 +222,8 @@ pub(crate) async fn launch(
         prepared.preflight = prepared.preflight.filter(|_| needs_check);
         give_files(&state, &assignment, &prepared.plan.home)?;
         state.homes.note_start(&id, &assignment)?;
-        let block = block(&assignment);
-        let unknown =
-            |e| Refusal::new(Fault::Node, format!("looking who listens on its ports: {e}"));
-        let holders = holders(block).map_err(unknown)?;
-        match holders.first() {
-            Some(holder) => Err(Refusal {
-                why: holder.to_string(),
-                fault: Fault::Node,
-                ports_taken: Some(block),
-            }),
-            None => Ok((prepared, installed.version)),
-        }
+        check_ports(&assignment)?;
+        Ok((prepared, installed.version))
     });
     let (prepared, version) = prepared.await??;
     let Prepared { mut launch, repair: command, preflight, refused_edits, plan, .. } = prepared;
@@ -244,16 +234,34 @@ pub(crate) async fn launch(
     let mut limited = limited.filter(|_| !renewed);
     if let Some(preflight) = preflight {
         confine(&class, &key, &group, limited, &plan, &mut launch)?;
+        limit_network(&node, &given, &group, renewed)?;
         preflight::run(&class, &node.homes, &key, &launch, preflight, &log, &group).await?;
         group.renew().map_err(|e| of_node(format!("making its control group: {e}")))?;
         limited = None;
     }
     let limited = confine(&class, &key, &group, limited, &plan, &mut launch)?;
+    limit_network(&node, &given, &group, renewed)?;
     let memory_kills = class.limiter.memory_kills(&class.group_name(&key.agent));
     let child = class.launcher.launch(&key.to_string(), &launch, &log, &group).await;
     let child = child.map_err(|e| of_node(format!("starting failed: {e}")))?;
     let plan = Arc::new(plan);
     Ok(Launched { child, assignment: given, plan, limited, memory_kills, version, refused_edits })
+}
+
+/// Limits the addresses that the next process in the agent's control group can reach.
+fn limit_network(
+    node: &NodeState,
+    assignment: &Assignment,
+    group: &Group,
+    is_new: bool,
+) -> Result<(), Refusal> {
+    network::limit(&node.context, assignment, group, is_new).map_err(|error| {
+        let why = format!(
+            "cannot limit its network ({error}): run a kernel with CONFIG_CGROUP_BPF on node {}",
+            node.context.node_name
+        );
+        Refusal::new(Fault::Node, why)
+    })
 }
 
 /// Puts the agent's limits and the lease of its class in force for the next process in its control
@@ -308,5 +316,18 @@ pub(super) async fn write_files(
             let last = last_words(&log);
             Err(format!("its configuration could not be written: {last}"))
         }
+    }
+}
+
+/// Refuses a start while another program listens on a port of the agent.
+fn check_ports(assignment: &Assignment) -> Result<(), Refusal> {
+    let block = block(assignment);
+    let unknown = |e| Refusal::new(Fault::Node, format!("looking who listens on its ports: {e}"));
+    let holders = holders(block).map_err(unknown)?;
+    match holders.first() {
+        Some(holder) => {
+            Err(Refusal { why: holder.to_string(), fault: Fault::Node, ports_taken: Some(block) })
+        }
+        None => Ok(()),
     }
 }

@@ -34,7 +34,7 @@ use fleet_proto::{
     host::{AssignRequest, Assignment, Nodes},
     v1::{Member, Role},
 };
-use fleet_types::{AgentClass, AgentId, ClusterId, Epoch, NodeId, NodeName, PortBlock};
+use fleet_types::{AgentClass, AgentId, ClusterId, Epoch, NodeId, NodeName, PortBlock, PortRange};
 use futures::channel::mpsc;
 use tokio::{sync::watch, task::JoinSet, time::Instant};
 
@@ -98,6 +98,12 @@ pub struct HostOptions {
     pub members: Vec<Member>,
     /// This node's certificate, with which it copies HOMEs from other nodes.
     pub identity: Identity,
+    /// Port on loopback at which agents call models.
+    pub entry_port: u16,
+    /// Ports that the node gives its agents.
+    pub agent_ports: PortRange,
+    /// True if the node has stored that the cluster refuses the certificates of operators.
+    pub certificates_ended: bool,
 }
 
 /// The host's view of an agent's task.
@@ -169,6 +175,7 @@ pub struct Host {
     low_disk: watch::Receiver<bool>,
     port_watcher: Arc<PortWatcher>,
     role: watch::Sender<Role>,
+    certificates_ended: watch::Sender<bool>,
     thawer: Thawer,
     installed: watch::Sender<versions::Software>,
 }
@@ -242,6 +249,8 @@ impl Host {
                 writable: options.writable,
                 hidden: vec![HOMES.into(), SECRETS.into(), options.data_dir.clone()],
                 log_bytes_max: options.log_bytes_max,
+                entry_port: options.entry_port,
+                agent_ports: options.agent_ports,
             },
             start_queue: Arc::new(StartQueue::new(
                 options.starts_at_once.max(1),
@@ -269,6 +278,7 @@ impl Host {
             low_disk,
             port_watcher: Arc::new(PortWatcher::start()),
             role: watch::channel(Role::Unspecified).0,
+            certificates_ended: watch::Sender::new(options.certificates_ended),
             thawer: Thawer::start(),
             installed: watch::channel(installed).0,
         };
@@ -376,6 +386,12 @@ impl Host {
     /// first one.
     pub fn role(&self) -> watch::Receiver<Role> {
         self.role.subscribe()
+    }
+
+    /// Returns whether the cluster refuses the certificates of operators, according to the leader's
+    /// last message.
+    pub fn certificates_ended(&self) -> watch::Receiver<bool> {
+        self.certificates_ended.subscribe()
     }
 
     /// Returns the properties of the node that do not change.
@@ -500,6 +516,10 @@ impl Host {
                 members.clone_from(&request.members);
                 changed
             });
+        }
+        if let Some(ended) = request.certificates_ended {
+            self.certificates_ended
+                .send_if_modified(|known| std::mem::replace(known, ended) != ended);
         }
         if request.nodes.is_some() {
             self.nodes.send_replace(request.nodes.clone());

@@ -63,6 +63,11 @@ pub fn restrict(leased: &Result<(), String>, blocked: &[IpAddr]) -> Vec<String> 
     loud.into_iter().chain(refuse_metadata()).collect()
 }
 
+/// Returns the addresses that no agent may reach: metadata services, and those of the operator.
+pub fn blocked_addresses() -> impl Iterator<Item = IpAddr> {
+    METADATA.into_iter().chain(BLOCKED_BY_OPERATOR.get().into_iter().flatten().copied())
+}
+
 /// Adds the rules of [`restrict`] again whenever they are missing. Never returns.
 pub async fn keep_refusing() {
     let mut known = None;
@@ -123,8 +128,7 @@ fn refuse_metadata() -> Option<String> {
 }
 
 fn refuse_metadata_to(uids: &str) -> Option<String> {
-    let by_operator = BLOCKED_BY_OPERATOR.get().into_iter().flatten();
-    let addresses = METADATA.iter().chain(by_operator);
+    let addresses = blocked_addresses();
     let all = addresses.flat_map(|address| BLOCKED_PORTS.map(|ports| (address, ports)));
     for (address, ports) in all {
         let family = if address.is_ipv4() { "-4" } else { "-6" };

@@ -9,6 +9,7 @@
 
 pub mod egress;
 pub mod guard;
+pub(crate) mod network;
 pub mod renewal;
 
 use fleet_types::Epoch;

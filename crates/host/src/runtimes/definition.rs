@@ -277,6 +277,8 @@ pub struct ConfigFile {
     pub deferred: Vec<String>,
     /// Rules for keys that the agent writes itself. Without them, the host keeps no such keys.
     pub own: Option<OwnTable>,
+    /// Values for agents that name a model.
+    pub model: Option<super::models::ModelTable>,
 }
 
 impl ConfigFile {

@@ -22,7 +22,7 @@ use fleet_proto::{
     v1,
 };
 use fleet_supervision::Fault;
-use fleet_types::{AgentId, ClusterId, NodeId, NodeName, PortBlock, ResourceLimits};
+use fleet_types::{AgentId, ClusterId, NodeId, NodeName, PortBlock, PortRange, ResourceLimits};
 use serde_json::Value;
 use walkdir::WalkDir;
 
@@ -30,7 +30,7 @@ use crate::runtimes::{
     config_merge,
     definition::{ConfigFile, Definition, Probe},
     directives::{self, Directives},
-    own_place,
+    models, own_place,
     own_settings::{Rewrite, SharedFile},
     registry::Runtimes,
     template::Variables,
@@ -78,6 +78,10 @@ pub(crate) struct NodeContext {
     pub(crate) hidden: Vec<PathBuf>,
     /// Size of the log of an agent without a limit of its own, in bytes.
     pub(crate) log_bytes_max: u64,
+    /// Port on loopback at which agents call models.
+    pub(crate) entry_port: u16,
+    /// Ports that the node gives its agents.
+    pub(crate) agent_ports: PortRange,
 }
 
 /// An agent that is ready to be launched.
@@ -373,7 +377,7 @@ impl NodeContext {
         })?;
         make_home(home, assignment.uid).map_err(|error| home_failed(home, &error))?;
         let Rewrite { mut files, refused: refused_edits, is_same: has_same_config } =
-            config_files(definition, &overlay, &variables, assignment, &plan, is_refused)?;
+            config_files(self, definition, &overlay, &variables, assignment, &plan, is_refused)?;
         files.extend(installed.note());
         let launch = LaunchSpec {
             directories: definition.directories.clone(),
@@ -441,6 +445,7 @@ impl NodeContext {
         ]
         .into_iter()
         .chain(secrets)
+        .chain(models::environment(assignment, self.entry_port))
         .map(|(key, value)| (key.to_owned(), value))
         .collect()
     }
@@ -471,6 +476,7 @@ fn home_failed(home: &Path, error: &io::Error) -> Refusal {
 
 /// Returns the agent's configuration file, and the note that belongs to the file. This blocks.
 fn config_files(
+    node: &NodeContext,
     definition: &Definition,
     overlay: &Value,
     variables: &Variables,
@@ -480,7 +486,10 @@ fn config_files(
 ) -> Result<Rewrite, Refusal> {
     let Some(config) = &definition.config else { return Ok(Rewrite::default()) };
     let (block, has_secrets) = (block(assignment), assignment.secrets.is_some());
-    let stated = configuration(config, overlay, variables, block, has_secrets)?;
+    let mut stated = configuration(config, overlay, variables, block, has_secrets)?;
+    if let Some(table) = &config.model {
+        table.write(&mut stated, variables, assignment, node.entry_port).map_err(fatal)?;
+    }
     match &plan.shared_file {
         Some(file) => file
             .rewrite(config, &stated, block, is_refused)

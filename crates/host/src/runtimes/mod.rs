@@ -20,6 +20,7 @@ pub mod definition;
 pub mod directives;
 pub mod import;
 pub(crate) mod launch_plan;
+pub(crate) mod models;
 pub mod own_place;
 pub mod own_settings;
 mod references;

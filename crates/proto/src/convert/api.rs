@@ -17,7 +17,7 @@ use fleet_types::{
 use tonic::Status;
 
 use super::{
-    config_text, files,
+    config_text, files, models,
     placement::{self, Stated},
 };
 use crate::{error::invalid_field, resource, v1};
@@ -193,6 +193,9 @@ fn fleet_definition(
         priority: spec.priority,
         secrets: spec.settings.secrets.iter().map(ToString::to_string).collect(),
         files: files::reference(&spec.shared.files),
+        models: models::routes(&spec.models),
+        tokens_per_day: spec.models.tokens_per_day,
+        values_hidden: false,
         environment: shared.iter().flat_map(|bundle| &bundle.environment).cloned().collect(),
         agents: 0,
         create_time: None,
@@ -372,6 +375,9 @@ pub fn agent_spec(spec: &core::AgentSpec) -> v1::AgentSpec {
         files: files::reference(&spec.files),
         public_paths: public_paths(spec),
         version: exact_version(spec),
+        model: spec.model.clone(),
+        tokens_per_day: spec.tokens_per_day,
+        network: models::network(spec.network),
     }
 }
 
@@ -505,6 +511,7 @@ pub fn agent(state: &core::State, agent: &core::Agent) -> v1::Agent {
         spec_in_force: (*agent.wanted() != agent.spec).then(|| agent_spec(&agent.spec)),
         pending_fields,
         has_no_probe: false,
+        values_hidden: false,
         from_fleet: None,
         former_placement: former.map(|(node, generation)| v1::FormerPlacement {
             node: format!("nodes/{node}"),
@@ -613,6 +620,9 @@ pub fn parse_agent_spec(
         secrets: parse_own_secrets(&spec.secrets)?,
         files: files::digest_of(spec.files.as_ref()).into(),
         shared: core::model::Shared::default(),
+        model: models::parse_model(&spec.model)?,
+        tokens_per_day: spec.tokens_per_day,
+        network: models::parse_network(spec.network)?,
         public_paths,
         ports,
         labels: parse_labels("agent.spec.labels", spec.labels)?,
@@ -745,48 +755,4 @@ pub fn parse_config(field: &str, text: String) -> Result<String, Status> {
 }
 
 #[cfg(test)]
-mod tests {
-    use std::collections::BTreeSet;
-
-    use super::*;
-
-    #[test]
-    fn every_field_of_a_spec_is_kept_and_its_change_is_named() {
-        let pair = || BTreeMap::from([("a".to_owned(), "b".to_owned())]);
-        let stated = v1::AgentSpec {
-            runtime: "other".into(),
-            config_json: "{}".into(),
-            command: vec!["true".into()],
-            environment: pair(),
-            secret_environment: BTreeMap::from([("S".into(), "key".into())]),
-            secrets: vec!["key".into()],
-            files: files::reference("1"),
-            public_paths: BTreeMap::from([("/in".into(), 1)]),
-            ports: 2,
-            labels: pair(),
-            limits: Some(v1::ResourceLimits { processes: 64, ..Default::default() }),
-            class: v1::agent_spec::Class::Pinned.into(),
-            priority: 1,
-            node_labels: pair(),
-            requests: Some(v1::Resources { memory_bytes: 1 << 30, cpu_millis: 100 }),
-            runtime_version: "1.2".into(),
-            apart: true,
-            spread_by: "rack".into(),
-            home: Some(v1::HomePolicy {
-                mode: v1::home_policy::Mode::Exact.into(),
-                ..Default::default()
-            }),
-            version: "1.2.3".into(),
-        };
-        let parsed = parse_agent_spec(Some(stated.clone()), |_| Some(1)).unwrap();
-        assert_eq!(agent_spec(&parsed), stated);
-
-        let bare = core::AgentSpec::new("exec".parse().unwrap(), 1);
-        let parts = core::model::Parts::differing(&bare, &parsed);
-        let named =
-            BTreeSet::from_iter(parts.iter().map(|it| core::model::field_of(it).to_owned()));
-        let message = crate::json::descriptor("fleet.v1.AgentSpec");
-        let fields = message.fields().map(|field| format!("spec.{}", field.name()));
-        assert_eq!(named, fields.collect());
-    }
-}
+mod tests;

@@ -51,6 +51,7 @@ pub fn assignment(
     Some(host::Assignment {
         purged_below_uid: 0,
         skips_test: false,
+        model_api: 0,
         fleet: agent.id.fleet.to_string(),
         agent: agent.id.agent.to_string(),
         generation: agent.generation.0,

@@ -8,5 +8,6 @@ pub mod change;
 mod config_text;
 pub mod files;
 pub mod host;
+pub mod models;
 pub mod placement;
 pub mod storage;

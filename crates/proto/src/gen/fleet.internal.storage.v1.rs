@@ -179,7 +179,10 @@ impl ::prost::Name for SnapshotMeta {
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Record {
     /// The kind of record, with its content.
-    #[prost(oneof = "record::Kind", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 80, 60")]
+    #[prost(
+        oneof = "record::Kind",
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 80, 60, 200, 201, 202"
+    )]
     pub kind: ::core::option::Option<record::Kind>,
 }
 /// Nested message and enum types in `Record`.
@@ -226,6 +229,15 @@ pub mod record {
         /// The target of the backups, and their latest results.
         #[prost(message, tag = "60")]
         Backups(super::BackupsRecord),
+        /// A grant.
+        #[prost(message, tag = "200")]
+        Grant(super::GrantRecord),
+        /// An entry of the audit.
+        #[prost(message, tag = "201")]
+        Audit(super::AuditRecord),
+        /// The tokens that an agent used on one day.
+        #[prost(message, tag = "202")]
+        Usage(super::UsageRecord),
     }
 }
 impl ::prost::Name for Record {
@@ -275,6 +287,10 @@ pub struct ClusterRecord {
     /// Nodes that were silent for so long that only pinned agents can still run there.
     #[prost(uint64, repeated, tag = "11")]
     pub lapsed_nodes: ::prost::alloc::vec::Vec<u64>,
+    /// Time from which on the certificates of operators are refused, in milliseconds since 1970; 0
+    /// while they work.
+    #[prost(uint64, tag = "200")]
+    pub certificates_ended_ms: u64,
 }
 impl ::prost::Name for ClusterRecord {
     const NAME: &'static str = "ClusterRecord";
@@ -612,6 +628,9 @@ pub struct FleetRecord {
     /// The numbered changes. If they are present, `old_configs` and `change` are absent.
     #[prost(message, optional, tag = "90")]
     pub rollouts: ::core::option::Option<Rollouts>,
+    /// Model routes and the budget. Absent if there are none.
+    #[prost(message, optional, tag = "200")]
+    pub models: ::core::option::Option<Models>,
 }
 impl ::prost::Name for FleetRecord {
     const NAME: &'static str = "FleetRecord";
@@ -708,6 +727,9 @@ pub struct FleetDefinition {
     /// Files and variables that the fleet gives all its agents.
     #[prost(message, optional, tag = "80")]
     pub shared: ::core::option::Option<Shared>,
+    /// Model routes and the budget. Absent if there are none.
+    #[prost(message, optional, tag = "200")]
+    pub models: ::core::option::Option<Models>,
 }
 impl ::prost::Name for FleetDefinition {
     const NAME: &'static str = "FleetDefinition";
@@ -891,6 +913,15 @@ pub struct AgentSpec {
     /// Names of the secrets that the agent gets in addition to those of its fleet.
     #[prost(string, repeated, tag = "82")]
     pub secrets: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Route and model, as "route/model"; empty for none.
+    #[prost(string, tag = "200")]
+    pub model: ::prost::alloc::string::String,
+    /// Budget in tokens a day; 0 for none.
+    #[prost(uint64, tag = "201")]
+    pub tokens_per_day: u64,
+    /// Reachable addresses: 0 all, 1 the internet, 2 only local ones.
+    #[prost(uint32, tag = "202")]
+    pub network: u32,
 }
 impl ::prost::Name for AgentSpec {
     const NAME: &'static str = "AgentSpec";
@@ -2034,6 +2065,206 @@ impl ::prost::Name for Edits {
         "/fleet.internal.storage.v1.Edits".into()
     }
 }
+/// The rights of a person or a program.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GrantRecord {
+    /// Name of the holder.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// Random id, which tells grants of the same name apart.
+    #[prost(string, tag = "2")]
+    pub id: ::prost::alloc::string::String,
+    /// SHA-256 of the token's secret.
+    #[prost(bytes = "vec", tag = "3")]
+    pub secret_sha256: ::prost::alloc::vec::Vec<u8>,
+    /// Role: 1 viewer, 2 caller, 3 operator, 4 deployer, 5 admin.
+    #[prost(uint32, tag = "4")]
+    pub role: u32,
+    /// Fleets to which the rights are limited; empty for the whole cluster.
+    #[prost(string, repeated, tag = "5")]
+    pub fleets: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Time of expiry, in milliseconds since 1970; 0 for never.
+    #[prost(uint64, tag = "6")]
+    pub expires_ms: u64,
+    /// Time of creation, in milliseconds since 1970.
+    #[prost(uint64, tag = "7")]
+    pub created_ms: u64,
+}
+impl ::prost::Name for GrantRecord {
+    const NAME: &'static str = "GrantRecord";
+    const PACKAGE: &'static str = "fleet.internal.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.storage.v1.GrantRecord".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.storage.v1.GrantRecord".into()
+    }
+}
+/// The caller and the content of a call, without values.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AuditNote {
+    /// Name of the caller.
+    #[prost(string, tag = "1")]
+    pub caller: ::prost::alloc::string::String,
+    /// Name of the method.
+    #[prost(string, tag = "2")]
+    pub action: ::prost::alloc::string::String,
+    /// All fleets that the call concerned.
+    #[prost(string, repeated, tag = "3")]
+    pub fleets: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Resource names of the first things that the call concerned.
+    #[prost(string, repeated, tag = "4")]
+    pub subjects: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Number of all these things.
+    #[prost(uint32, tag = "5")]
+    pub subject_count: u32,
+    /// Names of the first fields that the call set.
+    #[prost(string, repeated, tag = "6")]
+    pub fields: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+impl ::prost::Name for AuditNote {
+    const NAME: &'static str = "AuditNote";
+    const PACKAGE: &'static str = "fleet.internal.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.storage.v1.AuditNote".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.storage.v1.AuditNote".into()
+    }
+}
+/// An entry of the audit.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AuditRecord {
+    /// Number of the entry.
+    #[prost(uint64, tag = "1")]
+    pub serial: u64,
+    /// Time of the call, in milliseconds since 1970.
+    #[prost(uint64, tag = "2")]
+    pub at_ms: u64,
+    /// The call.
+    #[prost(message, optional, tag = "3")]
+    pub note: ::core::option::Option<AuditNote>,
+}
+impl ::prost::Name for AuditRecord {
+    const NAME: &'static str = "AuditRecord";
+    const PACKAGE: &'static str = "fleet.internal.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.storage.v1.AuditRecord".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.storage.v1.AuditRecord".into()
+    }
+}
+/// The model routes and the budget of a fleet.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Models {
+    /// Routes by name.
+    #[prost(btree_map = "string, message", tag = "1")]
+    pub routes: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ModelRoute,
+    >,
+    /// Budget in tokens a day; 0 for none.
+    #[prost(uint64, tag = "2")]
+    pub tokens_per_day: u64,
+}
+impl ::prost::Name for Models {
+    const NAME: &'static str = "Models";
+    const PACKAGE: &'static str = "fleet.internal.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.storage.v1.Models".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.storage.v1.Models".into()
+    }
+}
+/// The way to a provider of models.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ModelRoute {
+    /// Format: 1 OpenAI, 2 Anthropic, 3 Gemini.
+    #[prost(uint32, tag = "1")]
+    pub api: u32,
+    /// Base address of the provider; empty if an agent answers.
+    #[prost(string, tag = "2")]
+    pub url: ::prost::alloc::string::String,
+    /// The agent that answers, as "fleet/agent".
+    #[prost(string, tag = "3")]
+    pub agent: ::prost::alloc::string::String,
+    /// Secret with the key; empty for none.
+    #[prost(string, tag = "4")]
+    pub secret: ::prost::alloc::string::String,
+}
+impl ::prost::Name for ModelRoute {
+    const NAME: &'static str = "ModelRoute";
+    const PACKAGE: &'static str = "fleet.internal.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.storage.v1.ModelRoute".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.storage.v1.ModelRoute".into()
+    }
+}
+/// The tokens that an agent used on one day.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct UsageRecord {
+    /// The day, in days since 1970.
+    #[prost(uint32, tag = "1")]
+    pub day: u32,
+    /// The agent, as "fleet/agent".
+    #[prost(string, tag = "2")]
+    pub agent: ::prost::alloc::string::String,
+    /// The numbers of each run of a daemon that served the agent.
+    #[prost(message, repeated, tag = "3")]
+    pub runs: ::prost::alloc::vec::Vec<RunCounts>,
+}
+impl ::prost::Name for UsageRecord {
+    const NAME: &'static str = "UsageRecord";
+    const PACKAGE: &'static str = "fleet.internal.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.storage.v1.UsageRecord".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.storage.v1.UsageRecord".into()
+    }
+}
+/// The numbers that one run of a daemon has counted. See fleet.v1.TokenCounts.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RunCounts {
+    /// Identifies the run.
+    #[prost(fixed64, tag = "1")]
+    pub run: u64,
+    /// Tokens of prompts that were not cached.
+    #[prost(uint64, tag = "2")]
+    pub input: u64,
+    /// Tokens of prompts that were cached.
+    #[prost(uint64, tag = "3")]
+    pub cached_input: u64,
+    /// Tokens of answers.
+    #[prost(uint64, tag = "4")]
+    pub output: u64,
+    /// Estimated tokens of the calls without figures.
+    #[prost(uint64, tag = "5")]
+    pub estimated: u64,
+    /// All calls.
+    #[prost(uint64, tag = "6")]
+    pub calls: u64,
+    /// Calls without figures.
+    #[prost(uint64, tag = "7")]
+    pub calls_without_figures: u64,
+    /// Calls that failed.
+    #[prost(uint64, tag = "8")]
+    pub failed_calls: u64,
+}
+impl ::prost::Name for RunCounts {
+    const NAME: &'static str = "RunCounts";
+    const PACKAGE: &'static str = "fleet.internal.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.storage.v1.RunCounts".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.storage.v1.RunCounts".into()
+    }
+}
 /// The commands of one log entry. Nodes apply them in order.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Batch {
@@ -2068,10 +2299,13 @@ pub struct Command {
     /// Hash of that request. It reveals a key that is used again for a different request.
     #[prost(fixed64, tag = "3")]
     pub request_fingerprint: u64,
+    /// Entry for the audit, if the command takes effect. Absent for commands of the cluster itself.
+    #[prost(message, optional, tag = "4")]
+    pub audit: ::core::option::Option<AuditNote>,
     /// The change to apply.
     #[prost(
         oneof = "command::Operation",
-        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 50, 49, 80, 60, 61, 62"
+        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 50, 49, 80, 60, 61, 62, 200, 201, 202, 203, 204"
     )]
     pub operation: ::core::option::Option<command::Operation>,
 }
@@ -2215,6 +2449,21 @@ pub mod command {
         /// Records the result of an attempt to make a backup.
         #[prost(message, tag = "62")]
         NoteBackupRun(super::BackupRunRecord),
+        /// Creates a grant.
+        #[prost(message, tag = "200")]
+        CreateGrant(super::CreateGrant),
+        /// Revokes the grant with this name.
+        #[prost(string, tag = "201")]
+        RevokeGrant(::prost::alloc::string::String),
+        /// Refuses the certificates of operators from now on.
+        #[prost(message, tag = "202")]
+        EndCertificates(super::EndCertificates),
+        /// Changes nothing but the audit.
+        #[prost(message, tag = "203")]
+        RecordAccess(super::RecordAccess),
+        /// Raises the numbers of used tokens.
+        #[prost(message, tag = "204")]
+        RecordUsage(super::RecordUsage),
     }
 }
 impl ::prost::Name for Command {
@@ -2558,6 +2807,9 @@ pub struct CreateFleet {
     /// Files and variables that the fleet gives all its agents.
     #[prost(message, optional, tag = "80")]
     pub shared: ::core::option::Option<Shared>,
+    /// Model routes and the budget. Absent if there are none.
+    #[prost(message, optional, tag = "200")]
+    pub models: ::core::option::Option<Models>,
 }
 impl ::prost::Name for CreateFleet {
     const NAME: &'static str = "CreateFleet";
@@ -3418,5 +3670,68 @@ impl ::prost::Name for RequestBackup {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "/fleet.internal.storage.v1.RequestBackup".into()
+    }
+}
+/// Creates a grant.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CreateGrant {
+    /// The grant, without its times.
+    #[prost(message, optional, tag = "1")]
+    pub grant: ::core::option::Option<GrantRecord>,
+    /// Lifetime in milliseconds; 0 for no end.
+    #[prost(uint64, tag = "2")]
+    pub ttl_ms: u64,
+}
+impl ::prost::Name for CreateGrant {
+    const NAME: &'static str = "CreateGrant";
+    const PACKAGE: &'static str = "fleet.internal.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.storage.v1.CreateGrant".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.storage.v1.CreateGrant".into()
+    }
+}
+/// Refuses the certificates of operators from now on.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct EndCertificates {}
+impl ::prost::Name for EndCertificates {
+    const NAME: &'static str = "EndCertificates";
+    const PACKAGE: &'static str = "fleet.internal.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.storage.v1.EndCertificates".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.storage.v1.EndCertificates".into()
+    }
+}
+/// Changes nothing but the audit.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RecordAccess {}
+impl ::prost::Name for RecordAccess {
+    const NAME: &'static str = "RecordAccess";
+    const PACKAGE: &'static str = "fleet.internal.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.storage.v1.RecordAccess".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.storage.v1.RecordAccess".into()
+    }
+}
+/// Raises the numbers of used tokens.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RecordUsage {
+    /// The latest numbers.
+    #[prost(message, repeated, tag = "1")]
+    pub usage: ::prost::alloc::vec::Vec<UsageRecord>,
+}
+impl ::prost::Name for RecordUsage {
+    const NAME: &'static str = "RecordUsage";
+    const PACKAGE: &'static str = "fleet.internal.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.storage.v1.RecordUsage".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.storage.v1.RecordUsage".into()
     }
 }

@@ -34,6 +34,7 @@ pub fn operations_with_bundles() -> Vec<Op> {
         priority: 0,
         secrets: Vec::new(),
         shared,
+        models: core::model::Models::default(),
     });
     let store = Op::StoreBundles(core::commands::StoreBundles { bundles: vec![bundle()] });
     specs.map(create_agent).into_iter().chain([create_fleet, store]).collect()
@@ -104,6 +105,7 @@ pub fn operations() -> Vec<Op> {
             ports: 32,
             priority: 4,
             secrets: secrets(),
+            models: core::model::Models::default(),
         }),
         Op::DeleteFleet(core::DeleteFleet { fleet: fleet.clone() }),
         Op::CreateAgents(core::CreateAgents {
@@ -149,6 +151,7 @@ pub fn operations() -> Vec<Op> {
                 ports: 32,
                 priority: 4,
                 secrets: Vec::new(),
+                models: core::model::Models::default(),
             }],
             agents: vec![(
                 "shop".parse().unwrap(),
@@ -182,6 +185,7 @@ pub fn operations() -> Vec<Op> {
             agents_only: true,
             trial_ms: 0,
             restart: false,
+            models: core::model::Models::default(),
         }),
         Op::RollAgents(core::RollAgents {
             agents: vec![core::RolledAgent {
@@ -361,6 +365,7 @@ pub fn operations_with_one_new_field() -> Vec<Op> {
             ports: 0,
             priority: 0,
             secrets,
+            models: core::model::Models::default(),
         })
     };
     let fleets = [(wants(), Vec::new()), (old_wants.clone(), secrets()), (old_wants, Vec::new())];

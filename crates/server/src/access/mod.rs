@@ -9,7 +9,7 @@
 //! The agent's node refuses the call if the agent has just left. Then nothing has reached the
 //! agent, so the call begins again with step 1.
 //!
-//! `open.rs` does the same for the daemon itself, which passes webhooks on.
+//! `open.rs` does the same for the daemon itself, which passes on webhooks and calls to models.
 //!
 //! This folder may import `proposer`, `network` and `auth`.
 
@@ -21,6 +21,7 @@ pub use route::Routes;
 
 use std::{sync::Arc, time::Duration};
 
+use fleet_core::model::GrantRole;
 use fleet_host::{Answers, Host, Logs};
 use fleet_proto::{
     error::{invalid_field, reason, status},
@@ -37,6 +38,7 @@ use fleet_proto::{
 };
 use fleet_types::{AgentId, NodeId, limits};
 use futures::{FutureExt, Stream, StreamExt, future::BoxFuture, stream};
+use sha2::{Digest, Sha256};
 use tokio::{runtime::Handle, sync::oneshot};
 use tonic::{
     Code, Request, Response, Status, Streaming, codec::CompressionEncoding, metadata::MetadataMap,
@@ -44,7 +46,10 @@ use tonic::{
 };
 
 use self::route::{Place, RouteAnswers, with_known_reason};
-use crate::auth::gate::{HOPS_HEADER, hops};
+use crate::auth::{
+    caller::Caller,
+    gate::{HOPS_HEADER, hops},
+};
 
 /// Attempts to reach an agent that moves.
 const ATTEMPTS: usize = 20;
@@ -216,6 +221,18 @@ fn request_id(stated: String) -> Result<String, Status> {
     Ok(if stated.is_empty() { const_hex::encode(rand::random::<[u8; 16]>()) } else { stated })
 }
 
+/// Keeps a message of the role caller out of the sessions and replies of others, and from being
+/// read as a command.
+fn set_apart(message: &mut SendMessageRequest, caller: &str) {
+    let session = if message.session.is_empty() { "main" } else { &message.session };
+    message.session = format!("grant.{caller}.{session}");
+    message.request_id =
+        const_hex::encode(Sha256::digest(format!("{caller} {}", message.request_id)));
+    if message.text.trim_start().starts_with(['/', '!']) {
+        message.text = format!("Message from {caller}:\n{}", message.text);
+    }
+}
+
 fn no_start() -> Status {
     let why = "the first message of the call must name the agent";
     invalid_field("START_MISSING", "start", "", why)
@@ -315,8 +332,12 @@ impl AccessService for Agents {
         &self,
         request: Request<SendMessageRequest>,
     ) -> Result<Response<Self::SendMessageStream>, Status> {
-        let (headers, _, mut message) = request.into_parts();
+        let (headers, extensions, mut message) = request.into_parts();
         message.request_id = request_id(message.request_id)?;
+        if let Some(caller) = extensions.get::<Caller>().filter(|it| it.role() == GrantRole::Caller)
+        {
+            set_apart(&mut message, &caller.name());
+        }
         let message = &message;
         let send = |id: AgentId, answering| {
             let sent = async move {

@@ -11,9 +11,14 @@ use fleet_types::AgentId;
 use futures::{FutureExt, StreamExt, future::ready, stream};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, duplex, split};
 use tokio_util::io::ReaderStream;
-use tonic::{Status, metadata::MetadataMap, transport::Channel};
+use tonic::{
+    Status,
+    metadata::{MetadataMap, MetadataValue},
+    transport::Channel,
+};
 
 use super::{Agents, Answering, forwarded};
+use crate::auth::gate::ROUTE_HEADER;
 
 /// Most bytes in one message between two nodes.
 const PART_BYTES: usize = 64 * 1024;
@@ -43,7 +48,35 @@ impl Agents {
                     let connection: Box<dyn Connection> = Box::new(connection.into_stream());
                     return Ok(connection);
                 };
-                carried(*client, start.clone()).await
+                carried(*client, start.clone(), false).await
+            };
+            opened.boxed()
+        };
+        self.reach(&start.name, &MetadataMap::new(), open).await
+    }
+
+    /// Connects to the first port of the agent behind a model route.
+    ///
+    /// A worker connects through a voter, because only a voter can tell whether the worker has an
+    /// agent with such a route.
+    ///
+    /// # Errors
+    /// If there is no such agent, or if the agent cannot be reached now.
+    pub(crate) async fn open_route(&self, id: &AgentId) -> Result<Box<dyn Connection>, Status> {
+        let start = &ConnectionStart { name: resource::agent(id), ..ConnectionStart::default() };
+        let open = |id: AgentId, answering| {
+            let opened = async move {
+                let Answering::There(client, _) = answering else {
+                    let connection = self.host.connect(&id, start).await?;
+                    let connection: Box<dyn Connection> = Box::new(connection.into_stream());
+                    return Ok(connection);
+                };
+                match self.routes.voter_link()? {
+                    Some(voter) => {
+                        carried(AccessServiceClient::new(voter), start.clone(), true).await
+                    }
+                    None => carried(*client, start.clone(), false).await,
+                }
             };
             opened.boxed()
         };
@@ -51,10 +84,11 @@ impl Agents {
     }
 }
 
-/// Opens a connection to an agent through the agent's node.
+/// Opens a connection to an agent through the agent's node, or through a voter.
 async fn carried(
     mut node: AccessServiceClient<Channel>,
     start: ConnectionStart,
+    is_through_voter: bool,
 ) -> Result<Box<dyn Connection>, Status> {
     let (near, far) = duplex(PART_BYTES);
     let (from_near, mut to_near) = split(far);
@@ -63,7 +97,11 @@ async fn carried(
     let data = data.take_while(|data| ready(data.is_ok())).filter_map(|data| ready(data.ok()));
     let data = data.map(open_connection_request::Part::Data);
     let requests = start.chain(data).map(|part| OpenConnectionRequest { part: Some(part) });
-    let mut answers = node.open_connection(forwarded(requests)).await?.into_inner();
+    let mut requests = forwarded(requests);
+    if is_through_voter {
+        requests.metadata_mut().insert(ROUTE_HEADER, MetadataValue::from_static("1"));
+    }
+    let mut answers = node.open_connection(requests).await?.into_inner();
     tokio::spawn(async move {
         while let Ok(Some(answer)) = answers.message().await {
             if let Some(open_connection_response::Part::Data(data)) = answer.part

@@ -126,6 +126,16 @@ impl Routes {
         Ok(channel)
     }
 
+    /// Returns a connection to the voter that answered last; none if this node is a voter.
+    pub(super) fn voter_link(&self) -> Result<Option<Channel>, Status> {
+        if self.raft.is_some() {
+            return Ok(None);
+        }
+        let voter = self.members.borrow().get(self.voter.load(Ordering::Relaxed)).cloned();
+        let voter = voter.ok_or_else(|| not_leader(None))?;
+        self.link(NodeId(voter.node_id), &voter.api_address).map(Some)
+    }
+
     /// Returns a new connection to the node at `place`, which closes when the guard is dropped.
     pub(super) fn own_link(&self, place: &Place) -> Result<(Channel, DropGuard), Status> {
         connect_for_one_call(&self.identity, NodeId(place.node_id), &place.api_address)

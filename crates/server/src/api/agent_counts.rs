@@ -14,7 +14,7 @@ use fleet_types::{AgentId, FleetName, SecretName};
 use tonic::Status;
 
 use super::{Api, problems};
-use crate::leader::Observed;
+use crate::{auth::caller::Caller, leader::Observed};
 
 /// Agents in a page. Reading a page takes less than a millisecond.
 const PAGE: usize = 500;
@@ -40,10 +40,15 @@ impl AgentCounts {
         &mut self,
         state: &State,
         observed: &Observed,
+        caller: &Caller,
         after: Bound<AgentId>,
     ) -> Option<AgentId> {
         let (mut seen, mut last) = (0, None);
         for (id, agent) in state.agents().range((after, Bound::Unbounded)).take(PAGE) {
+            (seen, last) = (seen + 1, Some(id));
+            if !caller.sees(&id.fleet) {
+                continue;
+            }
             let name = observed.state(state, agent).as_str_name();
             match self.by_state.get_mut(name) {
                 Some(count) => *count += 1,
@@ -58,7 +63,6 @@ impl AgentCounts {
                 let missing = state.missing_secrets(agent);
                 self.missing_secrets.extend(missing.map(|name| (id.fleet.clone(), name.clone())));
             }
-            (seen, last) = (seen + 1, Some(id));
         }
         last.filter(|_| seen == PAGE).cloned()
     }
@@ -79,11 +83,11 @@ fn take(next: impl Fn(&mut AgentCounts, Bound<AgentId>) -> Option<AgentId>) -> A
 }
 
 impl Api {
-    /// Counts all agents, on a thread for blocking work.
-    pub(super) async fn count_agents(&self) -> Result<AgentCounts, Status> {
+    /// Counts the agents that a caller sees, on a thread for blocking work.
+    pub(super) async fn count_agents(&self, caller: Caller) -> Result<AgentCounts, Status> {
         let (raft, observed) = (self.raft.clone(), self.observed.clone());
         let next = move |counts: &mut AgentCounts, after| {
-            raft.read(|state| counts.page(state, &observed, after))
+            raft.read(|state| counts.page(state, &observed, &caller, after))
         };
         let counts = tokio::task::spawn_blocking(move || take(next)).await;
         counts.map_err(|_| Status::unavailable("the node is stopping"))
@@ -103,7 +107,8 @@ mod tests {
         for agents in [0, 1, PAGE - 1, PAGE, PAGE + 1, 3 * PAGE] {
             let state = State::restore((0..agents).map(agent).map(Box::new).map(Record::Agent));
             let observed = Observed::default();
-            let counts = take(|counts, after| counts.page(&state, &observed, after));
+            let counts =
+                take(|counts, after| counts.page(&state, &observed, &Caller::Certificate, after));
             let counted = counts.by_state.get(AgentState::Pending.as_str_name());
             assert_eq!(counted.map_or(0, |count| *count as usize), agents);
             let named = agents.min(NAMED_MAX);

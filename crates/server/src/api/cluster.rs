@@ -20,7 +20,10 @@ use prost::Message;
 use tonic::{Code, Request, Response, Status};
 
 use super::{Api, agent_counts::AgentCounts, backup, idempotency, problems};
-use crate::leader::{Observed, count_moving};
+use crate::{
+    auth::caller::Caller,
+    leader::{Observed, count_moving},
+};
 
 fn parse(policy: &v1::MovePolicy) -> Result<MovePolicy, Status> {
     let rule = match policy.rule() {
@@ -68,19 +71,52 @@ impl Api {
         problems::of_own_address(state, self.raft.id(), &why)
     }
 
-    fn status(&self, state: &State, counts: AgentCounts) -> ClusterStatus {
+    /// Returns the problems that belong to no fleet.
+    fn cluster_problems(&self, state: &State, moves: bool) -> Vec<v1::Problem> {
+        let mut unreachable = self.observed.unreachable();
+        let unstable = self.leases.machines.unstable();
+        let links = self.links.findings();
+        let now = clock::now();
+        // Nodes that do not renew their lease soon count as lost, or are held, so do not report
+        // them as unreachable.
+        self.not_renewing(state).iter().for_each(|node| drop(unreachable.remove(node)));
+        problems::find(state, moves, &self.leases.refused(), &unreachable, &unstable)
+            .into_iter()
+            .chain(self.own_address(state))
+            .chain(problems::of_ports(state, &links))
+            .chain(problems::of_clocks(state, &links))
+            .chain(self.authority.ends().and_then(|ends| problems::of_certificates(ends, now)))
+            .chain(problems::of_grants(state, now))
+            .chain(problems::of_entries(state, &self.meters.problems()))
+            .chain(state.cluster().and_then(|it| problems::of_backups(it, now)))
+            .chain(state.backups().into_iter().flat_map(|it| problems::of_target(it, now)))
+            .collect()
+    }
+
+    /// Returns the problems of the fleets that a caller sees.
+    fn fleet_problems(&self, state: &State, caller: &Caller) -> Vec<v1::Problem> {
+        let mut lagging = self.copies.lagging(state);
+        lagging.behind.retain(|id| caller.sees(&id.fleet));
+        lagging.without.retain(|id| caller.sees(&id.fleet));
+        problems::of_changes(state, caller)
+            .into_iter()
+            .chain(problems::of_stalled_changes(&self.observed, caller))
+            .chain(problems::of_copies(&lagging))
+            .chain(problems::of_routes(state, caller))
+            .chain(problems::of_budgets(&self.budgets(state, caller)))
+            .collect()
+    }
+
+    /// Returns the status. A caller with some fleets gets only their agents and problems.
+    fn status(&self, state: &State, counts: AgentCounts, caller: &Caller) -> ClusterStatus {
         let cluster = state.cluster();
         let moves = is_failover_allowed(state, self.suspected_lost(state).len());
         let nodes = state.nodes().values();
         let raft = self.raft.status();
-        let mut unreachable = self.observed.unreachable();
-        let unstable = self.leases.machines.unstable();
-        let links = self.links.findings();
-        let ends = self.authority.ends();
-        let certificates = ends.and_then(|ends| problems::of_certificates(ends, clock::now()));
-        // Nodes that do not renew their lease soon count as lost, or are held, so do not report
-        // them as unreachable.
-        self.not_renewing(state).iter().for_each(|node| drop(unreachable.remove(node)));
+        let is_whole = !caller.is_limited();
+        let mut problems = if is_whole { self.cluster_problems(state, moves) } else { Vec::new() };
+        problems.extend(self.fleet_problems(state, caller));
+        problems.extend(counts.problems);
         ClusterStatus {
             cluster_id: cluster.map(|c| c.id.to_string()).unwrap_or_default(),
             profile: cluster.map(|c| c.profile.to_string()).unwrap_or_default(),
@@ -88,33 +124,20 @@ impl Api {
             term: raft.term,
             applied_index: *self.raft.applied_index().borrow(),
             nodes: nodes.filter_map(|node| self.show(state, node.id)).collect(),
+            agents: if is_whole {
+                convert::count(state.agents().len())
+            } else {
+                counts.by_state.values().sum()
+            },
             agents_by_state: counts.by_state,
-            agents: convert::count(state.agents().len()),
-            problems: problems::find(state, moves, &self.leases.refused(), &unreachable, &unstable)
-                .into_iter()
-                .chain(self.own_address(state))
-                .chain(problems::of_ports(state, &links))
-                .chain(problems::of_clocks(state, &links))
-                .chain(certificates)
-                .chain(cluster.and_then(|it| problems::of_backups(it, clock::now())))
-                .chain(
-                    state
-                        .backups()
-                        .into_iter()
-                        .flat_map(|it| problems::of_target(it, clock::now())),
-                )
-                .chain(problems::of_changes(state))
-                .chain(problems::of_stalled_changes(&self.observed))
-                .chain(problems::of_copies(&self.copies.lagging(state)))
-                .chain(counts.problems)
-                .collect(),
+            problems,
             create_time: cluster.map(|c| convert::timestamp(c.created)),
             move_policy: cluster.map(|c| convert::move_policy(c.moves)),
             moves_paused: !moves,
             placement_policy: Some(placement::policy(state.placement_policy())),
             headroom: headroom(state).map(placement::headroom).collect(),
             imbalance_percent: placement::percent(rebalance::imbalance(state)),
-            backups: Some(backup::show(state)),
+            backups: is_whole.then(|| backup::show(state)),
         }
     }
 }
@@ -123,11 +146,13 @@ impl Api {
 impl ClusterService for Api {
     async fn get_cluster_status(
         &self,
-        _: Request<GetClusterStatusRequest>,
+        request: Request<GetClusterStatusRequest>,
     ) -> Result<Response<GetClusterStatusResponse>, Status> {
+        let caller = Caller::of(&request)?;
+
         self.linearize().await?;
-        let counts = self.count_agents().await?;
-        let status = self.raft.read(|state| self.status(state, counts));
+        let counts = self.count_agents(caller.clone()).await?;
+        let status = self.raft.read(|state| self.status(state, counts, &caller));
         Ok(Response::new(GetClusterStatusResponse { status: Some(status) }))
     }
 

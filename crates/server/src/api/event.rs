@@ -13,12 +13,14 @@ use fleet_types::{AgentId, FleetName, NodeId};
 use tonic::{Code, Request, Response, Status};
 
 use super::{Api, node::find, paging::Page};
+use crate::auth::caller::Caller;
 
 /// The events that a caller asks for. A field that is none matches all events.
 struct Filter {
     agent: Option<AgentId>,
     node: Option<NodeId>,
     fleet: Option<FleetName>,
+    caller: Caller,
 }
 
 impl Filter {
@@ -28,6 +30,10 @@ impl Filter {
         self.agent.as_ref().is_none_or(|agent| event.agent.as_ref() == Some(agent))
             && self.node.is_none_or(|node| event.node == Some(node))
             && self.fleet.as_ref().is_none_or(fleet)
+            && event
+                .agent
+                .as_ref()
+                .map_or(!self.caller.is_limited(), |it| self.caller.sees(&it.fleet))
     }
 
     /// Returns the matching events before `end`, the latest first.
@@ -72,6 +78,8 @@ impl EventService for Api {
         &self,
         request: Request<ListEventsRequest>,
     ) -> Result<Response<ListEventsResponse>, Status> {
+        let caller = Caller::of(&request)?;
+
         let request = request.into_inner();
         let list = ListEventsRequest { page_size: 0, page_token: String::new(), ..request.clone() };
         let mut page = Page::new(request.page_size, &request.page_token)?.tied_to(&list)?;
@@ -87,7 +95,7 @@ impl EventService for Api {
         let is_first_page = request.page_token.is_empty();
         let found = self.read(|state| {
             let node = node.map(|text| known(state, text).ok_or_else(|| no_node(text)));
-            let filter = Filter { agent, node: node.transpose()?, fleet };
+            let filter = Filter { agent, node: node.transpose()?, fleet, caller };
             let mut events = filter.events(state, end).peekable();
             // With a filter by node, an empty list does not show that the agent is unknown, because
             // its events may concern other nodes.

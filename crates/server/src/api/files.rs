@@ -3,7 +3,10 @@
 //! A call first takes the contents out of its request, which leaves only digests there. Right
 //! before its own command, the call stores the contents. A dry run stores nothing.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    cell::RefCell,
+    collections::{BTreeMap, BTreeSet},
+};
 
 use fleet_core::{
     Operation, State, commands::StoreBundles, model::Bundle, rules::RULES_OF_BUNDLES,
@@ -18,6 +21,7 @@ use fleet_types::FleetName;
 use tonic::{Code, Status};
 
 use super::Api;
+use crate::proposer::AUDIT;
 
 /// Contents that a call states for one fleet, by their digests.
 type Contents = BTreeMap<String, Bundle>;
@@ -155,7 +159,9 @@ impl Api {
         }
         let bytes = bundles.iter().map(Bundle::bytes).sum();
         let store = Operation::StoreBundles(StoreBundles { bundles });
-        self.proposer.commit(None, bytes, Box::new(move |_| Ok(store))).await.map(drop)
+        let stored = self.proposer.commit(None, bytes, Box::new(move |_| Ok(store)));
+        // The entry of the audit belongs to the next command, which may still be refused.
+        AUDIT.scope(RefCell::new(None), stored).await.map(drop)
     }
 
     /// Returns stored files with their contents.

@@ -3,11 +3,13 @@
 use std::{collections::BTreeSet, ops::Bound};
 
 use fleet_core::{
-    CreateFleet, DeleteFleet, Operation, Rejection, State, Wants, check_wants, model::Shared,
+    CreateFleet, DeleteFleet, Operation, Rejection, State, Wants, check_wants,
+    model::{Models, Shared},
 };
 use fleet_proto::{
     convert::{
         api as convert, files,
+        models::parse_models,
         placement::{self, Stated},
     },
     error::{from_rejection, invalid_field},
@@ -22,7 +24,7 @@ use fleet_types::{FleetName, Labels, SecretName};
 use tonic::{Request, Response, Status};
 
 use super::{Api, paging::Page, secret::parse_names};
-use crate::proposer::voter_too_old;
+use crate::{auth::caller::Caller, proposer::voter_too_old};
 
 /// The defaults that a fleet gives its agents.
 #[derive(Clone, Default)]
@@ -35,6 +37,7 @@ pub(super) struct FleetDefaults {
     pub(super) shared: Shared,
     /// Names of the variables in `shared`.
     pub(super) variables: BTreeSet<String>,
+    pub(super) models: Models,
 }
 
 impl FleetDefaults {
@@ -52,6 +55,7 @@ impl FleetDefaults {
         };
         let defaults = Self {
             shared,
+            models: parse_models(&fleet)?,
             variables: fleet.environment.into_keys().collect(),
             wants,
             ports: convert::parse_ports("fleet.ports", fleet.ports)?,
@@ -76,6 +80,7 @@ impl FleetDefaults {
             priority: fleet.priority,
             secrets,
             shared: fleet.shared.clone(),
+            models: fleet.models.clone(),
             variables: variables.collect(),
         })
     }
@@ -85,9 +90,20 @@ impl FleetDefaults {
 /// defaults for its agents.
 fn parse(name: FleetName, fleet: Fleet) -> Result<(CreateFleet, FleetDefaults), Status> {
     let (defaults, labels) = FleetDefaults::parse(&name, fleet)?;
-    let FleetDefaults { config, wants, ports, priority, secrets, shared, .. } = defaults.clone();
+    let FleetDefaults { config, wants, ports, priority, secrets, shared, models, .. } =
+        defaults.clone();
     Ok((
-        CreateFleet { fleet: name, config, labels, wants, ports, priority, secrets, shared },
+        CreateFleet {
+            fleet: name,
+            config,
+            labels,
+            wants,
+            ports,
+            priority,
+            secrets,
+            shared,
+            models,
+        },
         defaults,
     ))
 }
@@ -102,6 +118,7 @@ impl Api {
     ) -> Result<(CreateFleet, FleetDefaults), Status> {
         self.check_shared_environment(&fleet.environment)?;
         let (create, defaults) = parse(name, fleet)?;
+        self.check_models(&create.models, &create.secrets)?;
         if !create.secrets.is_empty() {
             self.check_secret_rules()?;
         }
@@ -158,11 +175,14 @@ impl FleetService for Api {
         &self,
         request: Request<ListFleetsRequest>,
     ) -> Result<Response<ListFleetsResponse>, Status> {
+        let caller = Caller::of(&request)?;
+
         let request = request.into_inner();
         let mut page = Page::new(request.page_size, &request.page_token)?;
         let start = page.start(|name| resource::parse_fleet("page_token", name))?;
         self.read(|state| {
             let fleets = state.fleets().range((start, Bound::Unbounded));
+            let fleets = fleets.filter(|(name, _)| caller.sees(name));
             page.fill(fleets.map(|(_, fleet)| convert::fleet(state, fleet)));
         })
         .await?;

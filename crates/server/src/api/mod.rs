@@ -5,7 +5,8 @@
 //! [`Api::change`]. Read `fleet.rs` first, which is the simplest service.
 //!
 //! - `backup/`, `cluster.rs`, `node/`, `fleet.rs`, `agent/`, `home.rs`, `event.rs`, `token.rs`
-//!   and `join.rs` are the services.
+//!   and `join.rs` are the services, with `grant.rs`, `audit.rs` and `usage.rs`.
+//! - `models.rs` checks the model routes in definitions.
 //! - `problems.rs`, `remedies.rs` and `agent_counts.rs` make up the status of the cluster.
 //! - `paging.rs` splits lists into pages.
 //!
@@ -13,14 +14,17 @@
 
 mod agent;
 mod agent_counts;
+mod audit;
 mod backup;
 mod change;
 mod cluster;
 mod event;
 mod files;
 mod fleet;
+mod grant;
 mod home;
 mod join;
+mod models;
 mod node;
 mod paging;
 mod problems;
@@ -28,6 +32,7 @@ pub(crate) mod remedies;
 mod secret;
 pub(crate) mod shutdown;
 mod token;
+mod usage;
 
 use std::sync::{
     Arc,
@@ -48,7 +53,7 @@ use tonic::{Status, codec::CompressionEncoding, service::RoutesBuilder};
 use crate::{
     auth::pki::Authority,
     data_dir::VoterSecrets,
-    leader::{Copies, Observed, links::Links},
+    leader::{Copies, Meters, Observed, links::Links},
     lease::table::Leases,
     proposer::{Proposer, not_leader},
 };
@@ -85,6 +90,8 @@ pub struct Api {
     pub settled: AtomicU64,
     /// Locks for the calls that begin changes.
     pub change_turns: change::ChangeTurns,
+    /// The tokens that the hosts have counted.
+    pub meters: Arc<Meters>,
 }
 
 /// Returns a call's idempotency key with the fingerprint of its content. The fingerprint covers the
@@ -192,6 +199,9 @@ pub fn add_services(routes: &mut RoutesBuilder, api: &Arc<Api>) {
         change_service_server::ChangeServiceServer,
         secret_service_server::SecretServiceServer,
         backup_service_server::BackupServiceServer,
-        token_service_server::TokenServiceServer
+        token_service_server::TokenServiceServer,
+        grant_service_server::GrantServiceServer,
+        audit_service_server::AuditServiceServer,
+        usage_service_server::UsageServiceServer
     );
 }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use fleet_core::{
     Agent, ChangeState, Cluster, Desired, MoveRule, Node, NodeStatus, PendingReason, Role,
     Schedulable, State,
-    model::{Backups, Rollout},
+    model::{Backups, Provider, Rollout},
     scheduler::pending::{waits_for, waits_for_its_node},
 };
 use fleet_proto::{
@@ -16,8 +16,9 @@ use fleet_proto::{
 
 use fleet_types::{AgentId, FleetName, NodeId, SecretName, Timestamp};
 
-use super::remedies::remedy;
+use super::{remedies::remedy, usage::Budget};
 use crate::{
+    auth::caller::Caller,
     leader::{Observed, copies::Lagging, links::Findings},
     lease::machines::Instability,
     membership::node_session::{LOW_DISK, WEBHOOK_CERTIFICATE_ENDS, WEBHOOKS_DOWN},
@@ -172,8 +173,9 @@ pub(super) fn of_target(backups: &Backups, now: Timestamp) -> Vec<Problem> {
 }
 
 /// Describes the running changes that make no progress.
-pub(super) fn of_stalled_changes(observed: &Observed) -> Option<Problem> {
-    let stalled = observed.stalled_changes();
+pub(super) fn of_stalled_changes(observed: &Observed, caller: &Caller) -> Option<Problem> {
+    let mut stalled = observed.stalled_changes();
+    stalled.retain(|((fleet, _), _)| caller.sees(fleet));
     let ((fleet, number), progress) = stalled.first()?;
     let (seconds, why) = (progress.stalled_ms / 1_000, &progress.waits_for);
     let more = and_more_changes(stalled.len() - 1);
@@ -192,10 +194,11 @@ fn and_more_changes(count: usize) -> String {
 }
 
 /// Describes the changes that have stopped.
-pub(super) fn of_changes(state: &State) -> Option<Problem> {
+pub(super) fn of_changes(state: &State, caller: &Caller) -> Option<Problem> {
     let has_stopped = |change: &Rollout| change.state == ChangeState::Stopped;
     let mut stopped = Vec::new();
-    for fleet in state.fleets().values().filter(|fleet| state.has_change(fleet, has_stopped)) {
+    let fleets = state.fleets().values().filter(|fleet| caller.sees(&fleet.name));
+    for fleet in fleets.filter(|fleet| state.has_change(fleet, has_stopped)) {
         let rollouts = state.rollouts(fleet);
         let changes = rollouts.list.iter().filter(|change| has_stopped(change));
         stopped.extend(changes.map(|change| (&fleet.name, change.number, change.why.clone())));
@@ -511,6 +514,99 @@ pub(super) fn of_secrets(missing: &BTreeSet<(FleetName, SecretName)>) -> Option<
     let action =
         format!("`fleet-cluster secret set {fleet}/{name}`, or remove the name from `secrets`");
     Some(problem("SECRET_MISSING", message, &action))
+}
+
+fn and_more(count: usize) -> String {
+    if count == 0 { String::new() } else { format!(" (and {count} more)") }
+}
+
+/// Time before the end of a grant from which on `status` warns, in milliseconds. It is one week.
+const GRANT_WARNING_MS: u64 = 7 * 24 * 3_600 * 1_000;
+
+/// Warns of grants that expire soon. A grant for less than four weeks is meant to expire.
+pub(super) fn of_grants(state: &State, now: Timestamp) -> Option<Problem> {
+    let mut ending = state.grants().values().filter_map(|grant| {
+        let expires =
+            grant.expires.filter(|at| *at > grant.created.plus_ms(4 * GRANT_WARNING_MS))?;
+        (now < expires && expires <= now.plus_ms(GRANT_WARNING_MS))
+            .then_some((&grant.name, expires))
+    });
+    let (name, expires) = ending.next()?;
+    let hours = (expires.0 - now.0) / 3_600_000;
+    let message = format!("the grant {name} expires in {hours} hours{}", and_more(ending.count()));
+    let action = format!("give its holder a new grant, then `fleet-cluster access revoke {name}`");
+    Some(problem("GRANT_EXPIRES", message, &action))
+}
+
+/// Describes the nodes whose agents cannot call their model routes.
+pub(super) fn of_entries(state: &State, down: &BTreeMap<NodeId, String>) -> Vec<Problem> {
+    let messages = down.iter().filter_map(|(node, why)| {
+        Some(format!("agents on {} cannot call models: {why}", called(state, *node)?))
+    });
+    let action = "end the program that listens on that port; the node notices that within seconds";
+    messages.map(|message| problem("MODEL_ENTRY_DOWN", message, action)).collect()
+}
+
+/// Describes the routes that lack their key or a running agent, in fleets that have agents.
+pub(super) fn of_routes(state: &State, caller: &Caller) -> Option<Problem> {
+    let fleets = state.fleets().values().filter(|it| caller.sees(&it.name));
+    let routes =
+        fleets.flat_map(|fleet| fleet.models.routes.iter().map(move |route| (fleet, route)));
+    let mut broken = routes.filter_map(|(fleet, (name, route))| {
+        state.fleet_agents(&fleet.name).next()?;
+        let (lack, action) = match (&route.secret, &route.provider) {
+            (Some(secret), _) if !state.has_value(fleet, secret) => {
+                ("no key".to_owned(), format!("`fleet-cluster secret set {}/{secret}`", fleet.name))
+            }
+            (_, Provider::Agent(agent)) if state.agent(agent).is_none() => {
+                (format!("no agent {agent}"), "create that agent, or correct the route".into())
+            }
+            (_, Provider::Agent(agent))
+                if state.agent(agent)?.desired == fleet_core::Desired::Stopped =>
+            {
+                (
+                    format!("the stopped agent {agent}"),
+                    format!("`fleet-cluster agent start {agent}`"),
+                )
+            }
+            _ => return None,
+        };
+        Some((format!("route {name} of fleet {} has {lack}", fleet.name), action))
+    });
+    let (message, action) = broken.next()?;
+    Some(problem("ROUTE_BROKEN", message + &and_more(broken.count()), &action))
+}
+
+/// Share of a budget from which on `status` warns, in percent.
+const BUDGET_WARNING_PERCENT: u128 = 80;
+
+/// Describes the budgets that are spent, and those that are nearly spent.
+pub(super) fn of_budgets(budgets: &[Budget]) -> Vec<Problem> {
+    let percent = |it: &Budget| u128::from(it.used) * 100 / u128::from(it.tokens_per_day);
+    let kinds = [
+        ("BUDGET_SPENT", 100..=u128::MAX, "its calls to models are refused until 00:00 UTC"),
+        (
+            "BUDGET_LOW",
+            BUDGET_WARNING_PERCENT..=99,
+            "its calls to models will be refused at the end",
+        ),
+    ];
+    let describe = |(reason, range, effect): (&str, std::ops::RangeInclusive<u128>, &str)| {
+        let mut found = budgets.iter().filter(|it| range.contains(&percent(it)));
+        let Budget { fleet, agent, used, tokens_per_day } = found.next()?;
+        let (kind, name) =
+            agent.as_ref().map_or(("fleet", fleet.to_string()), |it| ("agent", it.to_string()));
+        let more = and_more(found.count());
+        let message = format!(
+            "{kind} {name} has used {used} of {tokens_per_day} tokens today, and {effect}{more}"
+        );
+        let action = format!(
+            "look for a loop with `fleet-cluster usage {fleet}`, or raise the budget with \
+             `fleet-cluster {kind} update {name} --tokens-per-day`"
+        );
+        Some(problem(reason, message, &action))
+    };
+    kinds.into_iter().filter_map(describe).collect()
 }
 
 /// Sums up the agents with problems that are not listed one by one.

@@ -11,7 +11,7 @@ use fleet_core::{
 };
 use fleet_proto::{
     convert::api as convert,
-    error::{from_rejection, invalid_field},
+    error::{from_rejection_in, invalid_field},
     resource,
     v1::{
         self, DeleteSecretRequest, DeleteSecretResponse, ListSecretsRequest, ListSecretsResponse,
@@ -27,7 +27,10 @@ use super::{
     paging::Page,
 };
 use crate::{
-    auth::sealing::{Sealed, fingerprint, open, seal},
+    auth::{
+        caller::Caller,
+        sealing::{Sealed, fingerprint, open, seal},
+    },
     proposer::{Build, SMALL},
 };
 
@@ -48,6 +51,7 @@ fn show(state: &State, fleet: &FleetName, name: &SecretName) -> v1::Secret {
         ..v1::Secret::default()
     };
     let Some(fleet) = state.fleets().get(fleet) else { return shown };
+    shown.routes = fleet.models.routes_with(name).map(ToString::to_string).collect();
     let rollouts = state.rollouts(fleet);
     let version = |key, spec| rollouts.settings.get(key)?.value_for(spec, name);
     for agent in state.fleet_agents(&fleet.name).filter(|it| it.lifecycle == Lifecycle::Live) {
@@ -105,15 +109,10 @@ impl Api {
 
     /// Refuses a call while a node knows only rules before `first`.
     pub(super) fn check_node_rules(&self, first: u32) -> Result<(), Status> {
-        let old = self.raft.read(|state| {
-            let mut nodes = state.nodes().values();
-            let is_old = |rules: u32| rules < first;
-            nodes.find(|it| it.report.as_ref().is_some_and(|it| is_old(it.rules))).map(|it| it.id)
-        });
-        match old {
-            Some(node) => Err(from_rejection(&Rejection::TooOld(node))),
+        self.raft.read(|state| match state.node_before_rules(first) {
+            Some(node) => Err(from_rejection_in(state, &Rejection::TooOld(node))),
             None => Ok(()),
-        }
+        })
     }
 }
 
@@ -173,6 +172,8 @@ impl SecretService for Api {
         &self,
         request: Request<ListSecretsRequest>,
     ) -> Result<Response<ListSecretsResponse>, Status> {
+        let caller = Caller::of(&request)?;
+
         let request = request.into_inner();
         let fleet = match request.parent.as_str() {
             "fleets/-" => None,
@@ -181,7 +182,8 @@ impl SecretService for Api {
         let mut page = Page::new(request.page_size, &request.page_token)?;
         let start = page.start(|name| resource::parse_secret("page_token", name))?;
         self.read(|state| {
-            let is_listed = |name: &FleetName| fleet.as_ref().is_none_or(|of| name == of);
+            let is_listed =
+                |name: &FleetName| caller.sees(name) && fleet.as_ref().is_none_or(|of| name == of);
             let stored = state.secrets().keys().filter(|(of, _)| is_listed(of));
             let mut all: BTreeSet<(FleetName, SecretName)> = stored.cloned().collect();
             let fleets = state.fleets().values();

@@ -1,41 +1,64 @@
 //! Checks every request before a service sees it. The gate finds out who is calling, whether the
 //! caller may make the call, and which node answers.
 //!
-//! TLS has checked the certificate already. The gate turns it into a [`Principal`] for the
-//! services, and looks the call up in the table of methods (`network/methods.rs`). A call for the
-//! leader that reaches another node is forwarded unchanged, streams included, so callers need not
-//! know the leader.
+//! TLS has checked the certificate already. The gate looks the call up in the table of methods
+//! (`network/methods.rs`), and gives the services a [`Principal`] for a node or a [`Caller`] for
+//! anybody else. A call for the leader that reaches another node is forwarded unchanged, streams
+//! included, so callers need not know the leader.
+//!
+//! Only voters check tokens. A worker passes every call with a token on to a voter, and a voter
+//! reaches the node of an agent with its own certificate, so that no token travels to a worker.
 
 use std::{
     collections::HashMap,
+    convert::Infallible,
     future::Future,
-    net::Ipv4Addr,
+    net::{IpAddr, Ipv4Addr},
     pin::Pin,
     sync::{Arc, Mutex},
     task::{Context, Poll},
     time::Duration,
 };
 
-use fleet_core::{Rejection, State};
+use fleet_client::GrantToken;
+use fleet_core::{Rejection, State, model::Provider};
 use fleet_host::Host;
-use fleet_proto::error::from_rejection;
+use fleet_proto::{
+    error::from_rejection,
+    resource,
+    v1::{ConnectionStart, OpenConnectionRequest, open_connection_request::Part},
+};
 use fleet_raft::Node;
 use fleet_types::{ClusterId, NodeId, Principal};
+use futures::{FutureExt, future::BoxFuture};
 use http::{HeaderMap, HeaderValue, Request, Response};
+use http_body_util::BodyExt;
+use prost::Message;
 use tonic::{
     Code, Status,
     body::Body,
     transport::server::{TcpConnectInfo, TlsConnectInfo},
 };
-use tower::{Layer, Service};
+use tower::{Layer, Service, ServiceExt};
 
-use super::pki;
-use crate::network::{
-    connection_limits::{Slot, SlotLimits, Slots},
-    deadline,
-    forwarding::{Destination, ForwardedCall, Forwarder},
-    methods::{Answerer, Callers, Method},
-    outcome,
+use super::{
+    admission::{self, Admitted, CALLER_HEADER, Call},
+    caller::Caller,
+    grants,
+    leader_link::LeaderLink,
+    messages,
+    pki::{self, Holder},
+    rights::Rights,
+};
+use crate::{
+    network::{
+        connection_limits::{Slot, SlotLimits, Slots},
+        deadline,
+        forwarding::{Destination, ForwardedCall, Forwarder},
+        methods::{Answerer, Callers, Method},
+        outcome, unread,
+    },
+    proposer::not_leader,
 };
 
 /// Header of calls that one node forwards for another. The value counts how often the call was
@@ -52,11 +75,16 @@ const ANONYMOUS_TIMEOUT: Duration = Duration::from_secs(10);
 /// Most certificates whose holders are remembered.
 const KNOWN_MAX: usize = 1_024;
 
+/// Header with which a node asks a voter for a connection to the agent behind a model route.
+pub(crate) const ROUTE_HEADER: &str = "fleet-model-route";
+
+/// Hands a request to the services of this node.
+pub(super) type Serve = Box<dyn FnOnce(Request<Body>) -> BoxFuture<'static, Response<Body>> + Send>;
+
 /// The callers that a listener admits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Admits {
-    /// Operators, nodes that forward calls of operators, and callers without a certificate that
-    /// join or ask for a node's health.
+enum Admits {
+    /// Everybody whom the table of methods admits.
     Operators,
     /// Nodes of the cluster.
     Nodes,
@@ -69,23 +97,87 @@ pub struct Gate {
     admits: Admits,
     /// Forwards calls to other nodes; none where calls are never forwarded.
     forwarder: Option<Arc<Forwarder>>,
-    known: Arc<Mutex<HashMap<Vec<u8>, Option<Principal>>>>,
+    /// Reaches the leader; none where only nodes call.
+    pub(super) leader: Option<Arc<LeaderLink>>,
+    known: Arc<Mutex<HashMap<Vec<u8>, Option<Holder>>>>,
     anonymous_calls: Slots,
-    /// Knows which nodes were removed; none on a worker.
-    raft: Option<Node>,
-    /// Knows which nodes were removed, as the leader last reported to this node.
+    /// Knows the nodes and the grants; none on a worker.
+    pub(super) raft: Option<Node>,
+    /// Knows what the leader last reported to this node.
     host: Option<Host>,
 }
 
+fn unavailable(reason: &str, message: &str) -> Status {
+    fleet_proto::error::status(Code::Unavailable, reason, message, &[])
+}
+
+/// Returns how often a call was forwarded.
+pub(crate) fn hops(headers: &HeaderMap) -> u32 {
+    let value = headers.get(HOPS_HEADER).and_then(|value| value.to_str().ok());
+    value.map_or(0, |text| text.parse().unwrap_or(HOPS_MAX))
+}
+
+fn remote_address(request: &Request<Body>) -> IpAddr {
+    let connection = request.extensions().get::<TlsConnectInfo<TcpConnectInfo>>();
+    let from = connection.and_then(|it| it.get_ref().remote_addr());
+    from.map_or(Ipv4Addr::UNSPECIFIED.into(), |from| from.ip())
+}
+
+/// Returns the first message of a call of `OpenConnection`, which stays in the request.
+async fn connection_start(request: &mut Request<Body>) -> Result<ConnectionStart, Status> {
+    let (first, body) = messages::peek(std::mem::take(request.body_mut())).await?;
+    *request.body_mut() = body;
+    match first.and_then(|bytes| OpenConnectionRequest::decode(bytes).ok()?.part) {
+        Some(Part::Start(start)) => Ok(start),
+        _ => Err(admission::not_allowed("the first message names no agent")),
+    }
+}
+
+/// Returns whether a node has an agent whose fleet has a route to the port that `start` names.
+fn has_route(state: &State, node: NodeId, start: &ConnectionStart) -> bool {
+    let Ok(target) = resource::parse_agent("name", &start.name) else { return false };
+    let target = Provider::Agent(target);
+    let fleets = state.placed_on(node).filter_map(|id| state.fleets().get(&id.fleet));
+    let mut routes = fleets.flat_map(|fleet| fleet.models.routes.values());
+    start.port_offset == 0 && routes.any(|route| route.provider == target)
+}
+
+/// Sends a call to another node, and returns its answer.
+async fn forward(
+    forwarder: Arc<Forwarder>,
+    Destination { channel, turn }: Destination,
+    mut request: Request<Body>,
+) -> Result<Response<Body>, Status> {
+    let limit = deadline::of(request.headers());
+    let hops = hops(request.headers());
+    if hops >= HOPS_MAX {
+        return Err(not_leader(None));
+    }
+    request.headers_mut().insert(HOPS_HEADER, HeaderValue::from(hops + 1));
+    let call = ForwardedCall::new(forwarder, turn);
+    let answer = channel.oneshot(request).await.unwrap_or_else(|error| {
+        if let Some(limit) = limit.filter(|_| deadline::is_cause(&error)) {
+            return deadline::passed(limit).into_http();
+        }
+        outcome::of_forwarded(&error).into_http()
+    });
+    let code = Status::from_header_map(answer.headers()).map(|status| status.code());
+    // A member that is unavailable, or does not know the outcome, may no longer lead. The next call
+    // then goes to another member.
+    if !matches!(code, Some(Code::Unavailable | Code::Unknown)) {
+        call.answered();
+    }
+    Ok(answer)
+}
+
 impl Gate {
-    /// Creates a gate that admits the callers of `admits`, and forwards calls that this node does
-    /// not answer by `forwarder`.
-    pub fn new(cluster: ClusterId, admits: Admits, forwarder: Option<Forwarder>) -> Self {
-        let forwarder = forwarder.map(Arc::new);
+    /// Creates a gate for a listener that only nodes call, and whose calls are never forwarded.
+    pub fn for_nodes(cluster: ClusterId) -> Self {
         Self {
             cluster,
-            admits,
-            forwarder,
+            admits: Admits::Nodes,
+            forwarder: None,
+            leader: None,
             known: Arc::default(),
             anonymous_calls: Slots::default(),
             raft: None,
@@ -93,19 +185,23 @@ impl Gate {
         }
     }
 
-    /// Refuses nodes that were removed from the cluster, as far as `raft` knows, or `host` on a
-    /// worker.
+    /// Creates the gate of the public API, which forwards calls that this node does not answer.
+    pub(crate) fn for_api(
+        cluster: ClusterId,
+        forwarder: Arc<Forwarder>,
+        leader: Arc<LeaderLink>,
+    ) -> Self {
+        let (forwarder, leader) = (Some(forwarder), Some(leader));
+        Self { admits: Admits::Operators, forwarder, leader, ..Self::for_nodes(cluster) }
+    }
+
+    /// Checks callers against the state of `raft`, or on a worker against what `host` has heard.
     #[must_use]
     pub fn with_nodes_of(self, raft: Option<Node>, host: Host) -> Self {
         Self { raft, host: Some(host), ..self }
     }
 
-    /// Creates a gate for a listener that only nodes call, and whose calls are never forwarded.
-    pub fn for_nodes(cluster: ClusterId) -> Self {
-        Self::new(cluster, Admits::Nodes, None)
-    }
-
-    /// Returns whether a node was removed. Certificates have no end that would keep the node out.
+    /// Returns whether a node was removed. Its certificate is still valid.
     fn is_removed(&self, node: NodeId) -> bool {
         let Some(raft) = &self.raft else {
             return self.host.as_ref().is_some_and(|host| host.is_removed(node));
@@ -119,77 +215,189 @@ impl Gate {
         !raft.read(is_known)
     }
 
-    fn principal(&self, request: &Request<Body>) -> Option<Principal> {
+    /// Returns whether the cluster refuses the certificates of operators.
+    pub(super) fn have_certificates_ended(&self) -> bool {
+        let is_in_state = |raft: &Node| raft.read(State::certificates_ended).is_some();
+        self.host.as_ref().is_some_and(|host| *host.certificates_ended().borrow())
+            || self.raft.as_ref().is_some_and(is_in_state)
+    }
+
+    fn holder(&self, request: &Request<Body>) -> Option<Holder> {
         let connection = request.extensions().get::<TlsConnectInfo<TcpConnectInfo>>()?;
         let certificates = connection.peer_certs()?;
         let der = certificates.first()?.as_ref();
         let mut known = self.known.lock().expect("no holder panics");
-        if let Some(principal) = known.get(der) {
-            return *principal;
+        if let Some(holder) = known.get(der) {
+            return holder.clone();
         }
         if known.len() >= KNOWN_MAX {
             known.clear();
         }
-        let principal = pki::principal(&self.cluster, der);
-        known.insert(der.to_vec(), principal);
-        principal
+        let holder = pki::holder(&self.cluster, der);
+        known.insert(der.to_vec(), holder.clone());
+        holder
     }
 
-    /// Takes a slot for the call of a caller without a certificate, if a slot is free.
-    fn take_slot(&self, request: &Request<Body>) -> Option<Slot> {
-        let connection = request.extensions().get::<TlsConnectInfo<TcpConnectInfo>>();
-        let from = connection.and_then(|it| it.get_ref().remote_addr());
-        let from = from.map_or(Ipv4Addr::UNSPECIFIED.into(), |from| from.ip());
-        self.anonymous_calls.take(from, ANONYMOUS_MAX)
+    /// Takes a slot for the call of a caller without a known credential, if a slot is free.
+    fn take_slot(&self, from: IpAddr) -> Result<Slot, Status> {
+        let busy = "too many callers without a certificate at once; try again";
+        self.anonymous_calls
+            .take(from, ANONYMOUS_MAX)
+            .ok_or_else(|| unavailable("OVERLOADED", busy))
     }
 
-    /// Returns the caller of an admitted call; none for a caller without a certificate.
-    fn admit(&self, request: &Request<Body>) -> Result<Option<Principal>, Status> {
-        let principal = self.principal(request);
-        let callers = Method::of(request.uri().path()).callers;
-        let admits_removed = callers == Callers::NodesEvenIfRemoved && self.raft.is_none();
-        if let Some(Principal::Node(node)) = principal
-            && !admits_removed
-            && self.is_removed(node)
-        {
+    /// Returns the sender of a call, unless the certificate and the headers rule the call out.
+    fn admit(&self, request: &Request<Body>) -> Result<Admitted, Status> {
+        let holder = self.holder(request);
+        let node = holder.as_ref().and_then(Holder::node);
+        let method = Method::of(request.uri().path());
+        let admits_removed = method.callers == Callers::VotersEvenIfRemoved && self.raft.is_none();
+        if let Some(node) = node.filter(|node| !admits_removed && self.is_removed(*node)) {
             return Err(from_rejection(&Rejection::NodeUnknown(node)));
         }
-        let is_forwarded = hops(request.headers()) > 0;
-        let allowed = match self.admits {
-            Admits::Nodes => matches!(principal, Some(Principal::Node(_))),
-            Admits::Operators => may_call(callers, principal, is_forwarded),
+        let call = Call {
+            cluster: &self.cluster,
+            method,
+            holder: holder.as_ref(),
+            headers: request.headers(),
+            // Consensus calls often, and voters are trusted either way.
+            has_ended: !(self.admits == Admits::Nodes && matches!(holder, Some(Holder::Voter(_))))
+                && self.have_certificates_ended(),
         };
-        if allowed {
-            return Ok(principal);
+        match (self.admits, node) {
+            (Admits::Operators, _) => call.admit(),
+            (Admits::Nodes, Some(node))
+                if method.callers == Callers::Nodes || call.is_from_trusted_node() =>
+            {
+                Ok(Admitted::Node(node))
+            }
+            (Admits::Nodes, _) => Err(admission::refusal(call.holder)),
         }
-        let (message, way_out) = match principal {
-            None => (
-                "the call has no client certificate of this cluster",
-                "use the context that init wrote",
-            ),
-            Some(_) => ("the certificate does not allow this call", "use an operator's context"),
+    }
+
+    /// Returns the holder of a token. Asks the leader before it refuses a token, because the grant
+    /// may be newer than the state of this voter.
+    async fn identify(
+        &self,
+        raft: &Node,
+        token: &GrantToken,
+        from: IpAddr,
+    ) -> Result<Caller, Status> {
+        let check = || grants::check(raft, &token.name, &grants::hash(token)).map(Caller::Grant);
+        match (check(), &self.leader) {
+            (Err(_), Some(leader)) => {
+                let _slot = self.take_slot(from)?;
+                leader.catch_up().await?;
+                check()
+            }
+            (checked, _) => checked,
+        }
+    }
+
+    /// Returns the node to which a call goes next; none if this node answers.
+    fn next(
+        &self,
+        request: &Request<Body>,
+    ) -> Result<Option<(Arc<Forwarder>, Destination)>, Status> {
+        let answerer = Method::of(request.uri().path()).answerer;
+        let Some(forwarder) = self.forwarder.clone().filter(|_| answerer != Answerer::CalledNode)
+        else {
+            return Ok(None);
         };
-        let message = format!("{message}; {way_out}");
-        let code = if principal.is_none() { Code::Unauthenticated } else { Code::PermissionDenied };
-        Err(fleet_proto::error::status(code, "NOT_ALLOWED", message, &[]))
+        if self.raft.is_none() && hops(request.headers()) > 0 {
+            // Nodes forward these calls to voters only.
+            return Err(not_leader(None));
+        }
+        Ok(forwarder.next(answerer)?.map(|destination| (forwarder, destination)))
     }
-}
 
-/// Returns whether the API listener admits `principal` to a method that is meant for `callers`.
-fn may_call(callers: Callers, principal: Option<Principal>, is_forwarded: bool) -> bool {
-    let is_for_nodes = matches!(callers, Callers::Nodes | Callers::NodesEvenIfRemoved);
-    match principal {
-        // The node that received the call first has checked the rights of its caller.
-        Some(Principal::Node(_)) => is_for_nodes || is_forwarded,
-        Some(Principal::Admin) => !is_for_nodes && !is_forwarded,
-        None => callers == Callers::Anyone && !is_forwarded,
+    /// Answers a call that needs no further check, or forwards it.
+    async fn route(&self, request: Request<Body>, serve: Serve) -> Result<Response<Body>, Status> {
+        match self.next(&request)? {
+            Some((forwarder, destination)) => forward(forwarder, destination, request).await,
+            None => Ok(serve(request).await),
+        }
     }
-}
 
-/// Returns how often a call was forwarded.
-pub(crate) fn hops(headers: &HeaderMap) -> u32 {
-    let value = headers.get(HOPS_HEADER).and_then(|value| value.to_str().ok());
-    value.map_or(0, |text| text.parse().unwrap_or(HOPS_MAX))
+    /// Passes a call with a token on from a worker to a voter.
+    async fn relay(&self, request: Request<Body>) -> Result<Response<Body>, Status> {
+        if let Some((forwarder, destination)) = self.next(&request)? {
+            return forward(forwarder, destination, request).await;
+        }
+        let forwarder = self.forwarder.clone().ok_or_else(|| not_leader(None))?;
+        // A command must end with its caller, so the call gets a connection that closes then.
+        let (destination, closes) = forwarder.to_voter()?;
+        let hold = move |frame| {
+            let _held_by_the_body = &closes;
+            frame
+        };
+        let answer = forward(forwarder, destination, request).await?;
+        let has_body = !hyper::body::Body::is_end_stream(answer.body());
+        Ok(if has_body { answer.map(|body| Body::new(body.map_frame(hold))) } else { answer })
+    }
+
+    /// Answers a checked caller, or forwards the call.
+    async fn answer_caller(
+        &self,
+        caller: Caller,
+        mut request: Request<Body>,
+        serve: Serve,
+    ) -> Result<Response<Body>, Status> {
+        Rights::of(request.uri().path()).check_role(&caller)?;
+        if self.raft.is_none() && self.have_certificates_ended() {
+            return Err(unavailable("NOT_LEADER", "a worker cannot speak for root: call a voter"));
+        }
+        let Some((forwarder, destination)) = self.next(&request)? else {
+            return self.serve(caller, request, serve).await;
+        };
+        let name = HeaderValue::try_from(caller.name()).expect("names are ASCII");
+        request.headers_mut().insert(CALLER_HEADER, name);
+        forward(forwarder, destination, request).await
+    }
+
+    /// Answers an admitted call, or forwards it.
+    async fn answer(
+        self,
+        admitted: Admitted,
+        mut request: Request<Body>,
+        serve: Serve,
+    ) -> Result<Response<Body>, Status> {
+        let from = remote_address(&request);
+        match admitted {
+            Admitted::Anonymous => {
+                let _slot = self.take_slot(from)?;
+                let answer =
+                    tokio::time::timeout(ANONYMOUS_TIMEOUT, self.route(request, serve)).await;
+                answer
+                    .map_err(|_| unavailable("OVERLOADED", "the call took too long; try again"))?
+            }
+            Admitted::Node(node) => {
+                request.extensions_mut().insert(Principal::Node(node));
+                self.route(request, serve).await
+            }
+            Admitted::Webhook => {
+                if connection_start(&mut request).await?.public_path.is_empty() {
+                    return Err(admission::certificates_ended());
+                }
+                Ok(serve(request).await)
+            }
+            Admitted::ModelRoute(node) => {
+                let start = connection_start(&mut request).await?;
+                let raft = self.raft.as_ref().ok_or_else(|| not_leader(None))?;
+                if !raft.read(|state| has_route(state, node, &start)) {
+                    return Err(admission::not_allowed("no agent of the node has a route there"));
+                }
+                request.headers_mut().remove(HOPS_HEADER);
+                Ok(serve(request).await)
+            }
+            Admitted::Known(caller) => self.answer_caller(caller, request, serve).await,
+            Admitted::Token(token) => {
+                let Some(raft) = &self.raft else { return self.relay(request).await };
+                let caller = self.identify(raft, &token, from).await?;
+                self.answer_caller(caller, request, serve).await
+            }
+        }
+    }
 }
 
 impl<S> Layer<S> for Gate {
@@ -207,127 +415,52 @@ pub struct Gated<S> {
     inner: S,
 }
 
-type Answer<E> = Pin<Box<dyn Future<Output = Result<Response<Body>, E>> + Send>>;
-
-fn refuse<E: 'static>(status: Status) -> Answer<E> {
-    Box::pin(async move { Ok(status.into_http()) })
-}
-
-fn unavailable(reason: &str, message: String) -> Status {
-    fleet_proto::error::status(Code::Unavailable, reason, message, &[])
-}
-
-/// Answers a caller without a certificate, or refuses the call after [`ANONYMOUS_TIMEOUT`].
-async fn with_timeout<E>(answer: Answer<E>, _slot: Slot) -> Result<Response<Body>, E> {
-    let late = || unavailable("OVERLOADED", "the call took too long; try again".into());
-    tokio::time::timeout(ANONYMOUS_TIMEOUT, answer).await.unwrap_or_else(|_| Ok(late().into_http()))
-}
+type Answer = Pin<Box<dyn Future<Output = Result<Response<Body>, Infallible>> + Send>>;
 
 impl<S> Service<Request<Body>> for Gated<S>
 where
-    S: Service<Request<Body>, Response = Response<Body>> + Clone + Send + 'static,
+    S: Service<Request<Body>, Response = Response<Body>, Error = Infallible>
+        + Clone
+        + Send
+        + 'static,
     S::Future: Send,
-    S::Error: Send,
 {
     type Response = Response<Body>;
-    type Error = S::Error;
-    type Future = Answer<S::Error>;
+    type Error = Infallible;
+    type Future = Answer;
 
-    fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), S::Error>> {
+    fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
         self.inner.poll_ready(context)
     }
 
-    fn call(&mut self, request: Request<Body>) -> Self::Future {
+    fn call(&mut self, request: Request<Body>) -> Answer {
         // Calls between nodes need no such limit, because nodes understand the errors of expired
         // timers.
         let is_public = self.gate.admits == Admits::Operators;
-        match deadline::of(request.headers()).filter(|_| is_public) {
-            Some(limit) => deadline::within(limit, self.admit_and_answer(request)),
-            None => self.admit_and_answer(request),
-        }
-    }
-}
-
-impl<S> Gated<S>
-where
-    S: Service<Request<Body>, Response = Response<Body>> + Clone + Send + 'static,
-    S::Future: Send,
-    S::Error: Send,
-{
-    /// Answers a call if its caller may make it.
-    fn admit_and_answer(&mut self, request: Request<Body>) -> Answer<S::Error> {
-        match self.gate.admit(&request) {
-            Ok(Some(principal)) => self.answer(request, Some(principal)),
-            Ok(None) => match self.gate.take_slot(&request) {
-                Some(slot) => Box::pin(with_timeout(self.answer(request, None), slot)),
-                None => {
-                    let busy = "too many callers without a certificate at once; try again";
-                    refuse(unavailable("OVERLOADED", busy.into()))
-                }
-            },
-            Err(status) => refuse(status),
-        }
-    }
-
-    /// Answers an admitted call, or forwards it.
-    fn answer(
-        &mut self,
-        mut request: Request<Body>,
-        principal: Option<Principal>,
-    ) -> Answer<S::Error> {
-        let answerer = Method::of(request.uri().path()).answerer;
-        let is_for_leader = answerer != Answerer::CalledNode;
-        let forwarder = self.gate.forwarder.clone().filter(|_| is_for_leader);
-        let is_from_node = matches!(principal, Some(Principal::Node(_)));
-        if forwarder.is_some() && is_from_node && self.gate.raft.is_none() {
-            // Nodes forward these calls to voters only.
-            return refuse(crate::proposer::not_leader(None));
-        }
-        let next = match forwarder.as_ref().map(|forwarder| forwarder.next(answerer)).transpose() {
-            Ok(next) => next.flatten(),
-            Err(status) => return refuse(status),
+        let request = if is_public { request.map(unread::read_to_end) } else { request };
+        let limit = deadline::of(request.headers()).filter(|_| is_public);
+        let admitted = match self.gate.admit(&request) {
+            Ok(admitted) => admitted,
+            Err(refusal) => return Box::pin(std::future::ready(Ok(refusal.into_http()))),
         };
-        if let (Some(Destination { mut channel, turn }), Some(forwarder)) = (next, forwarder) {
-            let limit = deadline::of(request.headers());
-            let hops = hops(request.headers());
-            if hops >= HOPS_MAX {
-                return refuse(crate::proposer::not_leader(None));
-            }
-            request.headers_mut().insert(HOPS_HEADER, HeaderValue::from(hops + 1));
-            let call = ForwardedCall::new(forwarder, turn);
-            return Box::pin(async move {
-                let answer = match std::future::poll_fn(|cx| channel.poll_ready(cx)).await {
-                    Ok(()) => channel.call(request).await,
-                    Err(error) => Err(error),
-                };
-                let answer = answer.unwrap_or_else(|error| {
-                    if let Some(limit) = limit.filter(|_| deadline::is_cause(&error)) {
-                        return deadline::passed(limit).into_http();
-                    }
-                    outcome::of_forwarded(&error).into_http()
-                });
-                let code = Status::from_header_map(answer.headers()).map(|status| status.code());
-                // A member that is unavailable, or does not know the outcome, may no longer lead.
-                // The next call then goes to another member.
-                if !matches!(code, Some(Code::Unavailable | Code::Unknown)) {
-                    call.answered();
-                }
-                Ok(answer)
-            });
-        }
-        if let Some(principal) = principal {
-            request.extensions_mut().insert(principal);
-        }
         let ready = self.inner.clone();
         let mut inner = std::mem::replace(&mut self.inner, ready);
-        Box::pin(outcome::of_served(async move { inner.call(request).await }))
+        let serve: Serve = Box::new(move |request| {
+            let served = outcome::of_served(async move { inner.call(request).await });
+            served.map(|Ok(response)| response).boxed()
+        });
+        let answer = self.gate.clone().answer(admitted, request, serve);
+        let answer: Answer =
+            Box::pin(answer.map(|answer| Ok(answer.unwrap_or_else(Status::into_http))));
+        match limit {
+            Some(limit) => deadline::within(limit, answer),
+            None => answer,
+        }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::convert::Infallible;
-
     use fleet_proto::v1::Member;
     use fleet_types::NodeId;
     use tokio::{net::TcpListener, sync::watch, time::Instant};
@@ -336,7 +469,6 @@ mod tests {
     use crate::auth::pki::Authority;
 
     const LIST: &str = "/fleet.v1.NodeService/ListNodes";
-    const HEALTH_CHECK: &str = "/grpc.health.v1.Health/Check";
 
     #[tokio::test]
     async fn a_member_that_does_not_answer_is_not_called_next() {
@@ -347,55 +479,26 @@ mod tests {
         let (_members, known) = watch::channel((1..=3).map(member).collect());
         let cluster = "0123456789abcdef".parse().unwrap();
         let identity = Authority::create(&cluster).unwrap().issue_admin().unwrap();
-        let forwarder = Forwarder::new(NodeId(9), None, known, identity);
-        let gate = Gate::new(cluster, Admits::Operators, Some(forwarder));
+        let forwarder = Arc::new(Forwarder::new(NodeId(9), None, known, identity));
+        let gate =
+            Gate::for_api(cluster, forwarder.clone(), Arc::new(LeaderLink::new(forwarder, None)));
         let turn =
             || gate.forwarder.as_ref().unwrap().next(Answerer::Leader).unwrap().unwrap().turn;
         let before = turn();
-        let own = |_| std::future::ready(Ok::<_, Infallible>(Response::new(Body::empty())));
+        let own: Serve = Box::new(|_| std::future::ready(Response::new(Body::empty())).boxed());
         let request = Request::builder().uri(LIST).body(Body::empty()).unwrap();
-        let mut call = gate.layer(tower::service_fn(own)).answer(request, Some(Principal::Admin));
+        let mut call =
+            gate.clone().answer(Admitted::Known(Caller::Certificate), request, own).boxed();
         assert!(futures::poll!(&mut call).is_pending());
         assert_eq!(turn(), before);
         drop(call);
         assert_eq!(turn(), before + 1);
     }
 
-    #[test]
-    fn each_caller_reaches_only_its_own_methods() {
-        let node = Some(Principal::Node(NodeId(1)));
-        let admin = Some(Principal::Admin);
-        // The columns say who is admitted: no certificate, an operator, a node.
-        for (callers, direct) in [
-            (Callers::Anyone, [true, true, false]),
-            (Callers::Operators, [false, true, false]),
-            (Callers::Nodes, [false, false, true]),
-            (Callers::NodesEvenIfRemoved, [false, false, true]),
-        ] {
-            let admitted =
-                |is_forwarded| [None, admin, node].map(|it| may_call(callers, it, is_forwarded));
-            assert_eq!(admitted(false), direct, "{callers:?}");
-            assert_eq!(admitted(true), [false, false, true], "only nodes forward: {callers:?}");
-        }
-    }
-
-    #[test]
-    fn anonymous_callers_may_only_join_and_ask_for_health() {
-        let cluster = "0123456789abcdef".parse().unwrap();
-        let gate = Gate::new(cluster, Admits::Operators, None);
-        let is_admitted = |path: &str| {
-            gate.admit(&Request::builder().uri(path).body(Body::empty()).unwrap()).is_ok()
-        };
-        assert!(is_admitted("/fleet.v1.JoinService/JoinCluster") && is_admitted(HEALTH_CHECK));
-        let others =
-            [LIST, "/grpc.health.v1.Health/Watch", "/grpc.reflection.v1.ServerReflection/X"];
-        assert!(!others.into_iter().any(is_admitted));
-    }
-
     #[tokio::test(start_paused = true)]
     async fn anonymous_callers_take_few_slots_and_not_for_long() {
         let cluster = "0123456789abcdef".parse().unwrap();
-        let gate = Gate::new(cluster, Admits::Operators, None);
+        let gate = Gate { admits: Admits::Operators, ..Gate::for_nodes(cluster) };
         let silent = |_| std::future::pending::<Result<Response<Body>, Infallible>>();
         let mut gated = gate.layer(tower::service_fn(silent));
         let mut ask = || {
@@ -407,7 +510,10 @@ mod tests {
             fleet_proto::error::reason(&status).as_deref() == Some("OVERLOADED")
         };
         let began = Instant::now();
-        let waiting: Vec<_> = (0..ANONYMOUS_MAX.per_machine).map(|_| ask()).collect();
+        let mut waiting: Vec<_> = (0..ANONYMOUS_MAX.per_machine).map(|_| ask()).collect();
+        for answer in &mut waiting {
+            assert!(futures::poll!(answer).is_pending());
+        }
         assert!(refused(ask().await), "there is no slot left");
         assert_eq!(began.elapsed(), Duration::ZERO);
         for answer in waiting {

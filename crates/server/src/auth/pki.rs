@@ -5,13 +5,13 @@
 //! the caller. Private keys are created where they are used and never travel. A joining node sends
 //! a signing request.
 
-use std::str::FromStr;
+use std::{str::FromStr, time::Duration};
 
 use fleet_client::{
     Identity,
     identity::{member_name, node_name},
 };
-use fleet_types::{ClusterId, NodeId, Principal, Timestamp};
+use fleet_types::{ClusterId, NodeId, NodeName, Timestamp};
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateSigningRequestParams, DistinguishedName,
     DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose, PublicKeyData,
@@ -107,13 +107,10 @@ impl Authority {
         Ok(sha2::Sha256::digest(&pem.contents).into())
     }
 
-    /// Returns when the CA's certificate expires; none when the certificate cannot be read. All
-    /// certificates that the CA signs expire at the same moment.
+    /// Returns when the CA's certificate expires; none when the certificate cannot be read. No
+    /// certificate of the cluster lasts longer.
     pub fn ends(&self) -> Option<Timestamp> {
-        let (_, pem) = x509_parser::pem::parse_x509_pem(self.ca_pem.as_bytes()).ok()?;
-        let (_, certificate) = X509Certificate::from_der(&pem.contents).ok()?;
-        let seconds = u64::try_from(certificate.validity().not_after.timestamp()).ok()?;
-        Some(Timestamp(seconds * 1_000))
+        end_of(&self.ca_pem)
     }
 
     fn sign(
@@ -134,6 +131,39 @@ impl Authority {
     /// # Errors
     /// When the certificate cannot be signed.
     pub fn issue_node(&self, node: NodeId, request: &SigningRequest) -> Result<String, PkiError> {
+        self.sign(self.node_params(node)?, &request.0.public_key)
+    }
+
+    /// Issues a certificate like [`Authority::issue_node`], which expires at the time `end`.
+    ///
+    /// # Errors
+    /// When the certificate cannot be signed.
+    pub fn renew_node(
+        &self,
+        node: NodeId,
+        request: &SigningRequest,
+        end: Timestamp,
+    ) -> Result<String, PkiError> {
+        let mut params = self.node_params(node)?;
+        let end = self.ends().map_or(end, |last| end.min(last));
+        params.not_after = date_time_ymd(1970, 1, 1) + Duration::from_millis(end.0);
+        self.sign(params, &request.0.public_key)
+    }
+
+    /// Issues the identity with which a voter runs, and which never leaves the daemon's memory.
+    ///
+    /// Only voters have the key of the CA, so this certificate proves to every node that its holder
+    /// is a voter, also to a node that has missed the latest change of the voters.
+    ///
+    /// # Errors
+    /// When no key can be created.
+    pub fn issue_voter(&self, node: NodeId) -> Result<Identity, PkiError> {
+        let mut params = self.node_params(node)?;
+        params.subject_alt_names.push(uri(format!("fleet://{}/voter/{node}", self.cluster))?);
+        self.identity(params)
+    }
+
+    fn node_params(&self, node: NodeId) -> Result<CertificateParams, PkiError> {
         let mut params = params(&format!("node {node}"));
         let names =
             [node_name(&self.cluster, node), member_name(&self.cluster), "join.fleet".to_owned()];
@@ -143,7 +173,7 @@ impl Authority {
         params.subject_alt_names.push(uri(format!("fleet://{}/node/{node}", self.cluster))?);
         params.extended_key_usages =
             vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
-        self.sign(params, &request.0.public_key)
+        Ok(params)
     }
 
     /// Issues an identity for operators.
@@ -151,10 +181,29 @@ impl Authority {
     /// # Errors
     /// When no key can be created.
     pub fn issue_admin(&self) -> Result<Identity, PkiError> {
-        let key = KeyPair::generate()?;
+        self.identity(self.admin_params()?)
+    }
+
+    /// Issues an identity for one command of root on a voter. The identity works even after the
+    /// certificates of operators were ended, so it must never be stored.
+    ///
+    /// # Errors
+    /// When no key can be created.
+    pub fn issue_root(&self, node: &NodeName) -> Result<Identity, PkiError> {
+        let mut params = self.admin_params()?;
+        params.subject_alt_names.push(uri(format!("fleet://{}/root/{node}", self.cluster))?);
+        self.identity(params)
+    }
+
+    fn admin_params(&self) -> Result<CertificateParams, PkiError> {
         let mut params = params("admin");
         params.subject_alt_names = vec![uri(format!("fleet://{}/admin", self.cluster))?];
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
+        Ok(params)
+    }
+
+    fn identity(&self, params: CertificateParams) -> Result<Identity, PkiError> {
+        let key = KeyPair::generate()?;
         let certificate_pem = self.sign(params, &key)?;
         Ok(Identity {
             cluster: self.cluster.clone(),
@@ -176,17 +225,52 @@ pub fn request() -> Result<(String, String), PkiError> {
     Ok((key.serialize_pem(), request.pem()?))
 }
 
+/// Returns when a certificate expires; none when the certificate cannot be read.
+pub fn end_of(certificate_pem: &str) -> Option<Timestamp> {
+    let (_, pem) = x509_parser::pem::parse_x509_pem(certificate_pem.as_bytes()).ok()?;
+    let (_, certificate) = X509Certificate::from_der(&pem.contents).ok()?;
+    let seconds = u64::try_from(certificate.validity().not_after.timestamp()).ok()?;
+    Some(Timestamp(seconds * 1_000))
+}
+
+/// The holder of a certificate.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Holder {
+    /// A node with the certificate from its disk.
+    Node(NodeId),
+    /// The daemon of a voter.
+    Voter(NodeId),
+    /// An operator or a provisioning tool.
+    Admin,
+    /// Root on the voter of this name.
+    Root(NodeName),
+}
+
+impl Holder {
+    /// Returns the node that holds the certificate; none for a person.
+    pub fn node(&self) -> Option<NodeId> {
+        match self {
+            Self::Node(node) | Self::Voter(node) => Some(*node),
+            Self::Admin | Self::Root(_) => None,
+        }
+    }
+}
+
 /// Returns the holder of a certificate; none if the certificate is not of `cluster`. TLS has
 /// checked the signature already.
-pub fn principal(cluster: &ClusterId, der: &[u8]) -> Option<Principal> {
+///
+/// The last name counts. Earlier releases read the first name, which says less.
+pub fn holder(cluster: &ClusterId, der: &[u8]) -> Option<Holder> {
     let (_, certificate) = X509Certificate::from_der(der).ok()?;
     let names = certificate.subject_alternative_name().ok()??;
-    names.value.general_names.iter().find_map(|name| {
+    names.value.general_names.iter().rev().find_map(|name| {
         let GeneralName::URI(uri) = name else { return None };
         let rest = uri.strip_prefix(&format!("fleet://{cluster}/"))?;
         match rest.split_once('/') {
-            None if rest == "admin" => Some(Principal::Admin),
-            Some(("node", id)) => Some(Principal::Node(NodeId(id.parse().ok()?))),
+            None if rest == "admin" => Some(Holder::Admin),
+            Some(("root", name)) => Some(Holder::Root(name.parse().ok()?)),
+            Some(("node", id)) => Some(Holder::Node(NodeId(id.parse().ok()?))),
+            Some(("voter", id)) => Some(Holder::Voter(NodeId(id.parse().ok()?))),
             _ => None,
         }
     })
@@ -216,10 +300,10 @@ mod tests {
         };
         assert!(parsed.extensions().iter().any(names_its_issuer), "strict clients refuse it");
         assert_eq!(authority.ends(), Some(Timestamp(2_208_988_800_000)), "2040-01-01");
-        assert_eq!(principal(&cluster, &node), Some(Principal::Node(NodeId(7))));
-        assert_eq!(principal(&other, &node), None);
+        assert_eq!(holder(&cluster, &node), Some(Holder::Node(NodeId(7))));
+        assert_eq!(holder(&other, &node), None);
         let admin = der(&authority.issue_admin().unwrap().certificate_pem);
-        assert_eq!(principal(&cluster, &admin), Some(Principal::Admin));
+        assert_eq!(holder(&cluster, &admin), Some(Holder::Admin));
     }
 
     #[test]

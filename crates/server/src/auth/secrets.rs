@@ -31,6 +31,11 @@ pub fn join_secret(key: &[u8; 32], request: &RequestId, id: &TokenId) -> [u8; 32
     derive(key, &format!("join token\0{request}\0{id}"))
 }
 
+/// Returns the secret of the grant that a request creates.
+pub fn grant_secret(key: &[u8; 32], request: &RequestId, id: &TokenId) -> [u8; 32] {
+    derive(key, &format!("grant\0{request}\0{id}"))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -82,6 +82,9 @@ impl Daemon {
                 .map_err(|_| anyhow!("there must be one guard for each class of agents"))?,
             members: self.me.members.clone(),
             identity: self.identity.clone(),
+            entry_port: self.entry_port()?,
+            agent_ports: self.config.port_range()?,
+            certificates_ended: self.data.have_certificates_ended(),
         };
         Host::open(options).await.context("the agent host cannot start")
     }

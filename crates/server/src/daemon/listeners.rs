@@ -14,7 +14,8 @@ use fleet_proto::{
     home::home_copy_service_server::HomeCopyServiceServer,
     host::{
         agent_host_service_server::AgentHostServiceServer,
-        machine_service_server::MachineServiceServer,
+        leader_service_server::LeaderServiceServer, machine_service_server::MachineServiceServer,
+        model_entry_service_server::ModelEntryServiceServer,
         registration_service_server::RegistrationServiceServer,
     },
     lease::lease_service_server::LeaseServiceServer,
@@ -33,9 +34,10 @@ use super::{Daemon, listen_ip, machine, reflection, voter::VoterServices};
 use crate::{
     access::{self, Agents},
     api,
-    auth::gate::{Admits, Gate},
+    auth::{gate::Gate, leader_link::LeaderLink},
     lease::{service as lease_service, table::Leases},
     membership::registration::{self, VoterContext},
+    models::Entry,
     network::{
         connection_limits::{LimitedConnection, SlotLimits, Slots},
         forwarding::Forwarder,
@@ -137,19 +139,45 @@ impl Daemon {
     }
 
     /// Binds the three listeners, and serves them until the daemon stops. Returns access to all
-    /// agents.
+    /// agents, and the entry for models.
     pub(super) async fn listen(
         &self,
         voter: Option<&VoterServices>,
         host: &Host,
         leases: &Arc<Leases>,
-    ) -> Result<Agents> {
-        let cluster = &self.me.cluster;
+    ) -> Result<(Agents, Arc<Entry>)> {
         let raft = voter.map(|voter| voter.raft.clone());
-
+        let (members, identity) = (host.members(), self.identity.clone());
+        let routes = Arc::new(access::Routes::new(self.me.node, raft.clone(), members, identity));
+        let agents = Agents::new(host.clone(), routes);
+        let entry = Arc::new(Entry::new(host.clone(), agents.clone(), self.data.path()));
         let machine = self.machine_service(host, raft.clone());
         let mut peer = RoutesBuilder::default();
         peer.add_service(machine.clone());
+        peer.add_service(
+            ModelEntryServiceServer::from_arc(entry.clone())
+                .max_decoding_message_size(limits::ASSIGNMENT_BYTES_MAX),
+        );
+        self.listen_for_peers(peer, voter, host, leases).await?;
+        let mut api = RoutesBuilder::default();
+        api.add_service(machine);
+        self.listen_for_operators(api, voter, host, &agents).await?;
+        let (leases, identity) = (leases.clone(), self.identity.clone());
+        let service = lease_service::Service::new(raft, leases, self.timing, identity);
+        let address = self.address(&self.me.address.lease)?;
+        self.listen_for_leases(address, service)?;
+        Ok((agents, entry))
+    }
+
+    /// Adds the services for consensus and for the host to `peer`, and serves them all.
+    async fn listen_for_peers(
+        &self,
+        mut peer: RoutesBuilder,
+        voter: Option<&VoterServices>,
+        host: &Host,
+        leases: &Arc<Leases>,
+    ) -> Result<()> {
+        let raft = voter.map(|voter| voter.raft.clone());
         peer.add_service(
             AgentHostServiceServer::new(HostService::new(host.clone()))
                 .max_decoding_message_size(limits::ASSIGNMENT_BYTES_MAX),
@@ -158,6 +186,7 @@ impl Daemon {
         let context = voter.map(|voter| VoterContext {
             raft: voter.raft.clone(),
             secrets: voter.api.secrets.clone(),
+            authority: voter.api.authority.clone(),
         });
         let register = registration::Service {
             proposer,
@@ -181,35 +210,39 @@ impl Daemon {
         let on = raft.as_ref().map_or(&here, Node::thread);
         let address = self.address(&self.me.address.peer)?;
         let listener = on.spawn(bind("peer", address)).await??;
-        let gate = Gate::for_nodes(cluster.clone()).with_nodes_of(raft.clone(), host.clone());
+        let gate =
+            Gate::for_nodes(self.me.cluster.clone()).with_nodes_of(raft.clone(), host.clone());
         self.spawn(on, listener, false, gate, peer);
+        Ok(())
+    }
 
-        let mut api = RoutesBuilder::default();
+    /// Adds the services of the public API to `api`, and serves them all.
+    async fn listen_for_operators(
+        &self,
+        mut api: RoutesBuilder,
+        voter: Option<&VoterServices>,
+        host: &Host,
+        agents: &Agents,
+    ) -> Result<()> {
+        let raft = voter.map(|voter| voter.raft.clone());
         reflection::add_services(&mut api).await?;
-        api.add_service(machine);
         api.add_service(
             HomeCopyServiceServer::new(HomeService::new(host.clone()))
                 .max_decoding_message_size(limits::ASSIGNMENT_BYTES_MAX),
         );
+        access::add_services(&mut api, agents);
         let (members, identity) = (host.members(), self.identity.clone());
-        let routes = Arc::new(access::Routes::new(self.me.node, raft.clone(), members, identity));
-        let agents = Agents::new(host.clone(), routes);
-        access::add_services(&mut api, &agents);
+        let forwarder = Arc::new(Forwarder::new(self.me.node, raft.clone(), members, identity));
+        let of_voter = voter.map(|voter| (voter.raft.clone(), voter.proposer.clone()));
+        let leader = Arc::new(LeaderLink::new(forwarder.clone(), of_voter));
         if let Some(voter) = voter {
             api::add_services(&mut api, &voter.api);
+            api.add_service(LeaderServiceServer::from_arc(leader.clone()));
         }
         let listener = bind("API", self.address(&self.me.address.api)?).await?;
-        let (members, identity) = (host.members(), self.identity.clone());
-        let forwarder = Forwarder::new(self.me.node, raft.clone(), members, identity);
-        let gate = Gate::new(cluster.clone(), Admits::Operators, Some(forwarder));
-        let gate = gate.with_nodes_of(raft.clone(), host.clone());
-        self.spawn(&here, listener, true, gate, api);
-
-        let (leases, identity) = (leases.clone(), self.identity.clone());
-        let service = lease_service::Service::new(raft, leases, self.timing, identity);
-        let address = self.address(&self.me.address.lease)?;
-        self.listen_for_leases(address, service)?;
-        Ok(agents)
+        let gate = Gate::for_api(self.me.cluster.clone(), forwarder, leader);
+        self.spawn(&Handle::current(), listener, true, gate.with_nodes_of(raft, host.clone()), api);
+        Ok(())
     }
 
     fn machine_service(

@@ -18,6 +18,8 @@
 //! - `network::reachability::watch_own_address`: checks whether other nodes can call this node.
 //! - One task for each listener. The one for leases has a thread of its own.
 //! - A task that stores the list of voters whenever the list changes.
+//! - `membership::certificate::Renewer::run`: renews the node's certificate.
+//! - `models::listen`: serves the model routes of the node's agents.
 
 pub mod advertise;
 mod agent_host;
@@ -48,7 +50,7 @@ use fleet_proto::{
     host::{NodeAddresses, RegisterRequest},
 };
 use fleet_runtime::{Config, OnShutdown, journal, telemetry, watchdog::Watchdog};
-use fleet_types::{AgentClass, Epoch, LeaseTiming};
+use fleet_types::{AgentClass, Epoch, HostPort, LeaseTiming};
 use sd_notify::NotifyState;
 use tokio::{
     sync::{mpsc, watch},
@@ -60,7 +62,8 @@ use self::{groups::AgentGroups, voter::VoterServices};
 use crate::{
     data_dir::{DataDir, NodeFile, lock},
     lease::table::Leases,
-    membership::{node_session::Session, role_change},
+    membership::{certificate::Renewer, node_session::Session, role_change},
+    models,
     network::reachability,
 };
 
@@ -68,6 +71,9 @@ use crate::{
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(2);
 /// Longest time to wait for Raft to shut down.
 const RAFT_STOP_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Time in which a signal that has arrived reaches the task that waits for signals.
+const SIGNAL_DELAY: Duration = Duration::from_millis(20);
 
 /// The reason why a daemon ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -80,6 +86,8 @@ pub enum Ended {
     Recovered,
     /// The daemon must start again without a vote, because the cluster goes on without its node.
     Removed,
+    /// The daemon must start again to use its node's new certificate. Its agents go on.
+    Renewed,
 }
 
 /// A running node, with everything that its parts share.
@@ -116,6 +124,9 @@ pub async fn run(config: Config, version: &'static str) -> Result<Ended> {
     // guards as orphans.
     let _locks = [lock(&config.data_dir)?, lock(&config.guard_dir)?];
     let mut identity = data.identity(&me.cluster)?;
+    if me.voter && !data.is_removed() {
+        identity = data.authority(&me.cluster)?.issue_voter(me.node)?;
+    }
     identity.own =
         Some(OwnNode { node: me.node, ip: reachability::local_address(listen_ip(&me)?) });
     let timing = LeaseTiming::of(me.profile);
@@ -178,6 +189,10 @@ impl Daemon {
         {
             tracing::warn!("Raft did not stop in time");
         }
+        if ended.as_ref().is_ok_and(|ended| *ended != Ended::Stopped) {
+            fleet_process::end_on_signals();
+            tokio::time::sleep(SIGNAL_DELAY).await;
+        }
         if self.told.is_cancelled() { ended.map(|_| Ended::Stopped) } else { ended }
     }
 
@@ -204,17 +219,11 @@ impl Daemon {
         groups.thaw();
         let host = self.host(runtimes, &groups, &guards).await?;
 
-        let reached = self.listen(voter, &host, leases).await?;
+        let (reached, entry) = self.listen(voter, &host, leases).await?;
         let webhooks = self.receive_webhooks(reached).await;
         self.watch_own_address();
-        let reserved = self.config.data_dir.join("reserved-ports");
-        let restricted = egress::restrict(&leased, &self.config.blocked_addresses);
-        let degraded = lacking().into_iter().chain(host.degraded());
-        let degraded = degraded.chain(restricted).chain(reserve(range, &reserved));
-        let degraded: Vec<String> = degraded.collect();
-        for why in &degraded {
-            tracing::warn!(why, "this node is degraded");
-        }
+        let degraded = self.prepare_network(&host, &leased, range);
+        models::listen(&entry, self.entry_port()?, &self.stop);
         let about = self.about(&host, degraded)?;
         if let Some(voter) = voter {
             self.bootstrap(voter).await?;
@@ -239,6 +248,7 @@ impl Daemon {
                 tracing::info!(node.id = me.node.0, votes = secrets.is_some(), "role changed");
                 Ended::RoleChanged
             }
+            () = self.tend_certificates(&host) => Ended::Renewed,
             Ok(number) = later => {
                 remembering.abort();
                 let _ = remembering.await;
@@ -253,7 +263,53 @@ impl Daemon {
         // requested.
         session.abort();
         self.end(voter, &host, ended, epoch).await;
+        entry.save_counters().await;
         Ok(ended)
+    }
+
+    /// Restricts the network for agents. Returns everything that this node lacks, in words.
+    fn prepare_network(
+        &self,
+        host: &Host,
+        leased: &Result<(), String>,
+        range: fleet_types::PortRange,
+    ) -> Vec<String> {
+        let reserved = self.config.data_dir.join("reserved-ports");
+        let restricted = egress::restrict(leased, &self.config.blocked_addresses);
+        let degraded = lacking().into_iter().chain(host.degraded());
+        let degraded = degraded.chain(restricted).chain(reserve(range, &reserved));
+        degraded.inspect(|why| tracing::warn!(why, "this node is degraded")).collect()
+    }
+
+    /// Returns the port on loopback at which agents call models.
+    fn entry_port(&self) -> Result<u16> {
+        let api = HostPort::parse_stored(&self.me.address.api).context("node.json: address")?;
+        Ok(api.port().saturating_add(models::PORT_OFFSET))
+    }
+
+    /// Stores whether certificates are ended, and renews this node's certificate. Returns when the
+    /// daemon must start again to use its new certificate.
+    async fn tend_certificates(&self, host: &Host) {
+        let (data, mut ended) = (self.data.clone(), host.certificates_ended());
+        tokio::spawn(async move {
+            loop {
+                let have_ended = *ended.borrow_and_update();
+                if let Err(error) = data.note_certificates_ended(have_ended) {
+                    tracing::warn!(%error, "could not store whether certificates are ended");
+                }
+                if ended.changed().await.is_err() {
+                    return;
+                }
+            }
+        });
+        let renewer = Renewer {
+            data: self.data.clone(),
+            node: self.me.node,
+            identity: self.identity.clone(),
+            members: host.members(),
+            life_ms: self.config.timers.node_certificate_ms,
+        };
+        renewer.run().await;
     }
 
     /// Returns the facts with which the node registers.
@@ -420,7 +476,9 @@ impl Daemon {
         match on_shutdown {
             // The next start ends the agents, because the node has forgotten their assignments.
             _ if ended == Ended::Recovered => {}
-            _ if ended == Ended::RoleChanged => tracing::info!("the agents keep running"),
+            _ if matches!(ended, Ended::RoleChanged | Ended::Renewed) => {
+                tracing::info!("the agents keep running")
+            }
             OnShutdown::Keep => tracing::info!("the agents keep running"),
             OnShutdown::Stop => host.stop_all().await,
             OnShutdown::Kill => {

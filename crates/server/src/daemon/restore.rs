@@ -33,6 +33,8 @@ pub struct Restore {
     secrets: VoterSecrets,
     cluster: ClusterId,
     identity: Identity,
+    /// The identity with which this machine asks other nodes, which answer only voters.
+    as_voter: Identity,
     node: NodeId,
     /// The HOMEs that this machine has downloaded; none for a backup without HOMEs.
     catalog: Option<Catalog>,
@@ -53,7 +55,7 @@ fn accept_homes(state: &mut State, catalog: &Catalog, how: &Circumstances) {
     let accepted: Vec<_> = agents.map(|agent| agent.id.clone()).collect();
     for agent in accepted {
         let operation = Operation::AcceptHome(AcceptHome { agent });
-        let command = Command { at: how.at, request: None, operation };
+        let command = Command { at: how.at, request: None, operation, audit: None };
         apply(state, how.revision.0, &command).expect("the agent exists");
     }
 }
@@ -74,7 +76,19 @@ impl Restore {
         let certificate_pem = authority.issue_node(node, &request.parse()?)?;
         let identity =
             Identity { cluster: cluster.clone(), ca_pem, certificate_pem, key_pem, own: None };
-        Ok(Self { backup, secrets, cluster, identity, node, catalog: None })
+        let as_voter = authority.issue_voter(node)?;
+        Ok(Self { backup, secrets, cluster, identity, as_voter, node, catalog: None })
+    }
+
+    /// Returns the names of the grants that work after the restore, even if they were revoked since.
+    pub fn grants(&self) -> Vec<String> {
+        let grants = self.backup.saved.state.grants().values();
+        grants.filter(|it| !it.has_expired(clock::now())).map(|it| it.name.to_string()).collect()
+    }
+
+    /// Returns whether the restored cluster refuses the certificates of operators.
+    pub fn are_certificates_ended(&self) -> bool {
+        self.backup.saved.state.cluster().is_some_and(|it| it.certificates_ended.is_some())
     }
 
     /// Returns the voters of the backup.
@@ -86,7 +100,7 @@ impl Restore {
     /// the backup.
     pub async fn answering(&self) -> Vec<String> {
         let nodes = nodes_of(&self.backup.saved);
-        let answers = answering(&self.identity, self.node, &nodes).await;
+        let answers = answering(&self.as_voter, self.node, &nodes).await;
         answers.into_iter().map(|(voter, _)| voter.name.clone()).collect()
     }
 

@@ -241,9 +241,25 @@ fn check_voter(node: &NodeFile) -> Result<(), SetupError> {
 /// # Errors
 /// When the directory holds no voter or cannot be read.
 pub fn context(data: &DataDir) -> Result<Context, SetupError> {
+    context_with(data, |authority, _| authority.issue_admin())
+}
+
+/// Returns a context for one command of root on a voter. The context works even after the
+/// certificates of operators were ended, so it must never be stored.
+///
+/// # Errors
+/// When the directory holds no voter or cannot be read.
+pub fn root_context(data: &DataDir) -> Result<Context, SetupError> {
+    context_with(data, |authority, node| authority.issue_root(&node.name))
+}
+
+fn context_with(
+    data: &DataDir,
+    issue: fn(&Authority, &NodeFile) -> Result<Identity, pki::PkiError>,
+) -> Result<Context, SetupError> {
     let node = data.load()?;
     check_voter(&node)?;
-    let admin = data.authority(&node.cluster)?.issue_admin()?;
+    let admin = issue(&data.authority(&node.cluster)?, &node)?;
     let inside = way_inside(&node);
     // The stored voters may lack this node, which is the one that most likely answers here.
     let others = node.members.into_iter().map(|member| member.api_address);
@@ -256,6 +272,7 @@ pub fn context(data: &DataDir) -> Result<Context, SetupError> {
         ca_pem: admin.ca_pem,
         certificate_pem: admin.certificate_pem,
         key_pem: admin.key_pem,
+        token: String::new(),
     })
 }
 

@@ -15,7 +15,7 @@ use fleet_types::NodeId;
 use super::Daemon;
 use crate::{
     api::{Api, shutdown::FinishedNodes},
-    leader::{Copies, Leader, Observed, links::Links},
+    leader::{Copies, Leader, Meters, Observed, links::Links},
     lease::table::Leases,
     proposer::Proposer,
 };
@@ -73,6 +73,7 @@ impl Daemon {
         let observed = Arc::new(Observed::default());
         let copies = Arc::new(Copies::default());
         let links = Arc::new(Links::default());
+        let meters = Arc::new(Meters::default());
         let leader = Leader {
             raft: raft.clone(),
             proposer: proposer.clone(),
@@ -88,6 +89,7 @@ impl Daemon {
             watchdog: self.watchdog.clone(),
             copies: copies.clone(),
             links: links.clone(),
+            meters: meters.clone(),
         };
         tokio::spawn(name_nodes_in_log(raft.clone()));
         tokio::spawn(leader.run());
@@ -98,6 +100,7 @@ impl Daemon {
             observed,
             copies,
             links,
+            meters,
             runtimes: runtimes.clone(),
             authority,
             secrets,

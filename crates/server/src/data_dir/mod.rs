@@ -3,6 +3,7 @@
 //! ```text
 //! node.json        who this node is and how to reach the cluster
 //! node.key .crt    its identity                        (0600)
+//! renewed.pem      its next identity, while that replaces the two files above
 //! ca.crt           the cluster's CA
 //! ca.key           the CA's key, voters only           (0600)
 //! agent-token.key  voters only; see `secrets`          (0600)
@@ -11,6 +12,8 @@
 //! joining          seed of the directory's id, until the cluster has answered
 //! host/            the last orders that the host received
 //! logs/            agents' output
+//! usage            tokens that the node's agents have used lately
+//! certificates-ended  exists if the cluster refuses the certificates of operators
 //! ```
 //!
 //! `node_file.rs` reads and writes `node.json`, and `voter_secrets.rs` has what only voters hold.
@@ -40,6 +43,15 @@ const HOST: &str = "host";
 const REMOVED: &str = "raft/removed";
 /// File with the seed from which the directory's id is derived while the node joins.
 const JOINING: &str = "joining";
+
+/// File with a new key and its certificate, which counts while the file exists.
+const RENEWED: &str = "renewed.pem";
+
+/// First line of a certificate in a PEM file.
+const CERTIFICATE_BEGINS: &str = "-----BEGIN CERTIFICATE-----";
+
+/// File of a node whose cluster refuses the certificates of operators.
+const CERTIFICATES_ENDED: &str = "certificates-ended";
 
 /// The reason why a data directory cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -325,13 +337,47 @@ impl DataDir {
     /// # Errors
     /// When a file is missing.
     pub fn identity(&self, cluster: &ClusterId) -> Result<Identity, DataDirError> {
+        let renewed = self.read(RENEWED).unwrap_or_default();
+        let (key_pem, certificate_pem) = match renewed.find(CERTIFICATE_BEGINS) {
+            Some(start) => (renewed[..start].to_owned(), renewed[start..].to_owned()),
+            None => (self.read("node.key")?, self.read("node.crt")?),
+        };
         Ok(Identity {
             cluster: cluster.clone(),
             ca_pem: self.read("ca.crt")?,
-            certificate_pem: self.read("node.crt")?,
-            key_pem: self.read("node.key")?,
+            certificate_pem,
+            key_pem,
             own: None,
         })
+    }
+
+    /// Replaces the node's key and certificate, so that a power cut leaves a pair that matches.
+    ///
+    /// # Errors
+    /// When a file cannot be written.
+    pub fn renew(&self, key_pem: &str, certificate_pem: &str) -> Result<(), DataDirError> {
+        self.write(RENEWED, &format!("{key_pem}{certificate_pem}"))?;
+        self.write("node.key", key_pem)?;
+        self.write("node.crt", certificate_pem)?;
+        fs::remove_file(self.path.join(RENEWED)).map_err(self.failed(RENEWED))
+    }
+
+    /// Returns whether the cluster refuses the certificates of operators, as far as this node knows.
+    pub fn have_certificates_ended(&self) -> bool {
+        self.path.join(CERTIFICATES_ENDED).exists()
+    }
+
+    /// Notes whether the cluster refuses the certificates of operators.
+    ///
+    /// # Errors
+    /// When the file cannot be written or removed.
+    pub fn note_certificates_ended(&self, have_ended: bool) -> Result<(), DataDirError> {
+        match (have_ended, self.have_certificates_ended()) {
+            (true, false) => self.write(CERTIFICATES_ENDED, ""),
+            (false, true) => fs::remove_file(self.path.join(CERTIFICATES_ENDED))
+                .map_err(self.failed(CERTIFICATES_ENDED)),
+            _ => Ok(()),
+        }
     }
 
     /// Reads the secrets that only voters hold.

@@ -8,6 +8,7 @@
 //! - `voters.rs` keeps the number of voters.
 //! - `raft_members.rs` keeps the members of Raft in step with the nodes.
 //! - `backups/` makes backups to the target.
+//! - `usage.rs` commits the tokens that agents have used.
 //! - `links.rs` looks for blocked ports and wrong clocks.
 //! - `hosts/` assigns agents to the hosts, and receives their reports.
 //!
@@ -30,6 +31,7 @@ pub(crate) mod links;
 mod meeting;
 mod placing;
 mod raft_members;
+mod usage;
 mod voters;
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
@@ -45,6 +47,7 @@ pub use copies::Copies;
 pub(crate) use evictions::count_moving;
 pub(crate) use host_view::HostView;
 pub use hosts::observations::Observed;
+pub use usage::Meters;
 
 use crate::{data_dir::VoterSecrets, lease::table::Leases, proposer::Proposer};
 
@@ -85,6 +88,8 @@ pub struct Leader {
     pub links: Arc<links::Links>,
     /// Notices when one of the tasks hangs.
     pub watchdog: Watchdog,
+    /// The tokens that the hosts have counted.
+    pub meters: Arc<Meters>,
 }
 
 impl Leader {
@@ -125,6 +130,7 @@ impl Leader {
             loops.spawn(raft_members::run(leader.clone()));
             loops.spawn(voters::run(leader.clone()));
             loops.spawn(links::run(leader.clone()));
+            loops.spawn(usage::run(leader.clone()));
             loops.spawn(meeting::run(leader.clone()));
             loops.spawn(hosts::run(leader, term));
             while status.is_leader && status.term == term {

@@ -5,6 +5,7 @@
 //!
 //! This folder may import `lease` and the folders before it.
 
+pub(crate) mod certificate;
 pub(crate) mod node_session;
 pub(crate) mod registration;
 pub(crate) mod role_change;

@@ -5,26 +5,28 @@ use std::{cmp::Ordering, sync::Arc};
 use fleet_client::Identity;
 use fleet_core::{
     NodeAddress, NodeReport, NodeStatus, Operation, Outcome, RULES_OF_VERSIONS, RegisterNode, Role,
-    SetNodeAddress, check_register, older_versions,
+    SetNodeAddress, check_register, older_versions, rules::RULES_OF_GRANTS,
 };
 use fleet_host::Host;
 use fleet_proto::{
     convert::api::{parse_installed, parse_labels},
     error::{invalid_field, reason, status},
     host::{
-        MeetRequest, MeetResponse, RegisterRequest, RegisterResponse, TakeOfficeRequest,
-        TakeOfficeResponse, registration_service_server::RegistrationService,
+        MeetRequest, MeetResponse, RegisterRequest, RegisterResponse, RenewCertificateRequest,
+        RenewCertificateResponse, TakeOfficeRequest, TakeOfficeResponse,
+        registration_service_server::RegistrationService,
     },
     v1::Member,
 };
 use fleet_raft::Node;
-use fleet_runtime::clock::raw_ms;
+use fleet_runtime::clock::{self, raw_ms};
 use fleet_types::{Epoch, HostPort, NodeId, PortRange, Principal, Resources};
 use rand::seq::IndexedRandom;
 use tokio::sync::watch;
 use tonic::{Code, Request, Response, Status};
 
 use crate::{
+    auth::pki::Authority,
     data_dir::VoterSecrets,
     lease::{machines::Machine, table::Leases},
     network::reachability,
@@ -37,6 +39,9 @@ pub(crate) const DEGRADED_BYTES_MAX: usize = 256;
 
 /// Reason of the refusal of a node that does not know the last recovery of the cluster.
 pub(crate) const RECOVERED: &str = "CLUSTER_RECOVERED";
+
+/// Longest lifetime of a renewed certificate, in seconds. It is one year.
+const CERTIFICATE_S_MAX: u64 = 365 * 24 * 3_600;
 
 /// Serves `RegistrationService` on every node. Only the leader grants epochs.
 pub struct Service {
@@ -62,6 +67,8 @@ pub struct VoterContext {
     pub raft: Node,
     /// The secrets that all voters share.
     pub secrets: VoterSecrets,
+    /// The certificate authority, which renews the certificates of nodes.
+    pub authority: Authority,
 }
 
 /// Refuses a call that a node makes on behalf of another node.
@@ -301,13 +308,37 @@ impl RegistrationService for Service {
         Ok(Response::new(MeetResponse {}))
     }
 
+    async fn renew_certificate(
+        &self,
+        request: Request<RenewCertificateRequest>,
+    ) -> Result<Response<RenewCertificateResponse>, Status> {
+        let node = NodeId(request.get_ref().node_id);
+        caller(&request, node)?;
+        let RenewCertificateRequest { certificate_request_pem, life_s, .. } = request.into_inner();
+        let VoterContext { raft, authority, .. } =
+            self.voter.as_ref().ok_or_else(|| self.not_leader())?;
+        // A node that goes back to an older version could not renew a certificate that expires.
+        if let Some(old) = raft.read(|state| state.node_before_rules(RULES_OF_GRANTS)) {
+            return Err(Status::failed_precondition(format!("node {old} runs an older version")));
+        }
+        // This clock may be far behind after a boot, and the certificate would be born expired.
+        let latest = raft.read(|state| state.events().values().next_back().map(|event| event.at));
+        let now = latest.map_or(clock::now(), |at| at.max(clock::now()));
+        let end = now.plus_ms(life_s.min(CERTIFICATE_S_MAX) * 1_000);
+        let issued =
+            certificate_request_pem.parse().and_then(|it| authority.renew_node(node, &it, end));
+        let certificate_pem =
+            issued.map_err(|error| Status::invalid_argument(error.to_string()))?;
+        Ok(Response::new(RenewCertificateResponse { certificate_pem }))
+    }
+
     async fn take_office(
         &self,
         request: Request<TakeOfficeRequest>,
     ) -> Result<Response<TakeOfficeResponse>, Status> {
         let node = NodeId(request.get_ref().node_id);
         caller(&request, node)?;
-        let VoterContext { raft, secrets } =
+        let VoterContext { raft, secrets, .. } =
             self.voter.as_ref().ok_or_else(|| self.not_leader())?;
         raft.linearize().await.map_err(|_| self.not_leader())?;
         let is_voter = raft

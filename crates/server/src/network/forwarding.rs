@@ -9,11 +9,12 @@ use std::{
     },
 };
 
-use fleet_client::{Identity, connect_any_member};
+use fleet_client::{Identity, connect_any_member, connect_for_one_call};
 use fleet_proto::{error::status, v1::Member};
 use fleet_raft::Node;
 use fleet_types::NodeId;
 use tokio::sync::watch;
+use tokio_util::sync::DropGuard;
 use tonic::{Code, Status, transport::Channel};
 
 use super::methods::Answerer;
@@ -121,6 +122,16 @@ impl Forwarder {
         let is_separate = answerer == Answerer::LeaderOnOwnConnection;
         let channel = self.link((node, is_separate), address)?;
         Ok(Some(Destination { channel, turn }))
+    }
+
+    /// Returns a new connection from a worker to a voter, which closes when the guard is dropped.
+    pub(crate) fn to_voter(&self) -> Result<(Destination, DropGuard), Status> {
+        let turn = self.turn.load(Ordering::Relaxed);
+        let members = self.members.borrow();
+        let member = members.get(turn % members.len().max(1)).ok_or_else(|| not_leader(None))?;
+        let (channel, closes) =
+            connect_for_one_call(&self.identity, NodeId(member.node_id), &member.api_address)?;
+        Ok((Destination { channel, turn }, closes))
     }
 
     fn link(&self, to: (NodeId, bool), address: String) -> Result<Channel, Status> {

@@ -4,7 +4,7 @@
 //! and forward nothing. A test compares the table with the descriptors of all services.
 
 use Answerer::{CalledNode, Leader, LeaderNotViaWorker, LeaderOnOwnConnection};
-use Callers::{Anyone, Nodes, NodesEvenIfRemoved, Operators};
+use Callers::{Anyone, Nodes, Operators, Voters, VotersEvenIfRemoved};
 
 /// The callers that may call a method.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -12,13 +12,15 @@ pub(crate) enum Callers {
     /// Like [`Operators`], and callers without a certificate: machines that join, and load
     /// balancers.
     Anyone,
-    /// Operators, and nodes that forward a call.
+    /// People and programs, as far as `auth/rights.rs` allows, and nodes that forward their calls.
     Operators,
     /// Nodes of the cluster.
     Nodes,
-    /// Like [`Nodes`], but a worker also admits nodes that it takes for removed. After a recovery,
+    /// Voters, and all nodes until the certificates of operators are ended.
+    Voters,
+    /// Like [`Voters`], but a worker also admits nodes that it takes for removed. After a recovery,
     /// the worker's list of nodes may be outdated and lack the new leader.
-    NodesEvenIfRemoved,
+    VotersEvenIfRemoved,
 }
 
 /// The node that answers a method.
@@ -49,7 +51,7 @@ const fn row(path: &str, callers: Callers, answerer: Answerer) -> Method<'_> {
 }
 
 /// All methods that a node serves, on any listener.
-const METHODS: &[Method<'static>] = &[
+pub(crate) const METHODS: &[Method<'static>] = &[
     // The public API.
     row("/fleet.v1.AccessService/OpenConnection", Operators, CalledNode),
     row("/fleet.v1.AccessService/Exec", Operators, CalledNode),
@@ -71,6 +73,7 @@ const METHODS: &[Method<'static>] = &[
     row("/fleet.v1.AgentService/DeleteAgent", Operators, Leader),
     row("/fleet.v1.AgentService/BatchDeleteAgents", Operators, Leader),
     row("/fleet.v1.AgentService/TailAgentLogs", Operators, LeaderOnOwnConnection),
+    row("/fleet.v1.AuditService/ListAuditEntries", Operators, Leader),
     row("/fleet.v1.BackupService/CreateBackup", Operators, Leader),
     row("/fleet.v1.BackupService/ConfirmBackup", Operators, Leader),
     row("/fleet.v1.BackupService/SetBackupTarget", Operators, LeaderNotViaWorker),
@@ -99,6 +102,11 @@ const METHODS: &[Method<'static>] = &[
     row("/fleet.v1.FleetService/GetFiles", Operators, Leader),
     row("/fleet.v1.FleetService/ListFleets", Operators, Leader),
     row("/fleet.v1.FleetService/DeleteFleet", Operators, Leader),
+    row("/fleet.v1.GrantService/CreateGrant", Operators, Leader),
+    row("/fleet.v1.GrantService/ListGrants", Operators, Leader),
+    row("/fleet.v1.GrantService/RevokeGrant", Operators, Leader),
+    row("/fleet.v1.GrantService/EndCertificates", Operators, Leader),
+    row("/fleet.v1.GrantService/GetCaller", Operators, Leader),
     row("/fleet.v1.HomeService/ListHomes", Operators, Leader),
     row("/fleet.v1.HomeService/AcceptHome", Operators, Leader),
     row("/fleet.v1.HomeService/RestoreHome", Operators, Leader),
@@ -127,6 +135,7 @@ const METHODS: &[Method<'static>] = &[
     row("/fleet.v1.TokenService/CreateToken", Operators, Leader),
     row("/fleet.v1.TokenService/ListTokens", Operators, Leader),
     row("/fleet.v1.TokenService/RevokeToken", Operators, Leader),
+    row("/fleet.v1.UsageService/ListUsage", Operators, Leader),
     // Health and reflection.
     row("/grpc.health.v1.Health/Check", Anyone, CalledNode),
     row("/grpc.health.v1.Health/Watch", Operators, CalledNode),
@@ -136,31 +145,36 @@ const METHODS: &[Method<'static>] = &[
     // consensus on the peer listener.
     row("/fleet.internal.home.v1.HomeCopyService/Sync", Nodes, CalledNode),
     row("/fleet.internal.home.v1.HomeCopyService/ConfirmCopies", Nodes, CalledNode),
-    row("/fleet.internal.host.v1.AgentHostService/Assign", Nodes, CalledNode),
-    row("/fleet.internal.host.v1.AgentHostService/WatchObserved", Nodes, CalledNode),
-    row("/fleet.internal.host.v1.AgentHostService/TailLogs", Nodes, CalledNode),
-    row("/fleet.internal.host.v1.AgentHostService/SyncHomes", Nodes, CalledNode),
-    row("/fleet.internal.host.v1.AgentHostService/ListPoints", Nodes, CalledNode),
-    row("/fleet.internal.host.v1.AgentHostService/RestorePoint", Nodes, CalledNode),
-    row("/fleet.internal.host.v1.AgentHostService/ExportHome", Nodes, CalledNode),
-    row("/fleet.internal.host.v1.AgentHostService/ImportHome", Nodes, CalledNode),
-    row("/fleet.internal.host.v1.AgentHostService/CheckRepository", Nodes, CalledNode),
-    row("/fleet.internal.host.v1.AgentHostService/BackUpHomes", Nodes, CalledNode),
-    row("/fleet.internal.host.v1.AgentHostService/DownloadHome", Nodes, CalledNode),
-    row("/fleet.internal.host.v1.AgentHostService/DropBackupFiles", Nodes, CalledNode),
-    row("/fleet.internal.host.v1.LogService/TailLogs", Nodes, CalledNode),
+    row("/fleet.internal.host.v1.AgentHostService/Assign", Voters, CalledNode),
+    row("/fleet.internal.host.v1.AgentHostService/WatchObserved", Voters, CalledNode),
+    row("/fleet.internal.host.v1.AgentHostService/TailLogs", Voters, CalledNode),
+    row("/fleet.internal.host.v1.AgentHostService/SyncHomes", Voters, CalledNode),
+    row("/fleet.internal.host.v1.AgentHostService/ListPoints", Voters, CalledNode),
+    row("/fleet.internal.host.v1.AgentHostService/RestorePoint", Voters, CalledNode),
+    row("/fleet.internal.host.v1.AgentHostService/ExportHome", Voters, CalledNode),
+    row("/fleet.internal.host.v1.AgentHostService/ImportHome", Voters, CalledNode),
+    row("/fleet.internal.host.v1.AgentHostService/CheckRepository", Voters, CalledNode),
+    row("/fleet.internal.host.v1.AgentHostService/BackUpHomes", Voters, CalledNode),
+    row("/fleet.internal.host.v1.AgentHostService/DownloadHome", Voters, CalledNode),
+    row("/fleet.internal.host.v1.AgentHostService/DropBackupFiles", Voters, CalledNode),
+    row("/fleet.internal.host.v1.LeaderService/GetRevision", Voters, CalledNode),
+    row("/fleet.internal.host.v1.LeaderService/RecordAccess", Voters, CalledNode),
+    row("/fleet.internal.host.v1.LogService/TailLogs", Voters, CalledNode),
     row("/fleet.internal.host.v1.MachineService/TryPorts", Nodes, CalledNode),
     row("/fleet.internal.host.v1.MachineService/GetReadiness", Nodes, CalledNode),
+    row("/fleet.internal.host.v1.ModelEntryService/SetRoutes", Voters, CalledNode),
+    row("/fleet.internal.host.v1.ModelEntryService/ReadCounters", Voters, CalledNode),
+    row("/fleet.internal.host.v1.RegistrationService/RenewCertificate", Nodes, CalledNode),
     row("/fleet.internal.host.v1.RegistrationService/Register", Nodes, CalledNode),
     row("/fleet.internal.host.v1.RegistrationService/TakeOffice", Nodes, CalledNode),
-    row("/fleet.internal.host.v1.RegistrationService/Meet", NodesEvenIfRemoved, CalledNode),
+    row("/fleet.internal.host.v1.RegistrationService/Meet", VotersEvenIfRemoved, CalledNode),
     row("/fleet.internal.host.v1.RouteService/FindAgent", Nodes, CalledNode),
     row("/fleet.internal.host.v1.ShutdownService/ShutDown", Nodes, CalledNode),
     row("/fleet.internal.lease.v1.LeaseService/Renew", Nodes, CalledNode),
-    row("/fleet.internal.raft.v1.RaftService/AppendEntries", Nodes, CalledNode),
-    row("/fleet.internal.raft.v1.RaftService/RequestVote", Nodes, CalledNode),
-    row("/fleet.internal.raft.v1.RaftService/InstallSnapshot", Nodes, CalledNode),
-    row("/fleet.internal.raft.v1.RaftService/TransferLeader", Nodes, CalledNode),
+    row("/fleet.internal.raft.v1.RaftService/AppendEntries", Voters, CalledNode),
+    row("/fleet.internal.raft.v1.RaftService/RequestVote", Voters, CalledNode),
+    row("/fleet.internal.raft.v1.RaftService/InstallSnapshot", Voters, CalledNode),
+    row("/fleet.internal.raft.v1.RaftService/TransferLeader", Voters, CalledNode),
 ];
 
 impl<'a> Method<'a> {
@@ -233,7 +247,7 @@ mod tests {
     fn internal_methods_are_for_nodes_and_never_forwarded() {
         for method in METHODS {
             let is_internal = method.path.starts_with("/fleet.internal.");
-            let is_for_nodes = matches!(method.callers, Nodes | NodesEvenIfRemoved);
+            let is_for_nodes = matches!(method.callers, Nodes | Voters | VotersEvenIfRemoved);
             assert_eq!(is_for_nodes, is_internal, "{method:?}");
             assert!(!is_internal || method.answerer == CalledNode, "{method:?}");
         }

@@ -6,6 +6,7 @@
 //! - `connection_limits.rs` keeps a single machine from taking all connections.
 //! - `deadline.rs` answers a call before its caller gives up.
 //! - `outcome.rs` says when a call without a leader may have taken effect.
+//! - `unread.rs` reads the rest of a request that was answered early.
 //! - `reachability.rs` finds out whether nodes can be called.
 //! - `ports.rs` tries single ports, also from other nodes.
 //!
@@ -18,3 +19,4 @@ pub(crate) mod methods;
 pub(crate) mod outcome;
 pub(crate) mod ports;
 pub(crate) mod reachability;
+pub(crate) mod unread;

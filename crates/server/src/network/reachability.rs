@@ -61,12 +61,16 @@ pub(crate) fn local_address(listen: IpAddr) -> IpAddr {
 /// The reason why the node does not answer, in words.
 pub(crate) async fn call(identity: &Identity, node: NodeId, address: &str) -> Result<(), String> {
     let channel = connect_node(identity, node, address).map_err(|status| cause(&status))?;
-    // No node has epoch 0, so the host refuses this call, and nothing changes.
+    // No node has epoch 0, so the host or its gate refuses this call, and nothing changes.
     let told = AssignRequest { node_id: node.0, ..AssignRequest::default() };
     match tokio::time::timeout(CALL_TIMEOUT, AgentHostServiceClient::new(channel).assign(told))
         .await
     {
-        Ok(Err(status)) if reason(&status).as_deref() != Some("STALE_EPOCH") => Err(cause(&status)),
+        Ok(Err(status))
+            if !matches!(reason(&status).as_deref(), Some("STALE_EPOCH" | "NOT_ALLOWED")) =>
+        {
+            Err(cause(&status))
+        }
         Ok(_) => Ok(()),
         Err(_) => Err("no answer".into()),
     }

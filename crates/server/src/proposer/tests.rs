@@ -62,6 +62,7 @@ fn create_fleet(name: &str, mode: Option<HomeMode>) -> Operation {
         ports: 0,
         priority: 0,
         secrets: Vec::new(),
+        models: fleet_core::model::Models::default(),
     })
 }
 

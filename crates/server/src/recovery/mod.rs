@@ -100,6 +100,9 @@ pub enum RecoveryError {
         /// The cause.
         source: io::Error,
     },
+    /// The keys of this voter cannot be used.
+    #[error("the keys of this voter cannot be used: {0}")]
+    Keys(crate::auth::pki::PkiError),
 }
 
 /// A voter other than the one on this machine.

@@ -76,7 +76,9 @@ impl Survivor {
         if others.is_empty() {
             return Err(RecoveryError::Alone(self.me.name.to_string()));
         }
-        let identity = self.data.identity(&self.me.cluster)?;
+        // After `access end-certificates`, nodes tell their position only to voters.
+        let identity = self.data.authority(&self.me.cluster)?.issue_voter(self.me.node);
+        let identity = identity.map_err(RecoveryError::Keys)?;
         let mut all = nodes_of(&self.saved);
         all.retain(|other| other.node != self.me.node);
         let answers = answering(&identity, self.me.node, &all).await;

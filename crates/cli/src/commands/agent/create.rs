@@ -91,6 +91,7 @@ pub async fn run(global: &Global, client: &Client, args: CreateAgent) -> Result<
     let mut spec = AgentSpec { runtime: args.runtime, class, ..AgentSpec::default() };
     args.definition.write(&mut spec, &mut Mask::default())?;
     let proof = Proof::stated(args.trial)?;
+    crate::commands::models::check_known_for_agent(client, &spec).await?;
     let secrets = named_secrets(&spec);
     let desired = if args.stopped { DesiredState::Stopped } else { DesiredState::Running };
     let agent =

@@ -5,10 +5,11 @@ use std::collections::BTreeSet;
 use anyhow::Result;
 use clap::Parser;
 use fleet_proto::v1::AgentSpec;
+use fleet_types::units;
 
 use crate::{
     args::{Configuration, cores, pair, size, unique},
-    commands::{change::Mask, placement::Wants},
+    commands::{change::Mask, models, placement::Wants},
 };
 
 /// Options that define an agent.
@@ -34,6 +35,18 @@ pub struct Definition {
     /// A node with an entry for webhooks passes such requests on. The number is 0 by default.
     #[arg(long = "public-path", value_parser = public_path, value_name = "PATH[=NUMBER]")]
     pub public_paths: Vec<(String, u32)>,
+    /// A route of the fleet and the provider's name for a model, like main/gpt-5; '' for none
+    ///
+    /// OpenClaw needs no other configuration for the model, and never gets the provider's key.
+    #[arg(long, value_name = "ROUTE/MODEL")]
+    pub model: Option<String>,
+    /// Most tokens that the agent may use through routes on one day, like 500k or 5M; 0 for no limit
+    #[arg(long, value_parser = units::tokens, value_name = "COUNT")]
+    pub tokens_per_day: Option<u64>,
+    /// Addresses that the agent may connect to: all, internet (no private ones) or local (only the
+    /// routes of its fleet)
+    #[arg(long, value_parser = models::network)]
+    pub network: Option<i32>,
     /// Label of the agent; may be repeated
     #[arg(short, long = "label", value_parser = pair, value_name = "KEY=VALUE")]
     pub labels: Vec<(String, String)>,
@@ -110,6 +123,9 @@ impl Definition {
         mask.extend("public_paths", &mut spec.public_paths, public);
         mask.extend("labels", &mut spec.labels, unique("--label", self.labels)?);
         mask.set("version", &mut spec.version, self.version);
+        mask.set("model", &mut spec.model, self.model);
+        mask.set("tokens_per_day", &mut spec.tokens_per_day, self.tokens_per_day);
+        mask.set("network", &mut spec.network, self.network);
         mask.set("ports", &mut spec.ports, self.ports);
         mask.set("priority", &mut spec.priority, self.priority);
         let limits = spec.limits.get_or_insert_default();

@@ -13,6 +13,7 @@ use super::{
 };
 use crate::{
     commands::change::words::field,
+    commands::models::{budget, network_name},
     commands::placement::home_rule,
     lookup::display_agent,
     output::{self, age, amount, cores, labels, masked, requests, short},
@@ -75,6 +76,9 @@ fn stated(spec: &AgentSpec) -> Vec<(&'static str, String)> {
         runtime_version: _,
         apart: _,
         spread_by: _,
+        model,
+        tokens_per_day,
+        network: _,
     } = spec;
     let public = public_paths.iter().map(|(path, port)| match port {
         0 => path.clone(),
@@ -91,6 +95,9 @@ fn stated(spec: &AgentSpec) -> Vec<(&'static str, String)> {
         ("own secrets", secrets.join(", ")),
         ("files", output::files(files.as_ref())),
         ("public paths", public.join(" ")),
+        ("model", model.clone()),
+        ("budget", budget(*tokens_per_day)),
+        ("network", network_name(spec.network()).into()),
         ("labels", labels(own_labels)),
         ("only on", labels(node_labels)),
         ("requests", requests(*requested)),
@@ -189,6 +196,7 @@ pub fn sheet(agent: &Agent) -> String {
             }
         }
     }
+    lines.push(("hidden", output::hidden(agent.values_hidden)));
     lines.push(("from fleet", from_fleet(agent)));
     lines.push(("not in force", pending(agent)));
     lines.push(("own config", agent.own_config_keys.join(" ")));

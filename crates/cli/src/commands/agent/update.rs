@@ -135,8 +135,9 @@ pub async fn run(global: &Global, client: &Client, args: UpdateAgent) -> Result<
     let (id, name) = parse_agent(&agent)?;
     let now = get_agent(client, &name).await?.agent.unwrap_or_default();
     let request = request(args, v1::Agent { name, ..now })?;
+    let spec = request.agent.clone().and_then(|agent| agent.spec).unwrap_or_default();
+    crate::commands::models::check_known_for_agent(client, &spec).await?;
     let mut answer = call!(client, ChangeServiceClient::update_agent, request).await?;
-    let spec = request.agent.and_then(|agent| agent.spec).unwrap_or_default();
     name_missing(client, id.fleet.as_str(), &named_secrets(&spec)).await?;
     let effect: ChangeEffect = answer.effect.clone().unwrap_or_default();
     let stated = request.update_mask.unwrap_or_default().paths;

@@ -79,7 +79,7 @@ pub async fn run(global: &Global, command: Backup) -> Result<ExitCode> {
         Backup::Status => target::status(global, &client(global)?).await?,
         Backup::List => stored::list(global, &client(global)?).await?,
         Backup::Restore { agent, backup, wait } => {
-            stored::restore(&client(global)?, &agent, backup, wait).await?;
+            Box::pin(stored::restore(&client(global)?, &agent, backup, wait)).await?;
         }
         Backup::Off => target::off(&client(global)?).await?,
         #[cfg(feature = "server")]

@@ -49,7 +49,7 @@ pub async fn run(args: Run) -> Result<ExitCode> {
     let _ = std::fs::write("/proc/self/comm", "fleet-cluster");
     match fleet_server::run(config, crate::VERSION).await? {
         Ended::Stopped => Ok(ExitCode::SUCCESS),
-        Ended::RoleChanged | Ended::Recovered | Ended::Removed => start_anew(),
+        Ended::RoleChanged | Ended::Recovered | Ended::Removed | Ended::Renewed => start_anew(),
     }
 }
 

@@ -58,7 +58,8 @@ pub enum Machine {
     /// Create another operator certificate, on a voter as root
     ///
     /// Writes a context file with the certificate. Copy this file to the machine from which you
-    /// want to operate the cluster.
+    /// want to operate the cluster. The certificate allows everything and cannot be revoked alone, so
+    /// prefer `access grant`.
     Context {
         /// The daemon's configuration file
         #[arg(long, default_value = CONFIG, value_name = "FILE")]

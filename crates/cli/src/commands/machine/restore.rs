@@ -1,11 +1,14 @@
 //! The command `restore`.
 
-use std::{path::PathBuf, process::ExitCode};
+use std::{
+    path::{Path, PathBuf},
+    process::ExitCode,
+};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use clap::Parser;
 use fleet_client::Context;
-use fleet_server::{backup::Backup, restore};
+use fleet_server::{backup::Backup, data_dir::DataDir, restore, setup::Place};
 use prost_types::Timestamp;
 
 use crate::{
@@ -125,15 +128,34 @@ pub async fn run(global: &Global, args: Restore) -> Result<ExitCode> {
             .context("the cluster is not restored; mend the cause, and repeat the command")?;
     }
     ensure!(restore.answering().await.is_empty(), "a voter answers again: nothing was changed");
-    let context = restore.restore(&data, &place)?;
-    context.save(&path).with_context(|| format!("writing {}", path.display()))?;
-    eprintln!(
-        "this machine continues cluster {}; your certificate is in {}\n\
-         The other nodes come back by themselves. To watch: fleet-cluster status",
-        context.cluster,
-        path.display()
-    );
+    finish(restore, &data, &place, &path)?;
     start(&args.place).await?;
     eprintln!("next, to add a machine: fleet-cluster token create");
     Ok(ExitCode::SUCCESS)
+}
+
+/// Makes this machine the voter, and says how operators get in.
+fn finish(restore: restore::Restore, data: &DataDir, place: &Place, path: &Path) -> Result<()> {
+    let grants = restore.grants();
+    let are_certificates_ended = restore.are_certificates_ended();
+    let context = restore.restore(data, place)?;
+    let way_in = if are_certificates_ended {
+        "it accepts only grants, and root on this machine".to_owned()
+    } else {
+        context.save(path).with_context(|| format!("writing {}", path.display()))?;
+        format!("your certificate is in {}", path.display())
+    };
+    eprintln!(
+        "this machine continues cluster {}; {way_in}\n\
+         The other nodes come back by themselves. To watch: fleet-cluster status",
+        context.cluster
+    );
+    if !grants.is_empty() {
+        eprintln!(
+            "These grants of the backup work, even if they were revoked later: {}. To end a \
+             grant: fleet-cluster access revoke NAME",
+            grants.join(", ")
+        );
+    }
+    Ok(())
 }

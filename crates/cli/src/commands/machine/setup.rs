@@ -197,7 +197,15 @@ fn new_context(global: &Global) -> Result<PathBuf> {
 pub fn context(global: &Global, config: &Path) -> Result<ExitCode> {
     let path = new_context(global)?;
     let config = Config::load(config, config != Path::new(CONFIG))?;
-    let context = setup::context(&DataDir::new(&config.data_dir))?;
+    let data = DataDir::new(&config.data_dir);
+    let context = setup::context(&data)?;
+    if data.have_certificates_ended() {
+        bail!(
+            "this cluster no longer accepts certificates: run `fleet-cluster access grant NAME --role \
+             admin --own-keys --save {}`",
+            path.display()
+        );
+    }
     context.save(&path).with_context(|| format!("writing {}", path.display()))?;
     eprintln!("a new certificate for cluster {} is in {}", context.cluster, path.display());
     Ok(ExitCode::SUCCESS)

@@ -16,6 +16,7 @@ use super::{
 };
 use crate::{
     commands::change::forget_ignored_environment,
+    commands::models::has_models_or_network,
     lookup::{display_agent, find_fleet, list_agents},
 };
 
@@ -82,6 +83,9 @@ impl Compared {
     fn needs_new_leader(&self) -> bool {
         self.fleet.files.is_some()
             || !self.fleet.environment.is_empty()
+            || !self.fleet.models.is_empty()
+            || self.fleet.tokens_per_day > 0
+            || self.specs().any(|(_, spec)| has_models_or_network(spec))
             || self.specs().any(|(_, spec)| spec.files.is_some() || !spec.secrets.is_empty())
     }
 }

@@ -14,6 +14,7 @@ use crate::{
     args::{Format, Global},
     client::client,
     commands::change::words::field,
+    exit::{REFUSED, Refused},
     lookup::{display_agent, get_fleet, list_agents, list_fleets},
     output::{last, some_of, yaml},
 };
@@ -115,6 +116,10 @@ pub async fn run(global: &Global, export: Export) -> Result<ExitCode> {
     }
     for name in &names {
         agents.extend(list_agents(&client, Some(name)).await?.agents);
+    }
+    if fleets.iter().any(|fleet| fleet.values_hidden) {
+        let text = "an export needs the role deployer, because it has commands, configurations and the values of variables [NOT_ALLOWED]";
+        return Err(Refused { text: text.into(), exit: REFUSED }.into());
     }
     if export.in_force {
         warn_of_mixed(&agents);

@@ -2,11 +2,11 @@
 
 use std::{collections::BTreeMap, path::Path};
 
-use anyhow::{Result, bail};
+use anyhow::{Result, anyhow, bail};
 use fleet_proto::v1::{
     Agent, AgentSpec, Fleet, HomePolicy, agent::DesiredState, agent_spec::Class,
 };
-use fleet_text::{Text, TextError};
+use fleet_text::{Text, TextError, amount};
 use fleet_types::limits::MANIFEST_BYTES_MAX;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -16,8 +16,9 @@ use super::{
     files::{Entries, Files},
     home,
     limits::Totals,
-    parts::{Limits, Wants, is_default, stated, stated_texts, texts},
+    parts::{Limits, Wants, is_default, stated, stated_texts, stated_tokens, texts},
 };
+use crate::commands::models::{Route, network, network_name};
 
 /// A manifest.
 #[derive(Default, Deserialize, Serialize)]
@@ -93,6 +94,11 @@ pub struct FleetEntry {
     secrets: Option<Vec<String>>,
     #[serde(deserialize_with = "stated_texts", skip_serializing_if = "is_default")]
     environment: Option<BTreeMap<String, String>>,
+    /// Routes to providers of models, by name.
+    #[serde(skip_serializing_if = "is_default")]
+    models: Option<BTreeMap<String, Route>>,
+    #[serde(deserialize_with = "stated_tokens", skip_serializing_if = "is_default")]
+    tokens_per_day: Option<u64>,
     #[serde(skip_serializing_if = "is_default")]
     pub(super) files: Option<Files>,
     /// Files that several agents name.
@@ -133,6 +139,13 @@ pub struct AgentEntry {
     /// Numbers of the ports that answer requests from outside the cluster, by path.
     #[serde(default, skip_serializing_if = "is_default")]
     public_paths: BTreeMap<String, u32>,
+    /// A route of the fleet and the name of a model there, as `route/model`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    model: String,
+    #[serde(default, deserialize_with = "amount::tokens", skip_serializing_if = "is_default")]
+    tokens_per_day: u64,
+    #[serde(default, skip_serializing_if = "is_default")]
+    network: String,
     #[serde(default, deserialize_with = "texts", skip_serializing_if = "is_default")]
     labels: BTreeMap<String, String>,
     #[serde(default, skip_serializing_if = "is_default")]
@@ -180,6 +193,7 @@ impl FleetEntry {
             home: self.home.or(present.home),
             ports: self.ports.unwrap_or(present.ports),
             priority: self.priority.unwrap_or(present.priority),
+            tokens_per_day: self.tokens_per_day.unwrap_or(present.tokens_per_day),
             ..present.clone()
         };
         if let Some(config) = &self.config {
@@ -194,6 +208,10 @@ impl FleetEntry {
         }
         if let Some(environment) = &self.environment {
             fleet.environment.clone_from(environment);
+        }
+        if let Some(routes) = &self.models {
+            fleet.models =
+                routes.iter().map(|(name, it)| (name.clone(), it.clone().into())).collect();
         }
         if let Some(wants) = &self.wants {
             wants.write_fleet(&mut fleet);
@@ -213,6 +231,8 @@ impl From<Fleet> for FleetEntry {
             priority: stated(fleet.priority),
             secrets: stated(fleet.secrets),
             environment: stated(fleet.environment),
+            models: stated(fleet.models.into_iter().map(|(name, it)| (name, it.into())).collect()),
+            tokens_per_day: stated(fleet.tokens_per_day),
             // `sets::export` replaces the digest by the files.
             files: fleet.files.map(|set| Files::Text(set.digest)),
             file_sets: BTreeMap::new(),
@@ -255,7 +275,7 @@ impl AgentEntry {
     /// Returns the agent for a request of the API.
     ///
     /// # Errors
-    /// When the class is unknown.
+    /// When the class or the network is unknown.
     pub fn agent(&self) -> Result<Agent> {
         let class = match self.class.as_str() {
             "" | "strict" => Class::Strict,
@@ -274,6 +294,9 @@ impl AgentEntry {
             // `Sets::read` gives the digest.
             files: None,
             public_paths: self.public_paths.clone(),
+            model: self.model.trim().to_owned(),
+            tokens_per_day: self.tokens_per_day,
+            network: network(&self.network).map_err(|why| anyhow!(why))?,
             ports: self.ports,
             labels: self.labels.clone(),
             limits: Some((&self.limits).into()),
@@ -309,6 +332,9 @@ impl From<Agent> for AgentEntry {
         };
         Self {
             wants: Wants::from(&spec),
+            network: network_name(spec.network()).into(),
+            model: spec.model,
+            tokens_per_day: spec.tokens_per_day,
             runtime: spec.runtime,
             // A manifest that is applied later must not take agents back to an older version.
             version: String::new(),

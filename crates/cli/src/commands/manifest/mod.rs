@@ -19,7 +19,7 @@ mod numbers;
 mod parts;
 pub mod plan;
 mod prune;
-mod sets;
+pub(super) mod sets;
 mod update;
 
 use std::{

@@ -22,6 +22,11 @@ pub(super) fn stated_texts<'de, D: Deserializer<'de>>(
     texts(from).map(Some)
 }
 
+/// Reads a number of tokens, of a key that may be absent.
+pub(super) fn stated_tokens<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u64>, D::Error> {
+    amount::tokens(from).map(Some)
+}
+
 /// Returns a value that differs from the default, so that the written manifest leaves out all
 /// others.
 pub(super) fn stated<T: Default + PartialEq>(value: T) -> Option<T> {

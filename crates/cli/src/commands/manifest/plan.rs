@@ -9,14 +9,14 @@ use std::{
 };
 
 use anyhow::Result;
-use fleet_client::Client;
+use fleet_client::{Client, Link};
 use fleet_proto::v1::{
     Agent, CreateAgentRequest, PlanAgentsRequest, PlannedFleet, Refusal,
     agent_service_client::AgentServiceClient,
 };
 use fleet_types::limits::{AGENTS_PER_CALL_MAX, AGENTS_PER_PLAN_MAX, MESSAGE_BYTES_MAX};
 use prost::Message as _;
-use tonic::{Code, Status, transport::Channel};
+use tonic::{Code, Status};
 
 use super::{
     Manifest,
@@ -64,7 +64,7 @@ fn request((id, agent): &(String, Agent)) -> CreateAgentRequest {
 
 /// Returns the service with a larger limit for answers, because these repeat the specs of the
 /// agents.
-pub(super) fn service(channel: Channel) -> AgentServiceClient<Channel> {
+pub(super) fn service(channel: Link) -> AgentServiceClient<Link> {
     AgentServiceClient::new(channel).max_decoding_message_size(4 * MESSAGE_BYTES_MAX)
 }
 
@@ -212,7 +212,8 @@ fn secret_names(fleet: &Compared) -> Vec<String> {
             }
         }
     }
-    names.extend(&fleet.fleet.secrets);
+    let of_fleet = crate::commands::fleet::named_secrets(&fleet.fleet);
+    names.extend(&of_fleet);
     names.into_iter().cloned().collect()
 }
 

@@ -42,11 +42,11 @@ async fn fetch(client: &Client, fleet: &str, digest: &str) -> Result<FileSet, St
 }
 
 /// Refuses a leader that would silently drop files, a fleet's variables and an agent's secrets.
-pub(super) async fn check_known(client: &Client) -> Result<(), Status> {
+pub async fn check_known(client: &Client) -> Result<(), Status> {
     match fetch(client, "a", "").await {
         Err(status) if status.code() == Code::Unimplemented => Err(Status::failed_precondition(
-            "the node that leads runs an older version without `files`, the `environment` of \
-             fleets and the `secrets` of agents: upgrade it first",
+            "the node that leads runs an older version without `files`, `models`, `network`, \
+             budgets, the `environment` of fleets and the `secrets` of agents: upgrade it first",
         )),
         _ => Ok(()),
     }

@@ -97,6 +97,7 @@ impl History {
             priority: 0,
             secrets: vec![secret(0)],
             shared: Default::default(),
+            models: crate::model::Models::default(),
         };
         apply_by(rules, &mut state, 1_500, &command(Operation::CreateFleet(make))).unwrap();
         bundles(&fleet(0)).for_each(|bundle| state.put_bundle(bundle));
@@ -265,6 +266,7 @@ impl History {
             agents_only: false,
             trial_ms: 0,
             restart: false,
+            models: crate::model::Models::default(),
         }
     }
 

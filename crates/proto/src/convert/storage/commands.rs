@@ -4,10 +4,6 @@ use fleet_core as core;
 use fleet_types::{
     AgentId, Epoch, FleetName, Generation, NodeId, PortBlock, Revision, SecretName, Timestamp,
 };
-use prost::{
-    Message,
-    encoding::{decode_varint, encode_varint},
-};
 
 use super::{backups, records::*, *};
 use crate::storage as wire;
@@ -81,7 +77,7 @@ fn get_moves(
 }
 
 #[expect(clippy::too_many_lines, reason = "one arm an operation")]
-fn put_operation(operation: &core::Operation) -> wire::command::Operation {
+pub(super) fn put_operation(operation: &core::Operation) -> wire::command::Operation {
     use core::Operation as Op;
     use wire::command::Operation as Wire;
     match operation {
@@ -205,6 +201,11 @@ fn put_operation(operation: &core::Operation) -> wire::command::Operation {
         Op::SetBackupTarget(o) => Wire::SetBackupTarget(wire::SetBackupTarget {
             target: o.target.as_ref().map(backups::put_target),
         }),
+        Op::CreateGrant(o) => Wire::CreateGrant(access::put_create_grant(o)),
+        Op::RevokeGrant(o) => Wire::RevokeGrant(o.name.to_string()),
+        Op::EndCertificates(_) => Wire::EndCertificates(wire::EndCertificates {}),
+        Op::RecordAccess(_) => Wire::RecordAccess(wire::RecordAccess {}),
+        Op::RecordUsage(o) => Wire::RecordUsage(models::put_record_usage(o)),
         Op::RequestBackup(_) => Wire::RequestBackup(wire::RequestBackup {}),
         Op::NoteBackupRun(o) => Wire::NoteBackupRun(backups::put_run(&o.run)),
         Op::SetNodeAddress(o) => Wire::SetNodeAddress(wire::SetNodeAddress {
@@ -349,6 +350,7 @@ fn put_create_fleet(o: &core::CreateFleet) -> wire::CreateFleet {
         priority: o.priority,
         secrets: o.secrets.iter().map(ToString::to_string).collect(),
         shared: bundles::put_shared(&o.shared),
+        models: models::put_models(&o.models),
     }
 }
 
@@ -362,6 +364,7 @@ fn get_create_fleet(o: wire::CreateFleet) -> Result<core::CreateFleet> {
         priority: o.priority,
         secrets: secret_names(&o.secrets)?,
         shared: bundles::get_shared(o.shared),
+        models: models::get_models(o.models)?,
     })
 }
 
@@ -438,6 +441,7 @@ fn put_change_fleet(o: &core::ChangeFleet) -> wire::ChangeFleet {
             priority: o.priority,
             secrets: o.secrets.iter().map(ToString::to_string).collect(),
             shared: bundles::put_shared(&o.shared),
+            models: models::put_models(&o.models),
         }),
         config: o.config.clone(),
         agents: o.agents.iter().map(changed).collect(),
@@ -467,6 +471,7 @@ fn get_change_fleet(o: wire::ChangeFleet) -> Result<core::ChangeFleet> {
         priority: definition.priority,
         secrets: definition.secrets,
         shared: definition.shared,
+        models: definition.models,
         agents: o.agents.into_iter().map(changed).collect::<Result<_>>()?,
         at_once: port("agents at once", o.at_once)?,
         known: o.known.checked_sub(1).map(Revision),
@@ -580,7 +585,7 @@ fn get_fence(o: wire::FenceNode) -> Result<core::FenceNode> {
 }
 
 #[expect(clippy::too_many_lines, reason = "one arm an operation")]
-fn get_operation(operation: wire::command::Operation) -> Result<core::Operation> {
+pub(super) fn get_operation(operation: wire::command::Operation) -> Result<core::Operation> {
     use core::Operation as Op;
     use wire::command::Operation as Wire;
     Ok(match operation {
@@ -599,6 +604,13 @@ fn get_operation(operation: wire::command::Operation) -> Result<core::Operation>
             ttl_ms: o.ttl_ms,
             uses: o.uses,
         }),
+        Wire::CreateGrant(o) => Op::CreateGrant(access::get_create_grant(o)?),
+        Wire::RevokeGrant(name) => {
+            Op::RevokeGrant(core::commands::RevokeGrant { name: parse("grant", &name)? })
+        }
+        Wire::EndCertificates(_) => Op::EndCertificates(core::commands::EndCertificates),
+        Wire::RecordAccess(_) => Op::RecordAccess(core::commands::RecordAccess),
+        Wire::RecordUsage(o) => Op::RecordUsage(models::get_record_usage(&o)?),
         Wire::RevokeToken(token) => {
             Op::RevokeToken(core::RevokeToken { token: parse("token id", &token)? })
         }
@@ -710,78 +722,4 @@ fn get_operation(operation: wire::command::Operation) -> Result<core::Operation>
         }),
         Wire::ReportVersions(o) => Op::ReportVersions(get_report_versions(o)?),
     })
-}
-
-fn put_command(command: &core::Command) -> wire::Command {
-    let request = command.request.as_ref();
-    wire::Command {
-        at_ms: command.at.0,
-        request_id: request.map(|r| r.id.to_string()).unwrap_or_default(),
-        request_fingerprint: request.map_or(0, |r| r.fingerprint),
-        operation: Some(put_operation(&command.operation)),
-    }
-}
-
-fn get_command(command: wire::Command) -> Result<core::Command> {
-    let request = if command.request_id.is_empty() {
-        None
-    } else {
-        let id = parse("request id", &command.request_id)?;
-        Some(core::Request { id, fingerprint: command.request_fingerprint })
-    };
-    let operation = get_operation(need("operation", command.operation)?)?;
-    Ok(core::Command { at: Timestamp(command.at_ms), request, operation })
-}
-
-/// Tag byte in front of each command of a `Batch`: field 1, length-delimited.
-const COMMAND_FOLLOWS: u8 = 0x0a;
-/// Tag byte in front of the rules version of a `Batch`: field 2, a varint.
-const RULES_FOLLOW: u8 = 0x10;
-
-/// Encodes the commands of one log entry as a `Batch`.
-///
-/// `rules` is the version of the apply logic for these commands. The function encodes one command
-/// at a time, so that memory never holds a second copy of the whole batch.
-pub fn encode_batch(rules: u32, commands: &[core::Command]) -> Vec<u8> {
-    let mut bytes = Vec::new();
-    if rules > 0 {
-        bytes.push(RULES_FOLLOW);
-        encode_varint(rules.into(), &mut bytes);
-    }
-    for command in commands {
-        bytes.push(COMMAND_FOLLOWS);
-        put_command(command).encode_length_delimited(&mut bytes).expect("a vector grows");
-    }
-    bytes
-}
-
-/// Decodes a `Batch` into its rules version and its commands.
-///
-/// The iterator decodes the commands one by one.
-///
-/// # Errors
-/// Returns an error if the bytes are not a batch. The iterator ends after its first error.
-pub fn decode_batch(
-    mut bytes: &[u8],
-) -> Result<(u32, impl Iterator<Item = Result<core::Command>> + '_)> {
-    let mut rules = 0;
-    if let Some((&RULES_FOLLOW, rest)) = bytes.split_first() {
-        bytes = rest;
-        rules = u32::try_from(decode_varint(&mut bytes)?).map_err(|_| Malformed::Field("rules"))?;
-    }
-    let commands = std::iter::from_fn(move || {
-        let (first, rest) = bytes.split_first()?;
-        bytes = rest;
-        let command = match *first {
-            COMMAND_FOLLOWS => wire::Command::decode_length_delimited(&mut bytes)
-                .map_err(Malformed::from)
-                .and_then(get_command),
-            _ => Err(Malformed::Field("batch")),
-        };
-        if command.is_err() {
-            bytes = &[];
-        }
-        Some(command)
-    });
-    Ok((rules, commands))
 }

@@ -3,18 +3,21 @@
 //! Encoding cannot fail. Decoding fails only on bytes that fleet-cluster did not write. The caller
 //! then stops the process, because a replica that skips an entry would differ from the others.
 
+mod access;
 mod backups;
+mod batch;
 mod bundles;
 mod commands;
 mod events;
 mod homes;
+mod models;
 mod records;
 mod rollouts;
 
 use fleet_core as core;
 use fleet_types::{AgentClass, Labels, NodeId, PortBlock, SecretName};
 
-pub use commands::{decode_batch, encode_batch};
+pub use batch::{decode_batch, encode_batch};
 pub use records::{decode_record, encode_key, encode_record};
 
 /// Error for stored bytes that cannot be decoded.
@@ -131,3 +134,13 @@ coded!(put_class, get_class, AgentClass, "class",
     0 => AgentClass::Strict, 1 => AgentClass::Sticky, 2 => AgentClass::Pinned);
 coded!(put_rule, get_rule, core::MoveRule, "move rule",
     1 => core::MoveRule::Automatic, 2 => core::MoveRule::Always, 3 => core::MoveRule::Never);
+coded!(put_grant_role, get_grant_role, core::model::GrantRole, "role of a grant",
+    1 => core::model::GrantRole::Viewer, 2 => core::model::GrantRole::Caller,
+    3 => core::model::GrantRole::Operator, 4 => core::model::GrantRole::Deployer,
+    5 => core::model::GrantRole::Admin);
+coded!(put_model_api, get_model_api, core::model::ModelApi, "format of a route",
+    1 => core::model::ModelApi::OpenAi, 2 => core::model::ModelApi::Anthropic,
+    3 => core::model::ModelApi::Gemini);
+coded!(put_network, get_network, core::model::Network, "network",
+    0 => core::model::Network::All, 1 => core::model::Network::Internet,
+    2 => core::model::Network::Local);

@@ -207,6 +207,9 @@ pub(super) fn put_spec(s: &core::AgentSpec) -> wire::AgentSpec {
         secrets: s.secrets.iter().map(ToString::to_string).collect(),
         files: s.files.clone(),
         shared: bundles::put_shared(&s.shared),
+        model: s.model.clone(),
+        tokens_per_day: s.tokens_per_day,
+        network: put_network(s.network),
         public_paths: s
             .public_paths
             .iter()
@@ -236,6 +239,9 @@ pub(super) fn get_spec(s: Option<wire::AgentSpec>) -> Result<core::AgentSpec> {
         secrets: secret_names(&s.secrets)?.into(),
         files: s.files,
         shared: bundles::get_shared(s.shared),
+        model: s.model,
+        tokens_per_day: s.tokens_per_day,
+        network: get_network(s.network)?,
         public_paths: s.public_paths.into_iter().map(public).collect::<Result<_>>()?,
         ports: port("block size", s.ports)?,
         labels: labels(s.labels)?,
@@ -266,6 +272,7 @@ pub(super) fn put_definition(d: &core::FleetDefinition) -> wire::FleetDefinition
         priority: d.priority,
         secrets: d.secrets.iter().map(ToString::to_string).collect(),
         shared: bundles::put_shared(&d.shared),
+        models: models::put_models(&d.models),
     }
 }
 
@@ -278,6 +285,7 @@ pub(super) fn get_definition(d: wire::FleetDefinition) -> Result<core::FleetDefi
         priority: d.priority,
         secrets: secret_names(&d.secrets)?,
         shared: bundles::get_shared(d.shared),
+        models: models::get_models(d.models)?,
     })
 }
 
@@ -554,6 +562,9 @@ pub fn encode_key(key: &core::Key) -> Vec<u8> {
         Key::Event(serial) => ('e', format!("{serial:020}")),
         Key::Purge(agent) => ('p', agent.to_string()),
         Key::Bundle(fleet, digest) => ('u', format!("{fleet}/{digest}")),
+        Key::Grant(name) => ('g', name.to_string()),
+        Key::Audit(serial) => ('d', format!("{serial:020}")),
+        Key::Usage(day, agent) => ('m', format!("{:010}/{agent}", day.0)),
         Key::Home(agent) => ('h', agent.to_string()),
         Key::Secret(fleet, name) => ('s', format!("{fleet}/{name}")),
     };
@@ -573,6 +584,7 @@ pub fn encode_record(record: &core::Record) -> Vec<u8> {
             moves: Some(put_move_policy(c.moves)),
             placement: Some(put_placement_policy(&c.placement)),
             backed_up_ms: c.backed_up.0,
+            certificates_ended_ms: c.certificates_ended.map_or(0, |at| at.0),
             recovery: c.recovery.number,
             awaited_nodes: c.recovery.awaited.iter().map(|node| node.0).collect(),
             lapsed_nodes: c.recovery.lapsed.iter().map(|node| node.0).collect(),
@@ -606,6 +618,7 @@ pub fn encode_record(record: &core::Record) -> Vec<u8> {
             rollouts: f.rollouts.as_deref().map(rollouts::put_rollouts),
             secrets: f.secrets.iter().map(ToString::to_string).collect(),
             shared: bundles::put_shared(&f.shared),
+            models: models::put_models(&f.models),
             created_ms: f.created.0,
             revision: f.revision.0,
         }),
@@ -623,6 +636,9 @@ pub fn encode_record(record: &core::Record) -> Vec<u8> {
         core::Record::Purge(purge) => Kind::Purge(homes::put_purge(purge)),
         core::Record::Bundle(bundle) => Kind::Bundle(bundles::put_bundle(bundle)),
         core::Record::Backups(it) => Kind::Backups(backups::put_backups(it)),
+        core::Record::Grant(grant) => Kind::Grant(access::put_grant(grant)),
+        core::Record::Audit(entry) => Kind::Audit(access::put_entry(entry)),
+        core::Record::Usage(usage) => Kind::Usage(models::put_usage(usage)),
         core::Record::Home(home) => Kind::Home(put_home(home)),
         core::Record::Secret(secret) => Kind::Secret(put_secret(secret)),
     };
@@ -644,6 +660,7 @@ pub fn decode_record(bytes: &[u8]) -> Result<core::Record> {
             placement: c.placement.map(get_placement_policy).transpose()?.unwrap_or_default(),
             created: Timestamp(c.created_ms),
             backed_up: Timestamp(c.backed_up_ms),
+            certificates_ended: Some(Timestamp(c.certificates_ended_ms)).filter(|at| at.0 > 0),
             recovery: core::Recovery {
                 number: c.recovery,
                 awaited: c.awaited_nodes.into_iter().map(NodeId).collect(),
@@ -675,19 +692,12 @@ pub fn decode_record(bytes: &[u8]) -> Result<core::Record> {
             rollouts: f.rollouts.map(rollouts::get_rollouts).transpose()?,
             secrets: secret_names(&f.secrets)?,
             shared: bundles::get_shared(f.shared),
+            models: models::get_models(f.models)?,
             created: Timestamp(f.created_ms),
             revision: Revision(f.revision),
         })),
         Kind::Agent(a) => core::Record::Agent(Box::new(get_agent(a)?)),
-        Kind::Token(t) => core::Record::Token(core::JoinToken {
-            id: parse("token id", &t.id)?,
-            secret_sha256: hash(&t.secret_sha256)?,
-            role: get_role(t.role)?,
-            expires: Timestamp(t.expires_ms),
-            uses_left: t.uses_left,
-            created: Timestamp(t.created_ms),
-            revision: Revision(t.revision),
-        }),
+        Kind::Token(token) => core::Record::Token(get_token(&token)?),
         Kind::Request(r) => core::Record::Request(core::RequestRecord {
             id: parse("request id", &r.id)?,
             fingerprint: r.fingerprint,
@@ -700,7 +710,22 @@ pub fn decode_record(bytes: &[u8]) -> Result<core::Record> {
         Kind::Purge(purge) => core::Record::Purge(homes::get_purge(purge)?),
         Kind::Bundle(bundle) => core::Record::Bundle(bundles::get_bundle(bundle)?),
         Kind::Backups(it) => core::Record::Backups(Box::new(backups::get_backups(it)?)),
+        Kind::Grant(grant) => core::Record::Grant(Box::new(access::get_grant(&grant)?)),
+        Kind::Audit(entry) => core::Record::Audit(Box::new(access::get_entry(entry)?)),
+        Kind::Usage(usage) => core::Record::Usage(models::get_usage(&usage)?),
         Kind::Home(home) => core::Record::Home(get_home(&home)?),
         Kind::Secret(secret) => core::Record::Secret(get_secret(secret)?),
+    })
+}
+
+fn get_token(t: &wire::TokenRecord) -> Result<core::JoinToken> {
+    Ok(core::JoinToken {
+        id: parse("token id", &t.id)?,
+        secret_sha256: hash(&t.secret_sha256)?,
+        role: get_role(t.role)?,
+        expires: Timestamp(t.expires_ms),
+        uses_left: t.uses_left,
+        created: Timestamp(t.created_ms),
+        revision: Revision(t.revision),
     })
 }

@@ -12,7 +12,10 @@ use fleet_proto::{
 use fleet_types::{AgentId, FleetName, Labels};
 use tonic::Status;
 
-use crate::api::{Api, paging::Page};
+use crate::{
+    api::{Api, paging::Page},
+    auth::caller::Caller,
+};
 
 /// Most agents that are read at once, because commands wait while the state is read.
 const READ_MAX: usize = 1_000;
@@ -24,10 +27,11 @@ struct Filter {
     labels: Labels,
     /// Empty for any state.
     states: Vec<agent::State>,
+    caller: Caller,
 }
 
 impl Filter {
-    fn parse(request: &ListAgentsRequest) -> Result<Self, Status> {
+    fn parse(request: &ListAgentsRequest, caller: Caller) -> Result<Self, Status> {
         let fleet = match request.parent.as_str() {
             "fleets/-" => None,
             parent => Some(resource::parse_fleet("parent", parent)?),
@@ -41,7 +45,7 @@ impl Filter {
         };
         let states = request.states.iter().map(state).collect::<Result<Vec<_>, _>>()?;
         let labels = convert::parse_labels("labels", request.labels.clone())?;
-        Ok(Self { fleet, labels, states })
+        Ok(Self { fleet, labels, states, caller })
     }
 
     /// Returns the position of the first agent that can match.
@@ -84,10 +88,11 @@ impl Api {
     pub(super) async fn list(
         &self,
         request: ListAgentsRequest,
+        caller: Caller,
     ) -> Result<ListAgentsResponse, Status> {
         let list = ListAgentsRequest { page_size: 0, page_token: String::new(), ..request.clone() };
         let page = Page::new(request.page_size, &request.page_token)?;
-        let filter = Filter::parse(&request)?;
+        let filter = Filter::parse(&request, caller)?;
         let mut page = page.tied_to(&list)?;
         let mut start = match page.start(|name| resource::parse_agent("page_token", name))? {
             Bound::Unbounded => filter.start(),
@@ -124,7 +129,8 @@ impl Api {
             |agent: &Agent| filter.fleet.as_ref().is_none_or(|fleet| agent.id.fleet == *fleet);
         let mut read = 0;
         for agent in agents.take_while(|agent| is_of_fleet(agent)) {
-            let is_asked_for = agent.spec.labels.have(&filter.labels)
+            let is_asked_for = filter.caller.sees(&agent.id.fleet)
+                && agent.spec.labels.have(&filter.labels)
                 && (filter.states.is_empty()
                     || filter.states.contains(&self.observed.state(state, agent)));
             if is_asked_for {

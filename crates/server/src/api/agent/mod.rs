@@ -54,6 +54,7 @@ pub(super) use self::{environment::check_variable_count, versions::check_version
 
 use self::logs::Logs;
 use super::Api;
+use crate::auth::caller::Caller;
 
 impl Api {
     pub(in crate::api) async fn agent(&self, id: AgentId) -> Result<Agent, Status> {
@@ -172,7 +173,9 @@ impl AgentService for Api {
         &self,
         request: Request<ListAgentsRequest>,
     ) -> Result<Response<ListAgentsResponse>, Status> {
-        let listed = self.list(request.into_inner()).await?;
+        let caller = Caller::of(&request)?;
+
+        let listed = self.list(request.into_inner(), caller).await?;
         Ok(Response::new(listed))
     }
 

@@ -111,6 +111,7 @@ impl Api {
             invalid_field("LIMIT_REACHED", "agent.spec.environment", "", format!("the agent {why}"))
         })?;
         self.check_secret_environment(&spec, &fleet.secrets)?;
+        self.check_agent_models(&spec, &fleet.models)?;
         if !spec.public_paths.is_empty() {
             self.check_node_rules(RULES_OF_PUBLIC_PATHS)?;
         }

@@ -33,7 +33,7 @@ use self::update::{Options, Updated};
 use super::Api;
 
 /// Fields of a fleet that only the server sets.
-const FLEET_OUTPUT: [&str; 4] = ["agents", "create_time", "revision", "in_force"];
+const FLEET_OUTPUT: [&str; 5] = ["agents", "create_time", "revision", "in_force", "values_hidden"];
 
 fn parse_mask(mask: Option<&FieldMask>) -> Vec<String> {
     mask.map(|mask| mask.paths.clone()).unwrap_or_default()

@@ -25,8 +25,10 @@ use crate::{
     api::{
         Api,
         agent::{check_variable_count, check_version},
+        audit,
         files::of_agents,
         fleet::FleetDefaults,
+        models,
     },
     proposer::voter_too_old,
 };
@@ -297,6 +299,7 @@ impl Api {
             priority: definition.priority,
             secrets: definition.secrets,
             shared: definition.shared,
+            models: definition.models,
             agents,
             at_once: parse_at_once(options.at_once)?,
             known: known.filter(|_| joins && !options.agents_only),
@@ -310,6 +313,8 @@ impl Api {
         self.raft.read(|state| check_none_carried(state, &op, &bundles))?;
         self.check_config(&op)?;
         self.check_secrets(&op)?;
+        self.raft.read(|state| models::check_change(state, &op))?;
+        audit::name_changes(&name, &updated.fleet_fields, &updated.effects);
         let operation = Operation::ChangeFleet(op);
         // A dry run never reaches the proposer.
         if !self.proposer.allows(&operation) {

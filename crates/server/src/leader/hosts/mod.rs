@@ -3,12 +3,14 @@
 //! Read `session.rs` first, which describes the steps of a session.
 //!
 //! - `changes.rs` wakes a session when a record changes that concerns its host.
+//! - `models.rs` sends a host its model routes, and reads the tokens that it has counted.
 //! - `observations.rs` holds the reports of all hosts in memory.
 //! - `reports.rs` records in the state those reports that the state needs.
 
 mod changes;
 mod files;
 mod first_agent;
+mod models;
 pub(super) mod observations;
 pub(super) use changes::members;
 mod reports;
@@ -50,6 +52,7 @@ pub(super) async fn run(leader: Leader, term: u64) {
                 router.close(*node);
                 leader.observed.forget_node(*node);
                 leader.copies.forget_node(*node);
+                leader.meters.note_problem(*node, String::new());
             }
             keep
         });

@@ -27,10 +27,12 @@ use fleet_proto::{
     convert::{
         api::{self as convert, port_block},
         host::{agent_key, assignment, parse_agent},
+        models::api as models_api,
     },
     host::{
-        AgentSecrets, AssignRequest, Assignment, Nodes, Observation, Quarantined, SyncHomesRequest,
-        SyncHomesResponse, WatchObservedRequest, agent_host_service_client::AgentHostServiceClient,
+        Addressee, AgentSecrets, AssignRequest, Assignment, Nodes, Observation, Quarantined,
+        SyncHomesRequest, SyncHomesResponse, WatchObservedRequest,
+        agent_host_service_client::AgentHostServiceClient,
     },
     v1::{self, Member},
 };
@@ -42,6 +44,7 @@ use super::{
     changes::{ChangeQueue, members},
     files::{SentFiles, add_environment},
     first_agent::skips_test,
+    models,
     observations::is_about,
 };
 use crate::{
@@ -94,7 +97,14 @@ impl Session {
         let mut pause = RETRY_MIN;
         loop {
             let began = Instant::now();
-            if let Err(status) = self.exchange(channel.clone()).await {
+            let leader = self.leader.clone();
+            let addressee =
+                Addressee { term: self.term, node_id: self.node.0, epoch: self.epoch.0 };
+            let ended = tokio::select! {
+            ended = self.exchange(channel.clone()) => ended,
+            never = models::run(&leader, channel.clone(), addressee) => never,
+            };
+            if let Err(status) = ended {
                 tracing::debug!(node.id = self.node.0, %status, "session with a host ended");
                 self.leader.observed.note_answer(self.node, Err(status.message().to_owned()));
             }
@@ -118,7 +128,7 @@ impl Session {
         let mut files = SentFiles::default();
         let (mut sent, complete) =
             self.leader.raft.read(|state| self.complete_assignment(state, &mut files));
-        let mut role = complete.role;
+        let mut standing = (complete.role, complete.certificates_ended);
         client.assign(complete).await?;
         self.leader.observed.note_answer(self.node, Ok(()));
         // Learn of lost HOMEs before any stop is confirmed. Otherwise an agent that is leaving
@@ -134,55 +144,69 @@ impl Session {
         let mut installed = InstalledRuntimes::new();
         loop {
             tokio::select! {
-                () = self.changes.changed() => {
-                    let keys = self.changes.take();
-                    let read =
-                        |it: &State| self.changed_assignment(it, &keys, &mut sent, &mut files);
-                    if let Some(changed) = self.leader.raft.read(read) {
-                        client.assign(changed).await?;
-                    }
-                }
-                Ok(()) = self.members.changed() => {
-                    let members = self.members.borrow_and_update().clone();
-                    client.assign(AssignRequest { members, ..self.request() }).await?;
-                }
-                Ok(()) = self.removals.changed() => {
-                    let nodes = Some(self.leader.raft.read(|state| self.nodes(state)));
-                    client.assign(AssignRequest { nodes, ..self.request() }).await?;
-                }
-                report = reports.message() => {
-                    let Some(report) = report? else { return Ok(()) };
-                    self.store(&report.observations, &sent, &mut heard);
-                    self.leader.observed.note_paces(self.node, report.paces);
-                    self.record_reports(&report.observations).await;
-                    if report.observations.is_empty() {
-                        self.leader.observed.note_channels(self.node, report.channels);
-                        // The first empty report follows the reports on all agents of the host, so
-                        // step 2 is complete.
-                        if let Some(heard) = heard.take() {
-                            let is_known = |id: &AgentId| sent.contains(id) || heard.contains(id);
-                            self.leader.observed.end_first_report(self.node, is_known);
+                            () = self.changes.changed() => {
+                                let keys = self.changes.take();
+                                let read =
+                                    |it: &State| self.changed_assignment(it, &keys, &mut sent, &mut files);
+                                if let Some(changed) = self.leader.raft.read(read) {
+                                    client.assign(changed).await?;
+                                }
+                            }
+                            Ok(()) = self.members.changed() => {
+                                let members = self.members.borrow_and_update().clone();
+                                client.assign(AssignRequest { members, ..self.request() }).await?;
+                            }
+                            Ok(()) = self.removals.changed() => {
+                                let nodes = Some(self.leader.raft.read(|state| self.nodes(state)));
+                                client.assign(AssignRequest { nodes, ..self.request() }).await?;
+                            }
+                            report = reports.message() => {
+                                let Some(report) = report? else { return Ok(()) };
+                                self.store(&report.observations, &sent, &mut heard);
+                                self.leader.observed.note_paces(self.node, report.paces);
+                                self.record_reports(&report.observations).await;
+                                if report.observations.is_empty() {
+                                    self.leader.observed.note_channels(self.node, report.channels);
+                                    // The first empty report follows the reports on all agents of the host, so
+                                    // step 2 is complete.
+                                    if let Some(heard) = heard.take() {
+                                        let is_known = |id: &AgentId| sent.contains(id) || heard.contains(id);
+                                        self.leader.observed.end_first_report(self.node, is_known);
+                                    }
+                                    unused = report.unused;
+                                    self.release_ports(&unused).await;
+                                    installed = convert::parse_installed(report.installed)?;
+                                    self.record_installed(&installed).await;
+                                }
+                            }
+                            _ = homes_due.tick() => self.sync_homes(&mut client).await?,
+                            () = homes_called.notified() => self.sync_homes(&mut client).await?,
+                            _ = retry.tick() => {
+                                self.send_standing(&mut client, &mut standing).await?;
+            self.retry_records(&sent).await;
+                                self.release_ports(&unused).await;
+                                self.record_installed(&installed).await;
+                            }
                         }
-                        unused = report.unused;
-                        self.release_ports(&unused).await;
-                        installed = convert::parse_installed(report.installed)?;
-                        self.record_installed(&installed).await;
-                    }
-                }
-                _ = homes_due.tick() => self.sync_homes(&mut client).await?,
-                () = homes_called.notified() => self.sync_homes(&mut client).await?,
-                _ = retry.tick() => {
-                    let now = self.leader.raft.read(|state| self.role(state)).into();
-                    if now != role {
-                        client.assign(AssignRequest { role: now, ..self.request() }).await?;
-                        role = now;
-                    }
-                    self.retry_records(&sent).await;
-                    self.release_ports(&unused).await;
-                    self.record_installed(&installed).await;
-                }
-            }
         }
+    }
+
+    /// Tells the host its role, and whether certificates are ended, if they differ from `sent`.
+    async fn send_standing(
+        &self,
+        client: &mut AgentHostServiceClient<Channel>,
+        sent: &mut (i32, Option<bool>),
+    ) -> Result<(), Status> {
+        let now = self
+            .leader
+            .raft
+            .read(|state| (self.role(state).into(), Some(state.certificates_ended().is_some())));
+        if now != *sent {
+            let (role, certificates_ended) = now;
+            client.assign(AssignRequest { role, certificates_ended, ..self.request() }).await?;
+            *sent = now;
+        }
+        Ok(())
     }
 
     /// Tells the host which copies of HOMEs to keep, and stores its report on HOMEs and copies.
@@ -254,7 +278,9 @@ impl Session {
         // A purged agent is being deleted, and keeps its files until it has stopped.
         let purged_below_uid = if agent.uid < purged_below_uid { 0 } else { purged_below_uid };
         let skips_test = skips_test(state, fleet, &settings.config, agent);
-        Some(Assignment { secrets, purged_below_uid, skips_test, ..assignment })
+        let model_api =
+            fleet.models.route_of(&agent.spec).map_or(0, |it| models_api(it.api).into());
+        Some(Assignment { secrets, purged_below_uid, skips_test, model_api, ..assignment })
     }
 
     /// Returns the secrets with these numbers of values; none if there are none. Only an agent that
@@ -313,6 +339,7 @@ impl Session {
             members: members(state),
             quarantined,
             role: self.role(state).into(),
+            certificates_ended: Some(state.certificates_ended().is_some()),
             nodes: Some(self.nodes(state)),
             ..self.request()
         };

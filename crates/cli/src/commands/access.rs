@@ -1,0 +1,281 @@
+//! The `access` commands.
+
+use std::{
+    fs::{File, Permissions},
+    io::{Write, stdout},
+    os::{fd::AsFd, unix::fs::PermissionsExt},
+    path::{Path, PathBuf},
+    process::ExitCode,
+};
+
+use anyhow::{Context as _, Result, ensure};
+use clap::{Parser, Subcommand, ValueEnum};
+use fleet_client::{Client, Context};
+use fleet_proto::v1::{
+    self, CreateGrantRequest, EndCertificatesRequest, GetCallerRequest, GrantRole,
+    ListGrantsRequest, ListGrantsResponse, RevokeGrantRequest,
+    grant_service_client::GrantServiceClient,
+};
+use fleet_runtime::clock;
+use tempfile::NamedTempFile;
+
+use crate::{
+    args::{Global, seconds},
+    client::{call, chosen_context, client_with, request_id},
+    lookup::{list_fleets, list_nodes},
+    output::{self, age, columns, file, last, passed, print},
+};
+
+/// Arguments of `access`.
+#[derive(Parser)]
+pub struct Access {
+    /// Use the keys of this machine and no context file; needs root on a voter
+    ///
+    /// This is the way back in when all grants of admins are lost, expired or revoked.
+    #[arg(long, global = true)]
+    own_keys: bool,
+    #[command(subcommand)]
+    command: Command,
+}
+
+#[derive(Subcommand)]
+enum Command {
+    /// Create a grant, and print a context file for its holder; it cannot be shown again
+    ///
+    /// Example: `fleet-cluster access grant app --role caller --fleet shop --for 90d > app.json`
+    #[command(aliases = ["create", "add"])]
+    Grant(Grant),
+    /// List the grants, without their tokens
+    #[command(alias = "ls")]
+    List,
+    /// Revoke a grant, and end the commands, logs and connections that its holder has open
+    #[command(aliases = ["delete", "rm", "remove"])]
+    Revoke {
+        /// Name of the grant
+        name: String,
+    },
+    /// Refuse all contexts with certificates from now on, for good
+    ///
+    /// Root on a worker can then no longer operate the cluster. Give everybody a grant first;
+    /// `audit --by certificate` shows whether certificates are still in use. Run this command with a
+    /// grant, or with --own-keys.
+    EndCertificates,
+    /// Show your own name and rights
+    Whoami,
+}
+
+/// Arguments of `access grant`.
+#[derive(Parser)]
+struct Grant {
+    /// Name of the person or program, which the audit shows
+    name: String,
+    /// The holder's rights
+    #[arg(long, value_enum, ignore_case = true)]
+    role: Role,
+    /// Limit the rights to this fleet, which need not exist yet; may be repeated
+    #[arg(long = "fleet", value_name = "FLEET", value_delimiter = ',')]
+    fleets: Vec<String>,
+    /// Lifetime of the grant, like 12h or 90d, or `forever`
+    #[arg(long = "for", default_value = "90d", value_parser = lifetime, value_name = "TIME")]
+    lifetime: Lifetime,
+    /// Print only the token, for a program that calls the API
+    #[arg(long)]
+    token: bool,
+    /// Write into this new file, which only you can read, and not to standard output
+    #[arg(long, value_name = "FILE")]
+    save: Option<PathBuf>,
+}
+
+#[derive(Clone, Copy, ValueEnum)]
+enum Role {
+    /// Reads states, events and usage; no logs and no values
+    Viewer,
+    /// Lists agents, and sends them messages
+    Caller,
+    /// Like a viewer, and reads logs, moves and restarts agents, and looks after nodes
+    Operator,
+    /// Does everything with fleets and agents
+    Deployer,
+    /// Does everything
+    Admin,
+}
+
+/// A lifetime in seconds; none for a grant that never expires.
+#[derive(Clone, Copy)]
+struct Lifetime(Option<u64>);
+
+fn lifetime(text: &str) -> Result<Lifetime, String> {
+    if ["forever", "ever"].contains(&text.to_lowercase().as_str()) {
+        return Ok(Lifetime(None));
+    }
+    seconds(text).map(|it| Lifetime(Some(it))).map_err(|why| format!("{why}; or write forever"))
+}
+
+fn role_name(role: GrantRole) -> String {
+    role.as_str_name().trim_start_matches("GRANT_ROLE_").to_lowercase()
+}
+
+fn fleets(grant: &v1::Grant) -> String {
+    if grant.fleet_ids.is_empty() { "all".into() } else { grant.fleet_ids.join(",") }
+}
+
+fn expiry(grant: &v1::Grant) -> String {
+    let Some(at) = grant.expire_time else { return "never".into() };
+    match u64::try_from(at.seconds).unwrap_or(0).checked_sub(clock::now().0 / 1_000) {
+        Some(left) if left > 0 => format!("in {}", passed(left)),
+        _ => "expired".into(),
+    }
+}
+
+/// Returns the context of a new grant without its token. Only voters are its endpoints, because the
+/// node that gets a call sees the token.
+async fn context_for_grant(client: &Client, own: Context) -> Result<Context> {
+    let nodes = list_nodes(client).await?.nodes;
+    let (voters, workers): (Vec<_>, Vec<_>) =
+        nodes.into_iter().partition(|it| it.role() == v1::Role::Voter);
+    let members: Vec<String> = voters.into_iter().map(|node| node.api_address).collect();
+    let mut endpoints = own.endpoints;
+    endpoints.retain(|address| workers.iter().all(|worker| worker.api_address != *address));
+    if endpoints.is_empty() {
+        endpoints.clone_from(&members);
+    }
+    Ok(Context {
+        endpoints,
+        members,
+        certificate_pem: String::new(),
+        key_pem: String::new(),
+        ..own
+    })
+}
+
+/// Creates the temporary file that becomes `path`, which must not exist.
+fn new_file(path: &Path) -> Result<NamedTempFile> {
+    let shown = path.display();
+    ensure!(!path.exists(), "{shown} exists already: move it away, or choose another file");
+    NamedTempFile::new_in(file::directory_of(path)).with_context(|| format!("cannot write {shown}"))
+}
+
+/// Writes a secret to standard output. A file behind a `>` becomes private first.
+fn print_privately(text: &str) -> Result<()> {
+    let mut output = File::from(stdout().as_fd().try_clone_to_owned()?);
+    if output.metadata()?.is_file()
+        && output.set_permissions(Permissions::from_mode(0o600)).is_err()
+    {
+        eprintln!("warning: others may be able to read the file: chmod 600 it");
+    }
+    Ok(writeln!(output, "{text}")?)
+}
+
+fn request(args: &Grant) -> CreateGrantRequest {
+    let role = match args.role {
+        Role::Viewer => GrantRole::Viewer,
+        Role::Caller => GrantRole::Caller,
+        Role::Operator => GrantRole::Operator,
+        Role::Deployer => GrantRole::Deployer,
+        Role::Admin => GrantRole::Admin,
+    };
+    let seconds = args.lifetime.0.map(|seconds| i64::try_from(seconds).unwrap_or(i64::MAX));
+    CreateGrantRequest {
+        grant_id: args.name.clone(),
+        role: role.into(),
+        fleet_ids: args.fleets.clone(),
+        ttl: seconds.map(|seconds| prost_types::Duration { seconds, nanos: 0 }),
+        never_expires: seconds.is_none(),
+        request_id: request_id(),
+    }
+}
+
+async fn grant(client: &Client, own: Context, args: Grant) -> Result<()> {
+    // Do first whatever can fail, because the token is lost if the command fails after the call.
+    let new = args.save.as_deref().map(new_file).transpose()?;
+    let context = context_for_grant(client, own).await?;
+    let known = if args.fleets.is_empty() { Vec::new() } else { list_fleets(client).await?.fleets };
+    let request = request(&args);
+    let answer = call!(client, GrantServiceClient::create_grant, request).await?;
+    let text = match args.token {
+        true => answer.token,
+        false => serde_json::to_string_pretty(&Context { token: answer.token, ..context })?,
+    };
+    let name = &args.name;
+    let written = match new.zip(args.save.as_deref()) {
+        Some((mut new, path)) => {
+            writeln!(new, "{text}").map_err(Into::into).and_then(|()| file::save(new, path, false))
+        }
+        None => print_privately(&text),
+    };
+    written
+        .with_context(|| format!("the token is lost: run `access revoke {name}`, and try again"))?;
+    for fleet in args.fleets.iter().filter(|it| known.iter().all(|known| last(&known.name) != *it))
+    {
+        eprintln!("note: there is no fleet {fleet} yet");
+    }
+    let grant = answer.grant.unwrap_or_default();
+    eprintln!(
+        "grant {name}: role {}, fleets {}, expires {}. Its token cannot be shown again.",
+        role_name(grant.role()),
+        fleets(&grant),
+        expiry(&grant)
+    );
+    Ok(())
+}
+
+async fn list(global: &Global, client: &Client) -> Result<()> {
+    let mut all = ListGrantsResponse::default();
+    loop {
+        let request = ListGrantsRequest { page_size: 0, page_token: all.next_page_token };
+        let page = call!(client, GrantServiceClient::list_grants, request).await?;
+        all = ListGrantsResponse { grants: [all.grants, page.grants].concat(), ..page };
+        if all.next_page_token.is_empty() {
+            break;
+        }
+    }
+    let rows = all.grants.iter().map(|it| {
+        let created = age(it.create_time.as_ref());
+        vec![last(&it.name).to_owned(), role_name(it.role()), fleets(it), expiry(it), created]
+    });
+    let table = |_| columns(&["GRANT", "ROLE", "FLEETS", "EXPIRES", "AGE"], rows);
+    print(global.output, "ListGrantsResponse", &all, table)?;
+    if all.certificates_end_time.is_none() {
+        eprintln!("Contexts with certificates may do everything, until `access end-certificates`.");
+    }
+    Ok(())
+}
+
+async fn whoami(global: &Global, client: &Client) -> Result<()> {
+    let request = GetCallerRequest {};
+    let answer = call!(client, GrantServiceClient::get_caller, request).await?;
+    let grant = answer.grant.clone().unwrap_or_default();
+    let facts = [
+        ("name", answer.caller.clone()),
+        ("role", role_name(answer.role())),
+        ("fleets", fleets(&grant)),
+        ("expires", answer.grant.as_ref().map(expiry).unwrap_or_default()),
+    ];
+    print(global.output, "GetCallerResponse", &answer, |_| output::sheet(&facts))
+}
+
+/// Carries out an `access` command.
+pub async fn run(global: &Global, args: Access) -> Result<ExitCode> {
+    let context = chosen_context(global, args.own_keys)?;
+    let client = client_with(global, &context)?;
+    match args.command {
+        Command::Grant(args) => grant(&client, context, args).await?,
+        Command::List => list(global, &client).await?,
+        Command::Revoke { name } => {
+            let request =
+                RevokeGrantRequest { name: format!("grants/{name}"), request_id: request_id() };
+            call!(client, GrantServiceClient::revoke_grant, request).await?;
+            eprintln!("grant {name} is revoked");
+        }
+        Command::EndCertificates => {
+            let request = EndCertificatesRequest { request_id: request_id() };
+            let answer = call!(client, GrantServiceClient::end_certificates, request).await?;
+            eprintln!(
+                "contexts with certificates work no longer; root on a voter needs no context"
+            );
+            answer.warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));
+        }
+        Command::Whoami => whoami(global, &client).await?,
+    }
+    Ok(ExitCode::SUCCESS)
+}

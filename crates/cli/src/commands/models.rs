@@ -1,0 +1,148 @@
+//! Model routes and networks, as options and manifests state them.
+
+use std::collections::BTreeMap;
+
+use super::manifest::sets::check_known;
+use fleet_client::Client;
+use fleet_proto::{
+    convert::models::api_name,
+    v1::{self, agent_spec::Network, model_route::Api},
+};
+use serde::{Deserialize, Serialize};
+use tonic::Status;
+
+/// The form of a route in an option.
+const ROUTE_FORM: &str =
+    "write NAME:api=FORMAT,url=URL,secret=SECRET, or agent=FLEET/AGENT for the url";
+
+/// The format of a route's calls, in any letter case.
+#[derive(Clone, Copy, PartialEq, Deserialize, Serialize)]
+#[serde(try_from = "String", into = "String")]
+struct Format(Api);
+
+impl TryFrom<String> for Format {
+    type Error = String;
+
+    fn try_from(text: String) -> Result<Self, String> {
+        let all = [Api::Openai, Api::Anthropic, Api::Gemini];
+        let known = all.into_iter().find(|api| text.trim().eq_ignore_ascii_case(api_name(*api)));
+        known
+            .map(Self)
+            .ok_or_else(|| format!("{text:?} is no format: use openai, anthropic or gemini"))
+    }
+}
+
+impl From<Format> for String {
+    fn from(format: Format) -> Self {
+        api_name(format.0).into()
+    }
+}
+
+/// A model route.
+#[derive(Clone, PartialEq, Deserialize, Serialize)]
+#[serde(deny_unknown_fields)]
+pub struct Route {
+    api: Format,
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    url: String,
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    agent: String,
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    secret: String,
+}
+
+impl From<Route> for v1::ModelRoute {
+    fn from(Route { api, url, agent, secret }: Route) -> Self {
+        let [url, target_agent, secret] = [url, agent, secret].map(|it| it.trim().to_owned());
+        Self { api: api.0.into(), url, target_agent, secret }
+    }
+}
+
+impl From<v1::ModelRoute> for Route {
+    fn from(route: v1::ModelRoute) -> Self {
+        Self {
+            api: Format(route.api()),
+            url: route.url,
+            agent: route.target_agent,
+            secret: route.secret,
+        }
+    }
+}
+
+/// Parses a route with its name, like `main:api=openai,url=https://api.openai.com/v1,secret=openai`.
+pub fn route(text: &str) -> Result<(String, v1::ModelRoute), String> {
+    let (name, pairs) =
+        text.split_once(':').filter(|(name, _)| !name.contains('=')).ok_or(ROUTE_FORM)?;
+    let mut route = Route {
+        api: Format(Api::Unspecified),
+        url: String::new(),
+        agent: String::new(),
+        secret: String::new(),
+    };
+    for pair in pairs.split(',') {
+        match pair.trim().split_once('=').ok_or(ROUTE_FORM)? {
+            ("api", value) => route.api = value.to_owned().try_into()?,
+            ("url", value) => route.url = value.into(),
+            ("agent", value) => route.agent = value.into(),
+            ("secret", value) => route.secret = value.into(),
+            (key, _) => return Err(format!("a route has no {key:?}: {ROUTE_FORM}")),
+        }
+    }
+    Ok((name.to_owned(), route.into()))
+}
+
+/// Returns a line for each route, in the form of the option.
+pub fn routes(routes: &BTreeMap<String, v1::ModelRoute>) -> String {
+    let line = |(name, route): (&String, &v1::ModelRoute)| {
+        let facts = [
+            ("api", api_name(route.api())),
+            ("url", &route.url),
+            ("agent", &route.target_agent),
+            ("secret", &route.secret),
+        ];
+        let stated = facts.iter().filter(|(_, value)| !value.is_empty());
+        let pairs: Vec<String> = stated.map(|(key, value)| format!("{key}={value}")).collect();
+        format!("\n  {name}:{}", pairs.join(","))
+    };
+    routes.iter().map(line).collect()
+}
+
+/// Parses the name of a network, and returns its number in the API. An empty text means `all`.
+pub fn network(text: &str) -> Result<i32, String> {
+    match text.trim().to_lowercase().as_str() {
+        "" | "all" => Ok(Network::Unspecified.into()),
+        "internet" => Ok(Network::Internet.into()),
+        "local" => Ok(Network::Local.into()),
+        _ => Err(format!("network {text:?}: use all, internet or local")),
+    }
+}
+
+/// Returns the name of a network; empty for the default.
+pub fn network_name(network: Network) -> &'static str {
+    match network {
+        Network::Unspecified | Network::All => "",
+        Network::Internet => "internet",
+        Network::Local => "local",
+    }
+}
+
+/// Returns a budget in words; empty for no budget.
+pub fn budget(tokens_per_day: u64) -> String {
+    if tokens_per_day == 0 { String::new() } else { format!("{tokens_per_day} tokens a day") }
+}
+
+/// Returns whether a specification has a setting that a leader of version 0.2.0 would drop.
+pub fn has_models_or_network(spec: &v1::AgentSpec) -> bool {
+    !spec.model.is_empty() || spec.tokens_per_day > 0 || !network_name(spec.network()).is_empty()
+}
+
+/// Refuses a leader that would silently drop the model, the budget or the network of an agent.
+pub async fn check_known_for_agent(client: &Client, spec: &v1::AgentSpec) -> Result<(), Status> {
+    if has_models_or_network(spec) { check_known(client).await } else { Ok(()) }
+}
+
+/// Refuses a leader that would silently drop the routes or the budget of a fleet.
+pub async fn check_known_for_fleet(client: &Client, fleet: &v1::Fleet) -> Result<(), Status> {
+    let has_models = !fleet.models.is_empty() || fleet.tokens_per_day > 0;
+    if has_models { check_known(client).await } else { Ok(()) }
+}

@@ -1,0 +1,100 @@
+//! The tokens of grants, `FG1.{cluster}.{name}.{secret}`, and the connection that sends them.
+
+use std::{fmt, str::FromStr};
+
+use fleet_types::{ClusterId, GrantName};
+use tonic::{
+    Request, Status,
+    metadata::AsciiMetadataValue,
+    service::{Interceptor, interceptor::InterceptedService},
+    transport::Channel,
+};
+
+/// The token of a grant. The `Debug` output does not contain the secret.
+#[derive(Clone, PartialEq, Eq)]
+pub struct GrantToken {
+    /// The cluster that issued the token.
+    pub cluster: ClusterId,
+    /// Name of the grant.
+    pub name: GrantName,
+    /// The secret, 256 bits.
+    pub secret: [u8; 32],
+}
+
+/// The error for a text that is not the token of a grant. It contains no part of the text.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "not the token of a grant: expected FG1.<cluster>.<name>.<64 hex digits>, as \
+     `fleet-cluster access grant --token` prints it"
+)]
+pub struct InvalidGrantToken;
+
+impl FromStr for GrantToken {
+    type Err = InvalidGrantToken;
+
+    fn from_str(text: &str) -> Result<Self, InvalidGrantToken> {
+        let parts: Vec<&str> = text.trim_start_matches('\u{feff}').trim().splitn(5, '.').collect();
+        let ["FG1", cluster, name, secret] = parts[..] else { return Err(InvalidGrantToken) };
+        Ok(Self {
+            cluster: cluster.parse().map_err(|_| InvalidGrantToken)?,
+            name: name.parse().map_err(|_| InvalidGrantToken)?,
+            secret: const_hex::decode_to_array(secret).map_err(|_| InvalidGrantToken)?,
+        })
+    }
+}
+
+impl GrantToken {
+    /// Returns the token as text, including the secret.
+    pub fn reveal(&self) -> String {
+        format!("FG1.{}.{}.{}", self.cluster, self.name, const_hex::encode(self.secret))
+    }
+}
+
+impl fmt::Debug for GrantToken {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("GrantToken").field("name", &self.name).finish_non_exhaustive()
+    }
+}
+
+/// Adds the token of a grant to each call, if there is a token.
+#[derive(Clone)]
+pub struct Bearer(Option<AsciiMetadataValue>);
+
+impl Interceptor for Bearer {
+    fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
+        if let Some(value) = &self.0 {
+            request.metadata_mut().insert("authorization", value.clone());
+        }
+        Ok(request)
+    }
+}
+
+/// A connection to the public API that shows the caller's token, if the caller has one.
+pub type Link = InterceptedService<Channel, Bearer>;
+
+/// Returns a connection that sends `token` with each call.
+pub fn with_token(channel: Channel, token: Option<&GrantToken>) -> Link {
+    let value = token.map(|token| {
+        let text = format!("Bearer {}", token.reveal());
+        let mut value: AsciiMetadataValue = text.parse().expect("names and digits are ASCII");
+        value.set_sensitive(true);
+        value
+    });
+    InterceptedService::new(channel, Bearer(value))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_token_survives_the_ways_in_which_editors_save_it() {
+        let cluster = "0123456789abcdef".parse().unwrap();
+        let token = GrantToken { cluster, name: "app".parse().unwrap(), secret: [7; 32] };
+        let text = token.reveal();
+        assert_eq!(format!("\u{feff} {text}\r\n").parse(), Ok(token));
+        for wrong in [&text[1..], &text[..text.len() - 1], &format!("{text}.x"), ""] {
+            assert_eq!(wrong.parse::<GrantToken>(), Err(InvalidGrantToken));
+        }
+    }
+}

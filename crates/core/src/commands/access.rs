@@ -1,0 +1,110 @@
+//! Creates and revokes grants, ends the certificates of operators, and records an access.
+
+use alloc::vec::Vec;
+
+use fleet_types::{GrantName, limits::GRANTS_MAX};
+
+use crate::{
+    commands::{Apply, Context, Outcome},
+    model::Grant,
+    rejection::Rejection,
+    rules::RULES_OF_GRANTS,
+    state::State,
+};
+
+/// Time for which an expired grant stays, so that its holder learns why calls fail, in milliseconds.
+const EXPIRED_KEPT_MS: u64 = 30 * 24 * 3_600 * 1_000;
+
+/// Refuses a command while a node would not check tokens, or would trust every other node.
+fn check_nodes(state: &State) -> Result<(), Rejection> {
+    state.node_before_rules(RULES_OF_GRANTS).map_or(Ok(()), |node| Err(Rejection::TooOld(node)))
+}
+
+/// Creates a grant, which replaces an expired grant of the same name.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CreateGrant {
+    /// The grant. The command sets its times.
+    pub grant: Grant,
+    /// Lifetime in milliseconds; 0 for no end.
+    pub ttl_ms: u64,
+}
+
+impl Apply for CreateGrant {
+    fn min_rules(&self) -> u32 {
+        RULES_OF_GRANTS
+    }
+
+    fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
+        let Context { revision, at, .. } = context;
+        check_nodes(state)?;
+        let name = &self.grant.name;
+        if state.grants().get(name).is_some_and(|known| !known.has_expired(at)) {
+            return Err(Rejection::GrantExists(name.clone()));
+        }
+        let is_spent = |grant: &Grant| {
+            grant.name == *name || grant.expires.is_some_and(|it| it.plus_ms(EXPIRED_KEPT_MS) <= at)
+        };
+        let spent = state.grants().values().filter(|grant| is_spent(grant));
+        let spent: Vec<GrantName> = spent.map(|grant| grant.name.clone()).collect();
+        if state.grants().len() - spent.len() >= GRANTS_MAX {
+            return Err(Rejection::LimitReached { what: "grants", limit: GRANTS_MAX });
+        }
+        for name in &spent {
+            state.remove_grant(name);
+        }
+        let expires = (self.ttl_ms > 0).then(|| at.plus_ms(self.ttl_ms));
+        state.put_grant(Grant { expires, created: at, ..self.grant.clone() });
+        Ok(Outcome::Done(revision))
+    }
+}
+
+/// Revokes a grant.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RevokeGrant {
+    /// Name of the grant.
+    pub name: GrantName,
+}
+
+impl Apply for RevokeGrant {
+    fn min_rules(&self) -> u32 {
+        RULES_OF_GRANTS
+    }
+
+    fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
+        state.remove_grant(&self.name).ok_or_else(|| Rejection::GrantUnknown(self.name.clone()))?;
+        Ok(Outcome::Done(context.revision))
+    }
+}
+
+/// Refuses the certificates of operators from now on.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct EndCertificates;
+
+impl Apply for EndCertificates {
+    fn min_rules(&self) -> u32 {
+        RULES_OF_GRANTS
+    }
+
+    fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
+        check_nodes(state)?;
+        let mut cluster = state.cluster().ok_or(Rejection::NoCluster)?.clone();
+        cluster.certificates_ended.get_or_insert(context.at);
+        cluster.revision = context.revision;
+        state.put_cluster(cluster);
+        Ok(Outcome::Done(context.revision))
+    }
+}
+
+/// Changes nothing, so that only the note of its command takes effect.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RecordAccess;
+
+impl Apply for RecordAccess {
+    fn min_rules(&self) -> u32 {
+        RULES_OF_GRANTS
+    }
+
+    fn apply(&self, _: &mut State, context: Context) -> Result<Outcome, Rejection> {
+        Ok(Outcome::Done(context.revision))
+    }
+}

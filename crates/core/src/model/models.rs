@@ -1,0 +1,83 @@
+//! The routes from the agents of a fleet to providers of models.
+
+use alloc::{collections::BTreeMap, string::String};
+
+use fleet_types::{AgentId, RouteName, SecretName};
+
+use crate::{
+    model::AgentSpec,
+    rules::{RULES_OF_MODELS, needed_if},
+};
+
+/// The format of the calls to a provider.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ModelApi {
+    /// The format of OpenAI, which most providers offer.
+    OpenAi,
+    /// The format of Anthropic.
+    Anthropic,
+    /// The format of Gemini.
+    Gemini,
+}
+
+/// The server that answers the calls of a route.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Provider {
+    /// A server with this base address.
+    Url(String),
+    /// An agent, on its first port.
+    Agent(AgentId),
+}
+
+/// The way to a provider of models.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ModelRoute {
+    /// Format of the calls.
+    pub api: ModelApi,
+    /// The server that answers.
+    pub provider: Provider,
+    /// Secret of the fleet with the provider's key; none if the provider needs no key.
+    pub secret: Option<SecretName>,
+}
+
+/// The routes and the budget of a fleet. Hosts apply them, so a change restarts no agent.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Models {
+    /// The routes by name.
+    pub routes: BTreeMap<RouteName, ModelRoute>,
+    /// Most tokens that all agents together may use on one day; 0 for no limit.
+    pub tokens_per_day: u64,
+}
+
+impl Models {
+    /// Returns the oldest rules version whose voters can read these settings.
+    pub fn min_rules(&self) -> u32 {
+        needed_if(*self != Self::default(), RULES_OF_MODELS)
+    }
+
+    /// Returns the routes that have a secret as their key.
+    pub fn routes_with<'a>(
+        &'a self,
+        secret: &'a SecretName,
+    ) -> impl Iterator<Item = &'a RouteName> {
+        let routes = self.routes.iter().filter(|(_, it)| it.secret.as_ref() == Some(secret));
+        routes.map(|(name, _)| name)
+    }
+
+    /// Returns the secrets that are the keys of routes.
+    pub fn secrets(&self) -> impl Iterator<Item = &SecretName> {
+        self.routes.values().filter_map(|route| route.secret.as_ref())
+    }
+
+    /// Returns the route of an agent's model; none if the agent names no route of these.
+    pub fn route_of(&self, spec: &AgentSpec) -> Option<&ModelRoute> {
+        self.routes.get(&spec.route()?)
+    }
+}
+
+impl AgentSpec {
+    /// Returns the name of the route of the agent's model; none if the agent names no model.
+    pub fn route(&self) -> Option<RouteName> {
+        self.model.split_once('/')?.0.parse().ok()
+    }
+}

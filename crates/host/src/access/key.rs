@@ -1,0 +1,47 @@
+//! Finds the agent that calls the entry of this node.
+
+use fleet_proto::convert::host::parse_agent;
+use fleet_types::AgentId;
+use sha2::{Digest, Sha256};
+
+use crate::{
+    host::{Host, class_of},
+    lease::guard::Guard,
+    runtimes::models::{KEY_PREFIX, entry_key},
+};
+
+/// An agent of this node that has shown its key.
+pub struct KeyHolder {
+    /// Name of the agent.
+    pub id: AgentId,
+    guard: Guard,
+}
+
+impl KeyHolder {
+    /// Returns when the lease of the agent's class has ended.
+    ///
+    /// The agent's connections do not show that, because the kernel drops their last packets.
+    pub async fn lease_ended(self) {
+        let mut lease = self.guard.watch();
+        // The guard announces a new lease a moment after it is in force. The waits fail only when
+        // the sender is gone, and the guard's handle holds the sender.
+        if self.guard.current().is_some() {
+            let _ = lease.wait_for(Option::is_some).await;
+            let _ = lease.wait_for(Option::is_none).await;
+        }
+    }
+}
+
+impl Host {
+    /// Returns the agent of this node that has a key; none if there is no such agent, or if the
+    /// agent has no lease.
+    pub fn holder_of(&self, key: &str) -> Option<KeyHolder> {
+        let mut parts = key.strip_prefix(KEY_PREFIX)?.split('.');
+        let id = parse_agent(parts.next()?, parts.next()?).ok()?;
+        let assignment = self.assigned(&id)?;
+        let guard = self.class_context(class_of(&assignment)).guard.clone();
+        // The time that a comparison of hashes takes tells nothing about the right key.
+        let is_right = Sha256::digest(key) == Sha256::digest(entry_key(&assignment));
+        (is_right && guard.current().is_some()).then_some(KeyHolder { id, guard })
+    }
+}

@@ -1,0 +1,47 @@
+//! Tests of the conversions between plain values and the public API.
+
+use std::collections::BTreeSet;
+
+use super::*;
+
+#[test]
+fn every_field_of_a_spec_is_kept_and_its_change_is_named() {
+    let pair = || BTreeMap::from([("a".to_owned(), "b".to_owned())]);
+    let stated = v1::AgentSpec {
+        runtime: "other".into(),
+        config_json: "{}".into(),
+        command: vec!["true".into()],
+        environment: pair(),
+        secret_environment: BTreeMap::from([("S".into(), "key".into())]),
+        secrets: vec!["key".into()],
+        files: files::reference("1"),
+        public_paths: BTreeMap::from([("/in".into(), 1)]),
+        ports: 2,
+        labels: pair(),
+        limits: Some(v1::ResourceLimits { processes: 64, ..Default::default() }),
+        class: v1::agent_spec::Class::Pinned.into(),
+        priority: 1,
+        node_labels: pair(),
+        requests: Some(v1::Resources { memory_bytes: 1 << 30, cpu_millis: 100 }),
+        runtime_version: "1.2".into(),
+        apart: true,
+        spread_by: "rack".into(),
+        home: Some(v1::HomePolicy {
+            mode: v1::home_policy::Mode::Exact.into(),
+            ..Default::default()
+        }),
+        version: "1.2.3".into(),
+        model: "main/small".into(),
+        network: v1::agent_spec::Network::Local.into(),
+        tokens_per_day: 5_000,
+    };
+    let parsed = parse_agent_spec(Some(stated.clone()), |_| Some(1)).unwrap();
+    assert_eq!(agent_spec(&parsed), stated);
+
+    let bare = core::AgentSpec::new("exec".parse().unwrap(), 1);
+    let parts = core::model::Parts::differing(&bare, &parsed);
+    let named = BTreeSet::from_iter(parts.iter().map(|it| core::model::field_of(it).to_owned()));
+    let message = crate::json::descriptor("fleet.v1.AgentSpec");
+    let fields = message.fields().map(|field| format!("spec.{}", field.name()));
+    assert_eq!(named, fields.collect());
+}

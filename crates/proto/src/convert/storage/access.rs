@@ -1,0 +1,66 @@
+//! Conversions of grants and of the audit to and from their stored form.
+
+use fleet_core::{
+    commands::CreateGrant,
+    model::{AuditEntry, AuditNote, Grant},
+};
+use fleet_types::{FleetName, Timestamp};
+
+use super::{Result, get_grant_role, hash, need, parse, put_grant_role};
+use crate::storage as wire;
+
+fn get_fleets(fleets: &[String]) -> Result<Vec<FleetName>> {
+    fleets.iter().map(|fleet| parse("fleet", fleet)).collect()
+}
+
+pub(super) fn put_grant(grant: &Grant) -> wire::GrantRecord {
+    wire::GrantRecord {
+        name: grant.name.to_string(),
+        id: grant.id.to_string(),
+        secret_sha256: grant.secret_sha256.to_vec(),
+        role: put_grant_role(grant.role),
+        fleets: grant.fleets.iter().map(ToString::to_string).collect(),
+        expires_ms: grant.expires.map_or(0, |at| at.0),
+        created_ms: grant.created.0,
+    }
+}
+
+pub(super) fn get_grant(grant: &wire::GrantRecord) -> Result<Grant> {
+    Ok(Grant {
+        name: parse("grant", &grant.name)?,
+        id: parse("grant id", &grant.id)?,
+        secret_sha256: hash(&grant.secret_sha256)?,
+        role: get_grant_role(grant.role)?,
+        fleets: get_fleets(&grant.fleets)?,
+        expires: (grant.expires_ms > 0).then_some(Timestamp(grant.expires_ms)),
+        created: Timestamp(grant.created_ms),
+    })
+}
+
+pub(super) fn put_create_grant(create: &CreateGrant) -> wire::CreateGrant {
+    wire::CreateGrant { grant: Some(put_grant(&create.grant)), ttl_ms: create.ttl_ms }
+}
+
+pub(super) fn get_create_grant(create: wire::CreateGrant) -> Result<CreateGrant> {
+    Ok(CreateGrant { grant: get_grant(&need("grant", create.grant)?)?, ttl_ms: create.ttl_ms })
+}
+
+pub(super) fn put_note(note: &AuditNote) -> wire::AuditNote {
+    let AuditNote { caller, action, fleets, subjects, subject_count, fields } = note.clone();
+    let fleets = fleets.iter().map(ToString::to_string).collect();
+    wire::AuditNote { caller, action, fleets, subjects, subject_count, fields }
+}
+
+pub(super) fn get_note(note: wire::AuditNote) -> Result<AuditNote> {
+    let wire::AuditNote { caller, action, fleets, subjects, subject_count, fields } = note;
+    Ok(AuditNote { caller, action, fleets: get_fleets(&fleets)?, subjects, subject_count, fields })
+}
+
+pub(super) fn put_entry(entry: &AuditEntry) -> wire::AuditRecord {
+    wire::AuditRecord { serial: entry.serial, at_ms: entry.at.0, note: Some(put_note(&entry.note)) }
+}
+
+pub(super) fn get_entry(entry: wire::AuditRecord) -> Result<AuditEntry> {
+    let note = get_note(need("note", entry.note)?)?;
+    Ok(AuditEntry { serial: entry.serial, at: Timestamp(entry.at_ms), note })
+}

@@ -1,0 +1,177 @@
+//! Reads and changes the messages of any method of the API, by their descriptors.
+//!
+//! The check of callers and the audit work for every method this way, also for a method whose
+//! author has thought of neither.
+
+use std::collections::BTreeSet;
+
+use prost::Message;
+use prost_reflect::{DynamicMessage, MethodDescriptor, ReflectMessage, Value};
+
+use crate::json::pool;
+
+/// Fields of requests that have resource names.
+const NAMING: [&str; 6] = ["name", "names", "parent", "fleet", "agent", "node"];
+
+/// Beginnings of resource names. Other texts in the [`NAMING`] fields name nothing of the cluster.
+const COLLECTIONS: [&str; 4] = ["fleets/", "nodes/", "grants/", "tokens/"];
+
+/// Fields that tell a reader of the audit nothing.
+const TECHNICAL: [&str; 6] = ["request_id", "etag", "agent_id", "fleet_id", "grant_id", "data"];
+
+/// Messages whose own fields the audit names. The audit names any other message as a whole.
+const ENTERED: [&str; 7] = [
+    "Agent",
+    "AgentSpec",
+    "Fleet",
+    "PlannedFleet",
+    "CreateAgentRequest",
+    "ExecStart",
+    "ConnectionStart",
+];
+
+/// The names in a request.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Names {
+    /// Resource names of everything that the request names.
+    pub subjects: BTreeSet<String>,
+    /// Names of the fields that the request sets.
+    pub fields: BTreeSet<String>,
+    /// The agents behind the model routes in the request, each as `FLEET/AGENT`.
+    pub providers: BTreeSet<String>,
+}
+
+/// Returns the descriptor of a method by its path, `/package.Service/Method`.
+fn method(path: &str) -> Option<MethodDescriptor> {
+    let (service, name) = path.strip_prefix('/')?.split_once('/')?;
+    pool().get_service_by_name(service)?.methods().find(|method| method.name() == name)
+}
+
+/// Returns whether a method has a stream of requests or of responses.
+pub fn has_stream(path: &str) -> bool {
+    method(path).is_some_and(|it| it.is_client_streaming() || it.is_server_streaming())
+}
+
+fn text(message: &DynamicMessage, field: &str) -> Option<String> {
+    let value = message.get_field_by_name(field)?;
+    value.as_str().filter(|text| !text.is_empty()).map(str::to_owned)
+}
+
+impl Names {
+    /// Returns the names in the first request of a method; none if the bytes are no such request.
+    pub fn of_request(path: &str, bytes: &[u8]) -> Option<Self> {
+        let request = DynamicMessage::decode(method(path)?.input(), bytes).ok()?;
+        let mut names = Self::default();
+        names.collect(&request, "");
+        Some(names)
+    }
+
+    /// Adds the names in a message. `parent` is the fleet that an enclosing message names.
+    fn collect(&mut self, message: &DynamicMessage, parent: &str) {
+        let new_fleet = text(message, "fleet_id").map(|id| format!("fleets/{id}"));
+        let parent = new_fleet.clone().or_else(|| text(message, "parent")).unwrap_or(parent.into());
+        self.subjects.extend(new_fleet);
+        self.subjects.extend(text(message, "agent_id").map(|id| format!("{parent}/agents/{id}")));
+        self.subjects.extend(text(message, "grant_id").map(|id| format!("grants/{id}")));
+        for (field, value) in message.fields() {
+            let name = field.name();
+            let entries = value.as_map().into_iter().flat_map(|map| map.values());
+            let routes = entries.filter_map(Value::as_message);
+            self.providers.extend(routes.filter_map(|route| text(route, "target_agent")));
+            for value in value.as_list().unwrap_or(std::slice::from_ref(value)) {
+                match value {
+                    Value::String(text) if NAMING.contains(&name) => {
+                        if COLLECTIONS.iter().any(|collection| text.starts_with(collection)) {
+                            self.subjects.insert(text.clone());
+                        }
+                    }
+                    Value::Message(inner) if ENTERED.contains(&inner.descriptor().name()) => {
+                        self.collect(inner, &parent);
+                    }
+                    _ if TECHNICAL.contains(&name) || self.fields.contains(name) => {}
+                    Value::Message(inner) if inner.fields().next().is_none() => {}
+                    _ => drop(self.fields.insert(name.to_owned())),
+                }
+            }
+        }
+    }
+}
+
+/// Removes the commands, the configurations and the values of variables from a message.
+fn hide_values(message: &mut DynamicMessage) {
+    let descriptor = message.descriptor();
+    if matches!(descriptor.name(), "AgentSpec" | "Fleet") {
+        message.clear_field_by_name("config_json");
+        message.clear_field_by_name("command");
+        if let Some(Value::Map(variables)) = message.get_field_by_name_mut("environment") {
+            variables.values_mut().for_each(|value| *value = Value::String(String::new()));
+        }
+    }
+    if let Some(mark) = descriptor.get_field_by_name("values_hidden") {
+        message.set_field(&mark, Value::Bool(true));
+    }
+    for (_, value) in message.fields_mut() {
+        let values: Vec<&mut Value> = match value {
+            Value::List(values) => values.iter_mut().collect(),
+            Value::Map(values) => values.values_mut().collect(),
+            value => vec![value],
+        };
+        values.into_iter().filter_map(Value::as_message_mut).for_each(hide_values);
+    }
+}
+
+/// Returns a response of a method without commands, configurations and the values of variables;
+/// none if the bytes are no such response.
+pub fn without_values(path: &str, bytes: &[u8]) -> Option<Vec<u8>> {
+    let mut response = DynamicMessage::decode(method(path)?.output(), bytes).ok()?;
+    hide_values(&mut response);
+    Some(response.encode_to_vec())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::v1;
+
+    fn spec() -> v1::AgentSpec {
+        v1::AgentSpec {
+            runtime: "exec".into(),
+            command: vec!["MARK".into()],
+            config_json: "MARK".into(),
+            environment: [("TZ".into(), "MARK".into())].into(),
+            ..Default::default()
+        }
+    }
+
+    #[test]
+    fn a_request_names_its_agents_and_fields_and_no_value() {
+        let agent = Some(v1::Agent { spec: Some(spec()), ..Default::default() });
+        let create = v1::CreateAgentRequest { agent_id: "a".into(), agent, ..Default::default() };
+        let planned = |id: &str| v1::PlannedFleet {
+            fleet_id: id.into(),
+            fleet: None,
+            requests: vec![create.clone()],
+        };
+        let request = v1::CreateFleetsAndAgentsRequest {
+            fleets: vec![planned("f"), planned("g")],
+            ..Default::default()
+        };
+        let path = "/fleet.v1.AgentService/CreateFleetsAndAgents";
+        let names = Names::of_request(path, &request.encode_to_vec()).unwrap();
+        let subjects = ["fleets/f", "fleets/f/agents/a", "fleets/g", "fleets/g/agents/a"];
+        assert!(names.subjects.iter().eq(subjects), "{names:?}");
+        assert!(names.fields.iter().eq(["command", "config_json", "environment", "runtime"]));
+    }
+
+    #[test]
+    fn no_specification_in_a_response_keeps_a_value() {
+        let agent =
+            v1::Agent { spec: Some(spec()), spec_in_force: Some(spec()), ..Default::default() };
+        let list = v1::ListAgentsResponse { agents: vec![agent], ..Default::default() };
+        let bytes = without_values("/fleet.v1.AgentService/ListAgents", &list.encode_to_vec());
+        let list = v1::ListAgentsResponse::decode(&*bytes.unwrap()).unwrap();
+        let text = format!("{list:?}");
+        assert!(!text.contains("MARK") && text.contains("TZ"), "{text}");
+        assert!(list.agents[0].values_hidden);
+    }
+}

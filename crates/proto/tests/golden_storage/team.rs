@@ -1,0 +1,106 @@
+//! Examples of grants, the audit, model routes and usage.
+
+use std::sync::Arc;
+
+use fleet_core::{
+    Operation as Op, Record,
+    commands::{CreateGrant, EndCertificates, RecordAccess, RecordUsage, RevokeGrant},
+    model::{
+        AuditEntry, AuditNote, Grant, GrantRole, ModelApi, ModelRoute, Models, Network, Provider,
+        TokenCounts, Usage,
+    },
+};
+use fleet_types::{Day, Timestamp};
+
+use super::{agent, spec};
+
+fn grant() -> Grant {
+    Grant {
+        name: "app".parse().unwrap(),
+        id: "0123456789ab".parse().unwrap(),
+        secret_sha256: [7; 32],
+        role: GrantRole::Deployer,
+        fleets: vec!["shop".parse().unwrap()],
+        expires: Some(Timestamp(99)),
+        created: Timestamp(5),
+    }
+}
+
+pub fn note() -> AuditNote {
+    let subjects = ["fleets/shop/agents/support".to_owned()].into();
+    AuditNote::new("app", "UpdateAgent", &subjects, &["spec.model".to_owned()].into())
+}
+
+fn usage() -> Usage {
+    let counts = TokenCounts {
+        input: 1,
+        cached_input: 2,
+        output: 3,
+        estimated: 4,
+        calls: 7,
+        calls_without_figures: 5,
+        failed_calls: 1,
+    };
+    Usage { day: Day(20_000), agent: agent(), runs: vec![(9, counts)] }
+}
+
+fn models() -> Models {
+    let url = Provider::Url("https://models.example.com".into());
+    let route = |api, provider, secret| ModelRoute { api, provider, secret };
+    let routes = [
+        ("main", route(ModelApi::Anthropic, url.clone(), Some("openai".parse().unwrap()))),
+        ("cheap", route(ModelApi::OpenAi, Provider::Agent(agent()), None)),
+        ("other", route(ModelApi::Gemini, url, None)),
+    ];
+    let routes = routes.map(|(name, route)| (name.parse().unwrap(), route));
+    Models { routes: routes.into(), tokens_per_day: 9_000 }
+}
+
+pub fn records() -> [Record; 3] {
+    [
+        Record::Grant(Box::new(grant())),
+        Record::Audit(Box::new(AuditEntry { serial: 3, at: Timestamp(9), note: note() })),
+        Record::Usage(usage()),
+    ]
+}
+
+/// Returns records of the older kinds with the new fields.
+pub fn changed_records() -> impl Iterator<Item = Record> {
+    super::records().into_iter().filter_map(|mut record| {
+        match &mut record {
+            Record::Cluster(cluster) => cluster.certificates_ended = Some(Timestamp(8)),
+            Record::Fleet(fleet) => {
+                fleet.models = models();
+                fleet.change.as_mut()?.before.models = models();
+            }
+            Record::Agent(agent) if agent.inherits.is_some() => {
+                let mut spec = spec();
+                spec.model = "main/small".into();
+                spec.network = Network::Internet;
+                spec.tokens_per_day = 5_000;
+                agent.spec = Arc::new(spec);
+            }
+            _ => return None,
+        }
+        Some(record)
+    })
+}
+
+pub fn operations() -> Vec<Op> {
+    let with_models = super::operations().into_iter().filter_map(|mut operation| {
+        match &mut operation {
+            Op::CreateFleet(create) => create.models = models(),
+            Op::ChangeFleet(change) => change.models = models(),
+            _ => return None,
+        }
+        Some(operation)
+    });
+    let new = [
+        Op::CreateGrant(CreateGrant { grant: grant(), ttl_ms: 94 }),
+        Op::RevokeGrant(RevokeGrant { name: grant().name }),
+        Op::EndCertificates(EndCertificates),
+        Op::RecordAccess(RecordAccess),
+        Op::RecordUsage(RecordUsage { usage: vec![usage()] }),
+    ];
+    new.into_iter().chain(with_models).collect()
+}

@@ -1,0 +1,108 @@
+//! Checks that the model routes of a fleet and the definitions of its agents fit together.
+
+use fleet_core::{
+    AgentSpec, ChangeFleet, State,
+    model::{Models, Network},
+    rules::{RULES_OF_MODELS, RULES_OF_NETWORKS},
+};
+use fleet_proto::error::{invalid_field, status};
+use fleet_types::SecretName;
+use tonic::{Code, Status};
+
+use super::Api;
+
+/// Refuses to give agents a secret that is the key of a route. `field` lists the `secrets`.
+fn check_hidden(models: &Models, field: &str, secrets: &[SecretName]) -> Result<(), Status> {
+    let exposed = secrets.iter().find_map(|it| Some((it, models.routes_with(it).next()?)));
+    let Some((secret, route)) = exposed else { return Ok(()) };
+    let why = format!(
+        "{secret} is the key of route {route}, and an agent could print a secret that it gets: take \
+         {secret} out of `secrets`"
+    );
+    Err(invalid_field("ROUTE_INVALID", field, secret.as_str(), why))
+}
+
+/// Refuses new routes of a fleet that do not suit an agent, as it runs or as it is to run.
+pub(super) fn check_change(state: &State, change: &ChangeFleet) -> Result<(), Status> {
+    let fleet = state.fleets().get(&change.fleet);
+    let Some(old) =
+        fleet.map(|it| &it.models).filter(|it| !change.agents_only && **it != change.models)
+    else {
+        return Ok(());
+    };
+    let stated: std::collections::BTreeSet<_> = change.agents.iter().map(|it| &it.name).collect();
+    for agent in state.fleet_agents(&change.fleet) {
+        let kept = (!stated.contains(&agent.id.agent)).then(|| agent.wanted());
+        if let Some(spec) = kept {
+            check_hidden(&change.models, &format!("secrets of agent {}", agent.id), &spec.secrets)?;
+        }
+        let format = |models: &Models, spec: &AgentSpec| models.route_of(spec).map(|it| it.api);
+        let mut specs = kept.into_iter().chain([&agent.spec]);
+        let lost = specs
+            .find(|it| format(old, it).is_some_and(|api| format(&change.models, it) != Some(api)));
+        if let Some(route) = lost.and_then(|spec| spec.route()) {
+            let why = format!(
+                "agent {} uses the route {route}, so the route and its `api` must stay: first add \
+                 another route and give the agents a model there, then remove this route",
+                agent.id
+            );
+            return Err(status(
+                Code::FailedPrecondition,
+                "ROUTE_IN_USE",
+                why,
+                &[("subject", route.as_str())],
+            ));
+        }
+    }
+    Ok(())
+}
+
+impl Api {
+    /// Checks the routes and the budget of a fleet whose agents get `secrets`.
+    pub(super) fn check_models(
+        &self,
+        models: &Models,
+        secrets: &[SecretName],
+    ) -> Result<(), Status> {
+        if *models == Models::default() {
+            return Ok(());
+        }
+        self.check_node_rules(RULES_OF_MODELS)?;
+        if models.routes.is_empty() {
+            return Err(without_routes("fleet.tokens_per_day", models.tokens_per_day));
+        }
+        check_hidden(models, "fleet.secrets", secrets)
+    }
+
+    /// Checks the model, the budget and the network of an agent whose fleet has `models`.
+    pub(super) fn check_agent_models(
+        &self,
+        spec: &AgentSpec,
+        models: &Models,
+    ) -> Result<(), Status> {
+        if spec.network != Network::All {
+            self.check_node_rules(RULES_OF_NETWORKS)?;
+        }
+        if !spec.model.is_empty() && models.route_of(spec).is_none() {
+            let known: Vec<&str> = models.routes.keys().map(|name| name.as_str()).collect();
+            let known = if known.is_empty() { "none".into() } else { known.join(", ") };
+            let why = format!(
+                "{} names no route of the fleet (it has {known}): add the route to `models`, or with \
+                 `fleet-cluster fleet update --route`",
+                spec.model
+            );
+            return Err(invalid_field("MODEL_INVALID", "agent.spec.model", &spec.model, why));
+        }
+        if spec.tokens_per_day > 0 && models.routes.is_empty() {
+            return Err(without_routes("agent.spec.tokens_per_day", spec.tokens_per_day));
+        }
+        check_hidden(models, "agent.spec.secrets", &spec.secrets)
+    }
+}
+
+/// Returns the refusal of a budget that could limit nothing.
+fn without_routes(field: &str, tokens: u64) -> Status {
+    let why = "a budget counts only calls through the fleet's routes, and the fleet has none: add a \
+               route to `models`, or leave the budget out";
+    invalid_field("ROUTE_INVALID", field, &tokens.to_string(), why)
+}

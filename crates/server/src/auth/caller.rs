@@ -1,0 +1,66 @@
+//! A person or a program whose credential the gate has checked.
+
+use fleet_core::model::{Grant, GrantRole};
+use fleet_types::{FleetName, NodeName};
+use tonic::{Request, Status};
+
+/// Name of every holder of an operator's certificate. No grant can have this name.
+pub(crate) const CERTIFICATE: &str = "certificate";
+
+/// A checked caller.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Caller {
+    /// The holder of an operator's certificate.
+    Certificate,
+    /// Root on the voter of this name.
+    Root(NodeName),
+    /// The holder of a grant.
+    Grant(Box<Grant>),
+}
+
+impl Caller {
+    /// Returns the caller that the gate has attached to a request.
+    pub(crate) fn of<T>(request: &Request<T>) -> Result<Self, Status> {
+        let caller = request.extensions().get::<Self>().cloned();
+        caller.ok_or_else(|| Status::internal("the call has not passed the gate"))
+    }
+
+    /// Returns the name that the audit shows.
+    pub(crate) fn name(&self) -> String {
+        match self {
+            Self::Certificate => CERTIFICATE.into(),
+            Self::Root(node) => format!("root@{node}"),
+            Self::Grant(grant) => grant.name.to_string(),
+        }
+    }
+
+    pub(crate) fn role(&self) -> GrantRole {
+        match self {
+            Self::Certificate | Self::Root(_) => GrantRole::Admin,
+            Self::Grant(grant) => grant.role,
+        }
+    }
+
+    /// Returns the fleets to which the caller is limited; empty for the whole cluster.
+    pub(crate) fn fleets(&self) -> &[FleetName] {
+        match self {
+            Self::Certificate | Self::Root(_) => &[],
+            Self::Grant(grant) => &grant.fleets,
+        }
+    }
+
+    /// Returns whether the caller's rights are limited to some fleets.
+    pub(crate) fn is_limited(&self) -> bool {
+        !self.fleets().is_empty()
+    }
+
+    /// Returns whether the caller's rights cover a fleet.
+    pub(crate) fn sees(&self, fleet: &FleetName) -> bool {
+        !self.is_limited() || self.fleets().contains(fleet)
+    }
+
+    /// Returns whether the caller may read commands, configurations and the values of variables.
+    pub(super) fn sees_values(&self) -> bool {
+        matches!(self.role(), GrantRole::Deployer | GrantRole::Admin)
+    }
+}

@@ -1,0 +1,264 @@
+//! The table of what each role may call. A method that the table lacks needs the role admin.
+
+use std::collections::BTreeSet;
+
+use fleet_core::{
+    State,
+    model::{
+        GrantRole::{self, Admin, Caller as Sender, Deployer, Operator, Viewer},
+        Provider, fleet_in,
+    },
+};
+use fleet_proto::error::status;
+use fleet_types::AgentId;
+use tonic::{Code, Status};
+
+use self::Scope::{Cluster, Listed, Named};
+use super::caller::Caller;
+
+/// The roles that may call a method. Admins may call every method.
+type Roles = &'static [GrantRole];
+
+const ANY: Roles = &[Viewer, Sender, Operator, Deployer];
+/// Finds agents, which every role needs.
+const FIND: Roles = ANY;
+const READ: Roles = &[Viewer, Operator, Deployer];
+const SEND: Roles = &[Sender, Deployer];
+const STEER: Roles = &[Operator, Deployer];
+const OPERATE: Roles = &[Operator];
+const DEPLOY: Roles = &[Deployer];
+
+/// The part of the cluster that a method concerns, which matters for a grant that names fleets.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Scope {
+    /// The fleets that the request names. The grant must cover all of them.
+    Named,
+    /// Like [`Named`], but the request may name no fleet. The service then leaves out what belongs
+    /// to other fleets.
+    Listed,
+    /// The whole cluster, so the grant must name no fleet.
+    Cluster,
+}
+
+/// Methods of `fleet.v1`, each with the roles that may call it.
+const RIGHTS: &[(&str, Roles, Scope)] = &[
+    ("AccessService/OpenConnection", DEPLOY, Named),
+    ("AccessService/Exec", DEPLOY, Named),
+    ("AccessService/ListTools", DEPLOY, Named),
+    ("AccessService/InvokeTool", DEPLOY, Named),
+    ("AccessService/ResetConfig", DEPLOY, Named),
+    ("AccessService/SendMessage", SEND, Named),
+    ("AgentService/ListAgents", FIND, Listed),
+    ("AgentService/GetAgent", FIND, Named),
+    ("AgentService/ExplainAgent", READ, Named),
+    ("AgentService/MoveAgent", STEER, Named),
+    ("AgentService/StartAgent", STEER, Named),
+    ("AgentService/StopAgent", STEER, Named),
+    ("AgentService/RestartAgent", STEER, Named),
+    ("AgentService/TailAgentLogs", STEER, Named),
+    ("AgentService/CreateAgent", DEPLOY, Named),
+    ("AgentService/BatchCreateAgents", DEPLOY, Named),
+    ("AgentService/PlanAgents", DEPLOY, Named),
+    ("AgentService/CreateFleetsAndAgents", DEPLOY, Named),
+    ("AgentService/DeleteAgent", DEPLOY, Named),
+    ("AgentService/BatchDeleteAgents", DEPLOY, Named),
+    ("BackupService/GetBackupStatus", READ, Cluster),
+    ("BackupService/StartBackup", OPERATE, Cluster),
+    ("BackupService/ListBackups", OPERATE, Cluster),
+    ("BackupService/RestoreHomeFromBackup", DEPLOY, Named),
+    ("ChangeService/GetChange", READ, Named),
+    ("ChangeService/ListChanges", READ, Named),
+    ("ChangeService/RestartFleet", STEER, Named),
+    ("ChangeService/StopChange", STEER, Named),
+    ("ChangeService/ResumeChange", STEER, Named),
+    ("ChangeService/UpdateAgent", DEPLOY, Named),
+    ("ChangeService/UpdateFleet", DEPLOY, Named),
+    ("ChangeService/UpdateFleetAndAgents", DEPLOY, Named),
+    ("ChangeService/UndoChange", DEPLOY, Named),
+    ("ClusterService/GetClusterStatus", READ, Listed),
+    ("ClusterService/PlanRebalance", READ, Cluster),
+    ("ClusterService/SetMovePolicy", OPERATE, Cluster),
+    ("ClusterService/StartRebalance", OPERATE, Cluster),
+    ("EventService/ListEvents", READ, Listed),
+    ("FleetService/ListFleets", READ, Listed),
+    ("FleetService/GetFleet", READ, Named),
+    ("FleetService/CreateFleet", DEPLOY, Named),
+    ("FleetService/GetFiles", DEPLOY, Named),
+    ("FleetService/DeleteFleet", DEPLOY, Named),
+    ("GrantService/GetCaller", ANY, Listed),
+    ("HomeService/ListHomes", READ, Named),
+    ("HomeService/GetImportRules", DEPLOY, Listed),
+    ("HomeService/AcceptHome", DEPLOY, Named),
+    ("HomeService/RestoreHome", DEPLOY, Named),
+    ("HomeService/ExportHome", DEPLOY, Named),
+    ("HomeService/ImportHome", DEPLOY, Named),
+    ("HomeService/PurgeHome", DEPLOY, Named),
+    ("NodeService/GetNode", READ, Listed),
+    ("NodeService/ListNodes", READ, Listed),
+    ("NodeService/ListNodePorts", READ, Cluster),
+    ("NodeService/PlanNodeLoss", READ, Cluster),
+    ("NodeService/CordonNode", OPERATE, Cluster),
+    ("NodeService/UncordonNode", OPERATE, Cluster),
+    ("NodeService/DrainNode", OPERATE, Cluster),
+    ("NodeService/RemoveNode", OPERATE, Cluster),
+    ("NodeService/ConfirmNodeDead", OPERATE, Cluster),
+    ("NodeService/HoldNode", OPERATE, Cluster),
+    ("NodeService/ReleaseNode", OPERATE, Cluster),
+    ("SecretService/ListSecrets", READ, Listed),
+    ("SecretService/SetSecret", DEPLOY, Named),
+    ("SecretService/DeleteSecret", DEPLOY, Named),
+    ("UsageService/ListUsage", READ, Listed),
+];
+
+/// Methods that open an agent, a HOME or the whole state. The audit gets their entries before they
+/// begin, because they commit no command that could carry an entry.
+const OPENING: [&str; 9] = [
+    "OpenConnection",
+    "Exec",
+    "InvokeTool",
+    "ResetConfig",
+    "ExportHome",
+    "ImportHome",
+    "RestoreHome",
+    "RestoreHomeFromBackup",
+    "CreateBackup",
+];
+
+/// Beginnings of the names of the methods that change nothing of the cluster.
+const READING: [&str; 6] = ["Get", "List", "Plan", "Explain", "Tail", "Send"];
+
+/// The time at which the audit gets the entry of a call.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Audited {
+    Never,
+    Before,
+    WithItsCommand,
+}
+
+/// The rights that one method needs.
+pub(super) struct Rights<'a> {
+    /// Name of the method, without its service.
+    pub(super) action: &'a str,
+    pub(super) audited: Audited,
+    roles: Roles,
+    scope: Scope,
+}
+
+fn refusal(caller: &Caller, why: &str) -> Status {
+    let name = caller.name();
+    let message = format!("the grant {name} {why}; ask an admin for another grant");
+    status(Code::PermissionDenied, "NOT_ALLOWED", message, &[("subject", &name)])
+}
+
+fn limited(caller: &Caller, what: &str) -> Status {
+    let fleets: Vec<&str> = caller.fleets().iter().map(|fleet| fleet.as_str()).collect();
+    refusal(caller, &format!("covers only fleet {}, and {what}", fleets.join(", ")))
+}
+
+/// Refuses a route to an agent outside the caller's grant, unless a fleet of the grant has a route
+/// to that agent already. Otherwise a deployer could reach the agents of every fleet.
+pub(super) fn check_providers(
+    state: &State,
+    caller: &Caller,
+    providers: &BTreeSet<String>,
+) -> Result<(), Status> {
+    let has_route = |provider: &Provider| {
+        let own = caller.fleets().iter().filter_map(|name| state.fleets().get(name));
+        own.flat_map(|fleet| fleet.models.routes.values()).any(|it| it.provider == *provider)
+    };
+    let mut agents = providers.iter().filter_map(|name| name.parse::<AgentId>().ok());
+    match agents.find(|it| !caller.sees(&it.fleet) && !has_route(&Provider::Agent(it.clone()))) {
+        Some(agent) => Err(limited(caller, &format!("a new route leads to agent {agent}"))),
+        None => Ok(()),
+    }
+}
+
+impl<'a> Rights<'a> {
+    /// Returns the rights for the method with this path, `/package.Service/Method`.
+    pub(super) fn of(path: &'a str) -> Self {
+        let action = path.rsplit('/').next().unwrap_or(path);
+        let Some(name) = path.strip_prefix("/fleet.v1.") else {
+            // Health and reflection tell nothing about fleets.
+            let roles = if path.starts_with("/grpc.") { ANY } else { &[] };
+            return Self { action, audited: Audited::Never, roles, scope: Listed };
+        };
+        let row = RIGHTS.iter().find(|(method, ..)| *method == name);
+        let (roles, scope) = row.map_or((&[][..], Cluster), |(_, roles, scope)| (*roles, *scope));
+        let audited = if OPENING.contains(&action) {
+            Audited::Before
+        } else if READING.iter().any(|start| action.starts_with(start)) {
+            Audited::Never
+        } else {
+            Audited::WithItsCommand
+        };
+        Self { action, audited, roles, scope }
+    }
+
+    /// Refuses a caller who may not call the method for any fleet.
+    pub(super) fn check_role(&self, caller: &Caller) -> Result<(), Status> {
+        let Self { action, roles, scope, .. } = self;
+        let role = caller.role();
+        if role != Admin && !roles.contains(&role) {
+            let needed: Vec<&str> = roles.iter().chain(&[Admin]).map(|it| it.as_str()).collect();
+            let why = format!(
+                "has the role {}, and {action} needs {}",
+                role.as_str(),
+                needed.join(" or ")
+            );
+            return Err(refusal(caller, &why));
+        }
+        if *scope == Cluster && caller.is_limited() {
+            return Err(limited(caller, &format!("{action} concerns the whole cluster")));
+        }
+        Ok(())
+    }
+
+    /// Refuses a request that names a fleet outside the caller's grant.
+    pub(super) fn check_fleets(
+        &self,
+        caller: &Caller,
+        subjects: &BTreeSet<String>,
+    ) -> Result<(), Status> {
+        if !caller.is_limited() {
+            return Ok(());
+        }
+        let named: BTreeSet<&str> = subjects.iter().filter_map(|name| fleet_in(name)).collect();
+        let is_covered = |id: &str| {
+            (id == "-" && self.scope == Listed)
+                || caller.fleets().iter().any(|it| it.as_str() == id)
+        };
+        match named.iter().find(|id| !is_covered(id)) {
+            Some(other) => Err(limited(caller, &format!("the call names fleet {other:.60}"))),
+            None if named.is_empty() && self.scope == Named => {
+                Err(limited(caller, "the call names no fleet"))
+            }
+            None => Ok(()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::network::methods::{Callers, METHODS};
+
+    #[test]
+    fn every_row_is_a_public_method() {
+        for (name, ..) in RIGHTS {
+            let path = format!("/fleet.v1.{name}");
+            assert!(
+                METHODS.iter().any(|it| it.path == path && it.callers == Callers::Operators),
+                "{name}"
+            );
+        }
+        for action in OPENING {
+            assert!(METHODS.iter().any(|it| it.path.ends_with(&format!("/{action}"))), "{action}");
+        }
+    }
+
+    #[test]
+    fn a_method_of_a_later_release_needs_an_admin_and_is_audited() {
+        let rights = Rights::of("/fleet.v1.AgentService/CloneAgent");
+        assert_eq!((rights.roles, rights.audited), (&[][..], Audited::WithItsCommand));
+    }
+}

@@ -1,0 +1,118 @@
+//! Answers a checked caller on this node.
+//!
+//! The first message of the request says which fleets the call concerns. The same names go into the
+//! audit. A role that may not read values gets its answer without them, and a stream ends when its
+//! grant ends.
+
+use std::{cell::RefCell, time::Duration};
+
+use fleet_core::model::{AuditNote, GrantRole};
+use fleet_proto::{
+    error::status,
+    inspect::{Names, has_stream, without_values},
+};
+use futures::FutureExt;
+use http::{Request, Response};
+use tonic::{Code, Status, body::Body};
+
+use super::{
+    admission::certificates_ended,
+    caller::Caller,
+    gate::{Gate, HOPS_HEADER, Serve},
+    grants, messages, revocable,
+    rights::{self, Audited, Rights},
+};
+use crate::{
+    network::methods::{Answerer, Method},
+    proposer::AUDIT,
+};
+
+/// Pause between two checks whether the caller of an open stream still has its rights.
+const RECHECK: Duration = Duration::from_millis(500);
+
+impl Gate {
+    /// Answers a caller whose role allows the method.
+    pub(super) async fn serve(
+        &self,
+        caller: Caller,
+        mut request: Request<Body>,
+        serve: Serve,
+    ) -> Result<Response<Body>, Status> {
+        let path = request.uri().path().to_owned();
+        let rights = Rights::of(&path);
+        let is_ours = path.starts_with("/fleet.v1.");
+        let mut note = None;
+        if is_ours && (caller.is_limited() || rights.audited != Audited::Never) {
+            let (first, body) = messages::peek(std::mem::take(request.body_mut())).await?;
+            *request.body_mut() = body;
+            let names = first.and_then(|bytes| Names::of_request(&path, &bytes));
+            if names.is_none() && caller.is_limited() {
+                return Err(Status::invalid_argument(
+                    "the request is too large, or is no valid message",
+                ));
+            }
+            let Names { subjects, fields, providers } = names.unwrap_or_default();
+            rights.check_fleets(&caller, &subjects)?;
+            if let Some(raft) = &self.raft {
+                raft.read(|state| rights::check_providers(state, &caller, &providers))?;
+            }
+            note = Some(AuditNote::new(&caller.name(), rights.action, &subjects, &fields));
+        }
+        if let Some(note) = note.take_if(|_| rights.audited == Audited::Before) {
+            self.record(&caller, &note).await?;
+        }
+        let note = note.filter(|_| rights.audited == Audited::WithItsCommand);
+        // A worker may have passed the call on, but this node is the first to look for the agent.
+        request.headers_mut().remove(HOPS_HEADER);
+        request.extensions_mut().insert(caller.clone());
+        let serve = move |request| AUDIT.scope(RefCell::new(note), serve(request));
+        let is_for_agent = Method::of(&path).answerer == Answerer::CalledNode;
+        if is_for_agent || has_stream(&path) {
+            let revoked = self.clone().revoked(caller).boxed();
+            return Ok(revocable::answer(request, serve, revoked).await);
+        }
+        let response = serve(request).await;
+        if caller.sees_values() {
+            return Ok(response);
+        }
+        messages::changed(response, |bytes| without_values(&path, bytes)).await
+    }
+
+    /// Writes an entry of the audit. Without a leader only an admin goes on, because admins must be
+    /// able to reach agents in an emergency.
+    async fn record(&self, caller: &Caller, note: &AuditNote) -> Result<(), Status> {
+        let Some(leader) = &self.leader else { return Ok(()) };
+        let Err(failure) = leader.record(note).await else { return Ok(()) };
+        let AuditNote { caller: name, action, subjects, .. } = note;
+        if caller.role() == GrantRole::Admin {
+            let why = failure.message();
+            tracing::warn!(
+                caller = name,
+                action,
+                ?subjects,
+                why,
+                "an admin goes on without an entry in the audit"
+            );
+            return Ok(());
+        }
+        let why = format!("{action} needs an entry in the audit, which no leader stores now");
+        Err(status(Code::Unavailable, "NO_LEADER", why, &[]))
+    }
+
+    /// Returns the refusal for a caller once the caller has lost its rights.
+    async fn revoked(self, caller: Caller) -> Status {
+        loop {
+            tokio::time::sleep(RECHECK).await;
+            let refusal = match (&caller, &self.raft) {
+                (Caller::Grant(it), Some(raft)) => {
+                    grants::check(raft, &it.name, &it.secret_sha256).err()
+                }
+                (Caller::Certificate, _) => self.have_certificates_ended().then(certificates_ended),
+                (Caller::Root(_), _) | (Caller::Grant(_), None) => None,
+            };
+            if let Some(refusal) = refusal {
+                return refusal;
+            }
+        }
+    }
+}

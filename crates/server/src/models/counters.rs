@@ -1,0 +1,163 @@
+//! Sums up the tokens of this node's agents until the leader has stored them.
+//!
+//! Each run of the daemon counts from 0 under a random number, see `fleet_core::model::Usage`. A
+//! file has the sums, so that the next run reports what the leader may lack. The file is not synced,
+//! because an older content only reports lower sums.
+
+use std::{
+    collections::BTreeMap,
+    fs, io,
+    path::PathBuf,
+    sync::{Mutex, MutexGuard},
+};
+
+use fleet_core::model::TokenCounts;
+use fleet_proto::host::{Counter, ReadCountersResponse};
+use fleet_runtime::clock;
+use fleet_types::{AgentId, Day, Timestamp};
+use prost::Message;
+
+/// Number of past days whose sums a node keeps.
+const DAYS_KEPT: u32 = 2;
+
+#[derive(Default)]
+struct Sums {
+    /// The sums of this run, each with the version of its last change.
+    own: BTreeMap<(Day, AgentId), (TokenCounts, u64)>,
+    /// The sums of earlier runs.
+    earlier: Vec<Counter>,
+    version: u64,
+    /// Time by which the leader's clock is ahead of this node's, in milliseconds.
+    leader_ahead_ms: i64,
+}
+
+/// The sums of this node.
+pub(super) struct Counters {
+    run: u64,
+    sums: Mutex<Sums>,
+    file: PathBuf,
+    /// The version that the file has. The lock also lets only one writer work.
+    saved: Mutex<u64>,
+}
+
+impl Sums {
+    fn today(&self) -> Day {
+        Day::of(Timestamp(clock::now().0.saturating_add_signed(self.leader_ahead_ms)))
+    }
+}
+
+impl Counters {
+    /// Begins a new run, with the sums that earlier runs have left in `file`.
+    pub(super) fn open(file: PathBuf) -> Self {
+        // A power cut may have damaged the file. The leader has all but the last sums anyway.
+        let stored = fs::read(&file).ok().and_then(|it| ReadCountersResponse::decode(&*it).ok());
+        let sums = Sums { earlier: stored.unwrap_or_default().counters, ..Sums::default() };
+        Self {
+            run: rand::random_range(1..=u64::MAX),
+            sums: Mutex::new(sums),
+            file,
+            saved: Mutex::default(),
+        }
+    }
+
+    fn sums(&self) -> MutexGuard<'_, Sums> {
+        self.sums.lock().expect("no holder panics")
+    }
+
+    /// Returns the present day by the leader's clock, so that a budget is new on all nodes at once.
+    pub(super) fn today(&self) -> Day {
+        self.sums().today()
+    }
+
+    /// Notes the time on the leader's clock, and forgets the sums of old days.
+    pub(super) fn follow_clock(&self, of_leader: Timestamp) {
+        let mut sums = self.sums();
+        sums.leader_ahead_ms = of_leader.0.checked_signed_diff(clock::now().0).unwrap_or(0);
+        let oldest = Day::of(of_leader).0.saturating_sub(DAYS_KEPT);
+        sums.own.retain(|(day, _), _| day.0 >= oldest);
+        sums.earlier.retain(|counter| counter.day >= oldest);
+    }
+
+    /// Adds the counts of one call.
+    pub(super) fn add(&self, agent: &AgentId, counts: TokenCounts) {
+        let mut sums = self.sums();
+        sums.version += 1;
+        let (key, version) = ((sums.today(), agent.clone()), sums.version);
+        let known = sums.own.entry(key).or_default();
+        *known = (known.0.plus(counts), version);
+    }
+
+    /// Returns the tokens that this run has counted on one day for some agents.
+    pub(super) fn tokens(&self, day: Day, is_counted: impl Fn(&AgentId) -> bool) -> u64 {
+        let sums = self.sums();
+        let counted = sums.own.iter().filter(|((on, agent), _)| *on == day && is_counted(agent));
+        counted.map(|(_, (counts, _))| counts.tokens()).fold(0, u64::saturating_add)
+    }
+
+    /// Returns the sums that have changed since a version of a run; all sums for another run.
+    pub(super) fn since(&self, run: u64, version: u64) -> ReadCountersResponse {
+        let sums = self.sums();
+        let is_known = run == self.run;
+        let changed = sums.own.iter().filter(|(_, (_, changed))| !is_known || *changed > version);
+        let own = changed.map(|((day, agent), (counts, _))| Counter {
+            agent: agent.to_string(),
+            day: day.0,
+            run: self.run,
+            counts: Some((*counts).into()),
+        });
+        let earlier = sums.earlier.iter().filter(|_| !is_known).cloned();
+        let counters = earlier.chain(own).collect();
+        ReadCountersResponse {
+            run: self.run,
+            version: sums.version,
+            counters,
+            problem: String::new(),
+        }
+    }
+
+    /// Returns whether the file lacks a change.
+    pub(super) fn is_unsaved(&self) -> bool {
+        let version = self.sums().version;
+        self.saved.try_lock().is_ok_and(|saved| *saved != version)
+    }
+
+    /// Writes the file if it lacks a change. This blocks.
+    pub(super) fn save(&self) -> io::Result<()> {
+        let mut saved = self.saved.lock().expect("no holder panics");
+        let all = self.since(0, 0);
+        if all.version != *saved {
+            let new = self.file.with_extension("new");
+            fs::write(&new, all.encode_to_vec())?;
+            fs::rename(&new, &self.file)?;
+            *saved = all.version;
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A file with the sums of run 7 for `f/a` on day 20,000: 3 input and 5 output tokens, 1 call.
+    const STORED: &[u8] = b"\x1a\x1a\x0a\x03f/a\x10\xa0\x9c\x01\x19\x07\0\0\0\0\0\0\0\x22\x06\x08\x03\x18\x05\x28\x01";
+
+    #[test]
+    fn the_next_run_reports_the_stored_sums_and_its_own_changes() {
+        let folder = tempfile::tempdir().unwrap();
+        let file = folder.path().join("usage");
+        fs::write(&file, STORED).unwrap();
+        let counters = Counters::open(file.clone());
+        let first = counters.since(0, 0);
+        assert_eq!(
+            (first.counters[0].run, TokenCounts::from(first.counters[0].counts.unwrap()).tokens()),
+            (7, 8)
+        );
+        counters.add(&"f/b".parse().unwrap(), TokenCounts { output: 2, ..TokenCounts::default() });
+        let second = counters.since(first.run, first.version);
+        assert_eq!(second.counters.iter().map(|it| &it.agent).collect::<Vec<_>>(), ["f/b"]);
+        assert!(counters.since(second.run, second.version).counters.is_empty());
+        counters.save().unwrap();
+        assert_eq!(Counters::open(file).since(second.run, second.version).counters.len(), 2);
+    }
+}
