@@ -1,48 +1,44 @@
-# A LiteLLM proxy that gives all gateways one address for their models, and keeps the providers' keys away from them.
+# A LiteLLM proxy behind a model route. The proxy uses a spare model while the first one fails.
 #
-# Needs LiteLLM on the nodes, a node that receives requests at agents.example.com, see docs/guides/webhooks.md, and these
-# values. The proxy's key keeps strangers out, because anybody can call a public path:
+# Needs LiteLLM on the nodes, and these values. The proxy's key keeps out other agents of its node:
 #   python3 -m venv /opt/litellm && /opt/litellm/bin/pip install 'litellm[proxy]'
 #   fleet-cluster secret set models/provider < provider-key.txt
-#   openssl rand -hex 32 > proxy-key.txt
+#   fleet-cluster secret set models/spare < spare-key.txt
+#   echo "sk-$(openssl rand -hex 32)" > proxy-key.txt
 #   fleet-cluster secret set models/proxy < proxy-key.txt
 #   fleet-cluster secret set shop/proxy < proxy-key.txt
 fleets:
   models:
-    secrets: [provider, proxy]
+    secrets: [provider, spare, proxy]
     agents:
       litellm:
         runtime: exec
-        secret_environment: { PROVIDER_KEY: provider, LITELLM_MASTER_KEY: proxy }
-        environment:
-          LITELLM_CONFIG: |
+        secret_environment: { PROVIDER_KEY: provider, SPARE_KEY: spare, LITELLM_MASTER_KEY: proxy }
+        environment: { LITELLM_LOCAL_MODEL_COST_MAP: "True" }
+        files:
+          litellm.yaml: |
             model_list:
               - model_name: large
                 litellm_params:
                   model: openai/large
                   api_base: https://models.example.com/v1
                   api_key: os.environ/PROVIDER_KEY
+              - model_name: spare
+                litellm_params:
+                  model: openai/small
+                  api_base: https://spare.example.com/v1
+                  api_key: os.environ/SPARE_KEY
+            router_settings:
+              num_retries: 0
+              fallbacks: [{ large: [spare] }]
         command:
           - /bin/sh
           - -c
-          - |
-            printf %s "$LITELLM_CONFIG" >litellm.yaml
-            exec /opt/litellm/bin/litellm --host 127.0.0.1 --port "$PORT_BASE" --config litellm.yaml
-        public_paths: { /v1/chat/completions: 0 }
+          - exec /opt/litellm/bin/litellm --host 127.0.0.1 --port "$PORT_BASE" --config litellm.yaml
         wants: { memory_bytes: 1G }
   shop:
-    secrets: [proxy]
-    config:
-      models:
-        mode: replace
-        providers:
-          mine:
-            baseUrl: https://agents.example.com/a/models/litellm/v1
-            apiKey: { source: file, provider: fleet, id: /proxy }
-            api: openai-completions
-            models: [{ id: large, name: Large }]
-      agents: { defaults: { model: { primary: mine/large } } }
-      # Whoever chats with an agent can use its tools. These read no files and run no commands.
-      tools: { profile: minimal, deny: [gateway] }
+    models:
+      main: { api: openai, agent: models/litellm, secret: proxy }
+    tokens_per_day: 20000000
     agents:
-      support: { runtime: openclaw }
+      support: { runtime: openclaw, model: main/large, tokens_per_day: 5000000, network: internet }

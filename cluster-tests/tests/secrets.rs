@@ -55,7 +55,7 @@ open(sys.argv[1], 'wb').write(shown)
 "#;
 
 /// Returns the files below a directory that contain a text.
-fn files_with(directory: &Path, text: &str) -> Vec<PathBuf> {
+pub fn files_with(directory: &Path, text: &str) -> Vec<PathBuf> {
     let mut found = Vec::new();
     for entry in fs::read_dir(directory).expect("a directory") {
         let path = entry.expect("an entry").path();
@@ -73,7 +73,7 @@ fn files_with(directory: &Path, text: &str) -> Vec<PathBuf> {
 }
 
 /// Returns the files of both hosts that contain a text, but for those in memory.
-fn on_disks(cluster: &Cluster, text: &str) -> Vec<PathBuf> {
+pub fn on_disks(cluster: &Cluster, text: &str) -> Vec<PathBuf> {
     let folders = (1..=2).flat_map(|host| ["data", "fleets", "etc"].map(|name| (host, name)));
     folders.flat_map(|(host, name)| files_with(&cluster.folder(host, name), text)).collect()
 }
@@ -87,7 +87,7 @@ fn wait_seen(cluster: &Cluster, value: &str) {
 }
 
 /// Forms a cluster of a voter and a worker. Agents go to the worker.
-fn with_worker() -> Cluster {
+pub fn with_worker() -> Cluster {
     let mut cluster = Cluster::hosts(1).timers(SHORT_TRIAL).form(1, "fast");
     cluster.add_hosts(2);
     let token = cluster.token(&["--role", "worker"]);

@@ -195,3 +195,17 @@ install_backup_servers() {
   micromamba create --yes --quiet --prefix "$into" --override-channels --channel conda-forge \
     seaweedfs=4.18 'openssh>=9.8' >&2 || die "micromamba did not install the servers"
 }
+
+litellm_version=1.108.22
+litellm_of_tests=${CARGO_TARGET_DIR:-$root/target}/litellm-$litellm_version
+
+# Installs the LiteLLM that the slow tests put behind a model route.
+install_litellm() {
+  [ ! -x "$litellm_of_tests/bin/litellm" ] || return 0
+  say "installing LiteLLM $litellm_version into $litellm_of_tests"
+  /usr/bin/python3 -c 'import ensurepip' 2>/dev/null || need python3-venv ensurepip
+  # Agents must be able to execute the interpreter, so it is the one of the system.
+  /usr/bin/python3 -m venv "$litellm_of_tests"
+  "$litellm_of_tests/bin/pip" install --quiet "litellm[proxy]==$litellm_version" ||
+    die "pip did not install LiteLLM"
+}

@@ -2,8 +2,10 @@
 
 mod backup_servers;
 mod backups;
+mod certificates;
 mod delegation;
 mod many_agents;
+mod models;
 mod moving_in;
 mod sticky;
 mod upgrade;

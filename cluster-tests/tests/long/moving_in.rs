@@ -31,21 +31,26 @@ const CONFIG: &str = r#"{
 }"#;
 
 /// The installation, mounted read-only where agents can read it.
-struct Installation(PathBuf);
+pub struct Installation(pub PathBuf);
 
 impl Installation {
-    fn mount(cluster: &Cluster) -> Self {
-        let from = std::env::var("FLEET_OPENCLAW").expect("FLEET_OPENCLAW names an OpenClaw");
-        let path = cluster.shared().join("openclaw");
+    /// Mounts the folder that an environment variable names.
+    pub fn at(cluster: &Cluster, variable: &str, name: &str) -> Self {
+        let from = std::env::var(variable).expect(variable);
+        let path = cluster.shared().join(name);
         fs::create_dir(&path).unwrap();
         let mount = Command::new("mount").args(["-o", "bind,ro", &from]).arg(&path).status();
         assert!(mount.unwrap().success());
-        let (node, package) = (path.join("node"), path.join("node_modules/openclaw"));
-        cluster.configure(
-            1,
-            &format!("[runtime_variables]\nnode = {node:?}\nopenclaw = {package:?}\n"),
-        );
         Self(path)
+    }
+
+    /// Mounts OpenClaw, and configures the first `hosts` hosts to use it.
+    pub fn mount(cluster: &Cluster, hosts: u32) -> Self {
+        let mounted = Self::at(cluster, "FLEET_OPENCLAW", "openclaw");
+        let (node, package) = (mounted.0.join("node"), mounted.0.join("node_modules/openclaw"));
+        let settings = format!("[runtime_variables]\nnode = {node:?}\nopenclaw = {package:?}\n");
+        (1..=hosts).for_each(|host| cluster.configure(host, &settings));
+        mounted
     }
 }
 
@@ -58,7 +63,7 @@ impl Drop for Installation {
 #[test]
 fn openclaw_moves_in_with_its_job_and_its_notes() {
     let cluster = Cluster::hosts(1);
-    let installation = Installation::mount(&cluster);
+    let installation = Installation::mount(&cluster, 1);
     let cluster = cluster.form(1, "default");
     // Values are dropped in reverse order, and the mount must go before the folder of the cluster.
     let installation = { installation };
@@ -91,27 +96,21 @@ fn openclaw_moves_in_with_its_job_and_its_notes() {
 #[test]
 fn openclaw_takes_the_examples() {
     let cluster = Cluster::hosts(1);
-    let installation = Installation::mount(&cluster);
+    let installation = Installation::mount(&cluster, 1);
     let cluster = cluster.form(1, "default");
     // Values are dropped in reverse order, and the mount must go before the folder of the cluster.
     let installation = { installation };
     let program = installation.0.join("openclaw").display().to_string();
     let example = |name: &str| format!("{}/../examples/{name}.yaml", env!("CARGO_MANIFEST_DIR"));
-    for name in ["telegram", "litellm"] {
-        let text = fs::read_to_string(example(name)).unwrap();
-        let manifest: Value = serde_yaml_ng::from_str(&text).unwrap();
-        for fleet in
-            manifest["fleets"].as_object().unwrap().values().filter(|it| it["config"].is_object())
-        {
-            let mut config = fleet["config"].clone();
-            config["secrets"] = serde_json::json!({"providers": {"fleet": {"source": "file", "path": "/s", "mode": "json"}}});
-            let home = cluster.shared().join(name);
-            fs::create_dir_all(home.join(".openclaw")).unwrap();
-            fs::write(home.join(".openclaw/openclaw.json"), config.to_string()).unwrap();
-            let check = [&*format!("HOME={}", home.display()), &program, "config", "validate"];
-            assert!(cluster.spawn_at_switch("env", &check).wait().unwrap().success(), "{name}");
-        }
-    }
+    let text = fs::read_to_string(example("telegram")).unwrap();
+    let manifest: Value = serde_yaml_ng::from_str(&text).unwrap();
+    let mut config = manifest["fleets"]["support"]["config"].clone();
+    config["secrets"] = serde_json::json!({"providers": {"fleet": {"source": "file", "path": "/s", "mode": "json"}}});
+    let home = cluster.shared().join("telegram");
+    fs::create_dir_all(home.join(".openclaw")).unwrap();
+    fs::write(home.join(".openclaw/openclaw.json"), config.to_string()).unwrap();
+    let check = [&*format!("HOME={}", home.display()), &program, "config", "validate"];
+    assert!(cluster.spawn_at_switch("env", &check).wait().unwrap().success());
     cluster.ok(&["apply", &example("team")]);
     cluster.wait_ready_anywhere("team/gateway", 240);
     for member in ["steward", "guardian"] {

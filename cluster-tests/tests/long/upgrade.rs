@@ -161,3 +161,31 @@ fn checks_of_ports_get_along_with_the_last_release() {
         "{status}"
     );
 }
+
+#[test]
+fn grants_and_routes_name_the_node_of_the_last_release() {
+    let old = release(LAST_RELEASE);
+    let mut cluster = Cluster::hosts(NODES);
+    cluster.install(NODES, &old);
+    let mut cluster = cluster.form(NODES, "default");
+    cluster.ok(&["fleet", "create", "f"]);
+    cluster.create_sleeper("f/a");
+    let new_commands = [
+        "access grant app --role viewer",
+        "fleet update f --route main:api=openai,url=http://10.87.0.254:8086",
+        "agent update f/a --network local",
+        "agent update f/a --tokens-per-day 5",
+    ];
+    for command in new_commands {
+        let said = cluster.cli(&command.split(' ').collect::<Vec<_>>());
+        assert!(said.code != 0 && said.err.contains("n4"), "{command}: {said:?}");
+    }
+    assert_nodes_work_together(&cluster, "f/guest");
+
+    let version = cluster.ok(&["version"]);
+    install(&mut cluster, NODES, &binary(), version.trim().rsplit(' ').next().unwrap());
+    for command in new_commands {
+        cluster.ok(&command.split(' ').collect::<Vec<_>>());
+    }
+    assert!(cluster.ok(&["audit"]).contains("CreateGrant"));
+}

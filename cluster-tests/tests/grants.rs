@@ -1,0 +1,354 @@
+//! Grants allow what `docs/reference/roles.md` says, and the audit tells who used them.
+
+use std::{fs, path::PathBuf, sync::mpsc, thread, time::Duration};
+
+use cluster_tests::{Cluster, Said, until};
+use fleet_client::Context;
+use fleet_proto::error::reason;
+use prost_reflect::{
+    DescriptorPool, DynamicMessage, Kind, MessageDescriptor, MethodDescriptor, Value,
+};
+use tonic::{
+    Code, Request, Status,
+    client::Grpc,
+    codegen::tokio_stream,
+    transport::{Certificate, Channel, ClientTlsConfig, Endpoint, Identity},
+};
+use tonic_prost::ProstCodec;
+
+use crate::{
+    models::{bring, voter_and_worker},
+    secrets::on_disks,
+};
+
+const ROLES: &str = include_str!("../../docs/reference/roles.md");
+/// Methods that a worker refuses to everybody, because they carry secrets.
+const FOR_VOTERS: [&str; 2] = ["SetSecret", "SetBackupTarget"];
+/// A value that only deployers and admins may read.
+const VALUE: &str = "T25seUZvckRlcGxveWVycw";
+
+/// Creates a grant, and returns its context file.
+fn grant(cluster: &Cluster, name: &str, options: &[&str]) -> PathBuf {
+    let file = cluster.context().with_file_name(format!("{name}.json"));
+    cluster.ok(&[&["access", "grant", name, "--save", file.to_str().unwrap()], options].concat());
+    file
+}
+
+/// Runs `fleet-cluster ARGS` with a context file.
+fn run(cluster: &Cluster, context: &std::path::Path, args: &[&str]) -> Said {
+    cluster.cli(&[&["--context", context.to_str().unwrap()], args].concat())
+}
+
+/// Changes a field of a context file.
+fn edit(context: &std::path::Path, field: &str, value: serde_json::Value) {
+    let mut all: serde_json::Value = serde_json::from_slice(&fs::read(context).unwrap()).unwrap();
+    all[field] = value;
+    fs::write(context, all.to_string()).unwrap();
+}
+
+#[track_caller]
+fn assert_refused(said: &Said, text: &str) {
+    assert!(said.code != 0 && said.err.contains(text), "{said:?}");
+}
+
+fn channel(context: &Context, host: u32, identity: Option<Identity>) -> Channel {
+    let tls = ClientTlsConfig::new()
+        .ca_certificate(Certificate::from_pem(&context.ca_pem))
+        .domain_name(format!("member.{}.fleet", context.cluster));
+    let tls = identity.into_iter().fold(tls, ClientTlsConfig::identity);
+    let endpoint = Endpoint::from_shared(format!("https://10.87.0.{host}:7400")).unwrap();
+    endpoint.tls_config(tls).unwrap().connect_lazy()
+}
+
+/// Returns the public methods that need a credential.
+fn methods() -> Vec<MethodDescriptor> {
+    let pool = DescriptorPool::decode(fleet_proto::DESCRIPTORS).unwrap();
+    let services = pool.services().filter(|it| it.package_name() == "fleet.v1");
+    let services = services.filter(|it| it.name() != "JoinService");
+    services.flat_map(|it| it.methods().collect::<Vec<_>>()).collect()
+}
+
+/// Returns a request that names an agent of a fleet wherever a request can name one.
+fn naming(message: &MessageDescriptor, fleet: &str, depth: u32) -> DynamicMessage {
+    let mut request = DynamicMessage::new(message.clone());
+    for field in message.fields().filter(|it| !it.is_map()) {
+        let is_first =
+            |oneof: prost_reflect::OneofDescriptor| oneof.fields().next() == Some(field.clone());
+        let value = match (field.kind(), field.name()) {
+            _ if !field.containing_oneof().is_none_or(is_first) => continue,
+            (Kind::String, "name" | "parent" | "fleet" | "agent" | "names") => {
+                Value::String(format!("fleets/{fleet}/agents/a"))
+            }
+            (Kind::String, "fleet_id") => Value::String(fleet.into()),
+            (Kind::Message(inner), _) if depth > 0 => {
+                Value::Message(naming(&inner, fleet, depth - 1))
+            }
+            _ => continue,
+        };
+        request.set_field(&field, if field.is_list() { Value::List(vec![value]) } else { value });
+    }
+    request
+}
+
+/// Calls a method for a fleet, and returns the refusal of the credential, if there is one.
+async fn refusal(
+    channel: &Channel,
+    method: &MethodDescriptor,
+    fleet: &str,
+    (header, value): (&'static str, &str),
+) -> Option<Status> {
+    let mut request = Request::new(tokio_stream::once(naming(&method.input(), fleet, 2)));
+    request.metadata_mut().insert(header, value.parse().unwrap());
+    let path = format!("/{}/{}", method.parent_service().full_name(), method.name());
+    let mut grpc = Grpc::new(channel.clone());
+    grpc.ready().await.unwrap();
+    let codec = ProstCodec::<DynamicMessage, ()>::default();
+    let status = grpc.streaming(request, path.parse().unwrap(), codec).await.err()?;
+    assert!(
+        !reason(&status).unwrap_or_default().is_empty() && status.code() != Code::Unavailable,
+        "{path}: {status:?}"
+    );
+    matches!(status.code(), Code::PermissionDenied | Code::Unauthenticated).then_some(status)
+}
+
+/// Returns the roles of a method in the manual, and the effect of `--fleet`.
+fn documented(method: &MethodDescriptor) -> (&'static str, &'static str) {
+    let name = format!("`{}`", method.name());
+    let row = ROLES.lines().find(|line| line.starts_with('|') && line.contains(&name));
+    let mut cells = row.unwrap_or("| admin | refused |").split('|').skip(1).map(str::trim);
+    (cells.next().unwrap(), cells.next().unwrap())
+}
+
+#[test]
+fn every_method_allows_the_roles_of_the_manual() {
+    let cluster = voter_and_worker();
+    let context = Context::load(&cluster.context()).unwrap();
+    let token = |name: &str, options: &[&str]| {
+        let token = cluster.ok(&[&["access", "grant", name, "--token"], options].concat());
+        format!("Bearer {}", token.trim())
+    };
+    let mut grants = vec![("admin", false, token("admin", &["--role", "admin"]))];
+    for role in ["viewer", "caller", "operator", "deployer"] {
+        grants.push((role, false, token(role, &["--role", role])));
+        let limited = token(&format!("{role}-of-one"), &["--role", role, "--fleet", "own"]);
+        grants.push((role, true, limited));
+    }
+    let revoked = token("gone", &["--role", "admin"]);
+    cluster.ok(&["access", "revoke", "gone"]);
+    let strangers = [
+        (("authorization", revoked.as_str()), "GRANT_REVOKED"),
+        (("authorization", "Bearer fk.own.a.00"), "GRANT_TOKEN_INVALID"),
+        (("fleet-caller", "root@n1"), "NOT_ALLOWED"),
+    ];
+    let methods = methods();
+    assert!(methods.len() > 70);
+    cluster.beside(async {
+        for (host, channel) in [1, 2].map(|host| (host, channel(&context, host, None))) {
+            for method in &methods {
+                let name = method.name();
+                if host == 2 && FOR_VOTERS.contains(&name) {
+                    continue;
+                }
+                for (header, expected) in strangers {
+                    let refused = refusal(&channel, method, "own", header).await.expect(name);
+                    assert_eq!(reason(&refused).as_deref(), Some(expected), "{name}");
+                }
+                let (roles, scope) = documented(method);
+                for (role, is_limited, token) in &grants {
+                    let header = ("authorization", token.as_str());
+                    let has_role = *role == "admin" || roles.contains(role);
+                    let is_allowed = has_role && !(*is_limited && scope == "refused");
+                    let refused = refusal(&channel, method, "own", header).await;
+                    assert_eq!(
+                        refused.is_none(),
+                        is_allowed,
+                        "{name}, {role}, {is_limited}: {refused:?}"
+                    );
+                    if *is_limited && scope != "filtered" {
+                        let refused = refusal(&channel, method, "other", header).await;
+                        assert!(refused.is_some(), "{name} of another fleet, {role}");
+                    }
+                }
+            }
+        }
+    });
+}
+
+#[test]
+fn a_grant_sees_its_fleets_and_the_audit_has_no_values() {
+    let cluster = voter_and_worker();
+    let deployer = grant(&cluster, "app", &["--role", "deployer", "--fleet", "shop"]);
+    let viewer = grant(&cluster, "board", &["--role", "viewer", "--fleet", "shop"]);
+    cluster.ok(&["fleet", "create", "hidden"]);
+    cluster.create_sleeper("hidden/a");
+    let variable = format!("A={VALUE}");
+    let archive = cluster.shared().join("home.tar");
+    for args in [
+        &["fleet", "create", "shop"][..],
+        &["agent", "create", "shop/a", "--runtime", "exec", "--", "/bin/sleep", "infinity"],
+        &["agent", "update", "shop/a", "--env", &variable],
+        &["agent", "exec", "shop/a", "--", "echo", VALUE],
+        &["agent", "home", "export", "shop/a", archive.to_str().unwrap()],
+    ] {
+        let said = run(&cluster, &deployer, args);
+        assert_eq!(said.code, 0, "{args:?}: {said:?}");
+    }
+    assert_refused(&run(&cluster, &deployer, &["agent", "stop", "hidden/a"]), "only fleet shop");
+    let route = ["fleet", "update", "shop", "--route", "m:api=openai,agent=hidden/a"];
+    assert_refused(&run(&cluster, &deployer, &route), "hidden");
+    cluster.ok(&route);
+    let beside = ["fleet", "update", "shop", "--route", "n:api=gemini,agent=hidden/a"];
+    assert_eq!(run(&cluster, &deployer, &beside).code, 0, "an admin has opened the way");
+    cluster.ok(&[
+        "agent",
+        "create",
+        "hidden/b",
+        "--runtime",
+        "exec",
+        "--no-wait",
+        "--",
+        "/missing",
+    ]);
+    until(30, "a problem", || cluster.cli(&["status"]).out.contains("hidden/b").then_some(()));
+    for command in
+        ["agent list", "agent get shop/a", "fleet list", "events", "status", "usage", "node get n2"]
+    {
+        let args: Vec<&str> = command.split(' ').chain(["-o", "json"]).collect();
+        let said = run(&cluster, &viewer, &args);
+        assert!(said.out.starts_with('{'), "{said:?}");
+        assert!(!said.out.contains("hidden/b") && !said.out.contains("fleets/hidden"), "{said:?}");
+        assert!(!said.out.contains(VALUE), "{said:?}");
+    }
+    assert!(
+        run(&cluster, &deployer, &["agent", "get", "shop/a", "-o", "json"]).out.contains(VALUE)
+    );
+
+    let audit = cluster.json(&["audit", "--by", "app", "--fleet", "shop", "--since", "1h"]);
+    let entries = audit["entries"].as_array().unwrap().iter().rev();
+    let actions: Vec<&str> = entries.map(|it| it["action"].as_str().unwrap()).collect();
+    assert_eq!(
+        actions,
+        ["CreateFleet", "CreateAgent", "UpdateAgent", "Exec", "ExportHome", "UpdateFleet"]
+    );
+    let all = cluster.ok(&["audit", "-o", "json"]);
+    assert!(
+        all.contains("environment") && all.contains("certificate") && !all.contains(VALUE),
+        "{all}"
+    );
+
+    let token = Context::load(&viewer).unwrap().token;
+    let secret = token.rsplit('.').next().unwrap();
+    assert!(on_disks(&cluster, secret).is_empty() && !cluster.log(1).contains(secret));
+    edit(&viewer, "token", format!("{token}\r\n").into());
+    assert!(run(&cluster, &viewer, &["access", "whoami"]).out.contains("board"));
+    edit(
+        &viewer,
+        "token",
+        token.replace(token.split('.').nth(1).unwrap(), "0123456789abcdef").into(),
+    );
+    assert_refused(&run(&cluster, &viewer, &["access", "whoami"]), "0123456789abcdef");
+    let brief = grant(&cluster, "brief", &["--role", "viewer", "--for", "1s"]);
+    until(30, "the end of the grant", || {
+        run(&cluster, &brief, &["agent", "list"]).err.contains("expired at").then_some(())
+    });
+}
+
+#[test]
+fn a_revocation_ends_open_calls_on_every_node() {
+    let cluster = Cluster::formed(4, "default");
+    cluster.ok(&["fleet", "create", "f"]);
+    cluster.create_sleeper("f/a");
+    let (ended, ends) = mpsc::channel();
+    let context = grant(&cluster, "app", &["--role", "deployer"]);
+    for host in 1..=4 {
+        let file = context.with_file_name(format!("through-{host}.json"));
+        fs::copy(&context, &file).unwrap();
+        edit(&file, "endpoints", [format!("10.87.0.{host}:7400")].as_slice().into());
+        edit(&file, "members", serde_json::json!([]));
+        let lock = cluster.shared().join(format!("lock-{host}"));
+        let script = format!("echo $$ >{}; exec sleep 31415", lock.display());
+        let (operator, ended) = (cluster.operator(), ended.clone());
+        thread::spawn(move || {
+            let exec = ["agent", "exec", "-n", "f/a", "--", "sh", "-c", &script];
+            ended.send(
+                operator.run(&[&["--context", file.to_str().unwrap()], &exec[..]].concat(), ""),
+            )
+        });
+        until(30, "the command", || lock.exists().then_some(()));
+    }
+    cluster.ok(&["access", "revoke", "app"]);
+    let revoked = std::time::Instant::now();
+    for _ in 1..=4 {
+        assert_refused(&ends.recv_timeout(Duration::from_secs(30)).unwrap(), "revoked");
+    }
+    eprintln!("the last call ended {:?} after the revocation", revoked.elapsed());
+    until(30, "the end of the commands", || {
+        (cluster.shell(1, "pgrep -f '^sleep 31415$'").code == 1).then_some(())
+    });
+}
+
+#[test]
+fn after_the_end_of_certificates_only_grants_and_voters_operate() {
+    let mut cluster = voter_and_worker();
+    cluster.ok(&["fleet", "create", "f"]);
+    cluster.create_sleeper("f/a");
+    bring(&cluster, "f/a", 2);
+    let context = Context::load(&cluster.context()).unwrap();
+    let allowed_to_the_worker = |cluster: &Cluster, methods: &[MethodDescriptor]| {
+        let read = |name| fs::read(cluster.folder(2, "data").join(name)).unwrap();
+        let worker = Identity::from_pem(read("node.crt"), read("node.key"));
+        cluster.beside(async {
+            let mut allowed = Vec::new();
+            for channel in [1, 2].map(|host| channel(&context, host, Some(worker.clone()))) {
+                for method in methods {
+                    if refusal(&channel, method, "f", ("fleet-passed-on", "1")).await.is_none() {
+                        allowed.push(method.name().to_owned());
+                    }
+                }
+            }
+            allowed
+        })
+    };
+    let exec: Vec<_> = methods().into_iter().filter(|it| it.name() == "Exec").collect();
+    assert_eq!(allowed_to_the_worker(&cluster, &exec), ["Exec", "Exec"]);
+
+    // The holder of a certificate would lock everybody out.
+    assert_refused(&cluster.cli(&["access", "end-certificates"]), "grant");
+    let admin = grant(&cluster, "ops", &["--role", "admin"]);
+    assert_eq!(run(&cluster, &admin, &["access", "end-certificates"]).code, 0);
+    for host in [1, 2] {
+        cluster.point_at(&[host]);
+        until(30, "a refusal of the certificate", || {
+            let said = cluster.cli(&["agent", "exec", "f/a", "--", "true"]);
+            said.err.contains("no longer accepts").then_some(())
+        });
+    }
+    assert_eq!(allowed_to_the_worker(&cluster, &methods()), Vec::<String>::new());
+
+    assert_eq!(run(&cluster, &admin, &["access", "revoke", "ops"]).code, 0);
+    let again = cluster.on(1, &["access", "grant", "again", "--role", "admin", "--own-keys"], "");
+    assert_eq!(again.code, 0, "{again:?}");
+    assert_ne!(
+        cluster.on(2, &["access", "grant", "no", "--role", "admin", "--own-keys"], "").code,
+        0
+    );
+    fs::write(cluster.context(), again.out).unwrap();
+    assert!(cluster.ok(&["audit", "--by", "root@n1"]).contains("grants/again"));
+
+    // Nodes still do their own work: they move HOMEs, restart, and join.
+    cluster.ok(&["agent", "exec", "f/a", "--", "touch", "luggage"]);
+
+    for node in ["n1", "n2"] {
+        cluster.ok(&["agent", "move", "f/a", node]);
+        cluster.ok(&["agent", "exec", "f/a", "--", "cat", "luggage"]);
+    }
+    cluster.add_hosts(3);
+    assert_eq!(cluster.join(3, &cluster.token(&[])).code, 0);
+    cluster.start(3);
+    cluster.end(2, "KILL");
+    cluster.start(2);
+    for host in [2, 3] {
+        let ready = cluster.on(host, &["node", "wait-ready", "--timeout", "60"], "");
+        assert_eq!(ready.code, 0, "{ready:?}");
+    }
+}
