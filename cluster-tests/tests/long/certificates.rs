@@ -12,7 +12,7 @@ fn nodes_outlive_their_certificates() {
     crate::models::bring(&cluster, "f/a", 4);
     let pid = cluster.agent("f/a")["pid"].clone();
     // A node renews twelve times in the life of a certificate.
-    let file = cluster.folder(4, "data").join("renewed.pem");
+    let file = cluster.folder(4, "data").join("node.crt");
     let mut previous = Vec::new();
     for _ in 0..30 {
         previous =

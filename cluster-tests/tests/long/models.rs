@@ -154,12 +154,11 @@ fn openclaw_uses_each_format_and_keeps_its_conversation() {
     assert!(send(&cluster, "and now?").out.contains("who remembers"));
     assert_eq!(cluster.agent("f/a")["pid"], pid);
 
-    // The gateway says why it is silent, and answers again as soon as its budget allows.
+    // The gateway says why it is silent, and answers again soon after its budget allows.
     cluster.ok(&["agent", "update", "f/a", "--tokens-per-day", "1"]);
     let refused = send(&cluster, "more");
     eprintln!("with a spent budget: {refused:?}");
     assert!(refused.code != 0 && !refused.out.contains("hello from"), "{refused:?}");
     cluster.ok(&["agent", "update", "f/a", "--tokens-per-day", "0"]);
-    let said = send(&cluster, "again");
-    assert!(said.out.contains("hello from"), "{said:?}");
+    until(90, "an answer", || send(&cluster, "again").out.contains("hello from").then_some(()));
 }

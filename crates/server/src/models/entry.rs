@@ -222,9 +222,10 @@ impl Entry {
             } else {
                 ("agent", agent.to_string())
             };
+            // OpenClaw takes other words for an unpaid bill, and then gives the route up for long.
             let why = format!(
-                "the budget of {kind} {name} is spent: {used} of {} tokens today. It is new at 00:00 UTC, \
-                 and `fleet-cluster {kind} update {name} --tokens-per-day` raises it",
+                "daily usage limit reached; the budget of {kind} {name} is spent: {used} of {} tokens. \
+                 Try again at 00:00 UTC, or raise it with `fleet-cluster {kind} update {name} --tokens-per-day`",
                 allowance.tokens_per_day
             );
             Err(Refusal::new(StatusCode::PAYMENT_REQUIRED, "budget_spent", why))
