@@ -96,6 +96,9 @@ pub async fn run(global: &Global, args: Audit) -> Result<ExitCode> {
         }
     }
     print(global.output, "ListAuditEntriesResponse", &all, |wide| table(&all.entries, wide))?;
+    if all.entries.is_empty() {
+        eprintln!("no entry matches; `fleet-cluster audit` shows the names that entries have");
+    }
     if !all.next_page_token.is_empty() && args.limit.is_none() {
         eprintln!("these are the latest {LIMIT} entries; --since and --limit show more");
     }

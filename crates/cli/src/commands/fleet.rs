@@ -205,7 +205,9 @@ pub enum Fleet {
 
 /// Returns the secrets that a fleet names for its agents and for its routes.
 pub(super) fn named_secrets(fleet: &v1::Fleet) -> Vec<String> {
-    let keys = fleet.models.values().map(|route| &route.secret).filter(|name| !name.is_empty());
+    let keys = fleet.models.values().map(|route| &route.secret);
+    // An invalid name may be a pasted key, which must not be printed.
+    let keys = keys.filter(|name| name.parse::<fleet_types::SecretName>().is_ok());
     fleet.secrets.iter().chain(keys).cloned().collect()
 }
 
@@ -275,9 +277,14 @@ pub(super) async fn update(global: &Global, client: &Client, args: UpdateFleet) 
     mask.remove("node_labels", &mut fleet.node_labels, &args.remove_node_label);
     mask.drop("secrets", &mut fleet.secrets, &args.remove_secret);
     mask.remove("environment", &mut fleet.environment, &args.remove_env);
+    if let Some(unknown) = args.remove_route.iter().find(|it| !fleet.models.contains_key(*it)) {
+        eprintln!("note: fleet {name} has no route {unknown}");
+    }
     mask.remove("models", &mut fleet.models, &args.remove_route);
     args.definition.write(&mut fleet, &mut mask)?;
     models::check_known_for_fleet(client, &fleet).await?;
+    models::name_new_routes(&name, &before, &fleet);
+    models::name_missing_providers(client, &fleet).await;
     if let Some(version) = &args.version {
         name_missing(client, &name, &named_secrets(&fleet)).await?;
         let options = Options {
@@ -312,6 +319,9 @@ pub(super) async fn update(global: &Global, client: &Client, args: UpdateFleet) 
         (_, "") if are_routes_changed && !args.dry_run => {
             format!("the routes and budgets of fleet {name} are in force within seconds")
         }
+        (_, "") if are_routes_changed => format!(
+            "the routes or budgets of fleet {name} would change, and no agent would restart"
+        ),
         (_, "") => format!("the agents of fleet {name} go on as they are"),
         (_, effects) => effects.to_owned(),
     };
@@ -353,6 +363,7 @@ pub async fn run(global: &Global, command: Fleet) -> Result<ExitCode> {
             let mut fleet = v1::Fleet::default();
             definition.write(&mut fleet, &mut Mask::default())?;
             models::check_known_for_fleet(&client, &fleet).await?;
+            models::name_missing_providers(&client, &fleet).await;
             name_missing(&client, &name, &named_secrets(&fleet)).await?;
             create(global, &client, name, fleet).await?;
         }

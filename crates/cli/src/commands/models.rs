@@ -146,3 +146,55 @@ pub async fn check_known_for_fleet(client: &Client, fleet: &v1::Fleet) -> Result
     let has_models = !fleet.models.is_empty() || fleet.tokens_per_day > 0;
     if has_models { check_known(client).await } else { Ok(()) }
 }
+
+/// Warns if an agent is to lose its budget, or to reach more addresses than now.
+pub fn warn_of_lost_limits(agent: &str, present: &v1::AgentSpec, stated: &v1::AgentSpec) {
+    if present.tokens_per_day > 0 && stated.tokens_per_day == 0 {
+        eprintln!(
+            "warning: agent {agent} is to lose its budget of {}",
+            budget(present.tokens_per_day)
+        );
+    }
+    let [old, new] = [present, stated].map(|spec| network_name(spec.network()));
+    if !old.is_empty() && old != new && new != "local" {
+        let new = if new.is_empty() { "all" } else { new };
+        eprintln!("warning: agent {agent} is to get the network {new} in place of {old}");
+    }
+}
+
+/// Says how the routes of a fleet are to change, because they decide where its keys go.
+pub fn name_new_routes(fleet: &str, present: &v1::Fleet, stated: &v1::Fleet) {
+    if present.tokens_per_day > 0 && stated.tokens_per_day == 0 {
+        eprintln!(
+            "warning: fleet {fleet} is to lose its budget of {}",
+            budget(present.tokens_per_day)
+        );
+    }
+    for (name, old) in
+        present.models.iter().filter(|(name, old)| stated.models.get(*name) != Some(old))
+    {
+        let describe = |route: &v1::ModelRoute| routes(&[(name.clone(), route.clone())].into());
+        // An invalid secret may be a pasted key, which must not be printed.
+        let is_valid = |route: &&v1::ModelRoute| {
+            route.secret.is_empty() || route.secret.parse::<fleet_types::SecretName>().is_ok()
+        };
+        match stated.models.get(name) {
+            Some(new) if is_valid(&new) => {
+                eprintln!("fleet {fleet}: route {} is to become {}", describe(old), describe(new))
+            }
+            Some(_) => {}
+            None => eprintln!("fleet {fleet}: route {} is to go", describe(old)),
+        }
+    }
+}
+
+/// Names the agents behind routes that do not exist.
+pub async fn name_missing_providers(client: &Client, fleet: &v1::Fleet) {
+    for route in fleet.models.values() {
+        let Ok((id, name)) = crate::lookup::parse_agent(&route.target_agent) else { continue };
+        let found = crate::lookup::get_agent(client, &name).await;
+        if found.is_err_and(|status| status.code() == tonic::Code::NotFound) {
+            eprintln!("note: there is no agent {id} yet, so its route answers no call");
+        }
+    }
+}

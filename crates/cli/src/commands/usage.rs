@@ -108,6 +108,9 @@ pub async fn run(global: &Global, args: Usage) -> Result<ExitCode> {
         days: u32::try_from(args.since.div_ceil(24 * 3_600)).unwrap_or(u32::MAX),
         ..ListUsageRequest::default()
     };
+    if !args.since.is_multiple_of(24 * 3_600) {
+        eprintln!("note: usage is counted in whole days, from 00:00 UTC");
+    }
     let mut all = ListUsageResponse::default();
     loop {
         let page = call!(client, UsageServiceClient::list_usage, request).await?;

@@ -73,9 +73,16 @@ pub fn stopped(change: &Change) -> String {
         0 => "No agent has the change".to_owned(),
         have => format!("{have} of {} agents have the change", have + change.waiting),
     };
+    let is_of_routes =
+        |it: &String| it.starts_with("fleet.models") || it.ends_with("tokens_per_day");
+    let routes = if change.fields.iter().any(is_of_routes) {
+        ", but its routes and budgets are in force"
+    } else {
+        ""
+    };
     let named = Followed::from(change);
     format!(
-        "{} has stopped: {}\n{have} ({}). It stays stopped until you state a corrected value, or:\n  \
+        "{} has stopped: {}\n{have} ({}){routes}. It stays stopped until you state a corrected value, or:\n  \
          fleet-cluster change resume {named}   to try again\n  \
          fleet-cluster change undo {named}     to take it back",
         name(change),

@@ -16,7 +16,7 @@ use super::{
 };
 use crate::{
     commands::change::forget_ignored_environment,
-    commands::models::has_models_or_network,
+    commands::models::{has_models_or_network, name_new_routes, warn_of_lost_limits},
     lookup::{display_agent, find_fleet, list_agents},
 };
 
@@ -107,6 +107,7 @@ impl Compared {
         let present = there.spec.clone().unwrap_or_default();
         let mut spec = stated.spec.clone().unwrap_or_default();
         same_text(&mut spec.config_json, &present.config_json);
+        warn_of_lost_limits(&display_agent(&there.name), &present, &spec);
         // Another default of the fleet or the runtime concerns only new agents.
         if spec.ports == 0 {
             spec.ports = present.ports;
@@ -138,9 +139,12 @@ async fn compare_one(client: &Client, stated: &Stated) -> Result<Compared> {
         lines: stated.entry.lines.clone(),
         name: stated.name.clone(),
         exists: found.is_some(),
-        fleet: stated.entry.fleet(&found.unwrap_or_default()),
+        fleet: stated.entry.fleet(&found.clone().unwrap_or_default()),
         ..Compared::default()
     };
+    if let Some(present) = &found {
+        name_new_routes(&stated.name, present, &compared.fleet);
+    }
     if let Some(files) = &stated.entry.files {
         let files = compared.sets.read(Some(files), &stated.entry, &stated.directory);
         let files = files.with_context(|| format!("{}: fleet {}", stated.file, stated.name))?;
