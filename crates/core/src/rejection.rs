@@ -11,7 +11,7 @@ use core::fmt;
 
 use fleet_types::{
     AgentId, AgentName, Epoch, FleetName, Generation, GrantName, InvalidLimit, NodeId, NodeName,
-    RequestId, SecretName, TokenId, limits,
+    NotifierName, RequestId, SecretName, TokenId, limits,
 };
 
 /// Class of a refusal, named after the gRPC status codes.
@@ -61,6 +61,10 @@ pub enum Rejection {
     GrantExists(GrantName),
     /// There is no grant of this name.
     GrantUnknown(GrantName),
+    /// A notifier has this name already.
+    NotifierExists(NotifierName),
+    /// No notifier has this name.
+    NotifierUnknown(NotifierName),
     /// Another node has the name.
     NodeNameTaken(NodeName),
     /// Another node has the address.
@@ -286,11 +290,13 @@ impl Rejection {
             R::NodeUnknown(_)
             | R::FleetUnknown(_)
             | R::GrantUnknown(_)
+            | R::NotifierUnknown(_)
             | R::AgentUnknown(_)
             | R::SecretUnknown { .. } => Kind::NotFound,
             R::ClusterExists
             | R::TokenExists(_)
             | R::GrantExists(_)
+            | R::NotifierExists(_)
             | R::NodeNameTaken(_)
             | R::NodeAddressTaken { .. }
             | R::FleetExists(_)
@@ -356,6 +362,8 @@ impl Rejection {
             R::TokenUsedUp => "TOKEN_USED_UP",
             R::GrantExists(_) => "GRANT_EXISTS",
             R::GrantUnknown(_) => "GRANT_NOT_FOUND",
+            R::NotifierExists(_) => "NOTIFIER_EXISTS",
+            R::NotifierUnknown(_) => "NOTIFIER_NOT_FOUND",
             R::NodeNameTaken(_) => "NODE_NAME_TAKEN",
             R::NodeAddressTaken { .. } => "NODE_ADDRESS_TAKEN",
             R::NodeNumberTaken(_) => "NODE_NUMBER_TAKEN",
@@ -402,6 +410,7 @@ impl Rejection {
         match self {
             R::TokenExists(token) => token.to_string(),
             R::GrantExists(name) | R::GrantUnknown(name) => name.to_string(),
+            R::NotifierExists(name) | R::NotifierUnknown(name) => name.to_string(),
             R::SecretUnknown { fleet, name }
             | R::SecretInUse { fleet, name }
             | R::SecretStillHeld { fleet, name }
@@ -548,6 +557,15 @@ impl fmt::Display for Rejection {
             R::GrantUnknown(name) => {
                 write!(f, "there is no grant {name}; `fleet-cluster access list` shows them")
             }
+            R::NotifierExists(name) => {
+                write!(
+                    f,
+                    "the notifier {name} exists already: choose another name, or delete it first"
+                )
+            }
+            R::NotifierUnknown(name) => {
+                write!(f, "there is no notifier {name}; `fleet-cluster notify list` shows them")
+            }
             R::TooOld(node) => write!(
                 f,
                 "node {node} has an older version than the cluster's voters: upgrade it first"
@@ -655,8 +673,8 @@ impl fmt::Display for Rejection {
             R::SecretInUse { fleet, name } => write!(
                 f,
                 "fleet {fleet}, one of its routes or one of its agents names the secret {name}: take the name out first, \
-                 with `fleet-cluster fleet update {fleet} --remove-secret {name}`, or with `agent \
-                 update` for an agent that names the secret itself"
+                 with `fleet-cluster fleet update {fleet} --remove-secret {name}`, with `--route` \
+                 for a route, or with `agent update` for an agent that names the secret itself"
             ),
             R::SecretChanged { fleet, name } => {
                 write!(f, "the secret {fleet}/{name} was changed at the same time: call again")

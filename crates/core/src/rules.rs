@@ -81,6 +81,9 @@ pub const RULES_OF_MODELS: u32 = 9;
 /// First version whose hosts limit the addresses that an agent can reach.
 pub const RULES_OF_NETWORKS: u32 = 9;
 
+/// First version that stores notifiers.
+pub const RULES_OF_NOTIFIERS: u32 = 9;
+
 /// Returns the version that content needs: `rules` if the content `is_used`, and otherwise the
 /// version of the first release.
 pub(crate) fn needed_if(is_used: bool, rules: u32) -> u32 {

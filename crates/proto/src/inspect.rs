@@ -14,10 +14,11 @@ use crate::json::pool;
 const NAMING: [&str; 6] = ["name", "names", "parent", "fleet", "agent", "node"];
 
 /// Beginnings of resource names. Other texts in the [`NAMING`] fields name nothing of the cluster.
-const COLLECTIONS: [&str; 4] = ["fleets/", "nodes/", "grants/", "tokens/"];
+const COLLECTIONS: [&str; 5] = ["notifiers/", "fleets/", "nodes/", "grants/", "tokens/"];
 
 /// Fields that tell a reader of the audit nothing.
-const TECHNICAL: [&str; 6] = ["request_id", "etag", "agent_id", "fleet_id", "grant_id", "data"];
+const TECHNICAL: [&str; 7] =
+    ["notifier_id", "request_id", "etag", "agent_id", "fleet_id", "grant_id", "data"];
 
 /// Messages whose own fields the audit names. The audit names any other message as a whole.
 const ENTERED: [&str; 7] = [
@@ -73,6 +74,7 @@ impl Names {
         self.subjects.extend(new_fleet);
         self.subjects.extend(text(message, "agent_id").map(|id| format!("{parent}/agents/{id}")));
         self.subjects.extend(text(message, "grant_id").map(|id| format!("grants/{id}")));
+        self.subjects.extend(text(message, "notifier_id").map(|id| format!("notifiers/{id}")));
         for (field, value) in message.fields() {
             let name = field.name();
             let entries = value.as_map().into_iter().flat_map(|map| map.values());

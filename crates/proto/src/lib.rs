@@ -13,6 +13,7 @@ pub mod error;
 pub mod inspect;
 pub mod json;
 pub mod mask;
+pub mod problems;
 pub mod resource;
 
 #[allow(missing_docs, clippy::all, clippy::too_many_lines, clippy::large_futures)]

@@ -550,6 +550,10 @@ fn stored_keys_stay_what_they_are_and_each_kind_has_its_own_letter() {
         "ushop/0f",
         "pshop/support",
         "b",
+        "gapp",
+        "d00000000000000000003",
+        "m0000020000/shop/support",
+        "ophone",
     ];
     assert_eq!(stored, expected);
     let letters: BTreeSet<&str> = stored.iter().map(|key| &key[..1]).collect();

@@ -27,8 +27,15 @@ const PUBLIC_ERRORS: &[&str] = &[
 /// Reasons in [`PUBLIC_ERRORS`] that only commands of the cluster itself can get.
 const INTERNAL_REASONS: &[&str] = &["CLUSTER_EXISTS", "NOT_STOPPING", "STALE_GENERATION"];
 /// Files in [`PUBLIC_ERRORS`] whose upper-case texts are no reasons of errors.
-const OTHER_CODES: &[&str] =
-    &[PROBLEMS, "crates/server/src/api/remedies.rs", "crates/server/src/api/agent/explain.rs"];
+const OTHER_CODES: &[&str] = &[
+    PROBLEMS,
+    "crates/proto/src/problems.rs",
+    "crates/server/src/api/notifier/news.rs",
+    "crates/server/src/api/notifier/telling.rs",
+    "crates/server/src/api/notifier/message.rs",
+    "crates/server/src/api/remedies.rs",
+    "crates/server/src/api/agent/explain.rs",
+];
 /// The file that finds the problems of a cluster.
 const PROBLEMS: &str = "crates/server/src/api/problems.rs";
 /// The file that names the events. Its other codes are reasons of errors.
@@ -153,6 +160,8 @@ fn the_page_of_problems_lists_every_problem() {
     let page = read("docs/reference/problems.md");
     let source = read(PROBLEMS);
     assert_same("problems.md", &first_column(&page), &codes(without_tests(&source), '"'));
+    let described = fleet_proto::problems::KINDS.iter().map(|kind| kind.reason).collect();
+    assert_same("problems.md", &first_column(&page), &described);
 }
 
 #[test]
@@ -187,6 +196,7 @@ fn row<T: TryInto<i64> + Copy>(subject: &str, limits: &[T]) -> (String, Vec<i64>
 }
 
 #[test]
+#[expect(clippy::too_many_lines, reason = "one row a limit")]
 fn the_page_of_limits_has_the_numbers_of_the_code() {
     let tokens = [TOKENS_MAX as u64, TOKEN_USES_MAX.into(), TOKEN_TTL_MS_MAX / 1_000];
     let in_code = [
@@ -241,6 +251,8 @@ fn the_page_of_limits_has_the_numbers_of_the_code() {
             "request to a model, open calls of an agent to models",
             &[MODEL_REQUEST_BYTES_MAX, MODEL_CALLS_MAX],
         ),
+        row("notifiers, address of a notifier", &[NOTIFIERS_MAX, NOTIFIER_URL_BYTES_MAX]),
+        row("open streams of `Watch`", &[WATCHERS_MAX]),
         row("records in a page of a list", &[PAGE_SIZE_MAX, PAGE_SIZE_DEFAULT]),
         row("request ids that the cluster remembers", &[REQUESTS_REMEMBERED_MAX]),
         row(

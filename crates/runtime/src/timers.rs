@@ -63,6 +63,13 @@ pub struct Timers {
     /// Pause between two log entries with the tokens that agents have used.
     #[serde(deserialize_with = "amount::milliseconds")]
     pub usage_pause_ms: u64,
+    /// Time for which a problem must last before notifiers tell of it.
+    /// It is also the pause between two heartbeats.
+    #[serde(deserialize_with = "amount::milliseconds")]
+    pub notify_after_ms: u64,
+    /// Time for which a problem must be gone before notifiers tell of its end.
+    #[serde(deserialize_with = "amount::milliseconds")]
+    pub notify_calm_ms: u64,
     /// Lifetime of the certificate that a node asks for, on that node.
     #[serde(deserialize_with = "amount::milliseconds")]
     pub node_certificate_ms: u64,
@@ -83,6 +90,8 @@ impl Default for Timers {
             certificate_pause_ms: 10_000,
             port_check_pause_ms: 30_000,
             usage_pause_ms: 60_000,
+            notify_after_ms: 60_000,
+            notify_calm_ms: 300_000,
             node_certificate_ms: YEAR_MS,
         }
     }
@@ -107,6 +116,8 @@ impl Timers {
             certificate_pause_ms,
             port_check_pause_ms,
             usage_pause_ms,
+            notify_after_ms,
+            notify_calm_ms,
             node_certificate_ms,
         } = *self;
         let timers = [
@@ -122,6 +133,8 @@ impl Timers {
             ("certificate_pause_ms", certificate_pause_ms, 100..=*MILLISECONDS.end()),
             ("port_check_pause_ms", port_check_pause_ms, 100..=*MILLISECONDS.end()),
             ("usage_pause_ms", usage_pause_ms, 100..=*MILLISECONDS.end()),
+            ("notify_after_ms", notify_after_ms, MILLISECONDS),
+            ("notify_calm_ms", notify_calm_ms, MILLISECONDS),
             ("node_certificate_ms", node_certificate_ms, 10_000..=YEAR_MS),
         ];
         match timers.into_iter().find(|(_, value, range)| !range.contains(value)) {

@@ -192,6 +192,19 @@ impl Proposer {
     }
 }
 
+/// The times from the proposal of a log entry until the entry is applied.
+pub(crate) static COMMIT_SECONDS: std::sync::LazyLock<prometheus::Histogram> =
+    std::sync::LazyLock::new(|| {
+        let help = "Time until a majority of the voters has a log entry on its disks.";
+        let options = prometheus::HistogramOpts::new("fleet_commit_seconds", help);
+        prometheus::Histogram::with_opts(options).expect("a valid name")
+    });
+
+async fn timed<T>(commit: impl Future<Output = T>) -> T {
+    let _observed_when_dropped = COMMIT_SECONDS.start_timer();
+    commit.await
+}
+
 async fn run(raft: Node, mut queue: mpsc::Receiver<Job>) {
     let mut waiting = Vec::new();
     while !waiting.is_empty() || queue.recv_many(&mut waiting, limits::BATCH_COMMANDS_MAX).await > 0
@@ -249,7 +262,7 @@ async fn run(raft: Node, mut queue: mpsc::Receiver<Job>) {
             tokio::task::yield_now().await;
             continue;
         }
-        match raft.propose(term, rules, &commands).await {
+        match timed(raft.propose(term, rules, &commands)).await {
             Ok(results) => {
                 let refusal = |rejection| raft.read(|state| from_rejection_in(state, &rejection));
                 for (reply, result) in replies.into_iter().zip(results) {

@@ -30,8 +30,8 @@ pub use id::{ClusterId, Epoch, Generation, InvalidId, NodeId, RequestId, Revisio
 pub use label::{InvalidLabel, Labels};
 pub use lease::{LeaseProfile, LeaseTiming, UnknownProfile};
 pub use name::{
-    AgentId, AgentName, FleetName, GrantName, InvalidName, NodeName, RouteName, RuntimeName,
-    SecretName,
+    AgentId, AgentName, FleetName, GrantName, InvalidName, NodeName, NotifierName, RouteName,
+    RuntimeName, SecretName,
 };
 pub use port::{InvalidPortRange, PortBlock, PortRange};
 pub use principal::Principal;

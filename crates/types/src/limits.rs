@@ -170,3 +170,9 @@ pub const MODEL_REQUEST_BYTES_MAX: usize = 32 << 20;
 pub const MODEL_CALLS_MAX: usize = 128;
 /// Number of days for which the cluster keeps the usage of models.
 pub const USAGE_DAYS: u32 = 35;
+/// Maximum number of notifiers.
+pub const NOTIFIERS_MAX: usize = 32;
+/// Maximum length of the address of a notifier, in bytes.
+pub const NOTIFIER_URL_BYTES_MAX: usize = 2_048;
+/// Maximum number of open streams of `Watch`.
+pub const WATCHERS_MAX: usize = 256;

@@ -89,6 +89,7 @@ name!(NodeName, "node name", "The name an operator gives a node.");
 name!(RuntimeName, "runtime name", "The name of a runtime, e.g. `openclaw` or `exec`.");
 name!(SecretName, "secret name", "The name of a secret within its fleet.");
 name!(GrantName, "grant name", "The name of the holder of a grant.");
+name!(NotifierName, "notifier name", "The name of a target of notifications.");
 name!(RouteName, "route name", "The name of a model route within its fleet.");
 
 impl NodeName {

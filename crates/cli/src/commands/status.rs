@@ -5,7 +5,10 @@ use std::{collections::BTreeSet, fmt::Write, io::IsTerminal, process::ExitCode, 
 use anyhow::Result;
 use clap::Parser;
 use fleet_client::Client;
-use fleet_proto::v1::{ClusterStatus, Node, Problem};
+use fleet_proto::{
+    problems::KINDS,
+    v1::{ClusterStatus, Node, Problem},
+};
 
 use crate::{
     args::{Format, Global},
@@ -38,49 +41,6 @@ const CLEAR: &str = "\x1b[H\x1b[J";
 
 /// Reasons of hints. A hint names something that a machine lacks, although its agents run.
 const HINTS: [&str; 1] = ["NODE_DEGRADED"];
-
-/// All reasons that this release knows. A newer server may have more.
-const REASONS: &[&str] = &[
-    "NODE_FENCED",
-    "NODE_JOINING",
-    "NODE_DRAINING",
-    "NODE_HELD",
-    "NODE_REFUSED",
-    "GRANT_EXPIRES",
-    "MODEL_ENTRY_DOWN",
-    "ROUTE_BROKEN",
-    "BUDGET_LOW",
-    "BUDGET_SPENT",
-    "NODE_UNREACHABLE",
-    "PORT_BLOCKED",
-    "CLOCKS_DIFFER",
-    "NODE_COPIED",
-    "NODE_RESTLESS",
-    "NODE_UNFIT",
-    "NODE_DEGRADED",
-    "NODE_DISK_LOW",
-    "NO_SPARE_VOTER",
-    "NODES_AWAITED",
-    "MOVES_PAUSED",
-    "CERTIFICATES_END",
-    "WEBHOOKS_DOWN",
-    "WEBHOOK_CERTIFICATE_ENDS",
-    "BACKUP_OLD",
-    "BACKUP_FAILING",
-    "BACKUP_STALE",
-    "AGENT_PENDING",
-    "AGENT_UNKNOWN",
-    "AGENT_UNREADY",
-    "AGENT_CRASH_LOOPING",
-    "AGENT_RUNS_TWICE",
-    "AGENT_CHANNEL_DOWN",
-    "AGENTS_UNWELL",
-    "CHANGE_STOPPED",
-    "CHANGE_STALLED",
-    "SECRET_MISSING",
-    "HOME_BEHIND",
-    "HOME_UNKEPT",
-];
 
 fn is_hint(problem: &Problem) -> bool {
     HINTS.contains(&problem.reason.as_str())
@@ -186,7 +146,7 @@ fn unknown<'a>(ignore: &'a [String], problems: &[Problem]) -> Vec<&'a str> {
     let known = |reason: &str| {
         let reason = spelled(reason);
         reason.is_empty()
-            || REASONS.contains(&reason.as_str())
+            || KINDS.iter().any(|kind| kind.reason == reason)
             || problems.iter().any(|problem| problem.reason == reason)
     };
     ignore.iter().map(String::as_str).filter(|reason| !known(reason)).collect()
@@ -242,7 +202,7 @@ pub async fn run(global: &Global, args: &Status) -> Result<ExitCode> {
     let status = answer.status.clone().unwrap_or_default();
     print(global.output, "GetClusterStatusResponse", &answer, |wide| table(&status, wide))?;
     for reason in unknown(&args.ignore, &status.problems) {
-        let known = REASONS.join(", ");
+        let known = KINDS.iter().map(|kind| kind.reason).collect::<Vec<_>>().join(", ");
         eprintln!("warning: --ignore {reason}: unknown reason; the known ones are {known}");
     }
     let healthy = is_healthy(&status.problems, args);
@@ -254,7 +214,12 @@ mod tests {
     use super::*;
 
     fn problem(reason: &str, message: &str) -> Problem {
-        Problem { reason: reason.into(), message: message.into(), action: "do this".into() }
+        Problem {
+            reason: reason.into(),
+            message: message.into(),
+            action: "do this".into(),
+            ..Problem::default()
+        }
     }
 
     fn lacking(nodes: u32) -> ClusterStatus {
@@ -310,16 +275,12 @@ mod tests {
     }
 
     #[test]
-    fn every_reason_of_the_server_is_known() {
-        let source = include_str!("../../../server/src/api/problems.rs");
-        let quoted = source.split('"').skip(1).step_by(2);
-        let is_code = |text: &&str| {
-            text.contains('_') && text.chars().all(|c| c.is_ascii_uppercase() || c == '_')
-        };
-        let reasons: Vec<&str> = quoted.filter(is_code).collect();
-        assert!(reasons.len() > 10, "{reasons:?}");
-        for reason in reasons {
-            assert!(REASONS.contains(&reason), "{reason} is not among the known reasons");
+    fn every_problem_has_a_command_that_the_command_line_takes() {
+        for kind in KINDS {
+            let mut problem = problem(kind.reason, "");
+            fleet_proto::problems::complete(&mut problem, "name");
+            let parsed = crate::command_line::Args::try_parse_from(problem.command.split(' '));
+            assert!(parsed.is_ok(), "{}: {}", kind.reason, problem.command);
         }
     }
 }

@@ -31,6 +31,7 @@ pub(crate) mod fence_node;
 pub(crate) mod hold_node;
 pub(crate) mod init_cluster;
 pub(crate) mod note_backup;
+pub(crate) mod notifiers;
 pub(crate) mod place_agents;
 pub(crate) mod purge_home;
 pub(crate) mod quarantine_ports;
@@ -85,6 +86,7 @@ pub use fence_node::FenceNode;
 pub use hold_node::{HoldChange, HoldNode};
 pub use init_cluster::InitCluster;
 pub use note_backup::NoteBackup;
+pub use notifiers::{CreateNotifier, DeleteNotifier, RecordTold};
 pub use place_agents::PlaceAgents;
 pub use purge_home::{ConfirmPurged, PurgeHome};
 pub use quarantine_ports::QuarantinePorts;
@@ -215,6 +217,12 @@ pub enum Operation {
     RecordAccess(RecordAccess),
     /// Records the tokens that agents have used.
     RecordUsage(RecordUsage),
+    /// See [`CreateNotifier`].
+    CreateNotifier(CreateNotifier),
+    /// See [`DeleteNotifier`].
+    DeleteNotifier(DeleteNotifier),
+    /// See [`RecordTold`].
+    RecordTold(RecordTold),
 }
 
 impl Operation {
@@ -276,6 +284,9 @@ impl Operation {
             Self::EndCertificates(op) => op,
             Self::RecordAccess(op) => op,
             Self::RecordUsage(op) => op,
+            Self::CreateNotifier(op) => op,
+            Self::DeleteNotifier(op) => op,
+            Self::RecordTold(op) => op,
         }
     }
 }

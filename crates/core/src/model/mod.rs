@@ -16,6 +16,7 @@ mod grant;
 mod home;
 mod models;
 mod node;
+mod notifier;
 mod parts;
 mod request;
 mod rollout;
@@ -43,6 +44,7 @@ pub use node::{
     Drain, Hold, Node, NodeAddress, NodeReport, NodeStatus, Quarantine, QuarantineCause, Role,
     Schedulable, accepts_agents,
 };
+pub use notifier::{Notifier, ToldProblem};
 pub use parts::{
     Chooser, FleetSpec, Parts, RESTART_PART, Settings, field_of, is_secret_value, secret_value_part,
 };
@@ -55,7 +57,9 @@ pub use token::JoinToken;
 pub use usage::{TokenCounts, Usage};
 
 use alloc::{boxed::Box, string::String};
-use fleet_types::{AgentId, Day, FleetName, GrantName, NodeId, RequestId, SecretName, TokenId};
+use fleet_types::{
+    AgentId, Day, FleetName, GrantName, NodeId, NotifierName, RequestId, SecretName, TokenId,
+};
 
 /// Identifies a record.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -92,6 +96,8 @@ pub enum Key {
     Audit(u64),
     /// The usage of an agent on a day.
     Usage(Day, AgentId),
+    /// A notifier.
+    Notifier(NotifierName),
 }
 
 /// A record of any type, which is the unit of storage and of snapshots.
@@ -132,6 +138,8 @@ pub enum Record {
     Audit(Box<AuditEntry>),
     /// The tokens that an agent used on one day.
     Usage(Usage),
+    /// A notifier.
+    Notifier(Notifier),
 }
 
 impl Record {
@@ -140,6 +148,7 @@ impl Record {
         match self {
             Self::Cluster(_) => Key::Cluster,
             Self::Backups(_) => Key::Backups,
+            Self::Notifier(notifier) => Key::Notifier(notifier.name.clone()),
             Self::Grant(grant) => Key::Grant(grant.name.clone()),
             Self::Audit(entry) => Key::Audit(entry.serial),
             Self::Usage(usage) => Key::Usage(usage.day, usage.agent.clone()),

@@ -21,6 +21,7 @@ pub(crate) mod fleet_draft;
 pub mod headroom;
 pub(crate) mod home_source;
 pub(crate) mod homes;
+mod notifiers;
 pub mod placing;
 mod purges;
 pub(crate) mod quarantine;

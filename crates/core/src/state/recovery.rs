@@ -176,6 +176,7 @@ pub fn recovered(before: &State, how: &Circumstances) -> State {
             | Record::Grant(_)
             | Record::Audit(_)
             | Record::Usage(_)
+            | Record::Notifier(_)
             | Record::Token(_)
             | Record::Request(_)
             | Record::Quarantine(_)

@@ -5,12 +5,14 @@
 
 use alloc::{boxed::Box, collections::BTreeSet, string::String, vec::Vec};
 
-use fleet_types::{AgentId, Day, FleetName, GrantName, NodeId, RequestId, SecretName, TokenId};
+use fleet_types::{
+    AgentId, Day, FleetName, GrantName, NodeId, NotifierName, RequestId, SecretName, TokenId,
+};
 
 use crate::{
     model::{
         Agent, AuditEntry, Backups, Bundle, Cluster, Event, Fleet, Grant, Home, JoinToken, Key,
-        Node, Purge, Quarantine, Record, RequestRecord, Secret, Usage,
+        Node, Notifier, Purge, Quarantine, Record, RequestRecord, Secret, Usage,
     },
     state::table::Table,
 };
@@ -35,6 +37,7 @@ pub(super) struct Tables {
     pub(super) grants: Table<GrantName, Box<Grant>>,
     pub(super) audit: Table<u64, Box<AuditEntry>>,
     pub(super) usage: Table<(Day, AgentId), Usage>,
+    pub(super) notifiers: Table<NotifierName, Notifier>,
 }
 
 impl Tables {
@@ -56,6 +59,7 @@ impl Tables {
         let mut grants = Vec::new();
         let mut audit = Vec::new();
         let mut usage = Vec::new();
+        let mut notifiers = Vec::new();
         for record in records {
             match record {
                 Record::Cluster(it) => cluster.push(((), it)),
@@ -73,6 +77,7 @@ impl Tables {
                 Record::Purge(it) => purges.push((it.agent.clone(), it)),
                 Record::Grant(it) => grants.push((it.name.clone(), it)),
                 Record::Audit(it) => audit.push((it.serial, it)),
+                Record::Notifier(it) => notifiers.push((it.name.clone(), it)),
                 Record::Usage(it) => usage.push(((it.day, it.agent.clone()), it)),
             }
         }
@@ -93,6 +98,7 @@ impl Tables {
             grants: Table::restore(grants),
             audit: Table::restore(audit),
             usage: Table::restore(usage),
+            notifiers: Table::restore(notifiers),
         }
     }
 
@@ -115,6 +121,7 @@ impl Tables {
             grants,
             audit,
             usage,
+            notifiers,
         } = self;
         core::iter::empty()
             .chain(cluster.values().cloned().map(Record::Cluster))
@@ -132,6 +139,7 @@ impl Tables {
             .chain(grants.values().cloned().map(Record::Grant))
             .chain(audit.values().cloned().map(Record::Audit))
             .chain(usage.values().cloned().map(Record::Usage))
+            .chain(notifiers.values().cloned().map(Record::Notifier))
     }
 
     /// Returns the record with this key.
@@ -143,6 +151,7 @@ impl Tables {
             Key::Fleet(name) => self.fleets.get(name).cloned().map(Box::new).map(Record::Fleet),
             Key::Agent(id) => self.agents.get(id).cloned().map(Record::Agent),
             Key::Grant(name) => self.grants.get(name).cloned().map(Record::Grant),
+            Key::Notifier(name) => self.notifiers.get(name).cloned().map(Record::Notifier),
             Key::Audit(serial) => self.audit.get(serial).cloned().map(Record::Audit),
             Key::Usage(day, agent) => {
                 self.usage.get(&(*day, agent.clone())).cloned().map(Record::Usage)
@@ -183,6 +192,7 @@ impl Tables {
             grants,
             audit,
             usage,
+            notifiers,
         } = self;
         let mut keys = Vec::new();
         keys.extend(cluster.take_changed().map(|()| Key::Cluster));
@@ -201,6 +211,7 @@ impl Tables {
         keys.extend(grants.take_changed().map(Key::Grant));
         keys.extend(audit.take_changed().map(Key::Audit));
         keys.extend(usage.take_changed().map(|(day, agent)| Key::Usage(day, agent)));
+        keys.extend(notifiers.take_changed().map(Key::Notifier));
         keys.into_iter().collect()
     }
 }

@@ -11,10 +11,13 @@ use proptest::prelude::*;
 use super::fixed_hosts::{next_commands, steer_latest};
 use crate::{
     commands::{
-        CreateGrant, EndCertificates, NoteBackupRun, RecordAccess, RecordUsage, RequestBackup,
-        RevokeGrant, SetBackupTarget,
+        CreateGrant, CreateNotifier, DeleteNotifier, EndCertificates, NoteBackupRun, RecordAccess,
+        RecordTold, RecordUsage, RequestBackup, RevokeGrant, SetBackupTarget,
     },
-    model::{AuditNote, BackupRun, BackupTarget, Grant, GrantRole, TokenCounts, Usage},
+    model::{
+        AuditNote, BackupRun, BackupTarget, Grant, GrantRole, Notifier, TokenCounts, ToldProblem,
+        Usage,
+    },
     scheduler::{change::Report, drain, failover, pending, planner::Planner, rebalance},
     tests::fixtures::{NOW, address, command, fleet, report, spec},
     *,
@@ -76,8 +79,10 @@ pub(super) enum Step {
     EndCertificates,
     Access { agent: usize },
     Usage { agent: usize, run: u64, input: u64 },
+    Notifier { name: u8, change: u8 },
 }
 
+#[expect(clippy::too_many_lines, reason = "one line a kind of step")]
 pub(super) fn step() -> impl Strategy<Value = Step> {
     prop_oneof![
         1 => (1_u32..4).prop_map(|uses| Step::Token { uses }),
@@ -148,6 +153,7 @@ pub(super) fn step() -> impl Strategy<Value = Step> {
         1 => any::<usize>().prop_map(|agent| Step::Access { agent }),
         1 => (any::<usize>(), 0_u64..2, 0_u64..100)
             .prop_map(|(agent, run, input)| Step::Usage { agent, run, input }),
+        3 => (0_u8..2, 0_u8..3).prop_map(|(name, change)| Step::Notifier { name, change }),
     ]
 }
 
@@ -210,6 +216,22 @@ fn next_of_change(state: &State, fleet: &Fleet, fails: bool, number: usize) -> O
     let report = |_: &Agent| if fails { Report::Parked("it ends".into()) } else { Report::Ready };
     let reload = if number.is_multiple_of(2) { Cost::Live } else { Cost::Restart };
     next_commands(state, &fleet.name, report, reload).pop()
+}
+
+/// Returns a command that creates or deletes a notifier, or records a told problem.
+fn change_of_notifier(name: u8, change: u8) -> Operation {
+    let name = format!("n{name}").parse().unwrap();
+    let salt = vec![1];
+    let (reason, subject, title) = ("R".into(), "nodes/1".into(), "n1 is lost".into());
+    let told = vec![ToldProblem { reason, subject, title, since: NOW, told: NOW }];
+    match change {
+        0 => Operation::DeleteNotifier(DeleteNotifier { name }),
+        1 => Operation::RecordTold(RecordTold { name, salt, told }),
+        _ => {
+            let notifier = Notifier { name, salt, sealed: vec![2], created: NOW, told: Vec::new() };
+            Operation::CreateNotifier(CreateNotifier { notifier })
+        }
+    }
 }
 
 /// Returns the command for a step, as a leader with this state would propose it.
@@ -515,6 +537,7 @@ pub(super) fn propose(state: &State, number: usize, step: &Step) -> Option<Comma
         Step::RevokeGrant { name } => {
             Operation::RevokeGrant(RevokeGrant { name: format!("g{name}").parse().unwrap() })
         }
+        Step::Notifier { name, change } => change_of_notifier(name, change),
         Step::EndCertificates => Operation::EndCertificates(EndCertificates),
         Step::Access { agent: n } => {
             let subjects = [format!("fleets/{}", agent(n)?.fleet)].into();

@@ -404,6 +404,22 @@ impl Host {
         self.state.lock().expect("no holder panics").assignments.agents.get(id).cloned()
     }
 
+    /// Measures the agents that have processes. This blocks.
+    pub fn measure(&self) -> Vec<fleet_proto::host::MeasuredAgent> {
+        let assigned = self.state.lock().expect("no holder panics").assignments.agents.clone();
+        let measured = assigned.iter().filter_map(|(id, assignment)| {
+            let class = self.class_context(class_of(assignment));
+            let fleet_process::Load { memory_bytes, cpu_time_us } =
+                class.group.at(&class.group_name(id)).load()?;
+            Some(fleet_proto::host::MeasuredAgent {
+                agent: id.to_string(),
+                memory_bytes,
+                cpu_time_us,
+            })
+        });
+        measured.collect()
+    }
+
     /// Returns the observations of all agents.
     pub fn observed(&self) -> &Observed {
         &self.shared.observed

@@ -513,6 +513,7 @@ pub fn agent(state: &core::State, agent: &core::Agent) -> v1::Agent {
         has_no_probe: false,
         values_hidden: false,
         from_fleet: None,
+        load: None,
         former_placement: former.map(|(node, generation)| v1::FormerPlacement {
             node: format!("nodes/{node}"),
             node_display_name: name(node),

@@ -4850,6 +4850,65 @@ impl ::prost::Name for GetReadinessResponse {
         "/fleet.internal.host.v1.GetReadinessResponse".into()
     }
 }
+/// Request of ReadLoad.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReadLoadRequest {}
+impl ::prost::Name for ReadLoadRequest {
+    const NAME: &'static str = "ReadLoadRequest";
+    const PACKAGE: &'static str = "fleet.internal.host.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.host.v1.ReadLoadRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.host.v1.ReadLoadRequest".into()
+    }
+}
+/// Response of ReadLoad.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ReadLoadResponse {
+    /// The agents that have processes.
+    #[prost(message, repeated, tag = "1")]
+    pub agents: ::prost::alloc::vec::Vec<MeasuredAgent>,
+    /// Free share of the disks `data` and `homes`, from 0 to 1.
+    #[prost(btree_map = "string, double", tag = "2")]
+    pub disks_free: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        f64,
+    >,
+}
+impl ::prost::Name for ReadLoadResponse {
+    const NAME: &'static str = "ReadLoadResponse";
+    const PACKAGE: &'static str = "fleet.internal.host.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.host.v1.ReadLoadResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.host.v1.ReadLoadResponse".into()
+    }
+}
+/// The memory and the processor time of an agent.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct MeasuredAgent {
+    /// The agent, as FLEET/AGENT.
+    #[prost(string, tag = "1")]
+    pub agent: ::prost::alloc::string::String,
+    /// Memory in use, in bytes.
+    #[prost(uint64, tag = "2")]
+    pub memory_bytes: u64,
+    /// Processor time since the agent's last start, in microseconds.
+    #[prost(uint64, tag = "3")]
+    pub cpu_time_us: u64,
+}
+impl ::prost::Name for MeasuredAgent {
+    const NAME: &'static str = "MeasuredAgent";
+    const PACKAGE: &'static str = "fleet.internal.host.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.host.v1.MeasuredAgent".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.host.v1.MeasuredAgent".into()
+    }
+}
 /// Generated client implementations.
 pub mod machine_service_client {
     #![allow(
@@ -5001,6 +5060,33 @@ pub mod machine_service_client {
                 );
             self.inner.unary(req, path, codec).await
         }
+        /// Measures the agents and the disks of the node.
+        pub async fn read_load(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ReadLoadRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ReadLoadResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.internal.host.v1.MachineService/ReadLoad",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("fleet.internal.host.v1.MachineService", "ReadLoad"),
+                );
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -5030,6 +5116,14 @@ pub mod machine_service_server {
             request: tonic::Request<super::GetReadinessRequest>,
         ) -> std::result::Result<
             tonic::Response<super::GetReadinessResponse>,
+            tonic::Status,
+        >;
+        /// Measures the agents and the disks of the node.
+        async fn read_load(
+            &self,
+            request: tonic::Request<super::ReadLoadRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ReadLoadResponse>,
             tonic::Status,
         >;
     }
@@ -5187,6 +5281,51 @@ pub mod machine_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = GetReadinessSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.internal.host.v1.MachineService/ReadLoad" => {
+                    #[allow(non_camel_case_types)]
+                    struct ReadLoadSvc<T: MachineService>(pub Arc<T>);
+                    impl<
+                        T: MachineService,
+                    > tonic::server::UnaryService<super::ReadLoadRequest>
+                    for ReadLoadSvc<T> {
+                        type Response = super::ReadLoadResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ReadLoadRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as MachineService>::read_load(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ReadLoadSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

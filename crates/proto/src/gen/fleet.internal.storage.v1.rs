@@ -181,7 +181,7 @@ pub struct Record {
     /// The kind of record, with its content.
     #[prost(
         oneof = "record::Kind",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 80, 60, 200, 201, 202"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 80, 60, 200, 201, 202, 210"
     )]
     pub kind: ::core::option::Option<record::Kind>,
 }
@@ -238,6 +238,9 @@ pub mod record {
         /// The tokens that an agent used on one day.
         #[prost(message, tag = "202")]
         Usage(super::UsageRecord),
+        /// A target of notifications.
+        #[prost(message, tag = "210")]
+        Notifier(super::NotifierRecord),
     }
 }
 impl ::prost::Name for Record {
@@ -2265,6 +2268,64 @@ impl ::prost::Name for RunCounts {
         "/fleet.internal.storage.v1.RunCounts".into()
     }
 }
+/// A target of notifications.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct NotifierRecord {
+    /// Name of the notifier.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// Random bytes from which the key of the target is derived.
+    #[prost(bytes = "vec", tag = "2")]
+    pub salt: ::prost::alloc::vec::Vec<u8>,
+    /// The encrypted fleet.v1.NotifierTarget.
+    #[prost(bytes = "vec", tag = "3")]
+    pub sealed: ::prost::alloc::vec::Vec<u8>,
+    /// Time of its creation, in milliseconds since 1970.
+    #[prost(uint64, tag = "4")]
+    pub created_ms: u64,
+    /// The open problems that the target has heard of.
+    #[prost(message, repeated, tag = "5")]
+    pub told: ::prost::alloc::vec::Vec<ToldProblem>,
+}
+impl ::prost::Name for NotifierRecord {
+    const NAME: &'static str = "NotifierRecord";
+    const PACKAGE: &'static str = "fleet.internal.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.storage.v1.NotifierRecord".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.storage.v1.NotifierRecord".into()
+    }
+}
+/// An open problem that a target has heard of.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ToldProblem {
+    /// Reason of the problem.
+    #[prost(string, tag = "1")]
+    pub reason: ::prost::alloc::string::String,
+    /// Resource name of its subject.
+    #[prost(string, tag = "2")]
+    pub subject: ::prost::alloc::string::String,
+    /// The problem in a few words.
+    #[prost(string, tag = "3")]
+    pub title: ::prost::alloc::string::String,
+    /// Start of the problem, in milliseconds since 1970.
+    #[prost(uint64, tag = "4")]
+    pub since_ms: u64,
+    /// Time of the latest message, in milliseconds since 1970.
+    #[prost(uint64, tag = "5")]
+    pub told_ms: u64,
+}
+impl ::prost::Name for ToldProblem {
+    const NAME: &'static str = "ToldProblem";
+    const PACKAGE: &'static str = "fleet.internal.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.storage.v1.ToldProblem".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.storage.v1.ToldProblem".into()
+    }
+}
 /// The commands of one log entry. Nodes apply them in order.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Batch {
@@ -2305,7 +2366,7 @@ pub struct Command {
     /// The change to apply.
     #[prost(
         oneof = "command::Operation",
-        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 50, 49, 80, 60, 61, 62, 200, 201, 202, 203, 204"
+        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 50, 49, 80, 60, 61, 62, 200, 201, 202, 203, 204, 210, 211, 212"
     )]
     pub operation: ::core::option::Option<command::Operation>,
 }
@@ -2464,6 +2525,15 @@ pub mod command {
         /// Raises the numbers of used tokens.
         #[prost(message, tag = "204")]
         RecordUsage(super::RecordUsage),
+        /// Creates a notifier.
+        #[prost(message, tag = "210")]
+        CreateNotifier(super::NotifierRecord),
+        /// Deletes the notifier of this name.
+        #[prost(string, tag = "211")]
+        DeleteNotifier(::prost::alloc::string::String),
+        /// Replaces the problems that a notifier has told. Only `name`, `salt` and `told` are set.
+        #[prost(message, tag = "212")]
+        RecordTold(super::NotifierRecord),
     }
 }
 impl ::prost::Name for Command {

@@ -1814,6 +1814,10 @@ pub struct Agent {
     /// `environment` in the specifications, which are empty then.
     #[prost(bool, tag = "200")]
     pub values_hidden: bool,
+    /// Memory and processor time that the agent used some seconds ago. Absent while none of its
+    /// processes run. Output only.
+    #[prost(message, optional, tag = "210")]
+    pub load: ::core::option::Option<AgentLoad>,
 }
 /// Nested message and enum types in `Agent`.
 pub mod agent {
@@ -3207,6 +3211,30 @@ impl ::prost::Name for PendingField {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "/fleet.v1.PendingField".into()
+    }
+}
+/// Memory and processor time that all processes of an agent use.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AgentLoad {
+    /// Memory that the kernel charges to the agent, in bytes. Without a control group of version 2 for
+    /// memory, the resident memory of its processes.
+    #[prost(uint64, tag = "1")]
+    pub memory_bytes: u64,
+    /// Processor time during the last seconds, in thousandths of a core.
+    #[prost(uint32, tag = "2")]
+    pub cpu_millis: u32,
+    /// Processor time since the agent's last start, in milliseconds.
+    #[prost(uint64, tag = "3")]
+    pub cpu_time_ms: u64,
+}
+impl ::prost::Name for AgentLoad {
+    const NAME: &'static str = "AgentLoad";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.AgentLoad".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.AgentLoad".into()
     }
 }
 /// Generated client implementations.
@@ -13556,13 +13584,7 @@ impl ::prost::Name for ClusterStatus {
 pub struct Problem {
     /// Stable code of the problem.
     ///
-    /// One of NODE_FENCED, NODE_JOINING, NODE_DRAINING, NODE_HELD, NODE_REFUSED, NODE_UNREACHABLE,
-    /// NODE_COPIED, NODE_RESTLESS, NODE_UNFIT, NODE_DEGRADED, NODE_DISK_LOW, NO_SPARE_VOTER,
-    /// NODES_AWAITED, BACKUP_OLD, BACKUP_FAILING, BACKUP_STALE, CERTIFICATES_END, MOVES_PAUSED,
-    /// PORT_BLOCKED, CLOCKS_DIFFER, AGENT_CHANNEL_DOWN, CHANGE_STOPPED,
-    /// CHANGE_STALLED, HOME_BEHIND, HOME_UNKEPT, AGENT_PENDING, AGENT_UNREADY, AGENT_UNKNOWN,
-    /// AGENT_CRASH_LOOPING, WEBHOOKS_DOWN, WEBHOOK_CERTIFICATE_ENDS, AGENT_RUNS_TWICE or
-    /// AGENTS_UNWELL, which sums up many agents. Later releases may add codes.
+    /// docs/reference/problems.md lists the codes, such as NODE_FENCED. Later releases may add codes.
     #[prost(string, tag = "1")]
     pub reason: ::prost::alloc::string::String,
     /// Description of the problem, with the name of the node or agent.
@@ -13571,6 +13593,72 @@ pub struct Problem {
     /// Advice on how to solve the problem.
     #[prost(string, tag = "3")]
     pub action: ::prost::alloc::string::String,
+    /// Resource name of the node, fleet, agent, grant or notifier; empty for the whole cluster. A
+    /// problem that sums up several of them names the first.
+    #[prost(string, tag = "210")]
+    pub subject: ::prost::alloc::string::String,
+    /// The problem in a few words, which never quote an agent.
+    #[prost(string, tag = "211")]
+    pub title: ::prost::alloc::string::String,
+    /// Urgency of the problem.
+    #[prost(enumeration = "problem::Severity", tag = "212")]
+    pub severity: i32,
+    /// A complete command with which to begin. It changes nothing that cannot be undone.
+    #[prost(string, tag = "213")]
+    pub command: ::prost::alloc::string::String,
+    /// Time at which the present leader first saw the problem. Absent for a moment at first.
+    #[prost(message, optional, tag = "214")]
+    pub start_time: ::core::option::Option<::prost_types::Timestamp>,
+}
+/// Nested message and enum types in `Problem`.
+pub mod problem {
+    /// Urgency of a problem.
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Severity {
+        /// Not set, by a server of an earlier release.
+        Unspecified = 0,
+        /// A machine lacks something, but its agents run.
+        Hint = 1,
+        /// Somebody should look at the problem during the day.
+        Warning = 2,
+        /// Customers are not served, or one more failure stops the cluster.
+        Critical = 3,
+    }
+    impl Severity {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Unspecified => "SEVERITY_UNSPECIFIED",
+                Self::Hint => "SEVERITY_HINT",
+                Self::Warning => "SEVERITY_WARNING",
+                Self::Critical => "SEVERITY_CRITICAL",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "SEVERITY_UNSPECIFIED" => Some(Self::Unspecified),
+                "SEVERITY_HINT" => Some(Self::Hint),
+                "SEVERITY_WARNING" => Some(Self::Warning),
+                "SEVERITY_CRITICAL" => Some(Self::Critical),
+                _ => None,
+            }
+        }
+    }
 }
 impl ::prost::Name for Problem {
     const NAME: &'static str = "Problem";
@@ -15537,6 +15625,797 @@ pub mod grant_service_server {
         const NAME: &'static str = SERVICE_NAME;
     }
 }
+/// A place to which the leader sends word of problems.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Notifier {
+    /// Resource name: "notifiers/{notifier}".
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// The kind of the target.
+    #[prost(enumeration = "notifier::Kind", tag = "2")]
+    pub kind: i32,
+    /// Time at which the notifier was created.
+    #[prost(message, optional, tag = "3")]
+    pub create_time: ::core::option::Option<::prost_types::Timestamp>,
+    /// Time at which the target last accepted a message of the present leader.
+    #[prost(message, optional, tag = "4")]
+    pub success_time: ::core::option::Option<::prost_types::Timestamp>,
+    /// Reason why the latest attempt failed; empty if it did not.
+    #[prost(string, tag = "5")]
+    pub failure: ::prost::alloc::string::String,
+}
+/// Nested message and enum types in `Notifier`.
+pub mod notifier {
+    /// The kind of a target.
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Kind {
+        /// Not set.
+        Unspecified = 0,
+        /// Any server that takes JSON.
+        Webhook = 1,
+        /// A chat of Telegram.
+        Telegram = 2,
+        /// A webhook of Discord.
+        Discord = 3,
+        /// An incoming webhook of Slack.
+        Slack = 4,
+        /// A service that raises an alarm when the leader stops calling it once a minute.
+        Heartbeat = 5,
+    }
+    impl Kind {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Unspecified => "KIND_UNSPECIFIED",
+                Self::Webhook => "KIND_WEBHOOK",
+                Self::Telegram => "KIND_TELEGRAM",
+                Self::Discord => "KIND_DISCORD",
+                Self::Slack => "KIND_SLACK",
+                Self::Heartbeat => "KIND_HEARTBEAT",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "KIND_UNSPECIFIED" => Some(Self::Unspecified),
+                "KIND_WEBHOOK" => Some(Self::Webhook),
+                "KIND_TELEGRAM" => Some(Self::Telegram),
+                "KIND_DISCORD" => Some(Self::Discord),
+                "KIND_SLACK" => Some(Self::Slack),
+                "KIND_HEARTBEAT" => Some(Self::Heartbeat),
+                _ => None,
+            }
+        }
+    }
+}
+impl ::prost::Name for Notifier {
+    const NAME: &'static str = "Notifier";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.Notifier".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.Notifier".into()
+    }
+}
+/// The target of a notifier. The cluster encrypts it, and no call returns it.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct NotifierTarget {
+    /// The kind of the target.
+    #[prost(enumeration = "notifier::Kind", tag = "1")]
+    pub kind: i32,
+    /// The address to call, of at most 2,048 bytes. For Telegram, this is
+    /// "<https://api.telegram.org/bot{token}/sendMessage".>
+    #[prost(string, tag = "2")]
+    pub url: ::prost::alloc::string::String,
+    /// Id of the chat; only for Telegram.
+    #[prost(string, tag = "3")]
+    pub chat: ::prost::alloc::string::String,
+    /// Key with which the leader signs each request; only for a webhook, and optional.
+    #[prost(string, tag = "4")]
+    pub signing_key: ::prost::alloc::string::String,
+}
+impl ::prost::Name for NotifierTarget {
+    const NAME: &'static str = "NotifierTarget";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.NotifierTarget".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.NotifierTarget".into()
+    }
+}
+/// Request of CreateNotifier.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CreateNotifierRequest {
+    /// Name of the new notifier.
+    #[prost(string, tag = "1")]
+    pub notifier_id: ::prost::alloc::string::String,
+    /// Its target.
+    #[prost(message, optional, tag = "2")]
+    pub target: ::core::option::Option<NotifierTarget>,
+    /// Makes it safe to repeat the call.
+    #[prost(string, tag = "3")]
+    pub request_id: ::prost::alloc::string::String,
+}
+impl ::prost::Name for CreateNotifierRequest {
+    const NAME: &'static str = "CreateNotifierRequest";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.CreateNotifierRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.CreateNotifierRequest".into()
+    }
+}
+/// Response of CreateNotifier.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CreateNotifierResponse {
+    /// The new notifier.
+    #[prost(message, optional, tag = "1")]
+    pub notifier: ::core::option::Option<Notifier>,
+}
+impl ::prost::Name for CreateNotifierResponse {
+    const NAME: &'static str = "CreateNotifierResponse";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.CreateNotifierResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.CreateNotifierResponse".into()
+    }
+}
+/// Request of ListNotifiers.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListNotifiersRequest {}
+impl ::prost::Name for ListNotifiersRequest {
+    const NAME: &'static str = "ListNotifiersRequest";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.ListNotifiersRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.ListNotifiersRequest".into()
+    }
+}
+/// Response of ListNotifiers.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListNotifiersResponse {
+    /// All notifiers, sorted by name.
+    #[prost(message, repeated, tag = "1")]
+    pub notifiers: ::prost::alloc::vec::Vec<Notifier>,
+}
+impl ::prost::Name for ListNotifiersResponse {
+    const NAME: &'static str = "ListNotifiersResponse";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.ListNotifiersResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.ListNotifiersResponse".into()
+    }
+}
+/// Request of TestNotifier.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TestNotifierRequest {
+    /// Resource name of the notifier.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+}
+impl ::prost::Name for TestNotifierRequest {
+    const NAME: &'static str = "TestNotifierRequest";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.TestNotifierRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.TestNotifierRequest".into()
+    }
+}
+/// Response of TestNotifier.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TestNotifierResponse {}
+impl ::prost::Name for TestNotifierResponse {
+    const NAME: &'static str = "TestNotifierResponse";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.TestNotifierResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.TestNotifierResponse".into()
+    }
+}
+/// Request of DeleteNotifier.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DeleteNotifierRequest {
+    /// Resource name of the notifier.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// Makes it safe to repeat the call.
+    #[prost(string, tag = "2")]
+    pub request_id: ::prost::alloc::string::String,
+}
+impl ::prost::Name for DeleteNotifierRequest {
+    const NAME: &'static str = "DeleteNotifierRequest";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.DeleteNotifierRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.DeleteNotifierRequest".into()
+    }
+}
+/// Response of DeleteNotifier.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DeleteNotifierResponse {}
+impl ::prost::Name for DeleteNotifierResponse {
+    const NAME: &'static str = "DeleteNotifierResponse";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.DeleteNotifierResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.DeleteNotifierResponse".into()
+    }
+}
+/// Generated client implementations.
+pub mod notifier_service_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// Manages the places to which the leader sends word of problems. Needs the role admin.
+    #[derive(Debug, Clone)]
+    pub struct NotifierServiceClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl NotifierServiceClient<tonic::transport::Channel> {
+        /// Attempt to create a new client by connecting to a given endpoint.
+        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
+        where
+            D: TryInto<tonic::transport::Endpoint>,
+            D::Error: Into<StdError>,
+        {
+            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
+            Ok(Self::new(conn))
+        }
+    }
+    impl<T> NotifierServiceClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> NotifierServiceClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            NotifierServiceClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// Sends a test message, and stores the notifier if its target accepts the message.
+        ///
+        /// Call a voter. A worker refuses this call, because the address is a secret.
+        pub async fn create_notifier(
+            &mut self,
+            request: impl tonic::IntoRequest<super::CreateNotifierRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::CreateNotifierResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.v1.NotifierService/CreateNotifier",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("fleet.v1.NotifierService", "CreateNotifier"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Lists all notifiers, without their addresses. A cluster has at most 32.
+        pub async fn list_notifiers(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListNotifiersRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListNotifiersResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.v1.NotifierService/ListNotifiers",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("fleet.v1.NotifierService", "ListNotifiers"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Sends a test message.
+        pub async fn test_notifier(
+            &mut self,
+            request: impl tonic::IntoRequest<super::TestNotifierRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::TestNotifierResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.v1.NotifierService/TestNotifier",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("fleet.v1.NotifierService", "TestNotifier"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Deletes a notifier.
+        pub async fn delete_notifier(
+            &mut self,
+            request: impl tonic::IntoRequest<super::DeleteNotifierRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::DeleteNotifierResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.v1.NotifierService/DeleteNotifier",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("fleet.v1.NotifierService", "DeleteNotifier"));
+            self.inner.unary(req, path, codec).await
+        }
+    }
+}
+/// Generated server implementations.
+pub mod notifier_service_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with NotifierServiceServer.
+    #[async_trait]
+    pub trait NotifierService: std::marker::Send + std::marker::Sync + 'static {
+        /// Sends a test message, and stores the notifier if its target accepts the message.
+        ///
+        /// Call a voter. A worker refuses this call, because the address is a secret.
+        async fn create_notifier(
+            &self,
+            request: tonic::Request<super::CreateNotifierRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::CreateNotifierResponse>,
+            tonic::Status,
+        >;
+        /// Lists all notifiers, without their addresses. A cluster has at most 32.
+        async fn list_notifiers(
+            &self,
+            request: tonic::Request<super::ListNotifiersRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListNotifiersResponse>,
+            tonic::Status,
+        >;
+        /// Sends a test message.
+        async fn test_notifier(
+            &self,
+            request: tonic::Request<super::TestNotifierRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::TestNotifierResponse>,
+            tonic::Status,
+        >;
+        /// Deletes a notifier.
+        async fn delete_notifier(
+            &self,
+            request: tonic::Request<super::DeleteNotifierRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::DeleteNotifierResponse>,
+            tonic::Status,
+        >;
+    }
+    /// Manages the places to which the leader sends word of problems. Needs the role admin.
+    #[derive(Debug)]
+    pub struct NotifierServiceServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> NotifierServiceServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>> for NotifierServiceServer<T>
+    where
+        T: NotifierService,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/fleet.v1.NotifierService/CreateNotifier" => {
+                    #[allow(non_camel_case_types)]
+                    struct CreateNotifierSvc<T: NotifierService>(pub Arc<T>);
+                    impl<
+                        T: NotifierService,
+                    > tonic::server::UnaryService<super::CreateNotifierRequest>
+                    for CreateNotifierSvc<T> {
+                        type Response = super::CreateNotifierResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::CreateNotifierRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as NotifierService>::create_notifier(&inner, request)
+                                    .await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = CreateNotifierSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.v1.NotifierService/ListNotifiers" => {
+                    #[allow(non_camel_case_types)]
+                    struct ListNotifiersSvc<T: NotifierService>(pub Arc<T>);
+                    impl<
+                        T: NotifierService,
+                    > tonic::server::UnaryService<super::ListNotifiersRequest>
+                    for ListNotifiersSvc<T> {
+                        type Response = super::ListNotifiersResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ListNotifiersRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as NotifierService>::list_notifiers(&inner, request)
+                                    .await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ListNotifiersSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.v1.NotifierService/TestNotifier" => {
+                    #[allow(non_camel_case_types)]
+                    struct TestNotifierSvc<T: NotifierService>(pub Arc<T>);
+                    impl<
+                        T: NotifierService,
+                    > tonic::server::UnaryService<super::TestNotifierRequest>
+                    for TestNotifierSvc<T> {
+                        type Response = super::TestNotifierResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::TestNotifierRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as NotifierService>::test_notifier(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = TestNotifierSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.v1.NotifierService/DeleteNotifier" => {
+                    #[allow(non_camel_case_types)]
+                    struct DeleteNotifierSvc<T: NotifierService>(pub Arc<T>);
+                    impl<
+                        T: NotifierService,
+                    > tonic::server::UnaryService<super::DeleteNotifierRequest>
+                    for DeleteNotifierSvc<T> {
+                        type Response = super::DeleteNotifierResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::DeleteNotifierRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as NotifierService>::delete_notifier(&inner, request)
+                                    .await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = DeleteNotifierSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
+            }
+        }
+    }
+    impl<T> Clone for NotifierServiceServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "fleet.v1.NotifierService";
+    impl<T> tonic::server::NamedService for NotifierServiceServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
+    }
+}
 /// A secret without its value. The server sets all fields.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Secret {
@@ -16811,6 +17690,470 @@ pub mod token_service_server {
     /// Generated gRPC service name
     pub const SERVICE_NAME: &str = "fleet.v1.TokenService";
     impl<T> tonic::server::NamedService for TokenServiceServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
+    }
+}
+/// Request of Watch.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct WatchRequest {
+    /// The last token of an earlier stream, to get what has changed after it. Empty for a snapshot.
+    #[prost(string, tag = "1")]
+    pub resume_token: ::prost::alloc::string::String,
+}
+impl ::prost::Name for WatchRequest {
+    const NAME: &'static str = "WatchRequest";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.WatchRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.WatchRequest".into()
+    }
+}
+/// A part of a snapshot, or some changes.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct WatchResponse {
+    /// True if a snapshot begins with this response, so that the reader must forget all agents.
+    ///
+    /// A stream with a `resume_token` begins with a snapshot, too, if the leader has changed or the
+    /// token is too old. Its happenings still continue after the token.
+    #[prost(bool, tag = "1")]
+    pub begins_snapshot: bool,
+    /// Position after this response. Empty while further responses belong to the same moment, because
+    /// one response has at most 2,000 agents.
+    #[prost(string, tag = "2")]
+    pub resume_token: ::prost::alloc::string::String,
+    /// Time on the leader's clock.
+    #[prost(message, optional, tag = "3")]
+    pub time: ::core::option::Option<::prost_types::Timestamp>,
+    /// The status, if it has changed. It names up to 100 agents with problems. `applied_index` is 0, and
+    /// a node has a `lease_age` only while it is late.
+    #[prost(message, optional, tag = "4")]
+    pub status: ::core::option::Option<ClusterStatus>,
+    /// Agents that are new or have changed.
+    #[prost(message, repeated, tag = "5")]
+    pub agents: ::prost::alloc::vec::Vec<AgentSummary>,
+    /// Resource names of agents that no longer exist. Remove them before you add `agents`.
+    #[prost(string, repeated, tag = "6")]
+    pub removed_agents: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// New happenings, the oldest first. Without a `resume_token`, the stream begins with the latest 50.
+    #[prost(message, repeated, tag = "7")]
+    pub happenings: ::prost::alloc::vec::Vec<Happening>,
+    /// Number of events before `happenings` that the cluster has forgotten before the reader got them.
+    #[prost(uint64, tag = "8")]
+    pub missed_events: u64,
+}
+impl ::prost::Name for WatchResponse {
+    const NAME: &'static str = "WatchResponse";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.WatchResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.WatchResponse".into()
+    }
+}
+/// The facts about an agent that change. AgentService.GetAgent has all facts.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AgentSummary {
+    /// Resource name: "fleets/{fleet}/agents/{agent}".
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// The state of the agent.
+    #[prost(enumeration = "agent::State", tag = "2")]
+    pub state: i32,
+    /// Resource name of its node; empty while the agent has no node.
+    #[prost(string, tag = "3")]
+    pub node: ::prost::alloc::string::String,
+    /// `Problem.reason` of the agent's problem; empty if the agent has no problem.
+    #[prost(string, tag = "4")]
+    pub problem: ::prost::alloc::string::String,
+    /// Time since which the agent is in this state. Absent if that was before the present leader.
+    #[prost(message, optional, tag = "5")]
+    pub state_time: ::core::option::Option<::prost_types::Timestamp>,
+    /// Time at which the agent was placed on its node.
+    #[prost(message, optional, tag = "6")]
+    pub place_time: ::core::option::Option<::prost_types::Timestamp>,
+    /// Time at which the agent first was ready on its node. Absent before, and if an earlier leader
+    /// placed the agent.
+    #[prost(message, optional, tag = "7")]
+    pub ready_time: ::core::option::Option<::prost_types::Timestamp>,
+    /// Memory and processor time in use. Changes by less than a tenth are left out.
+    #[prost(message, optional, tag = "8")]
+    pub load: ::core::option::Option<AgentLoad>,
+}
+impl ::prost::Name for AgentSummary {
+    const NAME: &'static str = "AgentSummary";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.AgentSummary".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.AgentSummary".into()
+    }
+}
+/// Events with one cause, such as the loss of a node and the new placements of its agents.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Happening {
+    /// The event that names the cause, or else the first event.
+    #[prost(message, optional, tag = "1")]
+    pub event: ::core::option::Option<Event>,
+    /// Number of all events of this cause.
+    #[prost(uint32, tag = "2")]
+    pub event_count: u32,
+    /// The course of a takeover; only for a node that was fenced because its lease ran out.
+    #[prost(message, optional, tag = "3")]
+    pub takeover: ::core::option::Option<Takeover>,
+}
+impl ::prost::Name for Happening {
+    const NAME: &'static str = "Happening";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.Happening".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.Happening".into()
+    }
+}
+/// The course of a takeover. The agents that were placed at once have the event's time as their
+/// `place_time`.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Takeover {
+    /// Time from the node's last sign of life until its strict agents had ended at the latest, in
+    /// milliseconds.
+    #[prost(uint64, tag = "1")]
+    pub lease_ms: u64,
+    /// Time from that sign of life until the fence, in milliseconds.
+    #[prost(uint64, tag = "2")]
+    pub waited_ms: u64,
+    /// Number of agents that lost their placement.
+    #[prost(uint64, tag = "3")]
+    pub agents: u64,
+}
+impl ::prost::Name for Takeover {
+    const NAME: &'static str = "Takeover";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.Takeover".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.Takeover".into()
+    }
+}
+/// Generated client implementations.
+pub mod watch_service_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// Shows the cluster as it changes.
+    #[derive(Debug, Clone)]
+    pub struct WatchServiceClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl WatchServiceClient<tonic::transport::Channel> {
+        /// Attempt to create a new client by connecting to a given endpoint.
+        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
+        where
+            D: TryInto<tonic::transport::Endpoint>,
+            D::Error: Into<StdError>,
+        {
+            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
+            Ok(Self::new(conn))
+        }
+    }
+    impl<T> WatchServiceClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> WatchServiceClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            WatchServiceClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// Streams a snapshot of the cluster, and then its changes.
+        ///
+        /// A response follows at least every second. A slow reader gets the latest state of each agent, and
+        /// not every state in between. The stream ends with UNAVAILABLE when the leader changes; call again
+        /// with the last `resume_token`. A grant that names fleets gets only their agents, problems and
+        /// events.
+        pub async fn watch(
+            &mut self,
+            request: impl tonic::IntoRequest<super::WatchRequest>,
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::WatchResponse>>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.v1.WatchService/Watch",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("fleet.v1.WatchService", "Watch"));
+            self.inner.server_streaming(req, path, codec).await
+        }
+    }
+}
+/// Generated server implementations.
+pub mod watch_service_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with WatchServiceServer.
+    #[async_trait]
+    pub trait WatchService: std::marker::Send + std::marker::Sync + 'static {
+        /// Server streaming response type for the Watch method.
+        type WatchStream: tonic::codegen::tokio_stream::Stream<
+                Item = std::result::Result<super::WatchResponse, tonic::Status>,
+            >
+            + std::marker::Send
+            + 'static;
+        /// Streams a snapshot of the cluster, and then its changes.
+        ///
+        /// A response follows at least every second. A slow reader gets the latest state of each agent, and
+        /// not every state in between. The stream ends with UNAVAILABLE when the leader changes; call again
+        /// with the last `resume_token`. A grant that names fleets gets only their agents, problems and
+        /// events.
+        async fn watch(
+            &self,
+            request: tonic::Request<super::WatchRequest>,
+        ) -> std::result::Result<tonic::Response<Self::WatchStream>, tonic::Status>;
+    }
+    /// Shows the cluster as it changes.
+    #[derive(Debug)]
+    pub struct WatchServiceServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> WatchServiceServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>> for WatchServiceServer<T>
+    where
+        T: WatchService,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/fleet.v1.WatchService/Watch" => {
+                    #[allow(non_camel_case_types)]
+                    struct WatchSvc<T: WatchService>(pub Arc<T>);
+                    impl<
+                        T: WatchService,
+                    > tonic::server::ServerStreamingService<super::WatchRequest>
+                    for WatchSvc<T> {
+                        type Response = super::WatchResponse;
+                        type ResponseStream = T::WatchStream;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::WatchRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as WatchService>::watch(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = WatchSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.server_streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
+            }
+        }
+    }
+    impl<T> Clone for WatchServiceServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "fleet.v1.WatchService";
+    impl<T> tonic::server::NamedService for WatchServiceServer<T> {
         const NAME: &'static str = SERVICE_NAME;
     }
 }

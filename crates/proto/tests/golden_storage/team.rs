@@ -1,13 +1,16 @@
-//! Examples of grants, the audit, model routes and usage.
+//! Examples of grants, the audit, model routes, usage and notifiers.
 
 use std::sync::Arc;
 
 use fleet_core::{
     Operation as Op, Record,
-    commands::{CreateGrant, EndCertificates, RecordAccess, RecordUsage, RevokeGrant},
+    commands::{
+        CreateGrant, CreateNotifier, DeleteNotifier, EndCertificates, RecordAccess, RecordTold,
+        RecordUsage, RevokeGrant,
+    },
     model::{
-        AuditEntry, AuditNote, Grant, GrantRole, ModelApi, ModelRoute, Models, Network, Provider,
-        TokenCounts, Usage,
+        AuditEntry, AuditNote, Grant, GrantRole, ModelApi, ModelRoute, Models, Network, Notifier,
+        Provider, TokenCounts, ToldProblem, Usage,
     },
 };
 use fleet_types::{Day, Timestamp};
@@ -56,8 +59,20 @@ fn models() -> Models {
     Models { routes: routes.into(), tokens_per_day: 9_000 }
 }
 
-pub fn records() -> [Record; 3] {
+fn notifier() -> Notifier {
+    let (reason, subject, title) = ("NODE_FENCED".into(), "nodes/5".into(), "n2 is lost".into());
+    Notifier {
+        name: "phone".parse().unwrap(),
+        salt: vec![5; 32],
+        sealed: vec![6; 20],
+        created: Timestamp(7),
+        told: vec![ToldProblem { reason, subject, title, since: Timestamp(8), told: Timestamp(9) }],
+    }
+}
+
+pub fn records() -> [Record; 4] {
     [
+        Record::Notifier(notifier()),
         Record::Grant(Box::new(grant())),
         Record::Audit(Box::new(AuditEntry { serial: 3, at: Timestamp(9), note: note() })),
         Record::Usage(usage()),
@@ -102,5 +117,11 @@ pub fn operations() -> Vec<Op> {
         Op::RecordAccess(RecordAccess),
         Op::RecordUsage(RecordUsage { usage: vec![usage()] }),
     ];
-    new.into_iter().chain(with_models).collect()
+    let Notifier { name, salt, told, .. } = notifier();
+    let of_notifiers = [
+        Op::CreateNotifier(CreateNotifier { notifier: notifier() }),
+        Op::DeleteNotifier(DeleteNotifier { name: name.clone() }),
+        Op::RecordTold(RecordTold { name, salt, told }),
+    ];
+    new.into_iter().chain(with_models).chain(of_notifiers).collect()
 }

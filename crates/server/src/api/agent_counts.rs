@@ -13,13 +13,16 @@ use fleet_proto::v1::Problem;
 use fleet_types::{AgentId, FleetName, SecretName};
 use tonic::Status;
 
-use super::{Api, problems};
+use super::{Api, overview::Facts, problems};
 use crate::{auth::caller::Caller, leader::Observed};
 
 /// Agents in a page. Reading a page takes less than a millisecond.
 const PAGE: usize = 500;
 /// Most agents whose problems are listed one by one; further agents are only counted.
 const NAMED_MAX: usize = 5;
+
+/// The same for readers that show more than a few lines.
+const WATCHED_MAX: usize = 100;
 
 /// The numbers of agents, with their problems.
 #[derive(Default)]
@@ -31,6 +34,10 @@ pub(super) struct AgentCounts {
     more: usize,
     /// Secrets without a value that running agents are to get.
     missing_secrets: BTreeSet<(FleetName, SecretName)>,
+    /// Most agents whose problems are listed.
+    named_max: usize,
+    /// The facts about each agent, in the order of the names; none if nobody has asked for them.
+    pub(super) facts: Option<Vec<(AgentId, Facts)>>,
 }
 
 impl AgentCounts {
@@ -49,13 +56,20 @@ impl AgentCounts {
             if !caller.sees(&id.fleet) {
                 continue;
             }
-            let name = observed.state(state, agent).as_str_name();
+            let seen_state = observed.state(state, agent);
+            let name = seen_state.as_str_name();
             match self.by_state.get_mut(name) {
                 Some(count) => *count += 1,
                 None => drop(self.by_state.insert(name.to_owned(), 1)),
             }
-            match problems::of_agent(state, observed, agent) {
-                Some(problem) if self.problems.len() < NAMED_MAX => self.problems.push(problem),
+            let problem = problems::of_agent(state, observed, agent);
+            if let Some(facts) = &mut self.facts {
+                facts.push((id.clone(), Facts::of(agent, seen_state, problem.as_ref(), observed)));
+            }
+            match problem {
+                Some(problem) if self.problems.len() < self.named_max => {
+                    self.problems.push(problem)
+                }
                 Some(_) => self.more += 1,
                 None => {}
             }
@@ -70,8 +84,11 @@ impl AgentCounts {
 
 /// Counts all pages. `next` counts the page after an agent, and returns the last agent of that
 /// page.
-fn take(next: impl Fn(&mut AgentCounts, Bound<AgentId>) -> Option<AgentId>) -> AgentCounts {
-    let (mut counts, mut after) = (AgentCounts::default(), Bound::Unbounded);
+fn take(
+    mut counts: AgentCounts,
+    next: impl Fn(&mut AgentCounts, Bound<AgentId>) -> Option<AgentId>,
+) -> AgentCounts {
+    let mut after = Bound::Unbounded;
     while let Some(last) = next(&mut counts, after) {
         after = Bound::Excluded(last);
     }
@@ -85,11 +102,22 @@ fn take(next: impl Fn(&mut AgentCounts, Bound<AgentId>) -> Option<AgentId>) -> A
 impl Api {
     /// Counts the agents that a caller sees, on a thread for blocking work.
     pub(super) async fn count_agents(&self, caller: Caller) -> Result<AgentCounts, Status> {
+        self.count(AgentCounts { named_max: NAMED_MAX, ..AgentCounts::default() }, caller).await
+    }
+
+    /// Counts like [`Api::count_agents`], and also returns more problems and the facts about each agent.
+    pub(super) async fn survey_agents(&self, caller: Caller) -> Result<AgentCounts, Status> {
+        let facts = Some(Vec::new());
+        self.count(AgentCounts { named_max: WATCHED_MAX, facts, ..AgentCounts::default() }, caller)
+            .await
+    }
+
+    async fn count(&self, empty: AgentCounts, caller: Caller) -> Result<AgentCounts, Status> {
         let (raft, observed) = (self.raft.clone(), self.observed.clone());
         let next = move |counts: &mut AgentCounts, after| {
             raft.read(|state| counts.page(state, &observed, &caller, after))
         };
-        let counts = tokio::task::spawn_blocking(move || take(next)).await;
+        let counts = tokio::task::spawn_blocking(move || take(empty, next)).await;
         counts.map_err(|_| Status::unavailable("the node is stopping"))
     }
 }
@@ -107,8 +135,10 @@ mod tests {
         for agents in [0, 1, PAGE - 1, PAGE, PAGE + 1, 3 * PAGE] {
             let state = State::restore((0..agents).map(agent).map(Box::new).map(Record::Agent));
             let observed = Observed::default();
-            let counts =
-                take(|counts, after| counts.page(&state, &observed, &Caller::Certificate, after));
+            let counts = take(
+                AgentCounts { named_max: NAMED_MAX, ..AgentCounts::default() },
+                |counts, after| counts.page(&state, &observed, &Caller::Certificate, after),
+            );
             let counted = counts.by_state.get(AgentState::Pending.as_str_name());
             assert_eq!(counted.map_or(0, |count| *count as usize), agents);
             let named = agents.min(NAMED_MAX);

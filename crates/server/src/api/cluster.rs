@@ -87,6 +87,12 @@ impl Api {
             .chain(problems::of_clocks(state, &links))
             .chain(self.authority.ends().and_then(|ends| problems::of_certificates(ends, now)))
             .chain(problems::of_grants(state, now))
+            .chain(
+                self.deliveries
+                    .failures(state)
+                    .iter()
+                    .map(|(name, why)| problems::of_notifier(name, why)),
+            )
             .chain(problems::of_entries(state, &self.meters.problems()))
             .chain(state.cluster().and_then(|it| problems::of_backups(it, now)))
             .chain(state.backups().into_iter().flat_map(|it| problems::of_target(it, now)))
@@ -108,7 +114,12 @@ impl Api {
     }
 
     /// Returns the status. A caller with some fleets gets only their agents and problems.
-    fn status(&self, state: &State, counts: AgentCounts, caller: &Caller) -> ClusterStatus {
+    pub(super) fn status(
+        &self,
+        state: &State,
+        counts: AgentCounts,
+        caller: &Caller,
+    ) -> ClusterStatus {
         let cluster = state.cluster();
         let moves = is_failover_allowed(state, self.suspected_lost(state).len());
         let nodes = state.nodes().values();
@@ -117,6 +128,8 @@ impl Api {
         let mut problems = if is_whole { self.cluster_problems(state, moves) } else { Vec::new() };
         problems.extend(self.fleet_problems(state, caller));
         problems.extend(counts.problems);
+        problems.iter_mut().for_each(|problem| problems::complete(state, problem));
+        self.board.date(&mut problems);
         ClusterStatus {
             cluster_id: cluster.map(|c| c.id.to_string()).unwrap_or_default(),
             profile: cluster.map(|c| c.profile.to_string()).unwrap_or_default(),

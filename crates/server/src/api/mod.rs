@@ -8,6 +8,7 @@
 //!   and `join.rs` are the services, with `grant.rs`, `audit.rs` and `usage.rs`.
 //! - `models.rs` checks the model routes in definitions.
 //! - `problems.rs`, `remedies.rs` and `agent_counts.rs` make up the status of the cluster.
+//! - `overview/` serves the stream of changes and the metrics, and `notifier/` tells of problems.
 //! - `paging.rs` splits lists into pages.
 //!
 //! This folder may import `leader` and the folders before it.
@@ -26,6 +27,8 @@ mod home;
 mod join;
 mod models;
 mod node;
+mod notifier;
+mod overview;
 mod paging;
 mod problems;
 pub(crate) mod remedies;
@@ -92,6 +95,10 @@ pub struct Api {
     pub change_turns: change::ChangeTurns,
     /// The tokens that the hosts have counted.
     pub meters: Arc<Meters>,
+    /// The latest picture of the cluster.
+    pub board: overview::Board,
+    /// The results of the latest notifications.
+    pub deliveries: notifier::Deliveries,
 }
 
 /// Returns a call's idempotency key with the fingerprint of its content. The fingerprint covers the
@@ -171,6 +178,12 @@ impl Api {
     }
 }
 
+/// Starts the tasks that watch the cluster whenever this node leads.
+pub fn start_watching(api: &Arc<Api>, timers: fleet_runtime::Timers) {
+    tokio::spawn(overview::keep_current(api.clone()));
+    tokio::spawn(notifier::keep_telling(api.clone(), timers));
+}
+
 /// Adds the services to a listener.
 pub fn add_services(routes: &mut RoutesBuilder, api: &Arc<Api>) {
     macro_rules! add {
@@ -202,6 +215,8 @@ pub fn add_services(routes: &mut RoutesBuilder, api: &Arc<Api>) {
         token_service_server::TokenServiceServer,
         grant_service_server::GrantServiceServer,
         audit_service_server::AuditServiceServer,
-        usage_service_server::UsageServiceServer
+        usage_service_server::UsageServiceServer,
+        notifier_service_server::NotifierServiceServer
     );
+    overview::add_services(routes, api);
 }

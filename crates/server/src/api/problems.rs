@@ -11,10 +11,11 @@ use fleet_core::{
 use fleet_proto::{
     convert::api::pending,
     host::Observation,
+    resource,
     v1::{Problem, agent::State as AgentState, channel_status::State as ChannelState},
 };
 
-use fleet_types::{AgentId, FleetName, NodeId, SecretName, Timestamp};
+use fleet_types::{AgentId, FleetName, NodeId, NotifierName, SecretName, Timestamp};
 
 use super::{remedies::remedy, usage::Budget};
 use crate::{
@@ -26,7 +27,38 @@ use crate::{
 };
 
 fn problem(reason: &str, message: String, action: &str) -> Problem {
-    Problem { reason: reason.into(), message, action: action.into() }
+    Problem { reason: reason.into(), message, action: action.into(), ..Problem::default() }
+}
+
+fn about(subject: String, problem: Problem) -> Problem {
+    Problem { subject, ..problem }
+}
+
+fn about_node(node: NodeId, problem: Problem) -> Problem {
+    about(format!("nodes/{node}"), problem)
+}
+
+fn about_fleet(fleet: &FleetName, problem: Problem) -> Problem {
+    about(resource::fleet(fleet), problem)
+}
+
+/// Gives a problem its title, its severity and its command.
+pub(super) fn complete(state: &State, problem: &mut Problem) {
+    let node = problem
+        .subject
+        .strip_prefix("nodes/")
+        .and_then(|id| state.nodes().get(&NodeId(id.parse().ok()?)));
+    let ids: Vec<&str> = problem.subject.split('/').skip(1).step_by(2).collect();
+    let name = node.map_or_else(|| ids.join("/"), |node| node.name.to_string());
+    fleet_proto::problems::complete(problem, &name);
+}
+
+/// Describes a notifier whose latest message has failed.
+pub(super) fn of_notifier(name: &NotifierName, why: &str) -> Problem {
+    let message = format!("notifier {name} cannot send: {why}");
+    let action =
+        "the leader keeps trying; if the address is wrong, delete the notifier and add it again";
+    about(format!("notifiers/{name}"), problem("NOTIFIER_FAILING", message, action))
 }
 
 /// Returns the problems of the cluster and its nodes, most urgent first.
@@ -61,7 +93,7 @@ pub(super) fn find(
         let message =
             format!("the cluster refuses to register node {} ({}): {why}", node.id, node.name);
         let action = "fix its configuration, then `systemctl restart fleet-cluster` there";
-        found.push(problem("NODE_REFUSED", message, action));
+        found.push(about_node(node.id, problem("NODE_REFUSED", message, action)));
     }
     for (node, why) in
         unreachable.iter().filter_map(|(id, why)| Some((state.nodes().get(id)?, why)))
@@ -72,10 +104,10 @@ pub(super) fn find(
             node.id, node.name, node.address.peer
         );
         let action = "open that port; until then, `fleet-cluster node cordon` the node";
-        found.push(problem("NODE_UNREACHABLE", message, action));
+        found.push(about_node(node.id, problem("NODE_UNREACHABLE", message, action)));
     }
     let unstable = unstable.iter().filter_map(|(id, why)| Some((state.nodes().get(id)?, why)));
-    found.extend(unstable.map(|(node, why)| unstable_node(node, why)));
+    found.extend(unstable.map(|(node, why)| about_node(node.id, unstable_node(node, why))));
     nodes(state, &mut found);
     found
 }
@@ -186,7 +218,7 @@ pub(super) fn of_stalled_changes(observed: &Observed, caller: &Caller) -> Option
         "repair the cause, or `fleet-cluster change undo {fleet} {number}`; otherwise the change \
          stops by itself"
     );
-    Some(problem("CHANGE_STALLED", message, &action))
+    Some(about_fleet(fleet, problem("CHANGE_STALLED", message, &action)))
 }
 
 fn and_more_changes(count: usize) -> String {
@@ -210,7 +242,7 @@ pub(super) fn of_changes(state: &State, caller: &Caller) -> Option<Problem> {
         "correct the definition, or go on with `fleet-cluster change resume {fleet} {number}`, or go \
          back with `fleet-cluster change undo {fleet} {number}`"
     );
-    Some(problem("CHANGE_STOPPED", message, action))
+    Some(about_fleet(fleet, problem("CHANGE_STOPPED", message, action)))
 }
 
 fn unstable_node(node: &Node, why: &Instability) -> Problem {
@@ -253,8 +285,15 @@ fn nodes(state: &State, found: &mut Vec<Problem>) {
         found.push(problem("NO_SPARE_VOTER", message, action));
     }
     for node in state.nodes().values() {
-        let name = format!("node {} ({})", node.id, node.name);
-        match (node.status, node.schedulable) {
+        let mut own = Vec::new();
+        of_node(state, node, &mut own);
+        found.extend(own.into_iter().map(|problem| about_node(node.id, problem)));
+    }
+}
+
+fn of_node(state: &State, node: &Node, found: &mut Vec<Problem>) {
+    let name = format!("node {} ({})", node.id, node.name);
+    match (node.status, node.schedulable) {
             (NodeStatus::Fenced, _) => found.push(fenced(state, node, &name)),
             (NodeStatus::Joining, _) => found.push(problem(
                 "NODE_JOINING",
@@ -271,37 +310,35 @@ fn nodes(state: &State, found: &mut Vec<Problem>) {
             }
             _ => {}
         }
-        if let Some(hold) = node.hold {
-            let (minutes, left) = (hold.lease_ms / 60_000, hold.lease_ms % 60_000 / 1_000);
-            let ends = if hold.ending { ", until its last long lease has expired" } else { "" };
-            let message = format!(
-                "{name} is held: if it is lost, its agents wait for at least {minutes} min {left} s{ends}"
-            );
-            found.push(problem(
-                "NODE_HELD",
-                message,
-                "`fleet-cluster node release` the node when it is up again",
-            ));
-        }
-        let Some(report) = node.report.as_ref().filter(|_| node.status == NodeStatus::Active)
-        else {
+    if let Some(hold) = node.hold {
+        let (minutes, left) = (hold.lease_ms / 60_000, hold.lease_ms % 60_000 / 1_000);
+        let ends = if hold.ending { ", until its last long lease has expired" } else { "" };
+        let message = format!(
+            "{name} is held: if it is lost, its agents wait for at least {minutes} min {left} s{ends}"
+        );
+        found.push(problem(
+            "NODE_HELD",
+            message,
+            "`fleet-cluster node release` the node when it is up again",
+        ));
+    }
+    let Some(report) = node.report.as_ref().filter(|_| node.status == NodeStatus::Active) else {
+        return;
+    };
+    for why in &report.unfit {
+        let message = format!("{name} gets no strict agents: {why}");
+        found.push(problem("NODE_UNFIT", message, &remedy(why)));
+    }
+    for why in &report.degraded {
+        if let Some(problem) = of_webhooks(&name, why) {
+            found.push(problem);
             continue;
-        };
-        for why in &report.unfit {
-            let message = format!("{name} gets no strict agents: {why}");
-            found.push(problem("NODE_UNFIT", message, &remedy(why)));
         }
-        for why in &report.degraded {
-            if let Some(problem) = of_webhooks(&name, why) {
-                found.push(problem);
-                continue;
-            }
-            // A nearly full disk has its own reason, because it is temporary. Operators who accept
-            // a node's lasting problems still want to hear of the disk.
-            let reason = if why == LOW_DISK { "NODE_DISK_LOW" } else { "NODE_DEGRADED" };
-            let message = format!("{name} cannot keep every promise: {why}");
-            found.push(problem(reason, message, &remedy(why)));
-        }
+        // A nearly full disk has its own reason, because it is temporary. Operators who accept
+        // a node's lasting problems still want to hear of the disk.
+        let reason = if why == LOW_DISK { "NODE_DISK_LOW" } else { "NODE_DEGRADED" };
+        let message = format!("{name} cannot keep every promise: {why}");
+        found.push(problem(reason, message, &remedy(why)));
     }
 }
 
@@ -386,6 +423,10 @@ fn channel_down(agent: &Agent, said: &Observation) -> Option<(&'static str, Stri
 
 /// Returns the problem of an agent, if it has one.
 pub(super) fn of_agent(state: &State, observed: &Observed, agent: &Agent) -> Option<Problem> {
+    agent_problem(state, observed, agent).map(|found| about(resource::agent(&agent.id), found))
+}
+
+fn agent_problem(state: &State, observed: &Observed, agent: &Agent) -> Option<Problem> {
     if agent.desired == Desired::Running
         && let Some(reason) = waits_for(state, agent)
     {
@@ -431,7 +472,7 @@ pub(super) fn of_own_address(state: &State, own: NodeId, why: &str) -> Option<Pr
         node.id, node.name, node.address.peer
     );
     let action = "give the machine that address again, or open the port";
-    Some(problem("NODE_UNREACHABLE", message, action))
+    Some(about_node(node.id, problem("NODE_UNREACHABLE", message, action)))
 }
 
 /// Most blocked ports, and most wrong clocks, that `status` lists.
@@ -460,7 +501,7 @@ pub(super) fn of_ports(state: &State, found: &Findings) -> Vec<Problem> {
         let message =
             format!("{from} cannot reach {to} at {address}, the port for {purpose}: {why}");
         let action = "allow TCP to that port in the firewalls of the nodes and between them";
-        Some(problem("PORT_BLOCKED", message, action))
+        Some(about_node(link.to, problem("PORT_BLOCKED", message, action)))
     });
     problems.take(LINKS_MAX).collect()
 }
@@ -468,18 +509,25 @@ pub(super) fn of_ports(state: &State, found: &Findings) -> Vec<Problem> {
 /// Describes the nodes whose clocks differ from those of most nodes.
 pub(super) fn of_clocks(state: &State, found: &Findings) -> Vec<Problem> {
     let refusing = found.refusing.iter().filter_map(|node| {
-        let node = called(state, *node)?;
-        Some(format!("the clock of {node} is so wrong that the node refuses all certificates"))
+        let id = *node;
+        let node = called(state, id)?;
+        Some((
+            id,
+            format!("the clock of {node} is so wrong that the node refuses all certificates"),
+        ))
     });
     let differing = found.clocks_ahead_ms.iter().filter_map(|(node, ahead_ms)| {
+        let id = *node;
         let (node, usual) = (called(state, *node)?, called(state, found.usual_clock?)?);
         let difference = ports::clock_difference(*ahead_ms);
-        Some(format!("the clock of {node} is {difference} the clock of {usual}"))
+        Some((id, format!("the clock of {node} is {difference} the clock of {usual}")))
     });
     let action = "compare `timedatectl` on the nodes, and turn on time synchronisation; until then, \
                   the times of events, tokens, backups and copies of HOMEs may be wrong";
     let messages = refusing.chain(differing).take(LINKS_MAX);
-    messages.map(|message| problem("CLOCKS_DIFFER", message, action)).collect()
+    messages
+        .map(|(node, message)| about_node(node, problem("CLOCKS_DIFFER", message, action)))
+        .collect()
 }
 
 /// Describes agents that would lose more than some seconds of work with their nodes.
@@ -494,11 +542,11 @@ pub(super) fn of_copies(lagging: &Lagging) -> Vec<Problem> {
     let behind = count(&lagging.behind).map(|agents| {
         let message =
             format!("{agents}: the copy of HOME is more than 30 s old, so a lost node costs more");
-        problem("HOME_BEHIND", message, action)
+        about(resource::agent(&lagging.behind[0]), problem("HOME_BEHIND", message, action))
     });
     let without = count(&lagging.without).map(|agents| {
         let message = format!("{agents}: no other node has a copy of HOME");
-        problem("HOME_UNKEPT", message, action)
+        about(resource::agent(&lagging.without[0]), problem("HOME_UNKEPT", message, action))
     });
     behind.into_iter().chain(without).collect()
 }
@@ -513,7 +561,7 @@ pub(super) fn of_secrets(missing: &BTreeSet<(FleetName, SecretName)>) -> Option<
     let message = format!("agents are to get the secret {fleet}/{name}, which has no value{more}");
     let action =
         format!("`fleet-cluster secret set {fleet}/{name}`, or remove the name from `secrets`");
-    Some(problem("SECRET_MISSING", message, &action))
+    Some(about_fleet(fleet, problem("SECRET_MISSING", message, &action)))
 }
 
 fn and_more(count: usize) -> String {
@@ -535,16 +583,18 @@ pub(super) fn of_grants(state: &State, now: Timestamp) -> Option<Problem> {
     let hours = (expires.0 - now.0) / 3_600_000;
     let message = format!("the grant {name} expires in {hours} hours{}", and_more(ending.count()));
     let action = format!("give its holder a new grant, then `fleet-cluster access revoke {name}`");
-    Some(problem("GRANT_EXPIRES", message, &action))
+    Some(about(format!("grants/{name}"), problem("GRANT_EXPIRES", message, &action)))
 }
 
 /// Describes the nodes whose agents cannot call their model routes.
 pub(super) fn of_entries(state: &State, down: &BTreeMap<NodeId, String>) -> Vec<Problem> {
     let messages = down.iter().filter_map(|(node, why)| {
-        Some(format!("agents on {} cannot call models: {why}", called(state, *node)?))
+        Some((*node, format!("agents on {} cannot call models: {why}", called(state, *node)?)))
     });
     let action = "end the program that listens on that port; the node notices that within seconds";
-    messages.map(|message| problem("MODEL_ENTRY_DOWN", message, action)).collect()
+    messages
+        .map(|(node, message)| about_node(node, problem("MODEL_ENTRY_DOWN", message, action)))
+        .collect()
 }
 
 /// Describes the routes that lack their key or a running agent, in fleets that have agents.
@@ -571,10 +621,10 @@ pub(super) fn of_routes(state: &State, caller: &Caller) -> Option<Problem> {
             }
             _ => return None,
         };
-        Some((format!("route {name} of fleet {} has {lack}", fleet.name), action))
+        Some((&fleet.name, format!("route {name} of fleet {} has {lack}", fleet.name), action))
     });
-    let (message, action) = broken.next()?;
-    Some(problem("ROUTE_BROKEN", message + &and_more(broken.count()), &action))
+    let (fleet, message, action) = broken.next()?;
+    Some(about_fleet(fleet, problem("ROUTE_BROKEN", message + &and_more(broken.count()), &action)))
 }
 
 /// Share of a budget from which on `status` warns, in percent.
@@ -604,7 +654,8 @@ pub(super) fn of_budgets(budgets: &[Budget]) -> Vec<Problem> {
             "look for a loop with `fleet-cluster usage {fleet}`, or raise the budget with \
              `fleet-cluster {kind} update {name} --tokens-per-day`"
         );
-        Some(problem(reason, message, &action))
+        let subject = agent.as_ref().map_or_else(|| resource::fleet(fleet), resource::agent);
+        Some(about(subject, problem(reason, message, &action)))
     };
     kinds.into_iter().filter_map(describe).collect()
 }

@@ -55,7 +55,7 @@ use crate::{
         connection_limits::{Slot, SlotLimits, Slots},
         deadline,
         forwarding::{Destination, ForwardedCall, Forwarder},
-        methods::{Answerer, Callers, Method},
+        methods::{Answerer, Callers, METRICS, Method},
         outcome, unread,
     },
     proposer::not_leader,
@@ -168,6 +168,19 @@ async fn forward(
         call.answered();
     }
     Ok(answer)
+}
+
+/// Turns an error of gRPC into an error of HTTP. Otherwise Prometheus would take a refusal for an
+/// empty list of metrics.
+fn as_plain_http(answer: Response<Body>) -> Response<Body> {
+    let Some(status) = Status::from_header_map(answer.headers()) else { return answer };
+    let mut plain = Response::new(Body::new(format!("{}\n", status.message())));
+    *plain.status_mut() = match status.code() {
+        Code::Unauthenticated => http::StatusCode::UNAUTHORIZED,
+        Code::PermissionDenied => http::StatusCode::FORBIDDEN,
+        _ => http::StatusCode::SERVICE_UNAVAILABLE,
+    };
+    plain
 }
 
 impl Gate {
@@ -439,9 +452,11 @@ where
         let is_public = self.gate.admits == Admits::Operators;
         let request = if is_public { request.map(unread::read_to_end) } else { request };
         let limit = deadline::of(request.headers()).filter(|_| is_public);
+        let finish =
+            if request.uri().path() == METRICS { as_plain_http } else { std::convert::identity };
         let admitted = match self.gate.admit(&request) {
             Ok(admitted) => admitted,
-            Err(refusal) => return Box::pin(std::future::ready(Ok(refusal.into_http()))),
+            Err(refusal) => return Box::pin(std::future::ready(Ok(finish(refusal.into_http())))),
         };
         let ready = self.inner.clone();
         let mut inner = std::mem::replace(&mut self.inner, ready);
@@ -450,8 +465,9 @@ where
             served.map(|Ok(response)| response).boxed()
         });
         let answer = self.gate.clone().answer(admitted, request, serve);
-        let answer: Answer =
-            Box::pin(answer.map(|answer| Ok(answer.unwrap_or_else(Status::into_http))));
+        let answer: Answer = Box::pin(
+            answer.map(move |answer| Ok(finish(answer.unwrap_or_else(Status::into_http)))),
+        );
         match limit {
             Some(limit) => deadline::within(limit, answer),
             None => answer,

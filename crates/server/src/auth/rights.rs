@@ -15,6 +15,7 @@ use tonic::{Code, Status};
 
 use self::Scope::{Cluster, Listed, Named};
 use super::caller::Caller;
+use crate::network::methods::METRICS;
 
 /// The roles that may call a method. Admins may call every method.
 type Roles = &'static [GrantRole];
@@ -108,6 +109,7 @@ const RIGHTS: &[(&str, Roles, Scope)] = &[
     ("SecretService/SetSecret", DEPLOY, Named),
     ("SecretService/DeleteSecret", DEPLOY, Named),
     ("UsageService/ListUsage", READ, Listed),
+    ("WatchService/Watch", READ, Listed),
 ];
 
 /// Methods that open an agent, a HOME or the whole state. The audit gets their entries before they
@@ -125,7 +127,7 @@ const OPENING: [&str; 9] = [
 ];
 
 /// Beginnings of the names of the methods that change nothing of the cluster.
-const READING: [&str; 6] = ["Get", "List", "Plan", "Explain", "Tail", "Send"];
+const READING: [&str; 7] = ["Watch", "Get", "List", "Plan", "Explain", "Tail", "Send"];
 
 /// The time at which the audit gets the entry of a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -177,6 +179,9 @@ impl<'a> Rights<'a> {
     /// Returns the rights for the method with this path, `/package.Service/Method`.
     pub(super) fn of(path: &'a str) -> Self {
         let action = path.rsplit('/').next().unwrap_or(path);
+        if path == METRICS {
+            return Self { action, audited: Audited::Never, roles: READ, scope: Cluster };
+        }
         let Some(name) = path.strip_prefix("/fleet.v1.") else {
             // Health and reflection tell nothing about fleets.
             let roles = if path.starts_with("/grpc.") { ANY } else { &[] };

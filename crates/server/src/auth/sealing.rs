@@ -3,8 +3,14 @@
 //! Every value has a key of its own, which follows from the name of the secret, random bytes and
 //! the key that only voters hold. As a key encrypts only one value, the nonce can be constant.
 
-use fleet_core::{Secret, model::BackupTarget};
-use fleet_proto::{host::Repository, v1::BackupCredentials};
+use fleet_core::{
+    Secret,
+    model::{BackupTarget, Notifier},
+};
+use fleet_proto::{
+    host::Repository,
+    v1::{BackupCredentials, NotifierTarget},
+};
 use fleet_types::{FleetName, SecretName};
 use prost::Message;
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
@@ -99,6 +105,35 @@ pub fn open_repository(root: &[u8; 32], target: &BackupTarget) -> Option<Reposit
     let opened = key.open_in_place(nonce(), Aad::from(&target.location), &mut bytes).ok()?;
     let credentials = BackupCredentials::decode(&*opened).ok()?;
     Some(Repository { location: target.location.clone(), credentials: Some(credentials) })
+}
+
+fn target_key(root: &[u8; 32], salt: &[u8]) -> LessSafeKey {
+    let key = derive(root, &format!("target of a notifier\0{}", const_hex::encode(salt)));
+    LessSafeKey::new(UnboundKey::new(&CHACHA20_POLY1305, &key).expect("32 bytes are a key"))
+}
+
+/// Encrypts the target of a notifier.
+pub fn seal_target(root: &[u8; 32], target: &NotifierTarget) -> Sealed {
+    let salt = rand::random::<[u8; 32]>().to_vec();
+    let mut bytes = target.encode_to_vec();
+    target_key(root, &salt)
+        .seal_in_place_append_tag(nonce(), Aad::empty(), &mut bytes)
+        .expect("the target is short");
+    Sealed { salt, bytes }
+}
+
+/// Returns the target of a notifier; none if it does not open.
+pub fn open_target(root: &[u8; 32], notifier: &Notifier) -> Option<NotifierTarget> {
+    let mut bytes = notifier.sealed.clone();
+    let opened = target_key(root, &notifier.salt).open_in_place(nonce(), Aad::empty(), &mut bytes);
+    NotifierTarget::decode(&*opened.ok()?).ok()
+}
+
+/// Returns a stand-in for a target in a request, like [`hide_credentials`].
+pub fn hide_target(root: &[u8; 32], target: &NotifierTarget) -> NotifierTarget {
+    let value = const_hex::encode(target.encode_to_vec());
+    let hash = derive(root, &format!("request for a notifier\0{value}"));
+    NotifierTarget { url: const_hex::encode(hash), ..NotifierTarget::default() }
 }
 
 #[cfg(test)]

@@ -72,7 +72,7 @@ impl Gate {
             return Ok(revocable::answer(request, serve, revoked).await);
         }
         let response = serve(request).await;
-        if caller.sees_values() {
+        if caller.sees_values() || !is_ours {
             return Ok(response);
         }
         messages::changed(response, |bytes| without_values(&path, bytes)).await

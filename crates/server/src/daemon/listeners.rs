@@ -257,6 +257,8 @@ impl Daemon {
             raft,
             registered: self.ready.subscribe(),
             told: self.told.clone(),
+            agents: host.clone(),
+            data: self.data.path().to_owned(),
         })
     }
 

@@ -1,11 +1,11 @@
-//! `MachineService`, which tries ports for other nodes and says whether this daemon is ready.
+//! `MachineService`, which tries ports, measures the load, and says whether this daemon is ready.
 
 use fleet_host::Readiness;
 use fleet_proto::{
-    convert::api::count,
+    convert::api::{HOMES, count},
     host::{
-        GetReadinessRequest, GetReadinessResponse, TryPortsRequest, TryPortsResponse,
-        machine_service_server::MachineService,
+        GetReadinessRequest, GetReadinessResponse, ReadLoadRequest, ReadLoadResponse,
+        TryPortsRequest, TryPortsResponse, machine_service_server::MachineService,
     },
 };
 use fleet_raft::Node;
@@ -31,6 +31,10 @@ pub(super) struct Service {
     pub(super) registered: watch::Receiver<bool>,
     /// Cancelled once somebody has asked the daemon to end.
     pub(super) told: CancellationToken,
+    /// The host, which measures its agents.
+    pub(super) agents: fleet_host::Host,
+    /// The data directory.
+    pub(super) data: std::path::PathBuf,
 }
 
 impl Service {
@@ -70,6 +74,22 @@ impl MachineService for Service {
         let blocked = try_ports(addresses).await;
         let node_display_name = self.name.to_string();
         Ok(Response::new(TryPortsResponse { blocked, time_ms, node_display_name }))
+    }
+
+    async fn read_load(
+        &self,
+        _: Request<ReadLoadRequest>,
+    ) -> Result<Response<ReadLoadResponse>, Status> {
+        let host = self.agents.clone();
+        let disks = [("data", self.data.clone()), ("homes", HOMES.into())];
+        let measure = move || {
+            let free = disks.into_iter().filter_map(|(name, path)| {
+                Some((name.to_owned(), fleet_process::free_share(&path)?))
+            });
+            ReadLoadResponse { agents: host.measure(), disks_free: free.collect() }
+        };
+        let load = tokio::task::spawn_blocking(measure).await;
+        load.map(Response::new).map_err(|_| Status::unavailable("the node is stopping"))
     }
 
     async fn get_readiness(

@@ -109,7 +109,10 @@ impl Daemon {
             finished_nodes: FinishedNodes::default(),
             settled: AtomicU64::new(0),
             change_turns: Default::default(),
+            board: Default::default(),
+            deliveries: Default::default(),
         });
+        crate::api::start_watching(&api, self.config.timers);
         Ok(VoterServices { raft, proposer, api })
     }
 

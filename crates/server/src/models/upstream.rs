@@ -1,45 +1,29 @@
 //! Connects to providers, and keeps the connections for later calls.
-//!
-//! The daemon's connections escape the limits of the agents' networks. So the addresses that no
-//! agent may reach are refused here, after the name was resolved.
 
-use std::{
-    io,
-    net::SocketAddr,
-    sync::{Arc, OnceLock},
-    time::Duration,
-};
+use std::time::Duration;
 
-use fleet_host::egress::blocked_addresses;
 use fleet_types::AgentId;
-use futures::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
+use futures::{FutureExt, future::BoxFuture};
 use http::{Request, Response, Uri};
 use hyper::body::Incoming;
 use hyper_util::{
     client::legacy::{self, Client, connect::Connected},
     rt::{TokioExecutor, TokioIo, TokioTimer},
 };
-use tokio::{
-    net::{TcpStream, lookup_host},
-    time::{Instant, sleep, timeout},
-};
-use tokio_rustls::{
-    TlsConnector,
-    rustls::{ClientConfig, RootCertStore, pki_types::ServerName},
-};
+use tokio::time::{Instant, sleep, timeout};
 use tonic::Code;
 
 use super::{Body, Error};
-use crate::access::{Agents, Connection};
+use crate::{
+    access::{Agents, Connection},
+    network::outbound,
+};
 
 /// End of the host names under which the pool knows agents. No real host has such a name.
 const AGENT_DOMAIN: &str = ".agent.invalid";
 
 /// Longest time to open a connection. This includes the wait for an agent that moves.
 const CONNECTING_MAX: Duration = Duration::from_secs(15);
-
-/// Time after which the next address of a provider is tried beside the previous ones (RFC 8305).
-const NEXT_ADDRESS: Duration = Duration::from_millis(250);
 
 /// Pause between two attempts to reach an agent.
 const PAUSE: Duration = Duration::from_millis(250);
@@ -56,55 +40,6 @@ impl legacy::connect::Connection for Box<dyn Connection> {
 /// Returns the base address under which the pool knows an agent.
 pub(super) fn base_of(agent: &AgentId) -> String {
     format!("http://{}.{}{AGENT_DOMAIN}", agent.agent, agent.fleet)
-}
-
-/// Returns the settings of TLS, with the root certificates of this machine.
-fn tls() -> TlsConnector {
-    static CONFIG: OnceLock<Arc<ClientConfig>> = OnceLock::new();
-    let config = CONFIG.get_or_init(|| {
-        let mut roots = RootCertStore::empty();
-        roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-        if roots.is_empty() {
-            tracing::warn!("this machine has no root certificates: install ca-certificates");
-        }
-        Arc::new(ClientConfig::builder().with_root_certificates(roots).with_no_client_auth())
-    });
-    TlsConnector::from(config.clone())
-}
-
-async fn connect_tcp(host: &str, port: u16) -> Result<TcpStream, Error> {
-    let addresses: Vec<SocketAddr> = lookup_host((host, port)).await?.collect();
-    let is_blocked = |it: &&SocketAddr| blocked_addresses().any(|ip| ip == it.ip().to_canonical());
-    if let Some(blocked) = addresses.iter().find(is_blocked) {
-        return Err(format!("this node blocks the address {} for agents", blocked.ip()).into());
-    }
-    let attempt = |(position, address): (u32, SocketAddr)| async move {
-        if position > 0 {
-            sleep(NEXT_ADDRESS * position).await;
-        }
-        TcpStream::connect(address).await
-    };
-    let mut attempts: FuturesUnordered<_> = (0..).zip(addresses).map(attempt).collect();
-    let mut failure = io::Error::other("the name has no address");
-    while let Some(result) = attempts.next().await {
-        match result {
-            Ok(stream) => return Ok(stream),
-            Err(error) => failure = error,
-        }
-    }
-    Err(failure.into())
-}
-
-async fn connect_url(uri: &Uri) -> Result<Box<dyn Connection>, Error> {
-    let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);
-    let is_encrypted = uri.scheme_str() == Some("https");
-    let stream =
-        connect_tcp(host, uri.port_u16().unwrap_or(if is_encrypted { 443 } else { 80 })).await?;
-    stream.set_nodelay(true)?;
-    if !is_encrypted {
-        return Ok(Box::new(stream));
-    }
-    Ok(Box::new(tls().connect(ServerName::try_from(host.to_owned())?, stream).await?))
 }
 
 async fn connect_agent(agents: &Agents, uri: &Uri) -> Result<Box<dyn Connection>, Error> {
@@ -141,7 +76,7 @@ impl tower::Service<Uri> for Connector {
         let connecting = async move {
             match &agents {
                 Some(agents) => connect_agent(agents, &uri).await,
-                None => connect_url(&uri).await,
+                None => Ok(Box::new(outbound::connect(&uri).await?) as Box<dyn Connection>),
             }
         };
         let late = || format!("no connection within {} s", CONNECTING_MAX.as_secs());

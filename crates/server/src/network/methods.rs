@@ -50,6 +50,9 @@ const fn row(path: &str, callers: Callers, answerer: Answerer) -> Method<'_> {
     Method { path, callers, answerer }
 }
 
+/// Path of the metrics, the only path of the API listener that is no method of gRPC.
+pub(crate) const METRICS: &str = "/metrics";
+
 /// All methods that a node serves, on any listener.
 pub(crate) const METHODS: &[Method<'static>] = &[
     // The public API.
@@ -129,6 +132,10 @@ pub(crate) const METHODS: &[Method<'static>] = &[
     row("/fleet.v1.NodeService/PlanNodeLoss", Operators, Leader),
     row("/fleet.v1.NodeService/HoldNode", Operators, Leader),
     row("/fleet.v1.NodeService/ReleaseNode", Operators, Leader),
+    row("/fleet.v1.NotifierService/CreateNotifier", Operators, LeaderNotViaWorker),
+    row("/fleet.v1.NotifierService/ListNotifiers", Operators, Leader),
+    row("/fleet.v1.NotifierService/TestNotifier", Operators, Leader),
+    row("/fleet.v1.NotifierService/DeleteNotifier", Operators, Leader),
     row("/fleet.v1.SecretService/SetSecret", Operators, LeaderNotViaWorker),
     row("/fleet.v1.SecretService/ListSecrets", Operators, Leader),
     row("/fleet.v1.SecretService/DeleteSecret", Operators, Leader),
@@ -136,6 +143,7 @@ pub(crate) const METHODS: &[Method<'static>] = &[
     row("/fleet.v1.TokenService/ListTokens", Operators, Leader),
     row("/fleet.v1.TokenService/RevokeToken", Operators, Leader),
     row("/fleet.v1.UsageService/ListUsage", Operators, Leader),
+    row("/fleet.v1.WatchService/Watch", Operators, LeaderOnOwnConnection),
     // Health and reflection.
     row("/grpc.health.v1.Health/Check", Anyone, CalledNode),
     row("/grpc.health.v1.Health/Watch", Operators, CalledNode),
@@ -160,6 +168,7 @@ pub(crate) const METHODS: &[Method<'static>] = &[
     row("/fleet.internal.host.v1.LeaderService/GetRevision", Voters, CalledNode),
     row("/fleet.internal.host.v1.LeaderService/RecordAccess", Voters, CalledNode),
     row("/fleet.internal.host.v1.LogService/TailLogs", Voters, CalledNode),
+    row("/fleet.internal.host.v1.MachineService/ReadLoad", Voters, CalledNode),
     row("/fleet.internal.host.v1.MachineService/TryPorts", Nodes, CalledNode),
     row("/fleet.internal.host.v1.MachineService/GetReadiness", Nodes, CalledNode),
     row("/fleet.internal.host.v1.ModelEntryService/SetRoutes", Voters, CalledNode),
@@ -194,7 +203,8 @@ impl<'a> Method<'a> {
         let is_local = |method: &Method<'_>| {
             method.answerer == CalledNode && service(method.path) == service(path)
         };
-        let is_for_leader = path.starts_with("/fleet.v1.") && !METHODS.iter().any(is_local);
+        let is_public = path.starts_with("/fleet.v1.") && !METHODS.iter().any(is_local);
+        let is_for_leader = is_public || path == METRICS;
         row(path, Operators, if is_for_leader { Leader } else { CalledNode })
     }
 }

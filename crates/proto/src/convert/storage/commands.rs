@@ -201,6 +201,9 @@ pub(super) fn put_operation(operation: &core::Operation) -> wire::command::Opera
         Op::SetBackupTarget(o) => Wire::SetBackupTarget(wire::SetBackupTarget {
             target: o.target.as_ref().map(backups::put_target),
         }),
+        Op::CreateNotifier(o) => Wire::CreateNotifier(notifiers::put_notifier(&o.notifier)),
+        Op::DeleteNotifier(o) => Wire::DeleteNotifier(o.name.to_string()),
+        Op::RecordTold(o) => Wire::RecordTold(notifiers::put_record_told(o)),
         Op::CreateGrant(o) => Wire::CreateGrant(access::put_create_grant(o)),
         Op::RevokeGrant(o) => Wire::RevokeGrant(o.name.to_string()),
         Op::EndCertificates(_) => Wire::EndCertificates(wire::EndCertificates {}),
@@ -604,6 +607,13 @@ pub(super) fn get_operation(operation: wire::command::Operation) -> Result<core:
             ttl_ms: o.ttl_ms,
             uses: o.uses,
         }),
+        Wire::CreateNotifier(o) => Op::CreateNotifier(core::commands::CreateNotifier {
+            notifier: notifiers::get_notifier(o)?,
+        }),
+        Wire::DeleteNotifier(name) => {
+            Op::DeleteNotifier(core::commands::DeleteNotifier { name: parse("notifier", &name)? })
+        }
+        Wire::RecordTold(o) => Op::RecordTold(notifiers::get_record_told(o)?),
         Wire::CreateGrant(o) => Op::CreateGrant(access::get_create_grant(o)?),
         Wire::RevokeGrant(name) => {
             Op::RevokeGrant(core::commands::RevokeGrant { name: parse("grant", &name)? })

@@ -11,6 +11,7 @@ mod commands;
 mod events;
 mod homes;
 mod models;
+mod notifiers;
 mod records;
 mod rollouts;
 

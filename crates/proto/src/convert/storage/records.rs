@@ -562,6 +562,7 @@ pub fn encode_key(key: &core::Key) -> Vec<u8> {
         Key::Event(serial) => ('e', format!("{serial:020}")),
         Key::Purge(agent) => ('p', agent.to_string()),
         Key::Bundle(fleet, digest) => ('u', format!("{fleet}/{digest}")),
+        Key::Notifier(name) => ('o', name.to_string()),
         Key::Grant(name) => ('g', name.to_string()),
         Key::Audit(serial) => ('d', format!("{serial:020}")),
         Key::Usage(day, agent) => ('m', format!("{:010}/{agent}", day.0)),
@@ -572,6 +573,7 @@ pub fn encode_key(key: &core::Key) -> Vec<u8> {
 }
 
 /// Encodes a record for storage.
+#[expect(clippy::too_many_lines, reason = "one arm a kind of record")]
 pub fn encode_record(record: &core::Record) -> Vec<u8> {
     use wire::record::Kind;
     let kind = match record {
@@ -636,6 +638,7 @@ pub fn encode_record(record: &core::Record) -> Vec<u8> {
         core::Record::Purge(purge) => Kind::Purge(homes::put_purge(purge)),
         core::Record::Bundle(bundle) => Kind::Bundle(bundles::put_bundle(bundle)),
         core::Record::Backups(it) => Kind::Backups(backups::put_backups(it)),
+        core::Record::Notifier(it) => Kind::Notifier(notifiers::put_notifier(it)),
         core::Record::Grant(grant) => Kind::Grant(access::put_grant(grant)),
         core::Record::Audit(entry) => Kind::Audit(access::put_entry(entry)),
         core::Record::Usage(usage) => Kind::Usage(models::put_usage(usage)),
@@ -710,6 +713,7 @@ pub fn decode_record(bytes: &[u8]) -> Result<core::Record> {
         Kind::Purge(purge) => core::Record::Purge(homes::get_purge(purge)?),
         Kind::Bundle(bundle) => core::Record::Bundle(bundles::get_bundle(bundle)?),
         Kind::Backups(it) => core::Record::Backups(Box::new(backups::get_backups(it)?)),
+        Kind::Notifier(it) => core::Record::Notifier(notifiers::get_notifier(it)?),
         Kind::Grant(grant) => core::Record::Grant(Box::new(access::get_grant(&grant)?)),
         Kind::Audit(entry) => core::Record::Audit(Box::new(access::get_entry(entry)?)),
         Kind::Usage(usage) => core::Record::Usage(models::get_usage(&usage)?),

@@ -3,6 +3,7 @@
 //! Read `session.rs` first, which describes the steps of a session.
 //!
 //! - `changes.rs` wakes a session when a record changes that concerns its host.
+//! - `loads.rs` polls a host for the memory and the processor time of its agents.
 //! - `models.rs` sends a host its model routes, and reads the tokens that it has counted.
 //! - `observations.rs` holds the reports of all hosts in memory.
 //! - `reports.rs` records in the state those reports that the state needs.
@@ -10,6 +11,7 @@
 mod changes;
 mod files;
 mod first_agent;
+mod loads;
 mod models;
 pub(super) mod observations;
 pub(super) use changes::members;

@@ -33,6 +33,8 @@ pub struct Observed {
     unknown: Mutex<BTreeMap<AgentId, Instant>>,
     /// The progress of the changes that run.
     progress: Mutex<AllProgress>,
+    /// The memory and the processor time of the agents.
+    pub(crate) loads: super::loads::Loads,
 }
 
 /// The progress of each running change, by fleet and number, and whether the change is stalled.
@@ -259,6 +261,7 @@ impl Observed {
                     shown.state_message = said.message;
                 }
                 shown.pid = said.pid;
+                shown.load = self.loads.of(agent).filter(|_| said.pid > 0);
                 shown.starts = said.starts;
                 shown.double_run = said.double_run;
                 shown.running_version = said.version;

@@ -98,11 +98,13 @@ impl Session {
         loop {
             let began = Instant::now();
             let leader = self.leader.clone();
+            let node = self.node;
             let addressee =
                 Addressee { term: self.term, node_id: self.node.0, epoch: self.epoch.0 };
             let ended = tokio::select! {
             ended = self.exchange(channel.clone()) => ended,
             never = models::run(&leader, channel.clone(), addressee) => never,
+                never = super::loads::run(&leader.observed.loads, node, channel.clone()) => never,
             };
             if let Err(status) = ended {
                 tracing::debug!(node.id = self.node.0, %status, "session with a host ended");

@@ -1,0 +1,83 @@
+//! The kinds of problems, each with its urgency, its title and the command with which to begin.
+
+use crate::v1::{
+    Problem,
+    problem::Severity::{self, Critical, Hint, Warning},
+};
+
+/// A kind of problem. In `title` and `command`, `{}` stands for the name of the subject.
+pub struct ProblemKind {
+    /// The stable code.
+    pub reason: &'static str,
+    /// The urgency.
+    pub severity: Severity,
+    title: &'static str,
+    command: &'static str,
+}
+
+const fn kind(
+    reason: &'static str,
+    severity: Severity,
+    title: &'static str,
+    command: &'static str,
+) -> ProblemKind {
+    ProblemKind { reason, severity, title, command }
+}
+
+/// All kinds of problems that this release knows.
+pub const KINDS: &[ProblemKind] = &[
+    kind("NODES_AWAITED", Critical, "agents wait for nodes after a recovery", "node list"),
+    kind("MOVES_PAUSED", Critical, "failover is paused", "failover"),
+    kind("NO_SPARE_VOTER", Critical, "no further voter may fail", "node list"),
+    kind("NODE_COPIED", Critical, "two machines run as {}", "node get {}"),
+    kind("WEBHOOKS_DOWN", Critical, "{} receives no webhooks", "node get {}"),
+    kind("MODEL_ENTRY_DOWN", Critical, "agents on {} reach no model", "node get {}"),
+    kind("AGENT_RUNS_TWICE", Critical, "{} has a second live session", "agent logs {}"),
+    kind("AGENT_PENDING", Critical, "{} has no node", "agent explain {}"),
+    kind("AGENT_CRASH_LOOPING", Critical, "{} is parked", "agent logs {}"),
+    kind("AGENT_UNREADY", Critical, "{} is not ready", "agent logs {}"),
+    kind("AGENT_CHANNEL_DOWN", Critical, "{} has a channel that is down", "agent get {}"),
+    kind("AGENTS_UNWELL", Critical, "further agents have problems", "agent list"),
+    kind("ROUTE_BROKEN", Critical, "a model route of {} is broken", "fleet get {}"),
+    kind("BUDGET_SPENT", Critical, "{} has spent its budget", "usage"),
+    kind("NODE_FENCED", Warning, "{} is lost", "events --node {}"),
+    kind("NODE_JOINING", Warning, "{} has not registered", "node get {}"),
+    kind("NODE_DRAINING", Warning, "{} is being drained", "node get {}"),
+    kind("NODE_HELD", Warning, "{} is held", "node release {}"),
+    kind("NODE_REFUSED", Warning, "{} may not register", "node get {}"),
+    kind("NODE_UNREACHABLE", Warning, "{} cannot be called", "node cordon {}"),
+    kind("NODE_RESTLESS", Warning, "{} keeps losing its lease", "events --node {}"),
+    kind("NODE_UNFIT", Warning, "{} gets no strict agents", "node get {}"),
+    kind("NODE_DISK_LOW", Warning, "the disk of {} is nearly full", "node get {}"),
+    kind("PORT_BLOCKED", Warning, "a port of {} is blocked", "node get {}"),
+    kind("CLOCKS_DIFFER", Warning, "the clock of {} is wrong", "node get {}"),
+    kind("CERTIFICATES_END", Warning, "the cluster's certificates end soon", "status"),
+    kind(
+        "WEBHOOK_CERTIFICATE_ENDS",
+        Warning,
+        "the certificate for webhooks on {} ends soon",
+        "node get {}",
+    ),
+    kind("GRANT_EXPIRES", Warning, "the grant {} expires soon", "access list"),
+    kind("BACKUP_OLD", Warning, "there is no recent backup", "backup status"),
+    kind("BACKUP_FAILING", Warning, "the latest backup failed", "backup now"),
+    kind("BACKUP_STALE", Warning, "no recent backup has all HOMEs", "backup now"),
+    kind("AGENT_UNKNOWN", Warning, "the state of {} is unknown", "agent events {}"),
+    kind("CHANGE_STOPPED", Warning, "a change of {} has stopped", "change status {}"),
+    kind("CHANGE_STALLED", Warning, "a change of {} makes no progress", "change status {}"),
+    kind("SECRET_MISSING", Warning, "a secret of {} has no value", "secret list {}"),
+    kind("HOME_BEHIND", Warning, "the copy of the HOME of {} is old", "agent get {}"),
+    kind("HOME_UNKEPT", Warning, "the HOME of {} has no copy", "agent get {}"),
+    kind("BUDGET_LOW", Warning, "{} has nearly spent its budget", "usage"),
+    kind("NOTIFIER_FAILING", Warning, "notifications to {} fail", "notify test {}"),
+    kind("NODE_DEGRADED", Hint, "{} lacks a feature", "node get {}"),
+];
+
+/// Sets the fields of a problem that follow from its reason and the name of its subject.
+pub fn complete(problem: &mut Problem, name: &str) {
+    if let Some(kind) = KINDS.iter().find(|kind| kind.reason == problem.reason) {
+        problem.set_severity(kind.severity);
+        problem.title = kind.title.replace("{}", name);
+        problem.command = format!("fleet-cluster {}", kind.command.replace("{}", name));
+    }
+}

@@ -1,0 +1,145 @@
+//! Writes a message in the format of its target.
+//!
+//! No message quotes an agent, because the lines of agents may have the words of customers.
+
+use fleet_core::model::ToldProblem;
+use fleet_proto::{
+    convert::api::timestamp,
+    v1::{NotifierTarget, Problem, notifier::Kind},
+};
+use serde_json::{Value, json};
+use sha2::{Digest, Sha256};
+
+/// Longest text, in units of UTF-16. Discord takes 2,000, and the others take more.
+const TEXT_MAX: usize = 1_900;
+
+/// Most characters of the description of one problem.
+const DESCRIPTION_MAX: usize = 400;
+
+/// A message for any kind of target.
+pub(super) struct Message {
+    pub(super) cluster: String,
+    pub(super) open: Vec<Problem>,
+    pub(super) over: Vec<ToldProblem>,
+}
+
+/// Returns the description of a problem, unless it may quote an agent.
+fn description(problem: &Problem) -> String {
+    if problem.subject.starts_with("fleets/") {
+        return String::new();
+    }
+    problem.message.chars().filter(|it| !it.is_control()).take(DESCRIPTION_MAX).collect()
+}
+
+impl Message {
+    /// Returns the message without problems, which shows that a target works.
+    pub(super) fn test(cluster: String) -> Self {
+        Self { cluster, open: Vec::new(), over: Vec::new() }
+    }
+
+    fn text(&self) -> String {
+        let open = self.open.iter().map(|problem| {
+            let parts = [
+                format!("Problem: {}", problem.title),
+                description(problem),
+                problem.command.clone(),
+            ];
+            parts.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join("\n")
+        });
+        let over = self.over.iter().map(|told| format!("Over: {}", told.title));
+        let paragraphs: Vec<String> = open.chain(over).collect();
+        let mut text = format!("fleet-cluster {}", self.cluster);
+        if paragraphs.is_empty() {
+            return text + "\n\nThis is a test. The cluster can tell you of problems here.";
+        }
+        for (position, paragraph) in paragraphs.iter().enumerate() {
+            if text.encode_utf16().chain(paragraph.encode_utf16()).count() > TEXT_MAX - 100 {
+                let more = paragraphs.len() - position;
+                return format!("{text}\n\nAnd {more} more. See: fleet-cluster status");
+            }
+            text = format!("{text}\n\n{paragraph}");
+        }
+        text
+    }
+
+    fn for_programs(&self) -> Value {
+        let open = self.open.iter().map(|problem| {
+            let severity = problem.severity().as_str_name().trim_start_matches("SEVERITY_");
+            json!({
+                "reason": problem.reason,
+                "subject": problem.subject,
+                "title": problem.title,
+                "since": problem.start_time.unwrap_or_default().to_string(),
+                "severity": severity.to_lowercase(),
+                "description": description(problem),
+                "command": problem.command,
+            })
+        });
+        let over = self.over.iter().map(|ToldProblem { reason, subject, title, since, .. }| {
+            let since = timestamp(*since).to_string();
+            json!({"reason": reason, "subject": subject, "title": title, "since": since})
+        });
+        let open: Vec<Value> = open.collect();
+        let over: Vec<Value> = over.collect();
+        let identity = |it: &Value| format!("{} {} {}", it["reason"], it["subject"], it["since"]);
+        let identities = [&open, &over].map(|list| list.iter().map(identity).collect::<String>());
+        // Each test is a message of its own.
+        let salt: u64 = if open.is_empty() && over.is_empty() { rand::random() } else { 0 };
+        let id = const_hex::encode(&Sha256::digest(format!("{identities:?}{salt}"))[..8]);
+        json!({"id": id, "cluster": self.cluster, "text": self.text(), "open": open, "over": over})
+    }
+
+    /// Returns the body for a target; none for a heartbeat.
+    pub(super) fn body(&self, target: &NotifierTarget) -> Option<String> {
+        let text = self.text();
+        let body = match target.kind() {
+            Kind::Heartbeat => return None,
+            Kind::Webhook | Kind::Unspecified => self.for_programs(),
+            // Without `parse_mode`, Telegram reads no markup.
+            Kind::Telegram => {
+                json!({"chat_id": target.chat, "text": text, "link_preview_options": {"is_disabled": true}})
+            }
+            Kind::Discord => {
+                let block = format!("```\n{}\n```", text.replace('`', "'"));
+                json!({"content": block, "allowed_mentions": {"parse": []}})
+            }
+            Kind::Slack => {
+                let text = text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;");
+                json!({"text": text, "mrkdwn": false})
+            }
+        };
+        Some(body.to_string())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn body(kind: Kind, subject: &str, message: &str, count: usize) -> Value {
+        let problem =
+            Problem { subject: subject.into(), message: message.into(), ..Problem::default() };
+        let message = Message { cluster: "c".into(), open: vec![problem; count], over: Vec::new() };
+        let target = NotifierTarget { kind: kind.into(), ..NotifierTarget::default() };
+        serde_json::from_str(&message.body(&target).unwrap()).unwrap()
+    }
+
+    #[test]
+    fn markup_stays_text_and_agents_are_not_quoted() {
+        let markup = "<!channel> ```@everyone\u{1b}[2J";
+        let slack = body(Kind::Slack, "nodes/1", markup, 1);
+        assert!(slack["text"].as_str().unwrap().ends_with("&lt;!channel&gt; ```@everyone[2J"));
+        let discord = body(Kind::Discord, "nodes/1", markup, 1);
+        assert_eq!(discord["content"].as_str().unwrap().matches("```").count(), 2);
+        assert_eq!(discord["allowed_mentions"]["parse"], json!([]));
+        let webhook = body(Kind::Webhook, "fleets/f/agents/a", "my password", 1);
+        assert!(!webhook.to_string().contains("password"));
+    }
+
+    #[test]
+    fn a_long_message_is_cut_and_says_so() {
+        let discord = body(Kind::Discord, "nodes/1", &"😀".repeat(5_000), 100);
+        let text = discord["content"].as_str().unwrap();
+        assert!(text.encode_utf16().count() <= 2_000 && text.contains("And 98 more"), "{text}");
+    }
+}
