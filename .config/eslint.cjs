@@ -4,5 +4,6 @@ const globals = require("globals");
 
 module.exports = [
   javascript.configs.recommended,
-  { languageOptions: { globals: globals.node } },
+  { ignores: ["crates/cli/page/**"], languageOptions: { globals: globals.node } },
+  { files: ["crates/cli/page/*.js"], languageOptions: { globals: globals.browser } },
 ];

@@ -43,6 +43,7 @@ mod mock;
 mod output;
 #[cfg_attr(not(feature = "server"), path = "own_node/without_server.rs")]
 mod own_node;
+mod watch;
 
 use std::{process::ExitCode, time::Duration};
 
@@ -104,6 +105,7 @@ async fn run(args: Args) -> anyhow::Result<ExitCode> {
             | Command::Token(_)
             | Command::Audit(_)
             | Command::Usage(_)
+            | Command::Notify(_)
             | Command::Node(_)
             | Command::Port(_)
             | Command::Fleet(_)
@@ -132,6 +134,9 @@ async fn carry_out(args: Args) -> anyhow::Result<ExitCode> {
         Command::Machine(command) => commands::machine::run(&args.global, command).await,
         Command::Backup(command) => Box::pin(commands::backup::run(&args.global, command)).await,
         Command::Status(status) => commands::status::run(&args.global, &status).await,
+        Command::Top => commands::top::run(&args.global).await,
+        Command::Web(web) => commands::web::run(&args.global, web).await,
+        Command::Notify(command) => commands::notify::run(&args.global, command).await,
         Command::Token(command) => commands::token::run(&args.global, command).await,
         Command::Access(command) => commands::access::run(&args.global, command).await,
         Command::Audit(command) => commands::audit::run(&args.global, command).await,

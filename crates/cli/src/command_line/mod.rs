@@ -21,6 +21,7 @@ use crate::{
         manifest::{Manifest, apply::Apply, delete::Delete, export::Export},
         manual::Manual,
         node::Node,
+        notify::Notify,
         placement::Placement,
         port::Port,
         rebalance::Rebalance,
@@ -28,6 +29,7 @@ use crate::{
         status::Status,
         token::Token,
         usage::Usage,
+        web::Web,
     },
     output::escape::visible,
 };
@@ -57,7 +59,7 @@ Exit codes:
 - 6: something is wrong (only `status` and `doctor`)
 - 7: the result did not come in time
 
-`plan` exits with 0 when nothing would change, with 1 when something would, and with 2 when it failed.";
+`plan` exits with 0 when nothing would change, with 1 when something would, and with 2 or more when it failed.";
 
 impl Args {
     /// Reads the command line. Ends the process when the command line asks for help, or is refused.
@@ -98,6 +100,18 @@ pub enum Command {
     ///
     /// Example: `fleet-cluster status --ignore NODE_HELD,NODE_DRAINING`
     Status(Status),
+    /// Show the cluster as it changes, in the terminal
+    ///
+    /// The last line lists the keys. Without a terminal, the command prints one picture and ends.
+    Top,
+    /// Show the cluster as it changes, in a browser
+    ///
+    /// The command serves the page until you end it, with the rights of your context. The page only
+    /// looks, and changes nothing.
+    Web(Web),
+    /// Manage notifiers, which tell you of problems by chat or webhook
+    #[command(subcommand, aliases = ["notifier", "notifiers"])]
+    Notify(Notify),
     /// Manage join tokens, which admit new machines
     #[command(subcommand, alias = "tokens")]
     Token(Token),

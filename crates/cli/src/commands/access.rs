@@ -62,6 +62,8 @@ enum Command {
     EndCertificates,
     /// Show your own name and rights
     Whoami,
+    /// Print the certificate of the cluster's CA, with which other programs recognise the nodes
+    Authority,
 }
 
 /// Arguments of `access grant`.
@@ -266,6 +268,15 @@ pub async fn run(global: &Global, args: Access) -> Result<ExitCode> {
                 RevokeGrantRequest { name: format!("grants/{name}"), request_id: request_id() };
             call!(client, GrantServiceClient::revoke_grant, request).await?;
             eprintln!("grant {name} is revoked");
+            // The command has succeeded even if the caller has just revoked its own grant.
+            let request = GetCallerRequest {};
+            let own = call!(client, GrantServiceClient::get_caller, request).await;
+            if own.is_err_and(|status| status.code() == tonic::Code::Unauthenticated) {
+                eprintln!(
+                    "warning: this was your own grant. If no other admin is left, root on a voter can run \
+ `fleet-cluster access grant NAME --role admin --own-keys`"
+                );
+            }
         }
         Command::EndCertificates => {
             let request = EndCertificatesRequest { request_id: request_id() };
@@ -275,6 +286,7 @@ pub async fn run(global: &Global, args: Access) -> Result<ExitCode> {
             );
             answer.warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));
         }
+        Command::Authority => print!("{}", context.ca_pem),
         Command::Whoami => whoami(global, &client).await?,
     }
     Ok(ExitCode::SUCCESS)

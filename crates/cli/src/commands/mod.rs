@@ -16,6 +16,7 @@ pub mod manifest;
 pub mod manual;
 pub mod models;
 pub mod node;
+pub mod notify;
 pub mod placement;
 pub mod plain_secret;
 pub mod port;
@@ -25,8 +26,10 @@ mod secret_import;
 mod secret_value;
 pub mod status;
 pub mod token;
+pub mod top;
 pub mod upgrade;
 pub mod usage;
+pub mod web;
 
 use std::process::ExitCode;
 

@@ -144,7 +144,7 @@ impl Entrance {
 }
 
 /// Starts the user's browser. Prints the address if there is none.
-fn browse(address: &str) {
+pub fn browse(address: &str) {
     let program = if cfg!(target_os = "macos") { "open" } else { "xdg-open" };
     let program = std::env::var("BROWSER").unwrap_or_else(|_| program.into());
     let started = tokio::process::Command::new(program)

@@ -90,17 +90,20 @@ pub async fn show(client: &Client, args: Logs) -> Result<()> {
 /// Returns the last lines of an agent's log, or an empty text if the log cannot be read soon. The
 /// lines only supplement another message.
 pub async fn last_lines(client: &Client, name: &str, lines: u32) -> String {
-    let request = TailAgentLogsRequest { name: name.to_owned(), lines, ..Default::default() };
-    let read = async {
-        let mut log = tail(client, &request).await?;
-        let mut bytes = Vec::new();
-        while let Some(part) = log.message().await? {
-            bytes.extend(part.data);
-        }
-        Ok::<_, Status>(String::from_utf8_lossy(&bytes).into_owned())
-    };
+    let read = read_last_lines(client, name, lines);
     match tokio::time::timeout(LAST_LINES, read).await {
         Ok(Ok(text)) => text,
         _ => String::new(),
     }
+}
+
+/// Returns the last lines of an agent's log.
+pub async fn read_last_lines(client: &Client, name: &str, lines: u32) -> Result<String, Status> {
+    let request = TailAgentLogsRequest { name: name.to_owned(), lines, ..Default::default() };
+    let mut log = tail(client, &request).await?;
+    let mut bytes = Vec::new();
+    while let Some(part) = log.message().await? {
+        bytes.extend(part.data);
+    }
+    Ok(String::from_utf8_lossy(&bytes).into_owned())
 }

@@ -5,14 +5,14 @@
 
 pub mod awaited;
 mod change;
-mod connect;
+pub(super) mod connect;
 mod create;
 mod definition;
 mod delete;
 mod exec;
 mod home;
 mod import;
-mod logs;
+pub(super) mod logs;
 mod ready;
 mod reset_config;
 mod send;
@@ -231,20 +231,23 @@ async fn explain(global: &Global, client: &Client, agent: &str) -> Result<()> {
     let request = ExplainAgentRequest { name: parse_agent(agent)?.1 };
     let call = call!(client, AgentServiceClient::explain_agent, request);
     let answer = call.await?;
+    print(global.output, "ExplainAgentResponse", &answer, |_| explanation(&answer))
+}
+
+/// Returns the state of an agent, the verdict of each node, and what would help.
+pub(super) fn explanation(answer: &v1::ExplainAgentResponse) -> String {
     let shown = answer.agent.clone().unwrap_or_default();
-    print(global.output, "ExplainAgentResponse", &answer, |_| {
-        let rows = answer.verdicts.iter().map(|verdict| {
-            let name = verdict.node_display_name.clone();
-            vec![name, verdict.reason.clone(), verdict.message.clone()]
-        });
-        let nodes = columns(&["NODE", "VERDICT", "WHY"], rows);
-        let (name, state) = (display_agent(&shown.name), ready::state(&shown));
-        let ways = answer.help.iter().map(|remedy| format!("\n  {}", remedy.message));
-        let help = ways.collect::<String>();
-        let help = if help.is_empty() { help } else { format!("\n\nWhat would help:{help}") };
-        let now = format!("{name} is {state}. {}", shown.state_message);
-        format!("{}\n\n{nodes}{help}", now.trim_end())
-    })
+    let rows = answer.verdicts.iter().map(|verdict| {
+        let name = verdict.node_display_name.clone();
+        vec![name, verdict.reason.clone(), verdict.message.clone()]
+    });
+    let nodes = columns(&["NODE", "VERDICT", "WHY"], rows);
+    let (name, state) = (display_agent(&shown.name), ready::state(&shown));
+    let ways = answer.help.iter().map(|remedy| format!("\n  {}", remedy.message));
+    let help = ways.collect::<String>();
+    let help = if help.is_empty() { help } else { format!("\n\nWhat would help:{help}") };
+    let now = format!("{name} is {state}. {}", shown.state_message);
+    format!("{}\n\n{nodes}{help}", now.trim_end())
 }
 
 /// Lists all agents, the agents of a fleet, or one agent, depending on the name in `of`.

@@ -180,6 +180,16 @@ pub fn sheet(agent: &Agent) -> String {
         ("why here", placement.evidence),
         ("pid", agent.pid.to_string()),
         ("starts", agent.starts.to_string()),
+        (
+            "uses",
+            agent.load.map_or_else(String::new, |it| {
+                format!(
+                    "{} of memory, {} cores",
+                    output::size(it.memory_bytes),
+                    output::cores(it.cpu_millis.into())
+                )
+            }),
+        ),
         ("uid", agent.uid.to_string()),
         ("home", agent.home.clone()),
         ("home rule", rule(agent.spec.as_ref().and_then(|spec| spec.home))),

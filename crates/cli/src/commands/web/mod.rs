@@ -1,0 +1,240 @@
+//! The command `web`, which serves the page in `crates/cli/page` and calls the cluster for it.
+//!
+//! - `site.rs` answers browsers, with the data that `data.rs` gets.
+//! - `tickets.rs` issues the codes of links and the sessions.
+//! - `certificate.rs` reads the certificate for other machines.
+
+mod certificate;
+mod data;
+mod site;
+mod tickets;
+
+use std::{
+    convert::Infallible, io::stdin, net::SocketAddr, os::fd::AsFd, path::PathBuf,
+    process::ExitCode, sync::Arc, time::Duration,
+};
+
+use anyhow::{Context as _, Result, ensure};
+use clap::{Parser, Subcommand};
+use http::Uri;
+use hyper::{server::conn::http1, service::service_fn};
+use hyper_util::rt::{TokioIo, TokioTimer};
+use qrcode::{QrCode, render::unicode::Dense1x2};
+use tokio::{
+    io::{AsyncRead, AsyncWrite},
+    net::TcpListener,
+    sync::Semaphore,
+    time::{Instant, sleep, timeout},
+};
+use tokio_rustls::TlsAcceptor;
+
+use self::{
+    site::Site,
+    tickets::{CODE_MS, Rights, Tickets},
+};
+use crate::{
+    args::Global,
+    client::{client, context_path},
+    commands::agent::connect::browse,
+    watch,
+};
+
+/// Most open connections of browsers.
+const CONNECTIONS_MAX: usize = 512;
+
+/// Longest time for the handshake of TLS, and until the next request of a connection.
+const REQUEST_MAX: Duration = Duration::from_secs(10);
+
+/// Pause between two readings of the certificate, which is renewed every few weeks.
+const RELOADING: Duration = Duration::from_secs(60);
+
+/// Arguments of `web`.
+#[derive(Parser)]
+#[command(args_conflicts_with_subcommands = true)]
+pub struct Web {
+    /// Address to listen on; only loopback works without --certificate
+    #[arg(long, default_value = "127.0.0.1:0", value_name = "IP:PORT")]
+    listen: SocketAddr,
+    /// Print the link, and start no browser
+    #[arg(long)]
+    no_browser: bool,
+    /// Serve phones and other machines at this address, like https://fleet.example.com
+    ///
+    /// Browsers then log in with `web link`. Without --certificate, a proxy in front must do TLS.
+    #[arg(long, value_parser = public_address)]
+    url: Option<Uri>,
+    /// File with the chain of a certificate for --url that browsers trust
+    #[arg(long, requires_all = ["url", "key"], value_name = "FILE")]
+    certificate: Option<PathBuf>,
+    /// File with the key of the certificate
+    #[arg(long, requires = "certificate", value_name = "FILE")]
+    key: Option<PathBuf>,
+    /// Take the listening socket from standard input, where the quickstart puts it.
+    #[arg(long, hide = true)]
+    socket_on_stdin: bool,
+    #[command(subcommand)]
+    command: Option<Command>,
+}
+
+#[derive(Subcommand)]
+enum Command {
+    /// Print a link and a QR code that log in one browser, within ten minutes
+    ///
+    /// Use the context and the --url with which the page is served. The browser stays logged in until
+    /// it has not looked for 30 days, or until that context's grant ends.
+    Link {
+        /// Address of the page, like https://fleet.example.com
+        #[arg(long, value_parser = public_address)]
+        url: Uri,
+        /// Let the browser read the logs of agents, which may have the messages of customers
+        #[arg(long)]
+        logs: bool,
+    },
+}
+
+fn public_address(text: &str) -> Result<Uri, &'static str> {
+    let is_site =
+        |uri: &Uri| uri.scheme_str() == Some("https") && uri.path() == "/" && uri.query().is_none();
+    let uri = text.to_lowercase().parse().ok().filter(is_site);
+    uri.ok_or("write https://, a name and perhaps a port, without a path")
+}
+
+/// Returns the value of `Host` that browsers send to an address.
+fn host_of(url: &Uri) -> String {
+    let authority = url.authority().map_or("", |it| it.as_str());
+    authority.strip_suffix(":443").unwrap_or(authority).into()
+}
+
+fn public_tickets(global: &Global, url: &Uri) -> Result<Tickets> {
+    let context = fleet_client::Context::load(&context_path(global)?);
+    let context =
+        context.context("a page for other machines needs a context file, best of a grant")?;
+    Ok(Tickets::of(&context, &host_of(url)))
+}
+
+fn print_link(global: &Global, url: &Uri, reads_logs: bool) -> Result<()> {
+    let code = public_tickets(global, url)?.code(Rights { reads_logs });
+    let link = format!("https://{}/#login/{code}", host_of(url));
+    let picture = QrCode::new(&link)?;
+    // Most terminals are dark, and a camera expects dark squares on a light ground.
+    let mut picture = picture.render::<Dense1x2>();
+    eprintln!("{}", picture.dark_color(Dense1x2::Light).light_color(Dense1x2::Dark).build());
+    eprintln!("This link logs in one browser, within {} minutes:", CODE_MS / 60_000);
+    println!("{link}");
+    Ok(())
+}
+
+async fn converse(site: Arc<Site>, stream: impl AsyncRead + AsyncWrite + Unpin) {
+    let answer = service_fn(|request| {
+        let site = site.clone();
+        async move { Ok::<_, Infallible>(site.answer(request).await) }
+    });
+    let mut server = http1::Builder::new();
+    server.timer(TokioTimer::new()).header_read_timeout(REQUEST_MAX).max_buf_size(64 << 10);
+    // A browser that goes away is no failure.
+    let _ = server.serve_connection(TokioIo::new(stream), answer).await;
+}
+
+impl Web {
+    fn read_certificate(&self) -> Result<Option<TlsAcceptor>> {
+        let host = self.url.as_ref().and_then(Uri::host).unwrap_or_default();
+        let files = self.certificate.as_ref().zip(self.key.as_ref());
+        files.map(|(chain, key)| certificate::read(chain, key, host)).transpose()
+    }
+
+    async fn bind(&self) -> Result<TcpListener> {
+        if self.socket_on_stdin {
+            let socket = std::net::TcpListener::from(stdin().as_fd().try_clone_to_owned()?);
+            socket.set_nonblocking(true)?;
+            return Ok(TcpListener::from_std(socket)?);
+        }
+        let address = self.listen;
+        ensure!(
+            address.ip().is_loopback() || self.certificate.is_some(),
+            "--listen {address}: other machines need a real certificate; add --url, --certificate and --key"
+        );
+        let listener = TcpListener::bind(address).await;
+        listener.with_context(|| format!("cannot listen on {address}: choose another --listen"))
+    }
+
+    async fn serve(
+        &self,
+        listener: TcpListener,
+        site: Site,
+        mut tls: Option<TlsAcceptor>,
+    ) -> Result<ExitCode> {
+        let site = Arc::new(site);
+        let slots = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+        let mut read = Instant::now();
+        loop {
+            let slot = slots.clone().acquire_owned().await?;
+            let Ok((stream, _)) = listener.accept().await else {
+                sleep(Duration::from_millis(100)).await;
+                continue;
+            };
+            if read.elapsed() > RELOADING {
+                read = Instant::now();
+                match self.read_certificate() {
+                    Ok(renewed) => tls = renewed,
+                    Err(error) => eprintln!("warning: the previous certificate stays: {error:#}"),
+                }
+            }
+            // Small changes must reach the browser at once.
+            let _ = stream.set_nodelay(true);
+            let site = site.clone();
+            let tls = tls.clone();
+            tokio::spawn(async move {
+                let _slot = slot;
+                let Some(tls) = tls else { return converse(site, stream).await };
+                if let Ok(Ok(stream)) = timeout(REQUEST_MAX, tls.accept(stream)).await {
+                    converse(site, stream).await;
+                }
+            });
+        }
+    }
+}
+
+/// Carries out `web`.
+pub async fn run(global: &Global, args: Web) -> Result<ExitCode> {
+    if let Some(Command::Link { url, logs }) = &args.command {
+        return print_link(global, url, *logs).map(|()| ExitCode::SUCCESS);
+    }
+    let tls = args.read_certificate()?;
+    let listener = args.bind().await?;
+    let address = listener.local_addr()?;
+    let client = client(global)?;
+    // A refused context would show nothing. A cluster that is down is a reason to show the page.
+    match watch::open(&client, "").await {
+        Err(status) if status.code() == tonic::Code::Unavailable => {
+            eprintln!("warning: {}", status.message())
+        }
+        opened => drop(opened?),
+    }
+    let site = match &args.url {
+        Some(url) => {
+            let host = host_of(url);
+            eprintln!(
+                "serving https://{host} on {address}. To log in: fleet-cluster web link --url https://{host}"
+            );
+            Site {
+                client,
+                tickets: public_tickets(global, url)?,
+                hosts: vec![host],
+                is_public: true,
+            }
+        }
+        None => {
+            let tickets = Tickets::temporary();
+            let link =
+                format!("http://{address}/#login/{}", tickets.code(Rights { reads_logs: true }));
+            eprintln!("serving the page until Ctrl-C. This link logs in one browser:");
+            println!("{link}");
+            if !args.no_browser {
+                browse(&link);
+            }
+            let hosts = vec![address.to_string(), format!("localhost:{}", address.port())];
+            Site { client, tickets, hosts, is_public: false }
+        }
+    };
+    args.serve(listener, site, tls).await
+}
