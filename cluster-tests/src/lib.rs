@@ -11,6 +11,7 @@
 )]
 
 pub mod api;
+pub mod browser;
 pub mod cable;
 mod disks;
 mod environment;
@@ -613,6 +614,13 @@ impl Cluster {
     /// Starts a program outside the hosts, at 10.87.0.254, where no simulated fault affects it.
     pub fn spawn_at_switch(&self, program: &str, args: &[&str]) -> Child {
         Self::spawn_in(&format!("{}s", self.prefix), program, args)
+    }
+
+    /// Returns a command that runs outside the hosts, like [`Cluster::spawn_at_switch`].
+    pub fn command_at_switch(&self, program: impl AsRef<std::ffi::OsStr>) -> Command {
+        let mut command = Command::new("nsenter");
+        command.arg(format!("--net=/run/netns/{}s", self.prefix)).arg(program);
+        command
     }
 
     /// Runs a future outside the hosts, at 10.87.0.254, and returns its result.

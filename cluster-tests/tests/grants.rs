@@ -23,12 +23,12 @@ use crate::{
 
 const ROLES: &str = include_str!("../../docs/reference/roles.md");
 /// Methods that a worker refuses to everybody, because they carry secrets.
-const FOR_VOTERS: [&str; 2] = ["SetSecret", "SetBackupTarget"];
+const FOR_VOTERS: [&str; 3] = ["CreateNotifier", "SetSecret", "SetBackupTarget"];
 /// A value that only deployers and admins may read.
 const VALUE: &str = "T25seUZvckRlcGxveWVycw";
 
 /// Creates a grant, and returns its context file.
-fn grant(cluster: &Cluster, name: &str, options: &[&str]) -> PathBuf {
+pub fn grant(cluster: &Cluster, name: &str, options: &[&str]) -> PathBuf {
     let file = cluster.context().with_file_name(format!("{name}.json"));
     cluster.ok(&[&["access", "grant", name, "--save", file.to_str().unwrap()], options].concat());
     file
@@ -174,6 +174,25 @@ fn every_method_allows_the_roles_of_the_manual() {
     });
 }
 
+/// Checks that no host stores a token, and tries tokens with a line end, of another cluster, and old.
+fn assert_tokens_are_checked(cluster: &Cluster, viewer: &std::path::Path) {
+    let token = Context::load(viewer).unwrap().token;
+    let secret = token.rsplit('.').next().unwrap();
+    assert!(on_disks(cluster, secret).is_empty() && !cluster.log(1).contains(secret));
+    edit(viewer, "token", format!("{token}\r\n").into());
+    assert!(run(cluster, viewer, &["access", "whoami"]).out.contains("board"));
+    edit(
+        viewer,
+        "token",
+        token.replace(token.split('.').nth(1).unwrap(), "0123456789abcdef").into(),
+    );
+    assert_refused(&run(cluster, viewer, &["access", "whoami"]), "0123456789abcdef");
+    let brief = grant(cluster, "brief", &["--role", "viewer", "--for", "1s"]);
+    until(30, "the end of the grant", || {
+        run(cluster, &brief, &["agent", "list"]).err.contains("expired at").then_some(())
+    });
+}
+
 #[test]
 fn a_grant_sees_its_fleets_and_the_audit_has_no_values() {
     let cluster = voter_and_worker();
@@ -236,21 +255,7 @@ fn a_grant_sees_its_fleets_and_the_audit_has_no_values() {
         "{all}"
     );
 
-    let token = Context::load(&viewer).unwrap().token;
-    let secret = token.rsplit('.').next().unwrap();
-    assert!(on_disks(&cluster, secret).is_empty() && !cluster.log(1).contains(secret));
-    edit(&viewer, "token", format!("{token}\r\n").into());
-    assert!(run(&cluster, &viewer, &["access", "whoami"]).out.contains("board"));
-    edit(
-        &viewer,
-        "token",
-        token.replace(token.split('.').nth(1).unwrap(), "0123456789abcdef").into(),
-    );
-    assert_refused(&run(&cluster, &viewer, &["access", "whoami"]), "0123456789abcdef");
-    let brief = grant(&cluster, "brief", &["--role", "viewer", "--for", "1s"]);
-    until(30, "the end of the grant", || {
-        run(&cluster, &brief, &["agent", "list"]).err.contains("expired at").then_some(())
-    });
+    assert_tokens_are_checked(&cluster, &viewer);
 }
 
 #[test]

@@ -37,6 +37,8 @@ mod manifests;
 mod mass_failure;
 mod models;
 mod network;
+mod notifications;
+mod overview;
 mod paused;
 mod placement;
 mod recovery;

@@ -7,6 +7,8 @@ mod delegation;
 mod many_agents;
 mod models;
 mod moving_in;
+mod overview;
+mod page;
 mod sticky;
 mod upgrade;
 mod webhooks;

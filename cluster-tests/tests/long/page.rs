@@ -1,0 +1,171 @@
+//! The page in a real Chromium. `FLEET_PICTURES=FOLDER` saves pictures of its screens.
+
+use std::{fs, process::Stdio};
+
+use cluster_tests::{Cluster, binary, browser::Browser, host_of, until};
+use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
+
+use crate::{
+    grants::grant,
+    overview::{Running, curl, serve_page},
+};
+
+const MARKUP: &str = "<img src=x onerror=alert(1)>";
+
+/// Agents that take some seconds until they are ready, and one that cannot start.
+const MANIFEST: &str = r#"
+x-agent: &agent {runtime: slow, wants: {memory_bytes: 96M}}
+fleets:
+  shop:
+    agents: {support: {<<: *agent, count: 34}, orders: {<<: *agent, count: 12}}
+  hotel:
+    agents: {desk: {<<: *agent, count: 26}}
+"#;
+
+const RUNTIME: &str = r#"
+name = "slow"
+description = "listens after some seconds"
+ports = 1
+command = ["/bin/sh", "-c", "echo listening; sleep $(($$ % 4)); exec python3 -S -m http.server -b 127.0.0.1 $PORT_BASE 2>/dev/null"]
+[probe]
+kind = "tcp"
+"#;
+
+/// Checks that a screen fits a narrow window, and saves its pictures.
+fn inspect(browser: &mut Browser, name: &str) {
+    for (width, height, scheme) in
+        [(320, 900, "light"), (390, 900, "dark"), (1_280, 720, "dark"), (1_280, 720, "light")]
+    {
+        browser.look(width, height, scheme);
+        assert_eq!(browser.value("document.documentElement.scrollWidth"), width, "{name}");
+        browser.save_picture(&format!("{name}-{width}-{scheme}"));
+    }
+}
+
+#[test]
+fn the_page_follows_a_takeover_to_its_end() {
+    let cluster = Cluster::hosts(5);
+    for host in 1..=5 {
+        let runtimes = cluster.folder(host, "etc").join("runtimes");
+        fs::create_dir_all(&runtimes).unwrap();
+        fs::write(runtimes.join("slow.toml"), RUNTIME).unwrap();
+    }
+    let mut cluster = cluster.form(5, "default");
+    let (web, link) = serve_page(&cluster, &cluster.context());
+    let mut browser = Browser::start(&cluster, &[]);
+    browser.open(&link);
+    browser.wait_for("There are no agents yet");
+    let applied = cluster.cli_with(&["apply", "-f", "-", "--allow-overcommit"], MANIFEST);
+    assert_eq!(applied.code, 0, "{applied:?}");
+    browser.wait_for("72 agents are ready");
+    browser.wait_for("All is well");
+    browser.value("window.isSameDocument = true");
+
+    let script = format!("printf '{MARKUP}\\033[2J\\n'; exit 1");
+    let create =
+        ["agent", "create", "shop/returns", "--runtime", "exec", "--no-wait", "--allow-overcommit"];
+    cluster.ok(&[&create[..], &["--", "/bin/sh", "-c", &script]].concat());
+    browser.wait_for("fleet-cluster agent logs shop/returns");
+    let leader = cluster.leader();
+    cluster.power_off(leader);
+    browser.wait_for(&format!("n{leader} is lost"));
+    browser.wait_for("The last was ready at");
+    browser.wait_for("72 ready");
+    assert_eq!(browser.value("document.querySelectorAll('.node.bad .square').length"), 0);
+    inspect(&mut browser, "now");
+
+    "/returns".chars().for_each(|key| browser.press(&key.to_string()));
+    browser.wait_for("1 agent with");
+    browser.press("Enter");
+    browser.wait_for(&format!("{MARKUP}\\u001b[2J"));
+    assert_eq!(browser.value("document.images.length"), 0);
+    inspect(&mut browser, "agent");
+    let host = host_of(&cluster.agent("shop/returns"));
+    browser.value("document.querySelector('.lead a').click()");
+    browser.wait_for(&format!("fleet-cluster node drain n{host}"));
+    browser.wait_for("If it were lost");
+    inspect(&mut browser, "node");
+    browser.press("Escape");
+    browser.wait_for("What happened");
+
+    drop(web);
+    browser.wait_for("No leader has answered since");
+    assert_eq!(
+        browser.value("window.isSameDocument && document.body.classList.contains('stale')"),
+        true
+    );
+    browser.save_picture("outage");
+}
+
+#[test]
+fn a_phone_logs_in_once_with_a_real_certificate() {
+    let cluster = Cluster::formed(1, "default");
+    cluster.ok(&["fleet", "create", "f"]);
+    cluster.create_sleeper("f/a");
+    let mut params = CertificateParams::default();
+    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    params.distinguished_name.push(rcgen::DnType::CommonName, "authority of the test");
+    let authority = CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap();
+    let key = KeyPair::generate().unwrap();
+    let own = CertificateParams::new(["localhost".to_owned()]).unwrap().signed_by(&key, &authority);
+    let files = [
+        ("authority", authority.pem()),
+        ("chain", own.unwrap().pem()),
+        ("key", key.serialize_pem()),
+    ];
+    let [authority, chain, key] = files.map(|(name, text)| {
+        fs::write(cluster.shared().join(name), text).unwrap();
+        cluster.shared().join(name).display().to_string()
+    });
+    let context = grant(&cluster, "phone", &["--role", "operator"]).display().to_string();
+    let url = "https://localhost:8443";
+    let serve = [
+        "--context",
+        &context,
+        "web",
+        "--listen",
+        "0.0.0.0:8443",
+        "--url",
+        url,
+        "--certificate",
+        &chain,
+        "--key",
+        &key,
+    ];
+    assert!(cluster.cli(&serve).err.contains("browsers would not trust"));
+    let start = || {
+        let mut web = cluster.command_at_switch(binary());
+        let web = Running(
+            web.args(serve).env("SSL_CERT_FILE", &authority).stdin(Stdio::null()).spawn().unwrap(),
+        );
+        until(30, "the page", || {
+            curl(&cluster, &["--cacert", &authority, url]).ends_with("200").then_some(())
+        });
+        web
+    };
+    let web = start();
+    let link = cluster.ok(&["--context", &context, "web", "link", "--url", url]);
+    let mut browser = Browser::start(&cluster, &["--ignore-certificate-errors"]);
+    browser.open(url);
+    browser.wait_for("fleet-cluster web link --url https://localhost:8443");
+    browser.open(link.trim());
+    browser.wait_for("Log in this browser");
+    browser.value("document.querySelector('.enter').click()");
+    browser.wait_for("1 agent is ready");
+    assert_eq!(browser.value("document.cookie + localStorage.length"), "0");
+    let code = format!("authorization: Bearer {}", link.trim().rsplit('/').next().unwrap());
+    let login = format!("{url}/login");
+    assert!(
+        curl(&cluster, &["--cacert", &authority, "-X", "POST", "-H", &code, &login])
+            .ends_with("401")
+    );
+
+    drop(web);
+    browser.wait_for("No leader has answered since");
+    let _web = start();
+    browser.wait_for("live from n1");
+    browser.value("location.hash = 'agents/f/a'");
+    browser.wait_for("Logs need a link that was made with --logs");
+    cluster.ok(&["access", "revoke", "phone"]);
+    browser.wait_for("was revoked");
+}
