@@ -174,7 +174,8 @@ fn every_method_allows_the_roles_of_the_manual() {
     });
 }
 
-/// Checks that no host stores a token, and tries tokens with a line end, of another cluster, and old.
+/// Checks that no host stores a token, and tries tokens with a line end, of another cluster, and
+/// old.
 fn assert_tokens_are_checked(cluster: &Cluster, viewer: &std::path::Path) {
     let token = Context::load(viewer).unwrap().token;
     let secret = token.rsplit('.').next().unwrap();

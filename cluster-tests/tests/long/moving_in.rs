@@ -7,8 +7,8 @@ use std::{fs, path::PathBuf, process::Command};
 use cluster_tests::{Cluster, until};
 use serde_json::Value;
 
-/// Runs a gateway in the HOME `$2` with the installation `$1`, gives it a job, and stops it when the
-/// file `$2/stop` exists.
+/// Runs a gateway in the HOME `$2` with the installation `$1`, gives it a job, and stops it when
+/// the file `$2/stop` exists.
 const PREVIOUS: &str = r#"
 export HOME=$2
 "$1/openclaw" gateway run >"$HOME/log" 2>&1 &

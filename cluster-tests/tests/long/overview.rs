@@ -178,7 +178,8 @@ fn used_by(pid: &str) -> (f64, f64) {
     ((fields[11] + fields[12]) / 100.0, fields[21] * 4_096.0)
 }
 
-/// Creates 100 stopped agents `times` times a second apart, or at once. Returns the daemon's share of a core.
+/// Creates 100 stopped agents `times` times a second apart, or at once. Returns the daemon's share
+/// of a core.
 fn create_agents(cluster: &mut Cluster, prefix: &str, times: u32, pause: Duration) -> f64 {
     let pid = cluster.daemon_pid(1).to_string();
     let (began, (before, _)) = (Instant::now(), used_by(&pid));

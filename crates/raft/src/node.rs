@@ -320,13 +320,14 @@ impl Node {
         self.inner.acknowledged.before_elected(term).elapsed()
     }
 
-    /// Returns how long ago a leader last called this node, or a quorum confirmed that this node leads.
+    /// Returns how long ago a leader last called this node, or a quorum confirmed that this node
+    /// leads.
     pub fn since_leader(&self) -> Duration {
         self.inner.answered.before(u64::MAX).elapsed()
     }
 
-    /// Returns for how long no quorum had existed when [`Node::since_predecessors`] begins to count,
-    /// because the voters' daemons were down.
+    /// Returns for how long no quorum had existed when [`Node::since_predecessors`] begins to
+    /// count, because the voters' daemons were down.
     ///
     /// The result relies on calendar clocks, so no fence may depend on the result.
     pub fn outage_before(&self, term: u64) -> Duration {

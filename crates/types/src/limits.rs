@@ -114,8 +114,8 @@ pub const HOME_IMPORT_BYTES_MAX: u64 = 256 << 30;
 pub const EVENTS_MAX: usize = 100_000;
 /// Maximum size of the value of a secret, in bytes.
 pub const SECRET_BYTES_MAX: usize = 16 * 1024;
-/// Maximum size of all values of the secrets of one fleet, in bytes. Each agent of the fleet may get all
-/// of them, and [`ASSIGNMENT_BYTES_MAX`] must be enough for a node's agents.
+/// Maximum size of all values of the secrets of one fleet, in bytes. Each agent of the fleet may
+/// get all of them, and [`ASSIGNMENT_BYTES_MAX`] must be enough for a node's agents.
 pub const FLEET_SECRETS_BYTES_MAX: usize = 128 * 1024;
 /// Maximum number of secrets that the agents of one fleet get.
 pub const FLEET_SECRETS_MAX: usize = 64;

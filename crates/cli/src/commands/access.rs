@@ -57,8 +57,8 @@ enum Command {
     /// Refuse all contexts with certificates from now on, for good
     ///
     /// Root on a worker can then no longer operate the cluster. Give everybody a grant first;
-    /// `audit --by certificate` shows whether certificates are still in use. Run this command with a
-    /// grant, or with --own-keys.
+    /// `audit --by certificate` shows whether certificates are still in use. Run this command with
+    /// a grant, or with --own-keys.
     EndCertificates,
     /// Show your own name and rights
     Whoami,

@@ -69,7 +69,8 @@ impl From<v1::ModelRoute> for Route {
     }
 }
 
-/// Parses a route with its name, like `main:api=openai,url=https://api.openai.com/v1,secret=openai`.
+/// Parses a route with its name, like
+/// `main:api=openai,url=https://api.openai.com/v1,secret=openai`.
 pub fn route(text: &str) -> Result<(String, v1::ModelRoute), String> {
     let (name, pairs) =
         text.split_once(':').filter(|(name, _)| !name.contains('=')).ok_or(ROUTE_FORM)?;

@@ -51,7 +51,8 @@ pub enum Secret {
         /// Keep every byte, also a byte order mark and the line break after a single line
         #[arg(long)]
         exact: bool,
-        /// Largest number of agents that may be down at the same time [default: a tenth of the fleet]
+        /// Largest number of agents that may be down at the same time [default: a tenth of the
+        /// fleet]
         #[arg(long, value_name = "COUNT")]
         at_once: Option<u32>,
         /// The time of trial.

@@ -12,7 +12,8 @@ use crate::{
     state::State,
 };
 
-/// Time for which an expired grant stays, so that its holder learns why calls fail, in milliseconds.
+/// Time for which an expired grant stays, so that its holder learns why calls fail, in
+/// milliseconds.
 const EXPIRED_KEPT_MS: u64 = 30 * 24 * 3_600 * 1_000;
 
 /// Refuses a command while a node would not check tokens, or would trust every other node.

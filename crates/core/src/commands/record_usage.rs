@@ -10,7 +10,8 @@ use crate::{
     state::State,
 };
 
-/// Raises the numbers of used tokens. Applying the command twice has the effect of applying it once.
+/// Raises the numbers of used tokens. Applying the command twice has the effect of applying it
+/// once.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecordUsage {
     /// The latest sums that hosts have reported.

@@ -338,7 +338,8 @@ impl Agent {
         is_old && self.lifecycle == Lifecycle::Live
     }
 
-    /// Returns the last HOME of an agent without a node: its own, or else the HOME that it inherits.
+    /// Returns the last HOME of an agent without a node: its own, or else the HOME that it
+    /// inherits.
     pub(crate) fn last_home(&self) -> Predecessor {
         match self.former.filter(|(_, generation)| *generation > Generation(0)) {
             Some((_, generation)) => Predecessor { uid: self.uid, generation },

@@ -35,8 +35,8 @@ fn shared(bundle: &Bundle) -> Shared {
     Shared { files: bundle.digest.clone(), environment: bundle.digest.clone() }
 }
 
-/// Returns a fleet with the agent `plain`, and the agent `own`, which hides the fleet's variable and
-/// files and names the secret `key`.
+/// Returns a fleet with the agent `plain`, and the agent `own`, which hides the fleet's variable
+/// and files and names the secret `key`.
 fn with_fleet() -> State {
     let (mut state, nodes) = with_nodes(1);
     let (of_fleet, of_agent) = (bundle(["1"; 3]), bundle(["own"; 3]));

@@ -524,7 +524,8 @@ impl Host {
         first_error.map_or(Ok(()), Err)
     }
 
-    /// Publishes the cluster's members and nodes and this node's role, if the message contains them.
+    /// Publishes the cluster's members and nodes and this node's role, if the message contains
+    /// them.
     fn note_cluster(&self, request: &AssignRequest) {
         if !request.members.is_empty() {
             self.members.send_if_modified(|members| {

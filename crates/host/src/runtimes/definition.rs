@@ -272,7 +272,8 @@ pub struct ConfigFile {
     /// Texts in the log that say that the running agent goes on without the changed file.
     #[serde(default)]
     pub refused: Vec<String>,
-    /// Texts in the log that say that the running agent takes a changed file after its present work.
+    /// Texts in the log that say that the running agent takes a changed file after its present
+    /// work.
     #[serde(default)]
     pub deferred: Vec<String>,
     /// Rules for keys that the agent writes itself. Without them, the host keeps no such keys.

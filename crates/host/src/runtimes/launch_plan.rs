@@ -338,8 +338,8 @@ impl NodeContext {
         }
     }
 
-    /// Prepares the launch of an agent and creates its HOME. `is_refused` says that the agent refuses
-    /// its present configuration file.
+    /// Prepares the launch of an agent and creates its HOME. `is_refused` says that the agent
+    /// refuses its present configuration file.
     pub(crate) fn prepare(
         &self,
         id: &AgentId,

@@ -105,7 +105,8 @@ impl Api {
         self.count(AgentCounts { named_max: NAMED_MAX, ..AgentCounts::default() }, caller).await
     }
 
-    /// Counts like [`Api::count_agents`], and also returns more problems and the facts about each agent.
+    /// Counts like [`Api::count_agents`], and also returns more problems and the facts about each
+    /// agent.
     pub(super) async fn survey_agents(&self, caller: Caller) -> Result<AgentCounts, Status> {
         let facts = Some(Vec::new());
         self.count(AgentCounts { named_max: WATCHED_MAX, facts, ..AgentCounts::default() }, caller)

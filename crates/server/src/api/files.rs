@@ -47,7 +47,8 @@ pub(super) fn of_agents(agents: &mut [Agent]) -> Vec<AgentFiles<'_>> {
 
 /// Checks the files that a fleet and its agents have after a call.
 ///
-/// `of_fleet` is the digest that the call states for the fleet, and `of_agents` has those for agents.
+/// `of_fleet` is the digest that the call states for the fleet, and `of_agents` has those for
+/// agents.
 fn check_together(
     state: &State,
     name: &FleetName,

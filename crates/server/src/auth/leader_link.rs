@@ -1,4 +1,5 @@
-//! Asks the leader for what the gate of any node needs: the latest grants, and entries of the audit.
+//! Asks the leader for what the gate of any node needs: the latest grants, and entries of the
+//! audit.
 
 use std::{
     cell::RefCell,

@@ -35,7 +35,8 @@ fn unpacked(bytes: &Bytes) -> Option<Bytes> {
     (plain.len() <= BYTES_MAX).then(|| plain.into())
 }
 
-/// Returns the first message of a request if it can be read, and a body that still has all messages.
+/// Returns the first message of a request if it can be read, and a body that still has all
+/// messages.
 pub(super) async fn peek(mut body: Body) -> Result<(Option<Bytes>, Body), Status> {
     let mut read = Vec::new();
     let is_awaited = |read: &[u8]| {

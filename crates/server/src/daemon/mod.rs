@@ -453,8 +453,8 @@ impl Daemon {
         }
     }
 
-    /// Hands the agents over if they must stop, and then leadership. The lease is renewed until this
-    /// function drops `epoch`.
+    /// Hands the agents over if they must stop, and then leadership. The lease is renewed until
+    /// this function drops `epoch`.
     async fn end(
         &self,
         voter: Option<&VoterServices>,

@@ -80,7 +80,8 @@ impl Restore {
         Ok(Self { backup, secrets, cluster, identity, as_voter, node, catalog: None })
     }
 
-    /// Returns the names of the grants that work after the restore, even if they were revoked since.
+    /// Returns the names of the grants that work after the restore, even if they were revoked
+    /// since.
     pub fn grants(&self) -> Vec<String> {
         let grants = self.backup.saved.state.grants().values();
         grants.filter(|it| !it.has_expired(clock::now())).map(|it| it.name.to_string()).collect()

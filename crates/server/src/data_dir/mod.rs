@@ -362,7 +362,8 @@ impl DataDir {
         fs::remove_file(self.path.join(RENEWED)).map_err(self.failed(RENEWED))
     }
 
-    /// Returns whether the cluster refuses the certificates of operators, as far as this node knows.
+    /// Returns whether the cluster refuses the certificates of operators, as far as this node
+    /// knows.
     pub fn have_certificates_ended(&self) -> bool {
         self.path.join(CERTIFICATES_ENDED).exists()
     }

@@ -1,8 +1,8 @@
 //! Sums up the tokens of this node's agents until the leader has stored them.
 //!
 //! Each run of the daemon counts from 0 under a random number, see `fleet_core::model::Usage`. A
-//! file has the sums, so that the next run reports what the leader may lack. The file is not synced,
-//! because an older content only reports lower sums.
+//! file has the sums, so that the next run reports what the leader may lack. The file is not
+//! synced, because an older content only reports lower sums.
 
 use std::{
     collections::BTreeMap,

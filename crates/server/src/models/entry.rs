@@ -317,7 +317,8 @@ impl Entry {
         let answered = match checked {
             Ok(checked) => self.pass(checked, body).await,
             Err(refusal) => {
-                // A client that is still sending would see a broken connection, and not the refusal.
+                // A client that is still sending would see a broken connection, and not the
+                // refusal.
                 let discarding = async { while let Some(Ok(_)) = body.frame().await {} };
                 let _ = timeout(DISCARDING_MAX, discarding).await;
                 Err(refusal)

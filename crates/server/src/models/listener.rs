@@ -27,10 +27,12 @@ const IDLE_MAX: usize = 2_048;
 /// sooner, so none of them sends a request just when the entry closes.
 const WAITING_MAX: Duration = Duration::from_secs(620);
 
-/// Pause between two attempts to bind the port or to accept, and between two savings of the counters.
+/// Pause between two attempts to bind the port or to accept, and between two savings of the
+/// counters.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// The connections without a call of an agent, by the numbers that they got when they began to wait.
+/// The connections without a call of an agent, by the numbers that they got when they began to
+/// wait.
 #[derive(Default)]
 struct Waiting {
     by_number: BTreeMap<u64, CancellationToken>,

@@ -28,8 +28,8 @@ pub(super) fn without_pieces(text: &[u8], key: &str) -> Vec<u8> {
 /// Replaces a key by stars in an answer that arrives piece by piece.
 pub(super) struct Mask {
     key: Vec<u8>,
-    /// The end of the previous piece, if the key begins like that. A stream has no such end, because
-    /// each of its events ends with a line end.
+    /// The end of the previous piece, if the key begins like that. A stream has no such end,
+    /// because each of its events ends with a line end.
     held: Vec<u8>,
 }
 

@@ -80,7 +80,8 @@ impl tower::Service<Uri> for Connector {
             }
         };
         let late = || format!("no connection within {} s", CONNECTING_MAX.as_secs());
-        async move { Ok(TokioIo::new(timeout(CONNECTING_MAX, connecting).await.map_err(|_| late())??)) }.boxed()
+        let timed = timeout(CONNECTING_MAX, connecting);
+        async move { Ok(TokioIo::new(timed.await.map_err(|_| late())??)) }.boxed()
     }
 }
 

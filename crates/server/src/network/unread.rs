@@ -1,8 +1,8 @@
 //! Reads the rest of a request that was answered early, for example with a refusal.
 //!
 //! HTTP/2 resets a stream whose request nobody reads, and closes a connection after 1,024 such
-//! resets. Callers share the connection from a worker to a voter, so one program that keeps trying a
-//! revoked token would otherwise break the calls of all others.
+//! resets. Callers share the connection from a worker to a voter, so one program that keeps trying
+//! a revoked token would otherwise break the calls of all others.
 
 use std::{
     pin::Pin,

@@ -40,7 +40,8 @@ pub struct Definition {
     /// OpenClaw needs no other configuration for the model, and never gets the provider's key.
     #[arg(long, value_name = "ROUTE/MODEL")]
     pub model: Option<String>,
-    /// Most tokens that the agent may use through routes on one day, like 500k or 5M; 0 for no limit
+    /// Most tokens that the agent may use through routes on one day, like 500k or 5M; 0 for no
+    /// limit
     #[arg(long, value_parser = units::tokens, value_name = "COUNT")]
     pub tokens_per_day: Option<u64>,
     /// Addresses that the agent may connect to: all, internet (no private ones) or local (only the

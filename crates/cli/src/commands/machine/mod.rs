@@ -51,15 +51,16 @@ pub enum Machine {
     ///
     /// On a node, the command also checks the daemon, and the ports to and from each voter. Before
     /// joining, give it the arguments of `join` for the same check of the ports; this spends no use
-    /// of the token. Exits with 6 when a finding blocks the machine, and with 0 after mere warnings.
+    /// of the token. Exits with 6 when a finding blocks the machine, and with 0 after mere
+    /// warnings.
     ///
     /// Example: `fleet-cluster doctor 10.0.0.1 --token-file token`
     Doctor(Doctor),
     /// Create another operator certificate, on a voter as root
     ///
     /// Writes a context file with the certificate. Copy this file to the machine from which you
-    /// want to operate the cluster. The certificate allows everything and cannot be revoked alone, so
-    /// prefer `access grant`.
+    /// want to operate the cluster. The certificate allows everything and cannot be revoked alone,
+    /// so prefer `access grant`.
     Context {
         /// The daemon's configuration file
         #[arg(long, default_value = CONFIG, value_name = "FILE")]

@@ -47,8 +47,8 @@ fn keep_in_force(fleets: &mut [Fleet], agents: &mut [Agent]) {
     }
 }
 
-/// Names the agents that differ from others in a setting of their fleet, because a manifest can state
-/// only one value of such a setting.
+/// Names the agents that differ from others in a setting of their fleet, because a manifest can
+/// state only one value of such a setting.
 fn warn_of_mixed(agents: &[Agent]) {
     let mut fleets: BTreeMap<&str, Vec<&Agent>> = BTreeMap::new();
     for agent in agents {

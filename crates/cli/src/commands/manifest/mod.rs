@@ -65,7 +65,8 @@ pub struct Manifest {
     /// Delete the agents of these fleets that the file does not name, if their number is this one
     ///
     /// Another number is refused. `apply` deletes them last, and only if all changes have succeeded
-    /// and the other agents of their fleets are ready, also with --no-wait. The HOME directories stay on disk.
+    /// and the other agents of their fleets are ready, also with --no-wait. The HOME directories
+    /// stay on disk.
     #[arg(long, value_name = "COUNT")]
     pub prune: Option<usize>,
 }

@@ -1,7 +1,7 @@
 //! The command `top`.
 //!
-//! `picture.rs` follows the stream of changes, `screen.rs` lays the picture out, and this file reads
-//! the keys.
+//! `picture.rs` follows the stream of changes, `screen.rs` lays the picture out, and this file
+//! reads the keys.
 
 mod picture;
 mod screen;
@@ -141,6 +141,12 @@ impl Top {
         });
     }
 
+    fn draw(&self, frame: &mut ratatui::Frame<'_>) {
+        let area = frame.area();
+        let lines = screen::lines(&self.picture, &self.view, area.width.into(), area.height.into());
+        frame.render_widget(Text::from(lines), area);
+    }
+
     fn show(&mut self, text: Screen) {
         self.previous = std::mem::replace(&mut self.view.screen, text);
     }
@@ -200,11 +206,7 @@ impl Top {
                 input = inputs.recv() => input,
                 _ = told_to_end.recv() => None,
                 () = sleep_until(due.unwrap_or(drawn)), if due.is_some() => {
-                    terminal.draw(|frame| {
-                        let area = frame.area();
-                        let lines = screen::lines(&self.picture, &self.view, area.width.into(), area.height.into());
-                        frame.render_widget(Text::from(lines), area);
-                    })?;
+                    terminal.draw(|frame| self.draw(frame))?;
                     drawn = Instant::now();
                     due = None;
                     continue;

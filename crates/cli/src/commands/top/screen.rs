@@ -1,6 +1,7 @@
 //! Turns the picture into the lines of the terminal.
 //!
-//! Every text passes [`line`], which makes control characters visible. Ratatui cuts a line at the edge.
+//! Every text passes [`line`], which makes control characters visible. Ratatui cuts a line at the
+//! edge.
 
 use fleet_proto::v1::{AgentSummary, Node, Problem, Role, node, problem::Severity};
 use prost_types::Timestamp;
@@ -82,7 +83,8 @@ fn head(picture: &Picture, width: usize) -> [Line<'static>; HEAD_LINES] {
         (None, 0) if picture.status.nodes.iter().any(|node| node.lease_age.is_some()) => {
             ("A node is silent".into(), WARNING.bold())
         }
-        // Only a grant for the whole cluster gets the state of the backups, and the problems of nodes.
+        // Only a grant for the whole cluster gets the state of the backups, and the problems of
+        // nodes.
         (None, 0) if picture.status.backups.is_none() => ("Your fleets are well".into(), BOLD),
         (None, 0) => ("All is well".into(), BOLD),
         (None, 1) => ("1 thing needs you".into(), BOLD),

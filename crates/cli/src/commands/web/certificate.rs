@@ -1,7 +1,8 @@
 //! The certificate with which the page is served to other machines.
 //!
-//! Browsers send the session's cookie to every port of a host. With a certificate whose warning people
-//! click away, an agent on that host could collect the cookie. So only a trusted certificate is used.
+//! Browsers send the session's cookie to every port of a host. With a certificate whose warning
+//! people click away, an agent on that host could collect the cookie. So only a trusted certificate
+//! is used.
 
 use std::{path::Path, sync::Arc};
 

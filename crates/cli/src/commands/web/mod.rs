@@ -80,8 +80,8 @@ pub struct Web {
 enum Command {
     /// Print a link and a QR code that log in one browser, within ten minutes
     ///
-    /// Use the context and the --url with which the page is served. The browser stays logged in until
-    /// it has not looked for 30 days, or until that context's grant ends.
+    /// Use the context and the --url with which the page is served. The browser stays logged in
+    /// until it has not looked for 30 days, or until that context's grant ends.
     Link {
         /// Address of the page, like https://fleet.example.com
         #[arg(long, value_parser = public_address)]

@@ -1,7 +1,7 @@
 //! Answers the requests of browsers.
 //!
-//! Agents can connect to loopback, so every request for data needs a session there, too. On loopback
-//! the session travels in a header, because a browser would send a cookie to every port.
+//! Agents can connect to loopback, so every request for data needs a session there, too. On
+//! loopback the session travels in a header, because a browser would send a cookie to every port.
 
 use std::convert::Infallible;
 

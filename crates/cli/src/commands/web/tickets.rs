@@ -1,7 +1,7 @@
 //! Issues and checks the codes of links and the sessions of browsers.
 //!
-//! Both are signed with a key that follows from the context's credential, and are stored nowhere. So
-//! `web link` needs no contact with the server of the page, and sessions outlive its restart.
+//! Both are signed with a key that follows from the context's credential, and are stored nowhere.
+//! So `web link` needs no contact with the server of the page, and sessions outlive its restart.
 
 use std::{collections::BTreeMap, sync::Mutex};
 

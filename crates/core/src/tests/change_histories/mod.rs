@@ -192,7 +192,8 @@ impl History {
         [0, 1, 1, 2, 2, 3, 3, 4, ENDS, HANGS][usize::try_from(self.below(10)).unwrap()]
     }
 
-    /// Edits one agent, several agents or the fleet, as `agent update`, `apply` and `fleet update` do.
+    /// Edits one agent, several agents or the fleet, as `agent update`, `apply` and `fleet update`
+    /// do.
     fn edit(&mut self) {
         let ids: Vec<AgentId> = self.notebook.of_agents.keys().cloned().collect();
         let kind = self.below(6);

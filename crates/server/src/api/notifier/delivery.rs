@@ -1,6 +1,7 @@
 //! Sends a message to the target of a notifier, and remembers the result.
 //!
-//! No reason of a failure has the target's path or words of the target, because both may have a key.
+//! No reason of a failure has the target's path or words of the target, because both may have a
+//! key.
 
 use std::{
     collections::BTreeMap,

@@ -1,7 +1,7 @@
 //! Decides which problems a target must hear of, and which ends of problems.
 //!
-//! One cause often raises several problems within some seconds. So when one problem is due, all that
-//! are half way there go into the same message.
+//! One cause often raises several problems within some seconds. So when one problem is due, all
+//! that are half way there go into the same message.
 
 use std::collections::BTreeMap;
 

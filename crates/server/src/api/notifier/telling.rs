@@ -1,7 +1,7 @@
 //! Runs one loop for each notifier while this node leads, so that a slow target delays no other.
 //!
-//! The leader records a message after the target has accepted it. A change of the leader between the
-//! two repeats the message, and never loses it.
+//! The leader records a message after the target has accepted it. A change of the leader between
+//! the two repeats the message, and never loses it.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 

@@ -1,7 +1,7 @@
 //! Holds the latest picture of the cluster, and knows when each part of it has changed.
 //!
-//! Readers have no queues. Each agent carries the number of the survey in which it last changed, and
-//! a reader only remembers the last number that it has read.
+//! Readers have no queues. Each agent carries the number of the survey in which it last changed,
+//! and a reader only remembers the last number that it has read.
 
 use std::{
     collections::{BTreeMap, VecDeque},

@@ -1,6 +1,7 @@
 //! Groups events by their cause.
 //!
-//! The events of one log entry have one cause if the entry fences a node, or if they are of one kind.
+//! The events of one log entry have one cause if the entry fences a node, or if they are of one
+//! kind.
 
 use std::mem::discriminant;
 

@@ -139,7 +139,8 @@ impl Observed {
         self.channels.lock().expect("no holder panics").insert(node, channels);
     }
 
-    /// Returns whether nodes have reported the channels of a runtime, and all of them lack `channel`.
+    /// Returns whether nodes have reported the channels of a runtime, and all of them lack
+    /// `channel`.
     ///
     /// Without a `version`, every version counts. A channel that some agent runs is not lacking,
     /// because gateways of earlier releases have plugins in their HOMEs.

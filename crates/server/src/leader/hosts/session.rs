@@ -102,8 +102,8 @@ impl Session {
             let addressee =
                 Addressee { term: self.term, node_id: self.node.0, epoch: self.epoch.0 };
             let ended = tokio::select! {
-            ended = self.exchange(channel.clone()) => ended,
-            never = models::run(&leader, channel.clone(), addressee) => never,
+                ended = self.exchange(channel.clone()) => ended,
+                never = models::run(&leader, channel.clone(), addressee) => never,
                 never = super::loads::run(&leader.observed.loads, node, channel.clone()) => never,
             };
             if let Err(status) = ended {
@@ -146,50 +146,50 @@ impl Session {
         let mut installed = InstalledRuntimes::new();
         loop {
             tokio::select! {
-                            () = self.changes.changed() => {
-                                let keys = self.changes.take();
-                                let read =
-                                    |it: &State| self.changed_assignment(it, &keys, &mut sent, &mut files);
-                                if let Some(changed) = self.leader.raft.read(read) {
-                                    client.assign(changed).await?;
-                                }
-                            }
-                            Ok(()) = self.members.changed() => {
-                                let members = self.members.borrow_and_update().clone();
-                                client.assign(AssignRequest { members, ..self.request() }).await?;
-                            }
-                            Ok(()) = self.removals.changed() => {
-                                let nodes = Some(self.leader.raft.read(|state| self.nodes(state)));
-                                client.assign(AssignRequest { nodes, ..self.request() }).await?;
-                            }
-                            report = reports.message() => {
-                                let Some(report) = report? else { return Ok(()) };
-                                self.store(&report.observations, &sent, &mut heard);
-                                self.leader.observed.note_paces(self.node, report.paces);
-                                self.record_reports(&report.observations).await;
-                                if report.observations.is_empty() {
-                                    self.leader.observed.note_channels(self.node, report.channels);
-                                    // The first empty report follows the reports on all agents of the host, so
-                                    // step 2 is complete.
-                                    if let Some(heard) = heard.take() {
-                                        let is_known = |id: &AgentId| sent.contains(id) || heard.contains(id);
-                                        self.leader.observed.end_first_report(self.node, is_known);
-                                    }
-                                    unused = report.unused;
-                                    self.release_ports(&unused).await;
-                                    installed = convert::parse_installed(report.installed)?;
-                                    self.record_installed(&installed).await;
-                                }
-                            }
-                            _ = homes_due.tick() => self.sync_homes(&mut client).await?,
-                            () = homes_called.notified() => self.sync_homes(&mut client).await?,
-                            _ = retry.tick() => {
-                                self.send_standing(&mut client, &mut standing).await?;
-            self.retry_records(&sent).await;
-                                self.release_ports(&unused).await;
-                                self.record_installed(&installed).await;
-                            }
+                () = self.changes.changed() => {
+                    let keys = self.changes.take();
+                    let read =
+                        |it: &State| self.changed_assignment(it, &keys, &mut sent, &mut files);
+                    if let Some(changed) = self.leader.raft.read(read) {
+                        client.assign(changed).await?;
+                    }
+                }
+                Ok(()) = self.members.changed() => {
+                    let members = self.members.borrow_and_update().clone();
+                    client.assign(AssignRequest { members, ..self.request() }).await?;
+                }
+                Ok(()) = self.removals.changed() => {
+                    let nodes = Some(self.leader.raft.read(|state| self.nodes(state)));
+                    client.assign(AssignRequest { nodes, ..self.request() }).await?;
+                }
+                report = reports.message() => {
+                    let Some(report) = report? else { return Ok(()) };
+                    self.store(&report.observations, &sent, &mut heard);
+                    self.leader.observed.note_paces(self.node, report.paces);
+                    self.record_reports(&report.observations).await;
+                    if report.observations.is_empty() {
+                        self.leader.observed.note_channels(self.node, report.channels);
+                        // The first empty report follows the reports on all agents of
+                        // the host, so step 2 is complete.
+                        if let Some(heard) = heard.take() {
+                            let is_known = |id: &AgentId| sent.contains(id) || heard.contains(id);
+                            self.leader.observed.end_first_report(self.node, is_known);
                         }
+                        unused = report.unused;
+                        self.release_ports(&unused).await;
+                        installed = convert::parse_installed(report.installed)?;
+                        self.record_installed(&installed).await;
+                    }
+                }
+                _ = homes_due.tick() => self.sync_homes(&mut client).await?,
+                () = homes_called.notified() => self.sync_homes(&mut client).await?,
+                _ = retry.tick() => {
+                    self.send_standing(&mut client, &mut standing).await?;
+                    self.retry_records(&sent).await;
+                    self.release_ports(&unused).await;
+                    self.record_installed(&installed).await;
+                }
+            }
         }
     }
 
