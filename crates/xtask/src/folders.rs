@@ -81,6 +81,7 @@ const ORDER: &[(&str, &[&str])] = &[
             "client",
             "mock",
             "lookup",
+            "watch",
             "commands",
             "command_line",
         ],
