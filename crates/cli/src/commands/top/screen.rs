@@ -1,6 +1,6 @@
 //! Turns the picture into the lines of the terminal.
 //!
-//! Every text passes [`line`], which makes control characters visible. Ratatui cuts a line at the
+//! Every text passes `line`, which makes control characters visible. Ratatui cuts a line at the
 //! edge.
 
 use fleet_proto::v1::{AgentSummary, Node, Problem, Role, node, problem::Severity};

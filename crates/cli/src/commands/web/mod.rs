@@ -58,7 +58,7 @@ pub struct Web {
     /// Print the link, and start no browser
     #[arg(long)]
     no_browser: bool,
-    /// Serve phones and other machines at this address, like https://fleet.example.com
+    /// Serve phones and other machines at this address, like `https://fleet.example.com`
     ///
     /// Browsers then log in with `web link`. Without --certificate, a proxy in front must do TLS.
     #[arg(long, value_parser = public_address)]
@@ -83,7 +83,7 @@ enum Command {
     /// Use the context and the --url with which the page is served. The browser stays logged in
     /// until it has not looked for 30 days, or until that context's grant ends.
     Link {
-        /// Address of the page, like https://fleet.example.com
+        /// Address of the page, like `https://fleet.example.com`
         #[arg(long, value_parser = public_address)]
         url: Uri,
         /// Let the browser read the logs of agents, which may have the messages of customers
