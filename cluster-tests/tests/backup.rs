@@ -90,7 +90,7 @@ fn a_full_disk_leaves_the_earlier_backup() {
     let file = folder.path().join("a.backup");
     create(&cluster, &file);
     let whole = fs::read(&file).unwrap();
-    fs::write(folder.path().join("filler"), vec![0; 60_000 - whole.len()]).unwrap();
+    fs::write(folder.path().join("filler"), vec![0; 64 << 10]).unwrap_err();
     let refused = cluster.cli(&["backup", "create", file.to_str().unwrap()]);
     let (left, now) = (fs::read_dir(folder.path()).unwrap().count(), fs::read(&file).unwrap());
     assert!(Command::new("umount").arg(mounted).status().unwrap().success());
