@@ -358,3 +358,18 @@ fn after_the_end_of_certificates_only_grants_and_voters_operate() {
         assert_eq!(ready.code, 0, "{ready:?}");
     }
 }
+
+#[test]
+fn after_the_end_of_certificates_a_recovery_still_finds_the_running_voters() {
+    let mut cluster = Cluster::formed(3, "default");
+    assert_eq!(cluster.on(1, &["access", "--own-keys", "end-certificates"], "").code, 0);
+    until(30, "the end on all nodes", || {
+        let knows = |host| cluster.folder(host, "data").join("certificates-ended").exists();
+        (1..=3).all(knows).then_some(())
+    });
+    assert_eq!(cluster.end(3, "TERM"), Some(0));
+    assert_refused(
+        &cluster.on(3, &["recover", "--no-start"], "n1\nn2\ndone\n"),
+        "that is a majority",
+    );
+}
