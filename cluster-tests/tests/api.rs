@@ -165,7 +165,7 @@ fn assert_refused(refused: &Status, code: Code, expected: &str) {
 }
 
 #[test]
-fn an_agent_can_be_deleted_and_made_anew_under_the_same_name() {
+fn slow_an_agent_can_be_deleted_and_made_anew_under_the_same_name() {
     let cluster = Cluster::formed(1, "fast");
     cluster.ok(&["fleet", "create", "f"]);
     let path = cluster.context();

@@ -97,7 +97,7 @@ fn assert_refusals(cluster: &Cluster, folder: &str) {
 }
 
 #[test]
-fn a_folder_brings_back_one_agent_and_then_the_whole_cluster() {
+fn slow_a_folder_brings_back_one_agent_and_then_the_whole_cluster() {
     let mut cluster = Cluster::hosts(3).timers(QUICK_COPIES).form(3, "default");
     cluster.ok(&["placement", "set", "--rebalance", "false"]);
     cluster.ok(&["fleet", "create", "f"]);

@@ -133,7 +133,7 @@ fn a_copy_is_saved_before_an_imported_home_replaces_it_and_a_cut_import_changes_
 }
 
 #[test]
-fn a_name_that_is_created_again_finds_its_copy_or_waits() {
+fn slow_a_name_that_is_created_again_finds_its_copy_or_waits() {
     let mut cluster = cluster();
     ["n1", "n2"].iter().for_each(|node| drop(cluster.ok(&["node", "cordon", node])));
     for (agent, options) in [("f/follow", &[][..]), ("f/exact", &["--home", "exact"])] {
@@ -159,7 +159,7 @@ fn a_name_that_is_created_again_finds_its_copy_or_waits() {
 }
 
 #[test]
-fn a_rebuilt_cluster_inherits_the_newest_home_and_never_returns_to_it() {
+fn slow_a_rebuilt_cluster_inherits_the_newest_home_and_never_returns_to_it() {
     let mut old = cluster();
     create(&old, "f/a", &[]);
     for to in ["n2", "n3"] {
@@ -220,7 +220,7 @@ fn the_stated_loss_covers_what_an_agent_wrote_after_its_node_was_cut_off() {
 }
 
 #[test]
-fn the_length_of_an_outage_is_no_lost_work() {
+fn slow_the_length_of_an_outage_is_no_lost_work() {
     let mut cluster = cluster();
     create(&cluster, "f/a", &[]);
     let (host, keeper) = remember(&cluster, "f/a", "kept");

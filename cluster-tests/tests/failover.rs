@@ -36,7 +36,7 @@ fn with_agents(count: u32) -> Cluster {
 }
 
 #[test]
-fn a_returned_node_gets_agents_after_a_while() {
+fn slow_a_returned_node_gets_agents_after_a_while() {
     let mut cluster = with_agents(6);
     let lost = (1..=3).find(|n| *n != cluster.leader()).expect("three nodes");
     let agents = |cluster: &Cluster| {

@@ -112,7 +112,7 @@ impl Manager {
 }
 
 #[test]
-fn a_daemon_that_waits_for_a_quorum_is_alive() {
+fn slow_a_daemon_that_waits_for_a_quorum_is_alive() {
     let mut cluster = Cluster::formed(3, "fast");
     let leader = cluster.leader();
     cluster.end(leader, "TERM");

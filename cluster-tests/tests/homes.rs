@@ -21,7 +21,7 @@ fn make(cluster: &Cluster, name: &str) -> (u32, String) {
 }
 
 #[test]
-fn a_fleet_made_anew_goes_on_with_its_homes() {
+fn slow_a_fleet_made_anew_goes_on_with_its_homes() {
     let mut cluster = Cluster::formed(3, "default");
     cluster.ok(&["placement", "set", "--rebalance", "false"]);
     cluster.ok(&["fleet", "create", "f"]);

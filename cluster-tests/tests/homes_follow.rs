@@ -131,7 +131,7 @@ fn with_diary(cluster: &Cluster, options: &[&str]) -> (u32, u32) {
 }
 
 #[test]
-fn an_agent_waits_rather_than_forget_what_it_did() {
+fn slow_an_agent_waits_rather_than_forget_what_it_did() {
     let mut cluster = Cluster::formed(3, "fast");
     let (node, keeper) = with_diary(&cluster, &["--home-copy-age", "2s"]);
     // The copy stays behind, because its node no longer reaches the agent's node.

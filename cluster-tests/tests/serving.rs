@@ -233,7 +233,7 @@ fn a_trial_follows_a_move_and_only_the_first_agent_gets_the_test_message() {
 }
 
 #[test]
-fn keys_that_an_agent_writes_stay_until_a_reset_or_a_lock() {
+fn slow_keys_that_an_agent_writes_stay_until_a_reset_or_a_lock() {
     let cluster = with_bot(1);
     let named = cluster.cli(&["agent", "exec", "f/a", "--", "sh", "-c", "whoami; ls -A /tmp"]);
     assert_eq!(named.out, format!("agent-{}\n", cluster.agent("f/a")["uid"]));

@@ -60,7 +60,7 @@ fn agents_continue_elsewhere_with_their_last_words_and_the_node_opens_again() {
 }
 
 #[test]
-fn voters_that_shut_down_together_keep_the_majority_for_the_slowest_agent() {
+fn slow_voters_that_shut_down_together_keep_the_majority_for_the_slowest_agent() {
     let mut cluster = cluster();
     // The agent needs longer than its lease of 3 s and the wait for a silent leader.
     create(&cluster, "f/slow", &["--class", "strict", "--home", "local"], &saying_goodbye(5));
@@ -79,7 +79,7 @@ fn voters_that_shut_down_together_keep_the_majority_for_the_slowest_agent() {
 }
 
 #[test]
-fn an_agent_whose_previous_node_dies_during_the_move_continues_with_a_copy() {
+fn slow_an_agent_whose_previous_node_dies_during_the_move_continues_with_a_copy() {
     let mut cluster = Cluster::hosts(3).timers("home_copy_pause_ms = 300").form(3, "fast");
     cluster.ok(&["placement", "set", "--rebalance", "false"]);
     cluster.ok(&["fleet", "create", "f"]);
