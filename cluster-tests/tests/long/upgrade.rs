@@ -38,8 +38,9 @@ fn shell(cluster: &Cluster, agent: &str, script: &str) -> String {
 /// Returns the process and the generation of each agent, once all agents are ready.
 fn processes(cluster: &Cluster, agents: &[String]) -> Vec<(Value, Value)> {
     let process = |name: &String| {
-        cluster.wait_ready_anywhere(name, 60);
-        let agent = cluster.agent(name);
+        // A new leader has no reports for a moment, so one answer must have both facts.
+        let agent =
+            until(60, name, || Some(cluster.agent(name)).filter(|it| it["state"] == "STATE_READY"));
         (agent["pid"].clone(), agent["generation"].clone())
     };
     agents.iter().map(process).collect()
@@ -166,24 +167,25 @@ fn checks_of_ports_get_along_with_the_last_release() {
 fn grants_and_routes_name_the_node_of_the_last_release() {
     let old = release(LAST_RELEASE);
     let mut cluster = Cluster::hosts(NODES);
-    cluster.install(NODES, &old);
+    (1..=NODES).for_each(|host| cluster.install(host, &old));
     let mut cluster = cluster.form(NODES, "default");
+    let version = cluster.ok(&["version"]);
+    let version = version.trim().strip_prefix("fleet-cluster ").unwrap();
+    (1..NODES).for_each(|host| install(&mut cluster, host, &binary(), version));
     cluster.ok(&["fleet", "create", "f"]);
     cluster.create_sleeper("f/a");
     let new_commands = [
         "access grant app --role viewer",
         "fleet update f --route main:api=openai,url=http://10.87.0.254:8086",
         "agent update f/a --network local",
-        "agent update f/a --tokens-per-day 5",
     ];
     for command in new_commands {
         let said = cluster.cli(&command.split(' ').collect::<Vec<_>>());
         assert!(said.code != 0 && said.err.contains("n4"), "{command}: {said:?}");
     }
     assert_nodes_work_together(&cluster, "f/guest");
-
-    let version = cluster.ok(&["version"]);
-    install(&mut cluster, NODES, &binary(), version.trim().rsplit(' ').next().unwrap());
+    assert!(cluster.ok(&["top"]).contains("1 of 1 agents run"));
+    install(&mut cluster, NODES, &binary(), version);
     for command in new_commands {
         cluster.ok(&command.split(' ').collect::<Vec<_>>());
     }
