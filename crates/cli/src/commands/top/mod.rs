@@ -244,6 +244,8 @@ pub async fn run(global: &Global) -> Result<ExitCode> {
         picture.apply(response);
     }
     if !stdout().is_terminal() || !stdin().is_terminal() {
+        // The snapshot may be a second old, and no later picture would correct it.
+        picture.apply(watch::next(&mut stream).await?);
         let mut lines = screen::lines(&picture, &View::default(), PRINTED.0, PRINTED.1);
         lines.pop();
         let lines: Vec<String> =
