@@ -225,6 +225,8 @@ fn a_spent_budget_survives_a_move_and_a_restart_of_the_daemons() {
         assert_answer(&call(cluster, "f/a", CHAT, "m", true), 402, "330 of 250 tokens");
     };
     assert_spent(&cluster);
+    // Other nodes learn of a call through the leader, which polls the nodes.
+    wait_problem(&cluster, "BUDGET_SPENT");
     cluster.ok(&["agent", "move", "f/a"]);
     assert_spent(&cluster);
     for host in 1..=2 {
@@ -233,8 +235,10 @@ fn a_spent_budget_survives_a_move_and_a_restart_of_the_daemons() {
         cluster.wait_active(2);
     }
     cluster.wait_ready_anywhere("f/a", 60);
-    assert_spent(&cluster);
     wait_problem(&cluster, "BUDGET_SPENT");
+    // A call waits for its new route, which arrives together with the leader's latest sums.
+    cluster.ok(&["fleet", "update", "f", "--route", &format!("new:api=openai,url={URL}")]);
+    assert_answer(&call(&cluster, "f/a", "new/chat/completions", "m", true), 402, "330 of 250");
     assert_eq!(provider.calls().len(), 3);
 
     // The budget of a fleet counts the agents of all nodes.
