@@ -5,6 +5,9 @@ root=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
 node_version=${NODE_VERSION:-24.21.0}
 npm_version=11.21.3
 openclaw_version=2026.9.6
+# The files of packaging/runtimes/openclaw/tuning reach into OpenClaw, so only versions that have passed
+# scripts/test-openclaw with them get them.
+openclaw_tuned_versions=(2026.9.6)
 # Channels that every installation gets. OpenClaw itself has Telegram.
 openclaw_plugins=(whatsapp slack discord)
 # Tests keep OpenClaw in the build folder, so that a fresh clone does not install it again.
@@ -85,6 +88,16 @@ install_openclaw() {
   [ -e "$into/npm" ] || install_npm "$into"
   for plugin in "${openclaw_plugins[@]}" "${@:3}"; do
     [ -d "$into/node_modules/openclaw/dist/extensions/$plugin" ] || install_plugin "$into" "$version" "$plugin"
+  done
+  [[ " ${openclaw_tuned_versions[*]} " != *" $version "* ]] || install_tuning "$into"
+}
+
+# Adds or replaces the files that make gateways start sooner. `tuning/build-cache` completes them on each node.
+install_tuning() {
+  local file place
+  for file in "$root"/packaging/runtimes/openclaw/tuning/*; do
+    place=$1/tuning/${file##*/}
+    cmp -s "$file" "$place" || { install -D -m 755 "$file" "$place.new" && mv -T "$place.new" "$place"; }
   done
 }
 
