@@ -48,10 +48,10 @@ fn invalid_requests_are_refused() {
     let unknown = ["agent", "create", "f/b", "--runtime", "docker", "--stopped"];
     refused(&cluster.cli(&unknown), 1, "RUNTIME_UNKNOWN");
     let reserved = ["agent", "create", "f/b", "--runtime", "openclaw", "--config-file", "-"];
-    let narrow = ["agent", "create", "f/b", "--runtime", "openclaw", "--ports", "64"];
+    let narrow = ["agent", "create", "f/b", "--runtime", "openclaw", "--ports", "8"];
     let said = cluster.cli(&narrow);
     refused(&said, 1, "PORT_BLOCK_SIZE_INVALID");
-    assert!(said.err.contains("128"), "{said:?}");
+    assert!(said.err.contains("at least 16"), "{said:?}");
     let said = cluster
         .cli(&[&reserved[..5], &["-e", "OPENCLAW_GATEWAY_PORT=20500", "--stopped"]].concat());
     refused(&said, 1, "ENVIRONMENT_INVALID");

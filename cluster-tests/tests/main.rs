@@ -25,6 +25,7 @@ mod guard;
 mod half_dead;
 mod homes;
 mod homes_follow;
+mod idle;
 mod import;
 mod input;
 mod isolation;

@@ -282,3 +282,17 @@ fn a_route_follows_its_agent_to_another_node() {
     wait_problem(&cluster, "ROUTE_BROKEN");
     assert_answer(&call(&cluster, "f/a", CHAT, "m", true), 502, "models/proxy");
 }
+
+#[test]
+fn status_names_a_route_whose_provider_is_down_until_a_call_succeeds() {
+    let (cluster, provider) = with_routes(1, "default");
+    let ask = || call(&cluster, "f/a", "main/chat/completions", "good", false);
+    drop(provider);
+    (0..3).for_each(|_| assert_answer(&ask(), 502, "does not answer"));
+    let is_named = || cluster.cli(&["status"]).out.contains("route main of fleet f has no working");
+    until(20, "the problem", || is_named().then_some(()));
+    fs::remove_dir_all(cluster.context().with_file_name("provider")).unwrap();
+    let _provider = Provider::start(&cluster);
+    assert_answer(&ask(), 200, "");
+    until(20, "the end of the problem", || (!is_named()).then_some(()));
+}

@@ -148,8 +148,9 @@ pub(crate) fn report(n: usize) -> Result<NodeReport> {
         port_range: PortRange::new(10_240, 32_767)?,
         runtimes: BTreeMap::from([("exec".parse()?, if n < 2 { NEWER } else { "1.0" }.to_owned())]),
         older_versions: BTreeMap::new(),
-        capacity: Resources { memory_bytes: 1 << 40, cpu_millis: 1 << 20 },
+        capacity: Resources { memory_bytes: 1 << 40, cpu_millis: 1 << 20, resting_memory_bytes: 0 },
         disk_bytes: 1 << 40,
+        swap_bytes: 0,
         labels: Labels::new(labels)?,
         version: "bench".into(),
         boot: "boot".into(),
@@ -160,7 +161,7 @@ pub(crate) fn report(n: usize) -> Result<NodeReport> {
 }
 
 pub(crate) fn spec() -> AgentSpec {
-    let requests = Resources { memory_bytes: 1 << 29, cpu_millis: 100 };
+    let requests = Resources { memory_bytes: 1 << 29, cpu_millis: 100, resting_memory_bytes: 0 };
     AgentSpec {
         command: vec!["/bin/sleep".into(), "infinity".into()],
         wants: Wants { requests, ..Wants::default() },
@@ -337,7 +338,8 @@ fn parted(nodes: u64) -> Result<String> {
         report.port_range = PortRange::new(10_240, 10_239 + ports)?;
         Ok(report)
     };
-    let requests = Resources { memory_bytes: 3 << 39, cpu_millis: 3 << 15 };
+    let requests =
+        Resources { memory_bytes: 3 << 39, cpu_millis: 3 << 15, resting_memory_bytes: 0 };
     let plain = AgentSpec { wants: Wants { requests, ..Wants::default() }, ..spec() };
     let [mut newer, mut both, mut spread, mut all] = [(); 4].map(|()| plain.clone());
     newer.wants.runtime_version = Some(NEWER.parse()?);

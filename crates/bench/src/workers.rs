@@ -257,7 +257,11 @@ impl Site {
             port_range: Some(PORTS),
             runtimes: [("exec".to_owned(), "-".to_owned())].into(),
             version: "bench".into(),
-            capacity: Some(Resources { memory_bytes: 1 << 36, cpu_millis: 16_000 }),
+            capacity: Some(Resources {
+                memory_bytes: 1 << 36,
+                cpu_millis: 16_000,
+                resting_memory_bytes: 0,
+            }),
             ..RegisterRequest::default()
         };
         Ok(RegistrationServiceClient::new(channel).register(about).await?.into_inner().epoch)

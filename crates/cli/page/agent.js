@@ -33,13 +33,20 @@ function tokens(usage) {
   return `${today} today, and ${count(Number(usage.total?.calls ?? 0), "call")} in 7 days`;
 }
 
+function restOf({ load, sleepObstacle }) {
+  const rest = { REST_DOZING: "dozing", REST_ASLEEP: "asleep" }[load?.rest];
+  const obstacle = sleepObstacle ? `; it cannot sleep, because ${sleepObstacle}` : "";
+  return rest && `${rest} for ${count(Math.floor(load.restSeconds / 60), "minute")}${obstacle}`;
+}
+
 function factsOf(details) {
   const { agent, runtime, model, usage } = details;
   const { load } = agent;
   return facts([
     ["Runtime", `${runtime} ${agent.runningVersion}`.trim() + `, ${details.class}`],
     ["Channels", channels(agent)],
-    ["Uses", load && `${size(load.memoryBytes)}, ${(load.cpuMillis / 1000).toFixed(2)} cores`],
+    ["Rest", restOf(agent)],
+    ["Uses", load && `${size(load.memoryBytes)}${load.swapBytes > 0 ? ` and ${size(load.swapBytes)} in swap` : ""}, ${(load.cpuMillis / 1000).toFixed(2)} cores`],
     ["Model", model],
     ["Tokens", tokens(usage)],
     ["Copy of HOME", copies(agent)],

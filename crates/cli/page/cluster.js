@@ -62,8 +62,8 @@ function apply(responses) {
       cluster.agents.delete(name);
       changed?.push(name);
     }
-    for (const [name, state, node, problem, since, placed, ready, memory, cpuMillis] of response.agents) {
-      cluster.agents.set(name, { name, state, node, problem, since, placed, ready, memory, cpuMillis });
+    for (const [name, state, node, problem, since, placed, ready, memory, cpuMillis, rest] of response.agents) {
+      cluster.agents.set(name, { name, state, node, problem, since, placed, ready, memory, cpuMillis, rest });
       changed?.push(name);
     }
     cluster.status = response.status ?? cluster.status;

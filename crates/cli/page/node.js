@@ -22,14 +22,22 @@ function lossOf({ losses, movesPaused, majorityLost }) {
   ];
 }
 
-function factsOf(node, agents) {
+function swapOf({ noSwapReason, swapBytes, swapUsedBytes, swapWrittenDayBytes, swapBudgetBytes }) {
+  if (noSwapReason) return `unused, because ${noSwapReason}`;
+  return `${size(swapUsedBytes)} of ${size(swapBytes)}; ${size(swapWrittenDayBytes)} of ${size(swapBudgetBytes)} written in a day`;
+}
+
+function factsOf(node, agents, memory) {
+  const resting = (rest) => agents.filter((agent) => agent.rest === rest).length;
   const sum = (field) => agents.reduce((total, agent) => total + agent[field], 0);
   const { capacity, promised } = node;
   const cores = (millis) => (millis / 1000).toFixed(1);
   return facts([
     ["Address", node.apiAddress],
     ["Version", node.version],
-    ["Memory", capacity && `${size(sum("memory"))} used, ${size(promised?.memoryBytes ?? 0)} promised, of ${size(capacity.memoryBytes)}`],
+    ["Memory", capacity && `${size(sum("memory"))} used, ${size(promised?.restingMemoryBytes ?? 0)} promised, of ${size(capacity.memoryBytes)}`],
+    ["Swap", memory && swapOf(memory)],
+    ["At rest", `${resting("dozing")} dozing, ${resting("asleep")} asleep`],
     ["Cores", capacity && `${cores(sum("cpuMillis"))} used, ${cores(promised?.cpuMillis ?? 0)} promised, of ${cores(capacity.cpuMillis)}`],
     ["Free ports", node.freePorts.toLocaleString("en")],
     ["Runtimes", Object.keys(node.runtimes).join(", ")],
@@ -44,6 +52,8 @@ export function nodeScreen(resource) {
     section("Agents", list),
     element("div", loss, section("Facts", known), section("Commands", commands), section("History", history)));
 
+  let memory;
+
   const update = () => {
     const node = nodeOf(resource);
     refill(heading, node?.displayName ?? resource);
@@ -54,13 +64,15 @@ export function nodeScreen(resource) {
     refill(sentence, `It ${/^(leads|votes|works)$/.test(state) ? "" : "is "}${state}, and has ${count(agents.length, "agent")}.`);
     refill(problems, problemList(cluster.status.problems.filter((problem) => problem.subject === resource)));
     refill(list, agentList(agents));
-    refill(known, factsOf(node, agents));
+    refill(known, factsOf(node, agents, memory));
     refill(commands, ["get", "plan-loss", "drain"].map((verb) => command(`fleet-cluster node ${verb} ${node.displayName}`)));
   };
 
   const poll = async () => {
     if (!nodeOf(resource)) return;
     const details = await read("node", resource);
+    memory = details.node?.node?.memory;
+    update();
     const isUp = nodeOf(resource)?.state === "STATE_ACTIVE";
     refill(loss, isUp && details.loss && section("If it were lost", lossOf(details.loss)));
     refill(history, eventList(details.events));

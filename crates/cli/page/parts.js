@@ -36,7 +36,7 @@ export function agentList(agents) {
   const row = (agent) => element("a.row", { href: `#agents/${agent.name}` },
     square(lookOf(agent)),
     element("span.name", agent.name),
-    element("span", agent.state),
+    element("span", (agent.state === "ready" && agent.rest) || agent.state),
     element("span", nodeOf(agent.node)?.displayName),
     element("span.number", agent.memory > 0 && size(agent.memory)));
   const more = agents.length - LISTED_MAX;

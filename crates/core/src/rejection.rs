@@ -465,17 +465,21 @@ impl Rejection {
 /// Name of the resource memory in rejections.
 pub(crate) const MEMORY: &str = "bytes of memory";
 
+/// Name of the memory that cannot be in swap, with its unit.
+pub(crate) const RESTING_MEMORY: &str = "bytes of memory outside of swap";
+
 /// Returns an amount of the resource with this name, for messages.
 pub(crate) fn amount_in_words(name: &str, amount: u64) -> String {
     const MIB: u64 = 1 << 20;
-    if name != MEMORY || (1..MIB).contains(&amount) {
+    if !name.starts_with(MEMORY) || (1..MIB).contains(&amount) {
         return alloc::format!("{amount} {name}");
     }
+    let kind = name.trim_start_matches("bytes ");
     match amount / MIB {
         mib if mib > 0 && mib.is_multiple_of(1_024) => {
-            alloc::format!("{} GiB of memory", mib / 1_024)
+            alloc::format!("{} GiB {kind}", mib / 1_024)
         }
-        mib => alloc::format!("{mib} MiB of memory"),
+        mib => alloc::format!("{mib} MiB {kind}"),
     }
 }
 

@@ -29,6 +29,7 @@
 //! - One task for each agent, `agent::Task::run`.
 //! - The port watcher, which finds quarantined ports that are free again.
 //! - The disk watcher of `home_usage`, which finds out when to measure HOMEs.
+//! - The trimmer, which measures the node's memory and moves that of resting agents to swap.
 //! - A daily cleanup of old logs.
 //! - A check of the processor shares of each class, every five seconds.
 //! - One task for each class that outlasts the node's lease. It restarts agents after their own
@@ -61,5 +62,5 @@ pub use agent::context::{ClassContext, Observed};
 pub use assignments::freshness::AssignError;
 pub use host::{Host, HostOptions, readiness::Readiness};
 pub use lease::{egress, guard, renewal};
-pub use node::{disk, log_cleanup::cut_logs, reserved_ports};
+pub use node::{disk, log_cleanup::cut_logs, memory, reserved_ports};
 pub use runtimes::{config_merge, own_place};

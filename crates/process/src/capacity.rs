@@ -21,6 +21,7 @@ pub fn capacity() -> Resources {
     Resources {
         memory_bytes: Meminfo::current().map_or(0, |memory| memory.mem_total),
         cpu_millis: cores as u64 * 1_000,
+        resting_memory_bytes: 0,
     }
 }
 
@@ -33,6 +34,15 @@ pub struct DiskUse {
     pub used: u64,
     /// Space that users other than root can still fill.
     pub free: u64,
+}
+
+impl DiskUse {
+    /// Returns the share of the disk that programs can still use, from 0 to 1; none for a disk
+    /// without a size.
+    pub fn free_share(&self) -> Option<f64> {
+        let thousandths = (u128::from(self.free) * 1_000).checked_div(self.all.into())?;
+        Some(f64::from(u32::try_from(thousandths).ok()?) / 1_000.0)
+    }
 }
 
 /// Returns the use of the file system that contains `path`, or `None` if it cannot be read.

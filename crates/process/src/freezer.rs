@@ -1,5 +1,8 @@
-//! Freezes the processes of a control group for some milliseconds, so that their files can be
-//! copied while none of them changes.
+//! Freezes the processes of a control group: for some milliseconds, so that their files can be
+//! copied while none of them changes, or for as long as their agent sleeps.
+//!
+//! A group is thawed when its last copy has ended and it has no note of sleep. The note is an
+//! extended attribute of the group, so that it outlasts the daemon and ends with the group.
 
 use std::{
     fs::{self, File},
@@ -13,6 +16,7 @@ use nix::{
     errno::Errno,
     poll::{PollFd, PollFlags, poll},
 };
+use rustix::fs::{XattrFlags, getxattr, removexattr, setxattr};
 use walkdir::WalkDir;
 
 use crate::{
@@ -28,6 +32,12 @@ const LOOK_MS: u8 = 1;
 
 /// Name of the file that freezes a group (`1`) and thaws it (`0`).
 const SWITCH: &str = "cgroup.freeze";
+
+/// Name of the attribute with the note of a sleeping group. Only root can read it.
+const SLEEP_NOTE: &str = "trusted.fleet.sleep";
+
+/// Longest note of a sleeping group, in bytes.
+const SLEEP_NOTE_BYTES_MAX: usize = 1_024;
 
 impl Group {
     /// Freezes every process in the group and below it, and waits until all of them stand still.
@@ -51,6 +61,52 @@ impl Group {
     /// When the group is not writable.
     pub fn thaw(&self) -> Result<(), GroupError> {
         unless_missing(fs::write(self.path().join(SWITCH), "0")).map_err(self.error())
+    }
+
+    /// Returns the note with which the group was put to sleep; none if the group is awake.
+    pub fn sleep_note(&self) -> Option<Vec<u8>> {
+        let mut note = [0_u8; SLEEP_NOTE_BYTES_MAX];
+        let length = getxattr(self.path(), SLEEP_NOTE, &mut note[..]).ok()?;
+        Some(note[..length].to_vec())
+    }
+
+    /// Freezes the group until [`Group::wake`], also beyond the end of this process. Does not wait
+    /// for the processes.
+    ///
+    /// # Errors
+    /// When the note is too long, or the group is not writable. The group is awake then.
+    pub fn sleep(&self, note: &[u8], thawer: &Thawer) -> Result<(), GroupError> {
+        if note.len() > SLEEP_NOTE_BYTES_MAX {
+            return Err(self.error()(io::ErrorKind::FileTooLarge.into()));
+        }
+        let mut switch = self.open_switch()?;
+        let _holders = thawer.holders();
+        // Only the thawer could end a freeze without a note, so it must know the group first.
+        thawer.note(self);
+        switch.write_all(b"1").map_err(self.error())?;
+        setxattr(self.path(), SLEEP_NOTE, note, XattrFlags::empty()).map_err(|error| {
+            // This write fails only if the group is gone.
+            let _ = switch.write_all(b"0");
+            self.error()(error.into())
+        })
+    }
+
+    /// Ends the sleep of the group. The processes go on once no copy needs them frozen.
+    ///
+    /// # Errors
+    /// When the group is not writable.
+    pub fn wake(&self, thawer: &Thawer) -> Result<(), GroupError> {
+        let holders = thawer.holders();
+        thawer.note(self);
+        match removexattr(self.path(), SLEEP_NOTE) {
+            Ok(()) | Err(rustix::io::Errno::NODATA | rustix::io::Errno::NOENT) => {}
+            Err(error) => return Err(self.error()(error.into())),
+        }
+        if !holders.contains_key(self.path()) {
+            self.thaw()?;
+            thawer.forget(self);
+        }
+        Ok(())
     }
 
     fn open_switch(&self) -> Result<File, GroupError> {
@@ -78,7 +134,7 @@ impl Group {
     }
 }
 
-/// Thaws all frozen groups below `parent`, and `parent` itself.
+/// Thaws all frozen groups below `parent`, and `parent` itself, except for those that sleep.
 ///
 /// A daemon calls this at its start, because an earlier daemon may have died while an agent was
 /// frozen.
@@ -86,9 +142,10 @@ pub fn thaw_all(parent: &Group) {
     let entries = WalkDir::new(parent.path()).into_iter().filter_map(Result::ok);
     for directory in entries.filter(|entry| entry.file_type().is_dir()) {
         let frozen = fs::read_to_string(directory.path().join(SWITCH));
-        if frozen.is_ok_and(|frozen| frozen.trim_end() == "1") {
+        let found = Group::new(directory.path().to_owned());
+        if frozen.is_ok_and(|frozen| frozen.trim_end() == "1") && found.sleep_note().is_none() {
             let group = directory.path().display();
-            match Group::new(directory.path().to_owned()).thaw() {
+            match found.thaw() {
                 Ok(()) => {
                     tracing::info!(%group, "thawed what an earlier daemon had frozen")
                 }
@@ -119,6 +176,7 @@ struct Frozen {
 impl Frozen {
     fn new(group: &Group, thawer: &Thawer, limit: Duration) -> Result<Self, GroupError> {
         let switch = group.open_switch()?;
+        *thawer.holders().entry(group.path().to_owned()).or_default() += 1;
         thawer.note(group);
         let frozen = Self { group: group.clone(), thawer: thawer.clone(), switch };
         // Dropping `frozen` after an error thaws the group.
@@ -129,7 +187,18 @@ impl Frozen {
 
 impl Drop for Frozen {
     fn drop(&mut self) {
-        match unless_missing(self.switch.write_all(b"0")) {
+        let mut holders = self.thawer.holders();
+        let others = holders.remove(self.group.path()).unwrap_or(1) - 1;
+        if others > 0 {
+            holders.insert(self.group.path().to_owned(), others);
+        }
+        if others > 0 || self.group.sleep_note().is_some() {
+            return;
+        }
+        // The group may have been made anew, and frozen by another copy that has ended.
+        let thawed =
+            self.switch.write_all(b"0").or_else(|_| fs::write(self.group.path().join(SWITCH), "0"));
+        match unless_missing(thawed) {
             Ok(()) => self.thawer.forget(&self.group),
             // The thawer still knows the group and thaws it at the latest when this process ends.
             Err(error) => {

@@ -10,7 +10,10 @@ use std::{
 
 use fleet_types::ResourceLimits;
 
-use crate::cgroup::{has_process, make_unlisted, remove_empty};
+use crate::{
+    MemoryGroup,
+    cgroup::{has_process, make_unlisted, remove_empty},
+};
 
 /// Period of processor quotas, in microseconds. This is the kernel's default.
 const PERIOD_US: u64 = 100_000;
@@ -62,7 +65,7 @@ fn find(mounts: &str, controller: &str, in_two: bool) -> Place {
     mount.map_or(Place::None, Place::One)
 }
 
-fn write(path: &Path, value: impl ToString) -> io::Result<()> {
+pub(crate) fn write(path: &Path, value: impl ToString) -> io::Result<()> {
     fs::write(path, value.to_string())
         .map_err(|e| io::Error::new(e.kind(), format!("{}: {e}", path.display())))
 }
@@ -143,16 +146,15 @@ impl Limiter {
         for (controller, value) in asked.into_iter().enumerate() {
             let Some(directory) = self.directory(controller, group) else { continue };
             let two = self.places[controller] == Place::Two;
-            // Version 1 divides the processor among groups and among processes without a group.
-            // Every agent needs a group there, even without a limit, so that it gets a fair share.
-            let shares = CONTROLLERS[controller] == "cpu" && !two;
-            if value == 0 && !shares {
+            // Every agent needs its groups of version 1, even without a limit, so that it gets a
+            // fair share of the processor and its memory can be measured and reclaimed.
+            if value == 0 && two {
                 continue;
             }
             let is_new = !directory.exists();
             fs::create_dir_all(&directory)?;
             match (CONTROLLERS[controller], two) {
-                _ if value == 0 => {
+                ("cpu", _) if value == 0 => {
                     // An earlier agent of the same name may have left a quota. Kernels without
                     // quotas lack the file.
                     let quota = directory.join("cpu.cfs_quota_us");
@@ -165,13 +167,8 @@ impl Limiter {
                     write(&directory.join("memory.oom.group"), 1)?;
                     only_if_there(&directory.join("memory.swap.max"), 0)?;
                 }
-                ("memory", false) => {
-                    // The kernel refuses a limit with swap that is below the limit without swap, so
-                    // remove the former first.
-                    only_if_there(&directory.join("memory.memsw.limit_in_bytes"), -1)?;
-                    write(&directory.join("memory.limit_in_bytes"), value)?;
-                    only_if_there(&directory.join("memory.memsw.limit_in_bytes"), value)?;
-                }
+                ("memory", false) if value == 0 && is_new => {}
+                ("memory", false) => MemoryGroup::new(directory.clone(), false).limit(value)?,
                 (_, true) => {
                     let quota = value * PERIOD_US / 1_000;
                     write(&directory.join("cpu.max"), format!("{quota} {PERIOD_US}"))?;
@@ -186,6 +183,12 @@ impl Limiter {
             }
         }
         Ok(further)
+    }
+
+    /// Returns the group to which the kernel charges the memory of `group`; none if no hierarchy
+    /// has the controller.
+    pub fn memory(&self, group: &str) -> Option<MemoryGroup> {
+        Some(MemoryGroup::new(self.directory(0, group)?, self.places[0] == Place::Two))
     }
 
     /// Returns the directories of the version 1 groups named `group` that contain the process
@@ -247,7 +250,7 @@ impl Limiter {
     }
 }
 
-fn only_if_there(path: &Path, value: impl ToString) -> io::Result<()> {
+pub(crate) fn only_if_there(path: &Path, value: impl ToString) -> io::Result<()> {
     if path.exists() { write(path, value) } else { Ok(()) }
 }
 

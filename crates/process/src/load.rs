@@ -2,13 +2,13 @@
 
 use std::fs;
 
-use crate::Group;
+use crate::{Charge, Group, MemoryGroup};
 
 /// The memory and the processor time of all processes in a control group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Load {
-    /// Memory in use, in bytes.
-    pub memory_bytes: u64,
+    /// Memory and swap in use.
+    pub charge: Charge,
     /// Processor time since the group was created, in microseconds.
     pub cpu_time_us: u64,
 }
@@ -20,22 +20,22 @@ fn resident_bytes(pid: &str) -> Option<u64> {
 }
 
 impl Group {
-    /// Measures the group; none if it has no process.
-    pub fn load(&self) -> Option<Load> {
-        let read = |name: &str| fs::read_to_string(self.path().join(name)).ok();
-        let pids = read("cgroup.procs").filter(|pids| !pids.is_empty())?;
-        // Version 1 has a group for memory only if the agent has a limit.
-        let charged = read("memory.current").and_then(|text| text.trim().parse().ok());
-        let memory_bytes = charged.unwrap_or_else(|| pids.lines().filter_map(resident_bytes).sum());
-        let times = read("cpu.stat")?;
-        let used = times.lines().find_map(|line| line.strip_prefix("usage_usec "))?;
-        Some(Load { memory_bytes, cpu_time_us: used.parse().ok()? })
+    /// Returns the processor time of the group since it was created, in microseconds.
+    pub fn cpu_time_us(&self) -> Option<u64> {
+        let times = fs::read_to_string(self.path().join("cpu.stat")).ok()?;
+        times.lines().find_map(|line| line.strip_prefix("usage_usec "))?.parse().ok()
     }
-}
 
-/// Returns the share of a disk that programs can still use, from 0 to 1; none if it is unknown.
-pub fn free_share(path: &std::path::Path) -> Option<f64> {
-    let disk = rustix::fs::statvfs(path).ok().filter(|disk| disk.f_blocks > 0)?;
-    let thousandths = u32::try_from(disk.f_bavail.saturating_mul(1_000) / disk.f_blocks).ok()?;
-    Some(f64::from(thousandths) / 1_000.0)
+    /// Measures the group, whose memory is charged to `memory`; none if the group has no process.
+    pub fn load(&self, memory: Option<&MemoryGroup>) -> Option<Load> {
+        let pids = fs::read_to_string(self.path().join("cgroup.procs")).ok();
+        let pids = pids.filter(|pids| !pids.is_empty())?;
+        // An agent that an earlier release started may have no group for its memory.
+        let resident = || Charge {
+            memory_bytes: pids.lines().filter_map(resident_bytes).sum(),
+            swap_bytes: 0,
+        };
+        let charge = memory.and_then(MemoryGroup::charge).unwrap_or_else(resident);
+        Some(Load { charge, cpu_time_us: self.cpu_time_us()? })
+    }
 }

@@ -4,12 +4,13 @@
 //! kernel closes the pipe when the daemon dies, and keeps what the daemon wrote before.
 
 use std::{
-    collections::HashSet,
+    collections::{HashMap, HashSet},
     ffi::{OsStr, OsString},
     io::{self, BufRead, PipeWriter, Write},
     os::unix::ffi::{OsStrExt, OsStringExt},
+    path::PathBuf,
     process::{Command, ExitCode, Stdio},
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
 use nix::{
@@ -39,6 +40,8 @@ const END: u8 = 0;
 pub struct Thawer {
     /// `None` if there is no such process.
     pipe: Arc<Mutex<Option<PipeWriter>>>,
+    /// For each frozen group, the number of copies that need the group frozen.
+    holders: Arc<Mutex<HashMap<PathBuf, usize>>>,
 }
 
 impl Thawer {
@@ -51,7 +54,12 @@ impl Thawer {
         let pipe = start().inspect_err(|error| {
             tracing::warn!(%error, "if this daemon dies, only the next one thaws agents");
         });
-        Self { pipe: Arc::new(Mutex::new(pipe.ok())) }
+        Self { pipe: Arc::new(Mutex::new(pipe.ok())), holders: Arc::default() }
+    }
+
+    /// Locks the numbers of copies. The holder of this lock alone may thaw a group.
+    pub(crate) fn holders(&self) -> MutexGuard<'_, HashMap<PathBuf, usize>> {
+        self.holders.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Makes sure that `group` is thawed if this process dies from now on.
@@ -127,9 +135,10 @@ pub fn thaw_at_the_end() -> io::Result<ExitCode> {
     dup2_stdin(io::stdout())?;
     let (keeps_directory, keeps_streams) = (false, true);
     daemon(keeps_directory, keeps_streams)?;
-    for group in left_frozen(io::stdin().lock()) {
+    let frozen = left_frozen(io::stdin().lock()).into_iter().map(|path| Group::new(path.into()));
+    for group in frozen.filter(|group| group.sleep_note().is_none()) {
         // Nobody is left to hear of an error. The next daemon tries again.
-        let _ = Group::new(group.into()).thaw();
+        let _ = group.thaw();
     }
     Ok(ExitCode::SUCCESS)
 }

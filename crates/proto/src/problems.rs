@@ -70,6 +70,12 @@ pub const KINDS: &[ProblemKind] = &[
     kind("HOME_UNKEPT", Warning, "the HOME of {} has no copy", "agent get {}"),
     kind("BUDGET_LOW", Warning, "{} has nearly spent its budget", "usage"),
     kind("NOTIFIER_FAILING", Warning, "notifications to {} fail", "notify test {}"),
+    kind("NODE_MEMORY_LOW", Warning, "{} has little memory left", "node get {}"),
+    kind("SWAP_FULL", Warning, "the swap of {} is nearly full", "node get {}"),
+    kind("SWAP_LOST", Warning, "{} has lost swap that its agents need", "node get {}"),
+    kind("SWAP_BUDGET_SPENT", Warning, "{} writes too much to swap", "node get {}"),
+    kind("AGENT_OUTGROWN", Warning, "{} uses far more memory than it requests", "agent get {}"),
+    kind("SWAP_UNUSED", Hint, "idle agents on {} save no memory", "node get {}"),
     kind("NODE_DEGRADED", Hint, "{} lacks a feature", "node get {}"),
 ];
 

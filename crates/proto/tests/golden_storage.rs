@@ -58,8 +58,9 @@ fn report() -> core::NodeReport {
         port_range: PortRange::new(10_240, 32_767).unwrap(),
         runtimes: BTreeMap::from([("exec".parse().unwrap(), "-".to_owned())]),
         older_versions: BTreeMap::new(),
-        capacity: Resources { memory_bytes: 1 << 36, cpu_millis: 16_000 },
+        capacity: Resources { memory_bytes: 1 << 36, cpu_millis: 16_000, resting_memory_bytes: 0 },
         disk_bytes: 1 << 40,
+        swap_bytes: 0,
         labels: labels(),
         version: "0.1.0".into(),
         boot: "boot".into(),
@@ -106,6 +107,7 @@ fn spec() -> core::AgentSpec {
         wants: wants(),
         model: String::new(),
         network: core::model::Network::All,
+        idle: None,
         tokens_per_day: 0,
     }
 }
@@ -117,7 +119,7 @@ fn versions(versions: &[&str]) -> core::InstalledRuntimes {
 
 fn wants() -> core::Wants {
     core::Wants {
-        requests: Resources { memory_bytes: 1 << 29, cpu_millis: 100 },
+        requests: Resources { memory_bytes: 1 << 29, cpu_millis: 100, resting_memory_bytes: 0 },
         node_labels: labels(),
         runtime_version: Some("2026.9.6".parse().unwrap()),
         version: None,
@@ -425,6 +427,7 @@ fn stored_bytes_stay_what_they_are() {
         .chain(changes::records())
         .chain(records_with_flags())
         .chain(team::changed_records())
+        .chain(team::resting_records())
     {
         let bytes = encode_record(&record);
         assert_eq!(decode_record(&bytes).unwrap(), record);

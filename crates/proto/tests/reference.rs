@@ -29,6 +29,7 @@ const INTERNAL_REASONS: &[&str] = &["CLUSTER_EXISTS", "NOT_STOPPING", "STALE_GEN
 /// Files in [`PUBLIC_ERRORS`] whose upper-case texts are no reasons of errors.
 const OTHER_CODES: &[&str] = &[
     PROBLEMS,
+    MEMORY_PROBLEMS,
     "crates/proto/src/problems.rs",
     "crates/server/src/api/notifier/news.rs",
     "crates/server/src/api/notifier/telling.rs",
@@ -38,6 +39,8 @@ const OTHER_CODES: &[&str] = &[
 ];
 /// The file that finds the problems of a cluster.
 const PROBLEMS: &str = "crates/server/src/api/problems.rs";
+/// The file that finds the problems about memory and swap.
+const MEMORY_PROBLEMS: &str = "crates/server/src/api/memory_problems.rs";
 /// The file that names the events. Its other codes are reasons of errors.
 const EVENTS: &str = "crates/proto/src/convert/placement.rs";
 /// The part of [`EVENTS`] about events begins with this text.
@@ -158,8 +161,8 @@ fn the_page_of_the_api_names_the_status_codes() {
 #[test]
 fn the_page_of_problems_lists_every_problem() {
     let page = read("docs/reference/problems.md");
-    let source = read(PROBLEMS);
-    assert_same("problems.md", &first_column(&page), &codes(without_tests(&source), '"'));
+    let source = [PROBLEMS, MEMORY_PROBLEMS].map(|path| without_tests(&read(path)).to_owned());
+    assert_same("problems.md", &first_column(&page), &codes(&source.concat(), '"'));
     let described = fleet_proto::problems::KINDS.iter().map(|kind| kind.reason).collect();
     assert_same("problems.md", &first_column(&page), &described);
 }

@@ -132,6 +132,7 @@ mod tests {
             older_versions: BTreeMap::new(),
             capacity: Resources::default(),
             disk_bytes: 0,
+            swap_bytes: 0,
             labels: Labels::default(),
             version: "0".into(),
             boot: "b".into(),

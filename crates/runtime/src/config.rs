@@ -42,6 +42,19 @@ pub enum LogFormat {
     Json,
 }
 
+/// The swap to which a node may move the memory of idle agents.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum SwapUse {
+    /// Only swap that dm-crypt encrypts, because memory holds keys and conversations.
+    #[default]
+    Encrypted,
+    /// Unencrypted swap, too.
+    Any,
+    /// No swap.
+    Off,
+}
+
 /// The entry for requests from outside the cluster.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -82,6 +95,14 @@ pub struct Config {
     pub blocked_addresses: Vec<IpAddr>,
     /// Maximum number of agents that start at the same time; 0 for one per processor core.
     pub starts_at_once: usize,
+    /// Memory that the agents may use together, in bytes; 0 for the machine's memory.
+    #[serde(deserialize_with = "amount::size")]
+    pub memory_bytes: u64,
+    /// The swap to which the node may move the memory of idle agents.
+    pub swap: SwapUse,
+    /// Bytes that the node may write to swap in a day; 0 for 5 GiB for each agent that may rest.
+    #[serde(deserialize_with = "amount::size")]
+    pub swap_bytes_per_day: u64,
     /// Treatment of the node's agents when the daemon shuts down.
     pub on_shutdown: OnShutdown,
     /// Maximum size of one agent's log file, in bytes. One older file is kept beside it.
@@ -111,6 +132,9 @@ impl Default for Config {
             writable_paths: Vec::new(),
             blocked_addresses: Vec::new(),
             starts_at_once: 0,
+            memory_bytes: 0,
+            swap: SwapUse::Encrypted,
+            swap_bytes_per_day: 0,
             on_shutdown: OnShutdown::Keep,
             log_bytes_max: 16 << 20,
             log: "info,openraft=error".into(),

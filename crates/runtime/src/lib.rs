@@ -9,7 +9,7 @@ pub mod telemetry;
 mod timers;
 pub mod watchdog;
 
-pub use config::{Config, ConfigError, LogFormat, OnShutdown, Webhooks};
+pub use config::{Config, ConfigError, LogFormat, OnShutdown, SwapUse, Webhooks};
 pub use timers::Timers;
 
 /// Number of the release.

@@ -73,6 +73,9 @@ pub struct Timers {
     /// Lifetime of the certificate that a node asks for, on that node.
     #[serde(deserialize_with = "amount::milliseconds")]
     pub node_certificate_ms: u64,
+    /// Time without work after which an agent dozes, on the node of the agent.
+    #[serde(deserialize_with = "amount::milliseconds")]
+    pub idle_after_ms: u64,
 }
 
 impl Default for Timers {
@@ -93,6 +96,7 @@ impl Default for Timers {
             notify_after_ms: 60_000,
             notify_calm_ms: 300_000,
             node_certificate_ms: YEAR_MS,
+            idle_after_ms: 120_000,
         }
     }
 }
@@ -119,6 +123,7 @@ impl Timers {
             notify_after_ms,
             notify_calm_ms,
             node_certificate_ms,
+            idle_after_ms,
         } = *self;
         let timers = [
             ("change_trial_ms", change_trial_ms, MILLISECONDS),
@@ -136,6 +141,7 @@ impl Timers {
             ("notify_after_ms", notify_after_ms, MILLISECONDS),
             ("notify_calm_ms", notify_calm_ms, MILLISECONDS),
             ("node_certificate_ms", node_certificate_ms, 10_000..=YEAR_MS),
+            ("idle_after_ms", idle_after_ms, 100..=*MILLISECONDS.end()),
         ];
         match timers.into_iter().find(|(_, value, range)| !range.contains(value)) {
             Some((key, value, range)) => Err(ConfigError::Timer { key, value, range }),

@@ -30,6 +30,7 @@ pub(crate) fn state() -> State {
         older_versions: BTreeMap::new(),
         capacity: Resources::default(),
         disk_bytes: 0,
+        swap_bytes: 0,
         labels: Labels::default(),
         version: "0".into(),
         boot: "b".into(),

@@ -68,6 +68,7 @@ pub(crate) fn register(node: &Node) -> Operation {
         older_versions: BTreeMap::new(),
         capacity: Resources::default(),
         disk_bytes: 0,
+        swap_bytes: 0,
         labels: Labels::default(),
         version: "sim".into(),
         boot: "boot".into(),

@@ -176,3 +176,9 @@ pub const NOTIFIERS_MAX: usize = 32;
 pub const NOTIFIER_URL_BYTES_MAX: usize = 2_048;
 /// Maximum number of open streams of `Watch`.
 pub const WATCHERS_MAX: usize = 256;
+
+/// Longest time for which a call waits until its sleeping agent has woken, in seconds.
+pub const WAKE_SECONDS_MAX: u64 = 240;
+
+/// Most memory that a resting agent should have, in multiples of its requested memory.
+pub const RESTING_REQUESTS_MAX: u64 = 3;

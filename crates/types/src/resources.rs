@@ -12,6 +12,8 @@ pub struct Resources {
     pub memory_bytes: u64,
     /// Processor time, in thousandths of a core.
     pub cpu_millis: u64,
+    /// Part of the memory that cannot be in swap, in bytes. In a request, 0 means all of it.
+    pub resting_memory_bytes: u64,
 }
 
 impl Resources {
@@ -21,6 +23,7 @@ impl Resources {
         Self {
             memory_bytes: self.memory_bytes + other.memory_bytes,
             cpu_millis: self.cpu_millis + other.cpu_millis,
+            resting_memory_bytes: self.resting_memory_bytes + other.resting_memory_bytes,
         }
     }
 
@@ -30,6 +33,7 @@ impl Resources {
         Self {
             memory_bytes: self.memory_bytes - other.memory_bytes,
             cpu_millis: self.cpu_millis - other.cpu_millis,
+            resting_memory_bytes: self.resting_memory_bytes - other.resting_memory_bytes,
         }
     }
 
@@ -41,6 +45,7 @@ impl Resources {
         let bounds = [
             ("memory_bytes", self.memory_bytes, 1 << 50),
             ("cpu_millis", self.cpu_millis, 1_024_000),
+            ("resting_memory_bytes", self.resting_memory_bytes, 1 << 50),
         ];
         for (what, value, max) in bounds {
             if value > max {

@@ -269,6 +269,15 @@ pub fn tokens(text: &str) -> Result<u64, InvalidAmount> {
     }
 }
 
+/// Returns about how many bytes there are, like `4.2M`.
+pub fn rounded_size(bytes: u64) -> alloc::string::String {
+    let units = [(1_u64 << 30, 'G'), (1 << 20, 'M'), (1 << 10, 'K')];
+    match units.iter().find(|(size, _)| bytes >= *size) {
+        Some((size, unit)) => alloc::format!("{}.{}{unit}", bytes / size, bytes % size * 10 / size),
+        None => alloc::format!("{bytes}B"),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -10,6 +10,7 @@ pub mod change;
 pub mod events;
 pub mod failover;
 pub mod fleet;
+pub mod idle;
 #[cfg(feature = "server")]
 pub mod machine;
 pub mod manifest;

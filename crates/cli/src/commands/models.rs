@@ -133,19 +133,30 @@ pub fn budget(tokens_per_day: u64) -> String {
 }
 
 /// Returns whether a specification has a setting that a leader of version 0.2.0 would drop.
-pub fn has_models_or_network(spec: &v1::AgentSpec) -> bool {
-    !spec.model.is_empty() || spec.tokens_per_day > 0 || !network_name(spec.network()).is_empty()
+pub fn has_recent_setting(spec: &v1::AgentSpec) -> bool {
+    spec.idle != 0
+        || spec.requests.is_some_and(|it| it.resting_memory_bytes > 0)
+        || !spec.model.is_empty()
+        || spec.tokens_per_day > 0
+        || !network_name(spec.network()).is_empty()
 }
 
-/// Refuses a leader that would silently drop the model, the budget or the network of an agent.
+/// Refuses a leader that would silently drop the model, the budget, the network or the rest of an
+/// agent.
 pub async fn check_known_for_agent(client: &Client, spec: &v1::AgentSpec) -> Result<(), Status> {
-    if has_models_or_network(spec) { check_known(client).await } else { Ok(()) }
+    if has_recent_setting(spec) { check_known(client).await } else { Ok(()) }
+}
+
+/// Returns whether a fleet has routes, a budget or a resting memory.
+pub fn has_recent_fleet_setting(fleet: &v1::Fleet) -> bool {
+    !fleet.models.is_empty()
+        || fleet.tokens_per_day > 0
+        || fleet.requests.is_some_and(|it| it.resting_memory_bytes > 0)
 }
 
 /// Refuses a leader that would silently drop the routes or the budget of a fleet.
 pub async fn check_known_for_fleet(client: &Client, fleet: &v1::Fleet) -> Result<(), Status> {
-    let has_models = !fleet.models.is_empty() || fleet.tokens_per_day > 0;
-    if has_models { check_known(client).await } else { Ok(()) }
+    if has_recent_fleet_setting(fleet) { check_known(client).await } else { Ok(()) }
 }
 
 /// Warns if an agent is to lose its budget, or to reach more addresses than now.

@@ -17,7 +17,7 @@ use crate::{
     client::{call, client, request_id, wait_for},
     commands::{
         events::{self, Latest},
-        port,
+        idle, port,
     },
     lookup::{display_agent, list_nodes, node_name},
     output::{age, columns, last, print, short},
@@ -442,7 +442,9 @@ async fn ask_cluster(global: &Global, command: Node) -> Result<ExitCode> {
         Node::Get { node } => {
             let answer = get(&client, &node).await?;
             let shown = answer.node.clone().into_iter().collect::<Vec<_>>();
-            print(global.output, "GetNodeResponse", &answer, |_| table(&shown, true))?;
+            print(global.output, "GetNodeResponse", &answer, |_| {
+                table(&shown, true) + &idle::memory_table(shown.iter())
+            })?;
         }
         Node::Cordon { node } => {
             let request = CordonNodeRequest { name: node_name(&node), request_id };

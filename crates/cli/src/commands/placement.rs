@@ -58,6 +58,12 @@ pub struct Wants {
     /// Memory that the node reserves for the agent, like 512M or 2G; 0 for the default
     #[arg(long, value_parser = size, value_name = "SIZE")]
     pub request_memory: Option<u64>,
+    /// Part of that memory that a dozing or sleeping agent keeps, like 300M; the node may reserve the
+    /// remainder in swap
+    ///
+    /// The default is the runtime's figure if no memory is requested, and otherwise all of it.
+    #[arg(long, value_parser = size, value_name = "SIZE")]
+    pub request_resting_memory: Option<u64>,
     /// Processor cores that the node reserves for the agent, like 0.5 or 2; 0 for the default
     #[arg(long, value_parser = cores, value_name = "CORES")]
     pub request_cpus: Option<u32>,
@@ -132,6 +138,11 @@ impl Wants {
     pub fn write(self, into: Wanted<'_>, mask: &mut Mask) -> Result<()> {
         let mut requests = into.requests.unwrap_or_default();
         mask.set("requests.memory_bytes", &mut requests.memory_bytes, self.request_memory);
+        mask.set(
+            "requests.resting_memory_bytes",
+            &mut requests.resting_memory_bytes,
+            self.request_resting_memory,
+        );
         let cpu_millis = self.request_cpus.map(u64::from);
         mask.set("requests.cpu_millis", &mut requests.cpu_millis, cpu_millis);
         *into.requests = Some(requests).filter(|it| *it != Resources::default());
@@ -191,6 +202,7 @@ pub struct SetPlacement {
 fn amount(what: &str, value: u64) -> String {
     match what {
         "memory_bytes" => format!("{} MiB of memory", value >> 20),
+        "resting_memory_bytes" => format!("{} MiB of that memory outside of swap", value >> 20),
         "cpu_millis" => format!("{}.{} cores", value / 1_000, value % 1_000 / 100),
         _ => format!("{value} {what}"),
     }

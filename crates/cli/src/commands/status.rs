@@ -13,7 +13,7 @@ use fleet_proto::{
 use crate::{
     args::{Format, Global},
     client::{client, silent_nodes},
-    commands::{backup, node, placement},
+    commands::{backup, idle, node, placement},
     exit,
     lookup::cluster_status,
     output::{age, last, print, short},
@@ -40,7 +40,7 @@ const WATCHING: Duration = Duration::from_secs(2);
 const CLEAR: &str = "\x1b[H\x1b[J";
 
 /// Reasons of hints. A hint names something that a machine lacks, although its agents run.
-const HINTS: [&str; 1] = ["NODE_DEGRADED"];
+const HINTS: [&str; 2] = ["NODE_DEGRADED", "SWAP_UNUSED"];
 
 fn is_hint(problem: &Problem) -> bool {
     HINTS.contains(&problem.reason.as_str())
@@ -104,7 +104,8 @@ fn table(status: &ClusterStatus, wide: bool) -> String {
         status.term,
         status.profile,
         age(status.create_time.as_ref()),
-        node::table(&status.nodes, wide),
+        node::table(&status.nodes, wide)
+            + &idle::memory_table(status.nodes.iter().filter(|it| idle::has_rest(it))),
     );
     let states: Vec<String> =
         status.agents_by_state.iter().map(|(state, n)| format!("{n} {}", short(state))).collect();

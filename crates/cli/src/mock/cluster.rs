@@ -299,7 +299,7 @@ impl AgentService for Cluster {
             new.map(move |it| Agent { name: name(&it.agent_id), ..it.agent.unwrap() })
         });
         let agents = agents.collect();
-        Ok(Response::new(PlanAgentsResponse { agents, refusals: Vec::new() }))
+        Ok(Response::new(PlanAgentsResponse { agents, refusals: Vec::new(), slowest_loss: None }))
     }
 
     async fn create_fleets_and_agents(

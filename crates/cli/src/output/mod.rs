@@ -122,14 +122,7 @@ pub fn number_of(count: usize, thing: &str) -> String {
     format!("{count} {thing}{ending}")
 }
 
-/// Returns about how many bytes there are, like `4.2M`.
-pub fn size(bytes: u64) -> String {
-    let units = [(1_u64 << 30, 'G'), (1 << 20, 'M'), (1 << 10, 'K')];
-    match units.iter().find(|(size, _)| bytes >= *size) {
-        Some((size, unit)) => format!("{}.{}{unit}", bytes / size, bytes % size * 10 / size),
-        None => format!("{bytes}B"),
-    }
-}
+pub use fleet_types::units::rounded_size as size;
 
 /// Returns thousandths of a core in the form that options accept, like `0.5` or `2`.
 pub fn cores(millis: u64) -> String {
@@ -183,7 +176,9 @@ pub fn requests(requests: Option<Resources>) -> String {
     let memory =
         (requests.memory_bytes > 0).then(|| format!("memory {}", amount(requests.memory_bytes)));
     let cpus = (requests.cpu_millis > 0).then(|| format!("cpus {}", cores(requests.cpu_millis)));
-    memory.into_iter().chain(cpus).collect::<Vec<_>>().join(", ")
+    let resting = requests.resting_memory_bytes;
+    let resting = (resting > 0).then(|| format!("resting memory {}", amount(resting)));
+    memory.into_iter().chain(resting).chain(cpus).collect::<Vec<_>>().join(", ")
 }
 
 #[cfg(test)]

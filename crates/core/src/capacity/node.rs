@@ -24,6 +24,8 @@ pub enum Shortfall {
     Memory(u64),
     /// Processor time, in thousandths of a core.
     Cpu(u64),
+    /// Memory without swap, in bytes.
+    RestingMemory(u64),
 }
 
 /// Capacity and use of one node.
@@ -45,8 +47,10 @@ pub(crate) fn limit(report: &NodeReport, policy: &PlacementPolicy) -> Resources 
     let share = |whole: u64, percent: u16| {
         u64::try_from(u128::from(whole) * u128::from(percent) / 100).unwrap_or(u64::MAX)
     };
+    let memory = share(report.capacity.memory_bytes, policy.memory_percent);
     Resources {
-        memory_bytes: share(report.capacity.memory_bytes, policy.memory_percent),
+        memory_bytes: if memory == 0 { 0 } else { memory.saturating_add(report.swap_bytes) },
+        resting_memory_bytes: memory,
         cpu_millis: share(report.capacity.cpu_millis, policy.cpu_percent),
     }
 }
@@ -99,13 +103,13 @@ impl NodeCapacity {
     /// Returns the load that the node would have with one more agent.
     pub(crate) fn load_with(&self, spec: &AgentSpec) -> Load {
         let ports = self.ports_owned + u32::from(spec.ports);
-        self.load_of(ports, self.promised.plus(spec.wants.requests))
+        self.load_of(ports, self.promised.plus(spec.reserved()))
     }
 
     /// Returns the load that the node would have without one of its agents.
     pub(crate) fn load_without(&self, spec: &AgentSpec) -> Load {
         let ports = self.ports_owned - u32::from(spec.ports);
-        self.load_of(ports, self.promised.less(spec.wants.requests))
+        self.load_of(ports, self.promised.less(spec.reserved()))
     }
 
     fn load_of(&self, ports_owned: u32, promised: Resources) -> Load {
@@ -115,8 +119,9 @@ impl NodeCapacity {
     /// Returns the used shares of memory, processor time and ports.
     fn shares_of(&self, ports_owned: u32, promised: Resources) -> [Load; 3] {
         let of = |taken, whole| if whole == 0 { 0 } else { share(taken, whole) };
+        let resting = of(promised.resting_memory_bytes, self.limit.resting_memory_bytes);
         [
-            of(promised.memory_bytes, self.limit.memory_bytes),
+            of(promised.memory_bytes, self.limit.memory_bytes).max(resting),
             of(promised.cpu_millis, self.limit.cpu_millis),
             of(ports_owned.into(), self.ports.range().size().into()),
         ]
@@ -141,14 +146,15 @@ impl NodeCapacity {
     /// Returns how many more agents fit if none of them requests more than these amounts.
     ///
     /// The number holds in whatever order the agents arrive.
-    pub(crate) fn slots(&self, [memory, cpu, ports]: Amounts) -> u64 {
+    pub(crate) fn slots(&self, [memory, cpu, ports, resting]: Amounts) -> u64 {
         let (limit, promised) = (self.limit, self.promised);
         let times = |left: u64, size: u64| left.checked_div(size).unwrap_or(u64::MAX);
         let memory = times(left(limit.memory_bytes, promised.memory_bytes), memory);
         let cpu = times(left(limit.cpu_millis, promised.cpu_millis), cpu);
         // Every agent has at least one port.
         let ports = self.ports.blocks(u16::try_from(ports.max(1)).unwrap_or(u16::MAX));
-        memory.min(cpu).min(ports)
+        let resting = times(self.resting_memory_left(), resting);
+        memory.min(cpu).min(ports).min(resting)
     }
 
     /// Returns the amounts that are left. For ports, this is the size of the largest free block.
@@ -156,7 +162,11 @@ impl NodeCapacity {
         let (limit, promised) = (self.limit, self.promised);
         let memory = left(limit.memory_bytes, promised.memory_bytes);
         let cpu = left(limit.cpu_millis, promised.cpu_millis);
-        [memory, cpu, self.ports.largest().into()]
+        [memory, cpu, self.ports.largest().into(), self.resting_memory_left()]
+    }
+
+    fn resting_memory_left(&self) -> u64 {
+        left(self.limit.resting_memory_bytes, self.promised.resting_memory_bytes)
     }
 
     /// Returns whether at least these amounts are left.
@@ -166,11 +176,14 @@ impl NodeCapacity {
 
     /// Returns every resource that the node lacks for an agent.
     pub fn lacking(&self, spec: &AgentSpec) -> impl Iterator<Item = Shortfall> {
-        let (asked, promised) = (spec.wants.requests, self.promised);
+        let (asked, promised) = (spec.reserved(), self.promised);
         let memory = left(self.limit.memory_bytes, promised.memory_bytes);
         let cpu = left(self.limit.cpu_millis, promised.cpu_millis);
         let has_block = spec.ports.is_power_of_two() && self.ports.fits(spec.ports);
-        let memory = (asked.memory_bytes > memory).then_some(Shortfall::Memory(memory));
+        let resting = self.resting_memory_left();
+        let resting =
+            (asked.resting_memory_bytes > resting).then_some(Shortfall::RestingMemory(resting));
+        let memory = (asked.memory_bytes > memory).then_some(Shortfall::Memory(memory)).or(resting);
         let cpu = (asked.cpu_millis > cpu).then_some(Shortfall::Cpu(cpu));
         let ports = (!has_block).then(|| Shortfall::Ports(self.ports.free_ports()));
         [memory, cpu, ports].into_iter().flatten()
@@ -204,7 +217,7 @@ impl NodeCapacity {
     /// Counts an agent whose ports are taken already.
     pub(crate) fn own(&mut self, spec: &AgentSpec, block: PortBlock) {
         self.ports_owned += u32::from(block.size);
-        self.promised = self.promised.plus(spec.wants.requests);
+        self.promised = self.promised.plus(spec.reserved());
         self.agents += 1;
         self.small += u32::from(rank::is_small(spec));
     }
@@ -213,7 +226,7 @@ impl NodeCapacity {
     /// [`NodeCapacity::free_block`] once nothing uses the ports any more.
     pub(crate) fn disown(&mut self, spec: &AgentSpec, block: PortBlock) {
         self.ports_owned -= u32::from(block.size);
-        self.promised = self.promised.less(spec.wants.requests);
+        self.promised = self.promised.less(spec.reserved());
         self.agents -= 1;
         self.small -= u32::from(rank::is_small(spec));
     }

@@ -17,7 +17,8 @@ use fleet_types::Resources;
 use crate::{capacity::Load, model::AgentSpec};
 
 /// Largest request of a small agent: 64 MiB of memory and a twentieth of a core.
-const SMALL: Resources = Resources { memory_bytes: 64 << 20, cpu_millis: 50 };
+const SMALL: Resources =
+    Resources { memory_bytes: 64 << 20, cpu_millis: 50, resting_memory_bytes: 0 };
 
 /// Largest number of ports of a small agent.
 const SMALL_PORTS: u16 = 16;

@@ -30,8 +30,8 @@ use crate::{
 /// Returns the amounts that agents may request on a node, or none if the node has not reported yet.
 pub(crate) fn amounts(node: &Node, policy: &PlacementPolicy) -> Option<Amounts> {
     let report = node.report.as_ref()?;
-    let Resources { memory_bytes, cpu_millis } = limit(report, policy);
-    Some([memory_bytes, cpu_millis, report.port_range.size().into()])
+    let Resources { memory_bytes, cpu_millis, resting_memory_bytes } = limit(report, policy);
+    Some([memory_bytes, cpu_millis, report.port_range.size().into(), resting_memory_bytes])
 }
 
 /// Returns the greatest common divisor. If one number is 0, returns the other.

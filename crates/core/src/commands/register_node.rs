@@ -14,9 +14,9 @@ use fleet_types::{AgentClass, Epoch, NodeId};
 
 use crate::{
     commands::{Apply, Context, Outcome, evict_agents},
-    model::{Cause, EventKind, NodeReport, NodeStatus},
+    model::{Agent, Cause, EventKind, NodeReport, NodeStatus},
     rejection::Rejection,
-    rules::{RULES_OF_GRANTS, RULES_OF_VERSIONS, needed_if},
+    rules::{RULES_OF_GRANTS, RULES_OF_IDLING, RULES_OF_VERSIONS, needed_if},
     state::{State, recovery::Certainty},
 };
 
@@ -43,12 +43,20 @@ pub(crate) fn check(state: &State, op: &RegisterNode) -> Result<(), Rejection> {
     if has_grants && op.report.rules < RULES_OF_GRANTS {
         return Err(Rejection::TooOld(op.node));
     }
+    // An older host would neither let these agents rest, nor know the ports of their webhooks.
+    let rests = |agent: &Agent| {
+        agent.spec.idle.is_some() || agent.spec.wants.requests.resting_memory_bytes > 0
+    };
+    if op.report.rules < RULES_OF_IDLING && state.agents().values().any(|it| rests(it)) {
+        return Err(Rejection::TooOld(op.node));
+    }
     Ok(())
 }
 
 impl Apply for RegisterNode {
     fn min_rules(&self) -> u32 {
         needed_if(!self.report.older_versions.is_empty(), RULES_OF_VERSIONS)
+            .max(needed_if(self.report.swap_bytes > 0, RULES_OF_IDLING))
     }
 
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {

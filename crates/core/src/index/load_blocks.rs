@@ -38,7 +38,7 @@ impl LoadBlock {
     /// Stores the capacity of a node at its bit; none for a node that accepts no agents. Returns
     /// the lowest rank of the block in each order.
     pub(crate) fn put(&mut self, bit: usize, room: Option<&NodeCapacity>) -> Ranks {
-        let none = ([CLOSED; 2], [0; 3]);
+        let none = ([CLOSED; 2], Amounts::default());
         let (ranks, left) = room.map_or(none, |room| (room.ranks(), room.left()));
         for (all, rank) in self.ranks.iter_mut().zip(ranks) {
             all[bit] = rank;
@@ -58,10 +58,13 @@ impl LoadBlock {
     /// Returns the nodes whose levels are all at least as high as the requested ones.
     fn reach(&self, asked: [u8; Dimension::ALL.len()]) -> u64 {
         let mut lower = [0_u8; WORD];
-        let [memory, cpu, ports] = &self.levels;
+        let [memory, cpu, ports, resting] = &self.levels;
         for (bit, lower) in lower.iter_mut().enumerate() {
             // Without branches, the compiler compares 16 nodes with one instruction.
-            let any = (memory[bit] < asked[0]) | (cpu[bit] < asked[1]) | (ports[bit] < asked[2]);
+            let any = (memory[bit] < asked[0])
+                | (cpu[bit] < asked[1])
+                | (ports[bit] < asked[2])
+                | (resting[bit] < asked[3]);
             *lower = u8::from(any);
         }
         // The multiplication collects the lowest bit of each of eight bytes in the highest byte.
@@ -138,7 +141,7 @@ mod tests {
                 let mut load_block = LoadBlock::default();
                 for (bit, (rank, memory, ports, _)) in nodes.iter().enumerate() {
                     load_block.ranks[order as usize][bit] = *rank;
-                    load_block.left[bit] = [*memory, 1, *ports];
+                    load_block.left[bit] = [*memory, 1, *ports, *memory];
                     for (levels, left) in load_block.levels.iter_mut().zip(load_block.left[bit]) {
                         levels[bit] = level(left);
                     }
@@ -151,7 +154,7 @@ mod tests {
                 all.filter(|(_, node)| node.3 & 1 << bit != 0).map(|(place, _)| place).collect()
             };
             let [one, other, except]: [NodeSet; 3] = [0, 1, 2].map(having);
-            let asked = [asked.0, 1, asked.1];
+            let asked = [asked.0, 1, asked.1, asked.0];
             let found = find_lowest_rank([&one, &other], &except, (order, asked), &least, |word| {
                 &load_blocks[word]
             });

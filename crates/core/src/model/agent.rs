@@ -3,15 +3,15 @@
 use alloc::{boxed::Box, string::String, sync::Arc, vec::Vec};
 
 use fleet_types::{
-    AgentClass, AgentId, Epoch, Generation, Labels, NodeId, PortBlock, ResourceLimits, Revision,
-    RuntimeName, SecretName, Timestamp,
+    AgentClass, AgentId, Epoch, Generation, Labels, NodeId, PortBlock, ResourceLimits, Resources,
+    Revision, RuntimeName, SecretName, Timestamp,
 };
 
 use crate::{
     model::{Edits, Fleet, Shared, Wants},
     rules::{
-        RULES_OF_AGENT_SECRETS, RULES_OF_BUNDLES, RULES_OF_MODELS, RULES_OF_NETWORKS,
-        RULES_OF_PUBLIC_PATHS, RULES_OF_SECRET_ENVIRONMENT, needed_if,
+        RULES_OF_AGENT_SECRETS, RULES_OF_BUNDLES, RULES_OF_IDLING, RULES_OF_MODELS,
+        RULES_OF_NETWORKS, RULES_OF_PUBLIC_PATHS, RULES_OF_SECRET_ENVIRONMENT, needed_if,
     },
 };
 
@@ -57,6 +57,19 @@ pub struct AgentSpec {
     pub tokens_per_day: u64,
     /// Addresses that the agent may connect to.
     pub network: Network,
+    /// Treatment of the agent while it has nothing to do; none for the default of its runtime.
+    pub idle: Option<Idle>,
+}
+
+/// Treatment of an agent while it has nothing to do.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Idle {
+    /// The agent keeps all its memory.
+    Stay,
+    /// The agent keeps running, and its node may move its least used memory to swap.
+    Doze,
+    /// The agent dozes, and is frozen until a request or its next job needs it.
+    Sleep,
 }
 
 /// Addresses that an agent may connect to.
@@ -96,7 +109,18 @@ impl AgentSpec {
             model: String::new(),
             tokens_per_day: 0,
             network: Network::All,
+            idle: None,
         }
+    }
+
+    /// Returns the resources that a node reserves for the agent. All amounts are stated.
+    pub fn reserved(&self) -> Resources {
+        let requests = self.wants.requests;
+        let resting_memory_bytes = match requests.resting_memory_bytes {
+            0 => requests.memory_bytes,
+            resting => resting.min(requests.memory_bytes),
+        };
+        Resources { resting_memory_bytes, ..requests }
     }
 
     /// Returns the oldest rules version whose voters can read all of this specification.
@@ -121,6 +145,7 @@ impl AgentSpec {
             model,
             tokens_per_day,
             network,
+            idle,
         } = self;
         wants
             .min_rules()
@@ -130,6 +155,7 @@ impl AgentSpec {
             .max(shared.min_rules())
             .max(needed_if(!model.is_empty() || *tokens_per_day > 0, RULES_OF_MODELS))
             .max(needed_if(*network != Network::All, RULES_OF_NETWORKS))
+            .max(needed_if(idle.is_some(), RULES_OF_IDLING))
             .max(needed_if(!public_paths.is_empty(), RULES_OF_PUBLIC_PATHS))
     }
 }

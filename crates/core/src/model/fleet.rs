@@ -8,7 +8,7 @@ use fleet_types::{
 
 use crate::{
     model::{AgentSpec, Change, FleetDefinition, HomePolicy, Models, Rollouts, Shared},
-    rules::{RULES_OF_HOME_COPIES, RULES_OF_VERSIONS, needed_if},
+    rules::{RULES_OF_HOME_COPIES, RULES_OF_IDLING, RULES_OF_VERSIONS, needed_if},
 };
 
 /// A named set of agents.
@@ -105,7 +105,7 @@ impl Wants {
     pub fn min_rules(&self) -> u32 {
         // Name every field, because an old voter would silently drop a new one.
         let Self {
-            requests: _,
+            requests,
             node_labels: _,
             runtime_version: _,
             version,
@@ -114,7 +114,9 @@ impl Wants {
             home,
         } = self;
         let of_home = needed_if(*home != HomePolicy::default(), RULES_OF_HOME_COPIES);
-        of_home.max(needed_if(version.is_some(), RULES_OF_VERSIONS))
+        of_home
+            .max(needed_if(version.is_some(), RULES_OF_VERSIONS))
+            .max(needed_if(requests.resting_memory_bytes > 0, RULES_OF_IDLING))
     }
 
     /// Fills the wishes that are not stated from `others`.
@@ -132,6 +134,7 @@ impl Wants {
             requests: Resources {
                 memory_bytes: pick(own.memory_bytes, other.memory_bytes),
                 cpu_millis: pick(own.cpu_millis, other.cpu_millis),
+                resting_memory_bytes: pick(own.resting_memory_bytes, other.resting_memory_bytes),
             },
             node_labels: if stated { self.node_labels } else { others.node_labels.clone() },
             runtime_version: self.runtime_version.or_else(|| others.runtime_version.clone()),

@@ -26,7 +26,7 @@ mod token;
 mod usage;
 
 pub use agent::{
-    Agent, AgentSpec, Desired, Evidence, Home, Lifecycle, Network, PendingReason, Placement,
+    Agent, AgentSpec, Desired, Evidence, Home, Idle, Lifecycle, Network, PendingReason, Placement,
     Predecessor,
 };
 pub use audit::{AuditEntry, AuditNote, fleet_in};

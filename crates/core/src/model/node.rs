@@ -63,6 +63,8 @@ pub struct NodeReport {
     pub capacity: Resources,
     /// Size of the file system with the agents' HOMEs, in bytes; 0 means unknown.
     pub disk_bytes: u64,
+    /// Memory of agents that the node's swap can hold, in bytes.
+    pub swap_bytes: u64,
     /// Labels from its configuration.
     pub labels: Labels,
     /// Version of the installed `fleet-cluster`.

@@ -173,6 +173,7 @@ impl Parts for AgentSpec {
             model,
             tokens_per_day,
             network,
+            idle,
         } = self;
         chooser.field("spec.runtime", runtime, &other.runtime);
         chooser.field("spec.class", class, &other.class);
@@ -195,6 +196,7 @@ impl Parts for AgentSpec {
         chooser.field("spec.model", model, &other.model);
         chooser.field("spec.tokens_per_day", tokens_per_day, &other.tokens_per_day);
         chooser.field("spec.network", network, &other.network);
+        chooser.field("spec.idle", idle, &other.idle);
     }
 }
 

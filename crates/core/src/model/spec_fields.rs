@@ -57,6 +57,7 @@ impl AgentSpec {
             model,
             tokens_per_day,
             network,
+            idle,
         } = self;
         let Wants {
             requests,
@@ -93,6 +94,7 @@ impl AgentSpec {
             ("model", Restart, *model != new.model),
             ("tokens_per_day", Free, *tokens_per_day != new.tokens_per_day),
             ("network", Restart, *network != new.network),
+            ("idle", Restart, *idle != new.idle),
         ];
         fields.into_iter().filter_map(|(name, cost, differs)| differs.then_some((name, cost)))
     }

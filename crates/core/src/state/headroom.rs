@@ -21,8 +21,19 @@ pub struct Headroom {
 pub fn headroom(state: &State) -> impl Iterator<Item = Headroom> + '_ {
     let totals = state.totals();
     let others = totals.nodes() > 1 || !state.index().closed.is_empty();
-    Dimension::ALL.into_iter().filter(move |_| others).filter_map(|of| {
+    let room = move |of: Dimension| {
         let (has, largest) = totals.has_after_loss(of, totals.grains[of as usize])?;
         Some(Headroom { of, asked: totals.asked[of as usize], has, largest })
-    })
+    };
+    // Both kinds of memory are the same in a cluster without swap and without resting agents.
+    let memory = room(Dimension::Memory);
+    let is_repeated = move |it: &Headroom| {
+        it.of == Dimension::RestingMemory
+            && memory == Some(Headroom { of: Dimension::Memory, ..*it })
+    };
+    Dimension::ALL
+        .into_iter()
+        .filter(move |_| others)
+        .filter_map(room)
+        .filter(move |it| !is_repeated(it))
 }

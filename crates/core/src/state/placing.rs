@@ -39,7 +39,9 @@ pub(crate) fn obstacle(
     let close = || is_too_close(state, node.id, fleet, spec).then_some(PendingReason::NotApart);
     let lack = || match state.room(node.id).map(|room| room.lacks(spec)) {
         Some(None) => None,
-        Some(Some(Shortfall::Memory(_))) => Some(PendingReason::NoMemory),
+        Some(Some(Shortfall::Memory(_) | Shortfall::RestingMemory(_))) => {
+            Some(PendingReason::NoMemory)
+        }
         Some(Some(Shortfall::Cpu(_))) => Some(PendingReason::NoCpu),
         Some(Some(Shortfall::Ports(_))) | None => Some(PendingReason::NoPorts),
     };

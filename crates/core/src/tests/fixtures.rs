@@ -31,6 +31,7 @@ pub(crate) fn sized(size: Size) -> NodeReport {
         capacity: Resources {
             memory_bytes: size.memory_gib << 30,
             cpu_millis: u64::from(size.ports) * 1_000,
+            resting_memory_bytes: 0,
         },
         labels: Labels::new([rack, host].into_iter().chain(disk)).unwrap(),
         unfit: Vec::new(),
@@ -103,7 +104,11 @@ pub(crate) fn asking(ask: Ask) -> AgentSpec {
         class: AgentClass::Strict,
         priority: 0,
         wants: Wants {
-            requests: Resources { memory_bytes: ask.memory << 28, cpu_millis: 10 },
+            requests: Resources {
+                memory_bytes: ask.memory << 28,
+                cpu_millis: 10,
+                resting_memory_bytes: 0,
+            },
             node_labels: Labels::new(rack.into_iter().chain(disk)).unwrap(),
             runtime_version: (ask.version > 0)
                 .then(|| ask.version.to_string().parse::<Version>().unwrap()),
@@ -207,9 +212,14 @@ pub(crate) fn report(ports: u16) -> NodeReport {
     NodeReport {
         port_range: PortRange::new(10_240, 10_240 + ports).unwrap(),
         runtimes: BTreeMap::from([(exec(), format!("{}.0", ports % 4))]),
-        capacity: Resources { memory_bytes: u64::from(ports % 3) << 30, cpu_millis: 0 },
+        capacity: Resources {
+            memory_bytes: u64::from(ports % 3) << 30,
+            cpu_millis: 0,
+            resting_memory_bytes: 0,
+        },
         older_versions: BTreeMap::new(),
         disk_bytes: 0,
+        swap_bytes: 0,
         labels: Labels::new(labels).unwrap(),
         version: "0".into(),
         boot: "b".into(),
@@ -235,7 +245,11 @@ pub(crate) fn spec(order: u32, number: u8) -> AgentSpec {
         class: AgentClass::ALL[usize::from(number) % 3],
         priority: i32::from(number) % 5,
         wants: Wants {
-            requests: Resources { memory_bytes: u64::from(number % 4) << 28, cpu_millis: 0 },
+            requests: Resources {
+                memory_bytes: u64::from(number % 4) << 28,
+                cpu_millis: 0,
+                resting_memory_bytes: 0,
+            },
             node_labels: Labels::new(labels(number % 7 == 5, number % 14 > 9)).unwrap(),
             runtime_version: None,
             distinct_nodes: number % 11 == 4,

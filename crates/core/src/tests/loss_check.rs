@@ -211,3 +211,39 @@ fn an_agent_without_a_place_after_a_loss_is_refused() {
         LossCheck::new(&state).admit(core::iter::once((&to, &draft)), Admission::SurviveLoss);
     assert_eq!(admitted.unwrap_err().reason(), "N_MINUS_ONE_VIOLATION");
 }
+
+/// Three nodes have 8 GiB each, and each agent has 4 GiB at work and 1 GiB at rest.
+#[test]
+fn resting_agents_need_memory_at_rest_and_swap_for_the_remainder() {
+    let size = Size { ports: 399, memory_gib: 8, rack: 0, version: 1 };
+    let mut resting = asking(Ask { memory: 4 * GIB, ..PLAIN });
+    resting.wants.requests.resting_memory_bytes = 1 << 30;
+    let admitted = |swap_gib: [u64; 3], spec: &AgentSpec| {
+        let (mut state, nodes) = cluster(&[size; 3]);
+        for (node, gib) in nodes.iter().zip(swap_gib) {
+            register(&mut state, *node, NodeReport { swap_bytes: gib << 30, ..sized(size) });
+        }
+        let add = |number: &u32| {
+            let name = format!("a{number}");
+            let node =
+                Planner::new(&state).choose_new(&fleet(0), &[(&name.parse().unwrap(), spec)])[0];
+            node.is_some_and(|node| admit(&state, &[(spec.clone(), node)]).is_ok())
+                && create(
+                    &mut state,
+                    2_000,
+                    fleet(0),
+                    &name,
+                    node,
+                    spec.clone(),
+                    Admission::SurviveLoss,
+                )
+                .is_ok()
+        };
+        (0..).take_while(add).count()
+    };
+    assert_eq!(admitted([0; 3], &resting), 4, "without swap, the whole memory counts");
+    assert_eq!(admitted([8; 3], &resting), 8, "memory and swap are full");
+    assert_eq!(admitted([100; 3], &resting), 16, "the memory is full");
+    assert_eq!(admitted([100, 0, 0], &resting), 4, "the only swap may be lost");
+    assert_eq!(admitted([100; 3], &asking(Ask { memory: 4 * GIB, ..PLAIN })), 4);
+}

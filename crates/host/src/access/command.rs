@@ -22,6 +22,7 @@ use super::{Answers, Target, conversation::check_name, refused};
 use crate::{
     agent::start_key::StartKey,
     host::{Host, class_of},
+    node::rest::Visit,
     runtimes::{channels::DEFAULT_ACCOUNT, launch_plan::overlay},
 };
 
@@ -107,12 +108,13 @@ pub struct Running {
     command: BesideAgent,
     input: Input,
     interruption: Interruption,
+    visit: Option<Visit>,
 }
 
 impl Running {
     /// Carries input and output. `requests` lacks the first request, which named the command.
     pub fn carry(self, requests: Streaming<ExecRequest>) -> Answers<ExecResponse> {
-        let Self { mut command, input, interruption } = self;
+        let Self { mut command, input, interruption, visit } = self;
         let (answers, receiver) = mpsc::channel(PARTS_WAITING);
         let input = tokio::spawn(pass_on(requests, input));
         tokio::spawn(async move {
@@ -122,6 +124,7 @@ impl Running {
                 () = answers.closed() => {}
             }
             input.abort();
+            drop(visit);
         });
         Box::pin(ReceiverStream::new(receiver))
     }
@@ -139,7 +142,7 @@ impl Host {
         }
         let start = &start;
         check(start)?;
-        let target = self.reach(id)?;
+        let target = self.reach(id).await?;
         self.start_beside(target, start).await.map_err(|error| self.away(id, &error.to_string()))
     }
 
@@ -151,7 +154,7 @@ impl Host {
             let why = "a login takes no command";
             return Err(invalid_field("COMMAND_INVALID", "start.login", login, why));
         }
-        let target = self.reach(id)?;
+        let target = self.reach(id).await?;
         let (definition, _) = self.definition(&target)?;
         let Some(table) = definition.channels.clone().filter(|it| !it.login.is_empty()) else {
             let why = format!("has the runtime {}, which links no accounts", definition.name);
@@ -185,7 +188,7 @@ impl Host {
     }
 
     async fn start_beside(&self, target: Target, start: &ExecStart) -> io::Result<Running> {
-        let Target { id, assignment, pid } = target;
+        let Target { id, assignment, pid, visit } = target;
         let class = self.class_context(class_of(&assignment));
         let group = self.agent_group(class_of(&assignment), &id);
         let agent = tokio::task::spawn_blocking(move || AgentProcess::find(pid, group)).await??;
@@ -210,6 +213,6 @@ impl Host {
         let (command, input) = started.await?;
         let host = self.clone();
         let interruption = Box::new(move || host.interruption(&id, &assignment, pid));
-        Ok(Running { command, input, interruption })
+        Ok(Running { command, input, interruption, visit })
     }
 }

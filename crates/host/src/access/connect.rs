@@ -1,5 +1,7 @@
 //! Carries bytes between a caller and a port of an agent.
 
+use std::time::Duration;
+
 use fleet_proto::{
     error::invalid_field,
     v1::{
@@ -10,21 +12,29 @@ use fleet_proto::{
 use fleet_types::AgentId;
 use futures::{StreamExt, stream};
 use tokio::{
-    io::AsyncWriteExt,
-    net::{TcpStream, tcp::OwnedWriteHalf},
+    io::{AsyncRead, AsyncWrite, AsyncWriteExt},
+    net::{
+        TcpStream,
+        tcp::{OwnedReadHalf, OwnedWriteHalf},
+    },
 };
-use tokio_util::io::ReaderStream;
+use tokio_util::io::{InspectReader, ReaderStream};
 use tonic::{Code, Status, Streaming};
 
-use super::{Answers, public, refused};
+use super::{Answers, WAKE_WAIT, public, refused};
 use crate::{
     agent::probe::no_connection,
     host::Host,
+    node::rest::Visit,
     runtimes::{config_merge, definition::PublicPath, launch_plan::block},
 };
 
 /// Most bytes in one message.
 const PART_BYTES: usize = 64 * 1024;
+
+/// Time for which a request from outside waits until its agent has woken. The entry for webhooks
+/// then asks again, and can so tell a slow wake from a lost node.
+const PUBLIC_WAKE_WAIT: Duration = Duration::from_secs(2);
 
 /// Writes what the caller sends, until the caller closes its side or the agent does not read any
 /// more.
@@ -40,16 +50,25 @@ async fn write(mut requests: Streaming<OpenConnectionRequest>, mut agent: OwnedW
     let _ = agent.shutdown().await;
 }
 
+/// Returns a reader that keeps its agent awake until the reader is dropped.
+fn visiting(from_agent: OwnedReadHalf, visit: Option<Visit>) -> impl AsyncRead + Send + Unpin {
+    InspectReader::new(from_agent, move |_| {
+        let _kept = &visit;
+    })
+}
+
 /// An open connection to an agent.
 pub struct Connection {
     agent: TcpStream,
     opened: ConnectionOpened,
+    visit: Option<Visit>,
 }
 
 impl Connection {
     /// Returns the connection for a caller on this node.
-    pub fn into_stream(self) -> TcpStream {
-        self.agent
+    pub fn into_stream(self) -> impl AsyncRead + AsyncWrite + Send + Unpin {
+        let (from_agent, to_agent) = self.agent.into_split();
+        tokio::io::join(visiting(from_agent, self.visit), to_agent)
     }
 
     /// Carries bytes in both directions. `requests` lacks the first request, which named the port.
@@ -60,7 +79,7 @@ impl Connection {
         let (from_agent, to_agent) = self.agent.into_split();
         tokio::spawn(write(requests, to_agent));
         let opened = OpenConnectionResponse { part: Some(Part::Opened(self.opened)) };
-        let data = ReaderStream::with_capacity(from_agent, PART_BYTES);
+        let data = ReaderStream::with_capacity(visiting(from_agent, self.visit), PART_BYTES);
         let data = data.map(|data| match data {
             Ok(data) => Ok(OpenConnectionResponse { part: Some(Part::Data(data)) }),
             Err(error) => Err(Status::aborted(format!("the agent's connection broke: {error}"))),
@@ -86,10 +105,11 @@ impl Host {
         };
         let known = definition.iter().flat_map(|definition| &definition.public);
         let known: Vec<&PublicPath> = known.filter(&mut is_used).collect();
-        let known = known.into_iter();
-        let known = known.map(|it| (it.path.as_str(), it.port.into()));
         let file = definition.as_ref().ok().and_then(|definition| definition.config.as_ref());
-        let listeners = file.map(|file| file.public_paths(&config)).unwrap_or_default();
+        let size = block(&assignment).size;
+        let offset = |full: u16| file.map_or(full, |file| file.offset_in(full, size));
+        let known = known.into_iter().map(|it| (it.path.as_str(), offset(it.port).into()));
+        let listeners = file.map(|file| file.public_paths(&config, size)).unwrap_or_default();
         let known = known.chain(listeners.iter().map(|it| (it.0.as_str(), it.1.into())));
         let own = assignment.spec.iter().flat_map(|spec| &spec.public_paths);
         let own = own.map(|(path, port)| (path.as_str(), *port));
@@ -111,7 +131,8 @@ impl Host {
             "" => start.port_offset,
             path => self.public_port(id, path)?,
         };
-        let target = self.reach(id)?;
+        let wait = if start.public_path.is_empty() { WAKE_WAIT } else { PUBLIC_WAKE_WAIT };
+        let target = self.reach_within(id, wait).await?;
         let block = block(&target.assignment);
         let offset = u16::try_from(number).ok().filter(|offset| *offset < block.size);
         let Some(port) = offset.map(|offset| block.base + offset) else {
@@ -134,6 +155,6 @@ impl Host {
         };
         let node_display_name = self.node().node_name.to_string();
         let opened = ConnectionOpened { node_display_name, port: port.into(), page };
-        Ok(Connection { agent, opened })
+        Ok(Connection { agent, opened, visit: target.visit })
     }
 }

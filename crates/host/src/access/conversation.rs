@@ -19,6 +19,7 @@ use super::{Answers, Target, refused};
 use crate::{
     agent::exchange::{LoggedIn, Unanswered, as_text},
     host::Host,
+    node::rest::Visit,
     runtimes::{
         conversation::{Conversation, Exchange},
         template::Variables,
@@ -82,6 +83,7 @@ impl Kind {
 struct Ready {
     id: AgentId,
     logged_in: LoggedIn,
+    _visit: Option<Visit>,
 }
 
 impl Ready {
@@ -132,7 +134,7 @@ impl Host {
         };
         let logged_in = LoggedIn::new(conversation, exchange, &add(variables)).await;
         let logged_in = logged_in.map_err(|why| self.away(&id, &why))?;
-        Ok(Ready { id, logged_in })
+        Ok(Ready { id, logged_in, _visit: target.visit })
     }
 
     /// Sends a message to an agent on this node, and streams the reply.
@@ -157,7 +159,7 @@ impl Host {
             let variables = variables.with("text", text).with("session", session);
             variables.with("to", to).with("request", request_id)
         };
-        let target = self.reach(id)?;
+        let target = self.reach(id).await?;
         let ready = self.converse(target, Kind::Message, add).await?;
         let (answers, receiver) = mpsc::channel(PARTS_WAITING);
         tokio::spawn(async move {
@@ -188,7 +190,7 @@ impl Host {
     ) -> Result<Vec<Tool>, Status> {
         check_name("to", &request.to)?;
         let add = |variables: Variables| variables.with("to", request.to);
-        let ready = self.converse(self.reach(id)?, Kind::ListTools, add).await?;
+        let ready = self.converse(self.reach(id).await?, Kind::ListTools, add).await?;
         let found = ready.run(|_| async {}).await?;
         let text = |tool: &Value, names: [&str; 2]| {
             let value = names.into_iter().find_map(|name| tool.get(name)?.as_str());
@@ -238,7 +240,7 @@ impl Host {
             let variables = variables.with("tool", tool).with_json("arguments", arguments);
             variables.with("session", session).with("to", to).with("request", request_id)
         };
-        let ready = self.converse(self.reach(id)?, Kind::InvokeTool, add).await?;
+        let ready = self.converse(self.reach(id).await?, Kind::InvokeTool, add).await?;
         let found = ready.run(|_| async {}).await?;
         Ok(found.first().map_or_else(|| "null".into(), ToString::to_string))
     }

@@ -7,6 +7,7 @@ use sha2::{Digest, Sha256};
 use crate::{
     host::{Host, class_of},
     lease::guard::Guard,
+    node::rest::Visit,
     runtimes::models::{KEY_PREFIX, entry_key},
 };
 
@@ -15,6 +16,8 @@ pub struct KeyHolder {
     /// Name of the agent.
     pub id: AgentId,
     guard: Guard,
+    /// Keeps the agent awake while it waits for its model.
+    _visit: Option<Visit>,
 }
 
 impl KeyHolder {
@@ -42,6 +45,10 @@ impl Host {
         let guard = self.class_context(class_of(&assignment)).guard.clone();
         // The time that a comparison of hashes takes tells nothing about the right key.
         let is_right = Sha256::digest(key) == Sha256::digest(entry_key(&assignment));
-        (is_right && guard.current().is_some()).then_some(KeyHolder { id, guard })
+        (is_right && guard.current().is_some()).then(|| KeyHolder {
+            _visit: self.visit(&id),
+            id,
+            guard,
+        })
     }
 }

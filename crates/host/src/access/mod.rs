@@ -15,7 +15,7 @@ pub(crate) mod logs;
 mod public;
 mod settings;
 
-use std::{path::Path, pin::Pin, sync::Arc};
+use std::{path::Path, pin::Pin, sync::Arc, time::Duration};
 
 pub use command::Running;
 pub use connect::Connection;
@@ -29,11 +29,15 @@ use tonic::{Code, Status};
 
 use crate::{
     host::Host,
+    node::rest::Visit,
     runtimes::{definition::Definition, template::Variables},
 };
 
 /// The answers of a call, as they arrive.
 pub type Answers<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
+
+/// Longest time for which a call waits until its agent has woken.
+const WAKE_WAIT: Duration = Duration::from_secs(fleet_types::limits::WAKE_SECONDS_MAX);
 
 /// An agent that runs on this node.
 struct Target {
@@ -41,6 +45,8 @@ struct Target {
     assignment: Arc<Assignment>,
     /// Process id of the agent's main process.
     pid: u32,
+    /// Keeps the agent awake.
+    visit: Option<Visit>,
 }
 
 /// Returns the refusal of a call that concerns an agent.
@@ -62,8 +68,23 @@ impl Host {
         refused(Code::Unavailable, "AGENT_MOVED", id, &why)
     }
 
-    /// Finds an agent that runs on this node.
-    fn reach(&self, id: &AgentId) -> Result<Target, Status> {
+    /// Finds an agent that runs on this node, and wakes the agent if it sleeps.
+    async fn reach(&self, id: &AgentId) -> Result<Target, Status> {
+        self.reach_within(id, WAKE_WAIT).await
+    }
+
+    /// Like [`Host::reach`], but waits for at most `wait`. The agent wakes in any case.
+    async fn reach_within(&self, id: &AgentId, wait: Duration) -> Result<Target, Status> {
+        let visit = self.visit(id);
+        if let Some(visit) = &visit
+            && tokio::time::timeout(wait, visit.admitted()).await.is_err()
+        {
+            let why = format!(
+                "has not woken yet, because {} wakes other agents first or lacks memory; try again",
+                self.node().node_name
+            );
+            return Err(refused(Code::Unavailable, "AGENT_WAKING", id, &why));
+        }
         let assignment = self.assigned(id).ok_or_else(|| self.moved(id))?;
         if assignment.is_moving {
             return Err(self.away(id, "it is moving to another node; try again in a moment"));
@@ -76,10 +97,11 @@ impl Host {
         let (pid, message) =
             seen.map_or((0, String::new()), |seen| (seen.pid, seen.message.clone()));
         if pid == 0 {
+            self.prefer_start(&assignment);
             let why = if message.is_empty() { "it is starting" } else { &message };
             return Err(self.away(id, why));
         }
-        Ok(Target { id: id.clone(), assignment, pid })
+        Ok(Target { id: id.clone(), assignment, pid, visit })
     }
 
     /// Returns what has ended the process of an agent that ran with the assignment `was`; none if

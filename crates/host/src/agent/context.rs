@@ -7,10 +7,11 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     path::PathBuf,
     sync::{Arc, Mutex},
+    time::Duration,
 };
 
 use fleet_home::Skip;
-use fleet_process::{Group, Launcher, Limiter, LogFile};
+use fleet_process::{Group, Launcher, Limiter, LogFile, Thawer};
 use fleet_proto::host::{Assignment, Observation};
 use fleet_types::AgentId;
 use tokio::sync::broadcast;
@@ -20,7 +21,8 @@ use crate::{
     lease::guard::Guard,
     node::{
         crash_history::CrashHistories, file_sets::FileSets, home_usage::DiskGrowth,
-        log_watch::PollSchedule, secret_files::SecretFiles, start_queue::StartQueue,
+        log_watch::PollSchedule, memory::Memory, rest::Rests, secret_files::SecretFiles,
+        start_queue::StartQueue,
     },
     runtimes::{
         launch_plan::{NodeContext, Refusal},
@@ -65,6 +67,16 @@ pub(crate) struct NodeState {
     pub(crate) context: NodeContext,
     /// Decides when each agent may start.
     pub(crate) start_queue: Arc<StartQueue>,
+    /// Decides when each sleeping agent may wake.
+    pub(crate) wake_queue: Arc<StartQueue>,
+    /// Time without work after which an agent dozes.
+    pub(crate) idle_after: Duration,
+    /// The rest of each agent.
+    pub(crate) rests: Arc<Rests>,
+    /// Memory and swap of the node.
+    pub(crate) memory: Arc<Memory>,
+    /// Thaws the agents that a dying daemon has frozen for a copy.
+    pub(crate) thawer: Thawer,
     /// Last reported state of every agent.
     pub(crate) observed: Observed,
     /// Common schedule for polling logs.

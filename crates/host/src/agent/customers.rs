@@ -202,6 +202,11 @@ impl Customers {
         })
     }
 
+    /// Returns whether the agent still has to prove its latest settings.
+    pub(super) fn is_on_trial(&self) -> bool {
+        self.trial.as_ref().is_some_and(|trial| trial.failure.is_none())
+    }
+
     /// Forgets the findings about a process that has ended.
     pub(super) fn end_process(&mut self) {
         self.channels.clear();
@@ -292,10 +297,12 @@ impl Task {
             Ok(answer) => answer,
             Err(why) => return Event::ProbeFailed { why },
         };
+        self.answered_at = Instant::now();
         let definition = self.node.context.definition(&self.assignment).ok();
         let Some(table) = definition.and_then(|it| it.channels.as_ref()) else {
             return Event::ProbeOk;
         };
+        self.idling.dialing_channel = table.first_dialing(&answer);
         let earlier = std::mem::take(&mut self.customers.channels);
         for mut channel in table.states(&answer, &overlay(&self.assignment)) {
             let is_up = |it: &ChannelStatus| it.state() == ChannelState::Connected;
@@ -319,7 +326,7 @@ impl Task {
     }
 
     /// Returns whether the running agent has taken all settings of its assignment.
-    fn has_latest_settings(&self) -> bool {
+    pub(super) fn has_latest_settings(&self) -> bool {
         self.given.definition() == Some(self.assignment.definition) && !self.is_updating()
     }
 

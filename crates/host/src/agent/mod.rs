@@ -14,6 +14,7 @@
 //! - `edits.rs` watches the keys that the agent writes into its configuration.
 //! - `customers.rs` follows the agent's channels and tries each change, with `exchange.rs`.
 //! - `served.rs` remembers in HOME which channels a change must keep up.
+//! - `idling.rs` lets an idle agent doze, sleep and wake, with `sleep.rs`.
 //! - `status.rs` reports the result.
 //!
 //! `context.rs` holds what the tasks share. This folder may import `runtimes`, `node`, `lease` and
@@ -23,12 +24,14 @@ pub(crate) mod context;
 mod customers;
 mod edits;
 pub(crate) mod exchange;
+mod idling;
 mod log;
 mod preflight;
 pub(crate) mod probe;
 mod probing;
 mod process;
 mod served;
+mod sleep;
 mod start;
 pub(crate) mod start_key;
 mod status;
@@ -50,6 +53,8 @@ use crate::{
         context::{ClassContext, NodeState},
         customers::Customers,
         edits::Edits,
+        idling::Idling,
+        probing::Probed,
         process::wait_for_exit,
         start::{Launched, Limited, Start, kill_until_empty, launch},
         start_key::StartKey,
@@ -59,10 +64,11 @@ use crate::{
         crash_history::CrashHistory,
         home_usage::HomeSize,
         log_watch::LogWatch,
-        start_queue::{Permit, QueuePosition},
+        start_queue::{Permit, QueuePosition, Starter},
     },
     runtimes::{
         definition::PolicyTable,
+        idle::IdleMode,
         launch_plan::{Plan, Refusal},
     },
 };
@@ -143,11 +149,15 @@ pub(crate) struct Task {
     emptying: Pending<()>,
     /// Exit of a process that init did not report, after a delay.
     unreported_exit: Pending<Exit>,
-    readiness_probe: Pending<Result<Value, String>>,
+    readiness_probe: Pending<Probed>,
+    /// True if that probe waits for long, because the agent's memory lies in swap.
+    has_rare_probes: bool,
+    /// Time at which the agent last passed its readiness probe, or woke.
+    answered_at: Instant,
     /// True if the current process was probed at least once.
     was_probed: bool,
     /// The running liveness probe.
-    liveness_probe: Pending<Result<Value, String>>,
+    liveness_probe: Pending<Probed>,
     /// Result of the last scan of HOME.
     home_size: Option<HomeSize>,
     /// The next scan of HOME.
@@ -170,6 +180,7 @@ pub(crate) struct Task {
     update: Option<Box<LiveUpdate>>,
     customers: Customers,
     edits: Edits,
+    idling: Idling,
 }
 
 /// Returns the event for the result of a liveness probe.
@@ -197,6 +208,7 @@ impl Task {
         // An earlier daemon may not have finished giving the process its latest settings.
         let has_latest = history.definition() == assignment.definition;
         let given = if has_latest { Given::all(assignment.clone()) } else { Given::default() };
+        let rest = node.rests.add(&id, class.limiter.memory(&class.group_name(&id)));
         Self {
             id,
             node,
@@ -224,6 +236,8 @@ impl Task {
             emptying: None,
             unreported_exit: None,
             readiness_probe: None,
+            has_rare_probes: false,
+            answered_at: Instant::now(),
             was_probed: false,
             liveness_probe: None,
             home_size: None,
@@ -238,6 +252,7 @@ impl Task {
             update: None,
             customers: Customers::default(),
             edits: Edits::default(),
+            idling: Idling::new(rest),
         }
     }
 
@@ -290,10 +305,11 @@ impl Task {
                 exit = wait_for_exit(&mut self.child) => self.exited(exit),
                 exit = finished(&mut self.unreported_exit) => Some(Event::Exited(exit)),
                 () = finished(&mut self.emptying) => Some(Event::Emptied),
-                ready = finished(&mut self.readiness_probe) => Some(self.probed(ready)),
+                ready = finished(&mut self.readiness_probe) => ready.map(|it| self.probed(it)),
                 step = finished(&mut self.customers.work) => { self.customers.conclude(step); None }
                 seen = finished(&mut self.edits.watch) => { self.edited(seen); None }
-                lives = finished(&mut self.liveness_probe) => Some(liveness(lives)),
+                lives = finished(&mut self.liveness_probe) => lives.map(liveness),
+                step = finished(&mut self.idling.work) => { self.idled(step); None }
                 size = finished(&mut self.home_scan) => self.home_scanned(size),
                 updated = finished(&mut self.updating) => {
                     self.updated(updated);
@@ -333,6 +349,10 @@ impl Task {
 
     /// Starts the probes, scans and updates that are due.
     fn begin_due_work(&mut self) {
+        self.idle_next();
+        if !self.idling.rest.phase().takes_calls() {
+            return;
+        }
         self.probe_next();
         self.scan_home_next();
         self.update_next();
@@ -473,14 +493,24 @@ impl Task {
         }
     }
 
+    /// Returns the facts by which the start queue orders the agent.
+    fn starter(&self) -> Starter<'_> {
+        let spec = self.assignment.spec.as_ref();
+        let definition = self.node.context.definition(&self.assignment);
+        Starter {
+            priority: spec.map_or(0, |spec| spec.priority),
+            may_sleep: definition.is_ok_and(|it| it.idle_mode(&self.assignment) == IdleMode::Sleep),
+            uid: self.assignment.uid,
+            runtime: spec.map_or("", |spec| &spec.runtime),
+            memory_bytes: spec.and_then(|spec| spec.requests).map_or(0, |it| it.memory_bytes),
+        }
+    }
+
     /// Carries out one action of the supervision table.
     fn carry_out(&mut self, action: Action) {
         match action {
             Action::AskPermit => {
-                let spec = self.assignment.spec.as_ref();
-                let (priority, runtime) =
-                    spec.map_or((0, ""), |spec| (spec.priority, spec.runtime.as_str()));
-                let ticket = self.node.start_queue.join(priority, self.assignment.uid, runtime);
+                let ticket = self.node.start_queue.join(self.starter());
                 self.queue_position = Some(ticket.place());
                 self.permit_request = Some(Box::pin(ticket.turn()));
             }
@@ -513,6 +543,7 @@ impl Task {
             }
             Action::Terminate => {
                 self.stop_probing();
+                self.end_rest();
                 if let Some(child) = &self.child
                     && let Err(error) = child.terminate()
                 {
@@ -521,6 +552,7 @@ impl Task {
             }
             Action::Kill => {
                 self.stop_probing();
+                self.end_rest();
                 let group = self.group.clone();
                 self.emptying = Some(Box::pin(async move { kill_until_empty(&group).await }));
             }

@@ -6,13 +6,39 @@ use fleet_supervision::{Event, State};
 use serde_json::Value;
 
 use crate::{
-    agent::{Task, customers::CHANNEL_POLL, probe},
-    node::home_usage::{self, HomeSize},
+    agent::{Task, customers::CHANNEL_POLL, probe, process::waited_for_processor},
+    node::{
+        home_usage::{self, HomeSize},
+        rest::Phase,
+    },
     runtimes::{
         definition::{Probe, ProbeKind},
+        idle::IdleMode,
         launch_plan::block,
     },
 };
+
+/// Result of a probe; none if the probe failed because the node was busy.
+pub(super) type Probed = Option<Result<Value, String>>;
+
+/// Pause between two readiness probes of a dozing agent that has memory in swap.
+/// Each probe of a gateway reads some 60 MB back.
+const DOZING_PAUSE: Duration = Duration::from_secs(300);
+
+/// Time without a good answer after which failed probes count although the node is busy. Otherwise
+/// an agent that hangs in a loop could stay ready for ever.
+const EXCUSED_MAX: Duration = Duration::from_secs(600);
+
+/// Number of pages from swap with which an agent shows that it waits for the disk.
+const PAGES_READ_MIN: u64 = 200;
+
+/// Returns how long a process has waited for a processor, and how many pages it has read back.
+fn delays(pid: u32) -> Option<(Duration, u64)> {
+    let counts = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
+    // The name of the process may contain anything. See `majflt` in `proc_pid_stat(5)`.
+    let faults = counts.rsplit_once(") ")?.1.split(' ').nth(9)?.parse().ok()?;
+    Some((waited_for_processor(pid)?, faults))
+}
 
 impl Task {
     /// Cancels the running probes.
@@ -33,6 +59,11 @@ impl Task {
             let pace = if starting { probe.starting_interval_ms } else { probe.interval_ms };
             // A change must know soon which channels it has to keep up.
             let soon = u64::try_from(CHANNEL_POLL.as_millis()).unwrap_or(pace);
+            self.has_rare_probes = self.dozes_in_swap();
+            // Each attempt to sleep cancels the probe, so the pause counts from the last answer.
+            let left = DOZING_PAUSE.saturating_sub(self.answered_at.elapsed());
+            let rare = u64::try_from(left.as_millis()).unwrap_or(pace);
+            let pace = if self.has_rare_probes { pace.max(rare) } else { pace };
             let pace = if self.customers.is_connecting() { pace.min(soon) } else { pace };
             let first = starting && !self.was_probed;
             self.was_probed = true;
@@ -46,16 +77,36 @@ impl Task {
         }
     }
 
+    /// Returns whether the agent is well, dozes, and has memory in swap.
+    fn dozes_in_swap(&self) -> bool {
+        let rest = &self.idling.rest;
+        let charge = || rest.memory.as_ref()?.charge();
+        rest.phase() == Phase::Dozing
+            && self.life.state() == State::Ready
+            && charge().is_some_and(|charge| charge.swap_bytes > 0)
+    }
+
     /// Waits for `pause_ms`, in milliseconds, and probes the agent once.
-    fn probe(
-        &self,
-        probe: &Probe,
-        pause_ms: u64,
-    ) -> Pin<Box<dyn Future<Output = Result<Value, String>> + Send>> {
+    ///
+    /// Many agents that may rest can work at the same moment. Such an agent is not at fault for a
+    /// probe during which it waited for a processor or for swap.
+    fn probe(&self, probe: &Probe, pause_ms: u64) -> Pin<Box<dyn Future<Output = Probed> + Send>> {
         let (probe, block) = (probe.clone(), block(&self.assignment));
+        let may_rest = self.plan.as_ref().is_some_and(|plan| plan.idle != IdleMode::Stay);
+        let is_excused = may_rest
+            && self.life.state() != State::Starting
+            && self.answered_at.elapsed() < EXCUSED_MAX;
+        let pid = self.child.as_ref().filter(|_| is_excused).map(fleet_process::Child::pid);
         Box::pin(async move {
             tokio::time::sleep(Duration::from_millis(pause_ms)).await;
-            probe::ask(&probe, block).await
+            let before = pid.and_then(delays);
+            let answer = probe::ask(&probe, block).await;
+            let after = pid.filter(|_| answer.is_err()).and_then(delays);
+            let was_delayed = before.zip(after).is_some_and(|(before, after)| {
+                after.0 > before.0 + Duration::from_millis(probe.timeout_ms / 2)
+                    || after.1 > before.1 + PAGES_READ_MIN
+            });
+            (!was_delayed).then_some(answer)
         })
     }
 

@@ -38,6 +38,7 @@ impl Task {
         tracing::info!(agent = %self.id, pid = self.child.as_ref().map_or(0, Child::pid), "adopted");
         self.load_served(&self.assignment.clone());
         self.handle(Event::Adopted);
+        self.adopt_rest();
         if !self.assignment.run {
             self.handle(Event::Unwant);
         } else if self.outdated {
@@ -190,7 +191,7 @@ impl Task {
 }
 
 /// Returns how long the main thread of a process could have run but had no processor.
-fn waited_for_processor(pid: u32) -> Option<Duration> {
+pub(super) fn waited_for_processor(pid: u32) -> Option<Duration> {
     let times = std::fs::read_to_string(format!("/proc/{pid}/schedstat")).ok()?;
     times.split(' ').nth(1)?.parse().ok().map(Duration::from_nanos)
 }

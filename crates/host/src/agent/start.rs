@@ -5,9 +5,9 @@ use std::{io::ErrorKind::NotFound, path::PathBuf, sync::Arc, time::Duration};
 use fleet_process::{
     Child, Group, GroupError, LaunchSpec, LeaseCheck, LogFile, holders, signal_or_code,
 };
-use fleet_proto::host::Assignment;
+use fleet_proto::{host::Assignment, v1::agent_spec::Idle};
 use fleet_supervision::Fault;
-use fleet_types::{AgentId, ResourceLimits};
+use fleet_types::{AgentId, ResourceLimits, limits::RESTING_REQUESTS_MAX};
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 
@@ -19,7 +19,10 @@ use crate::{
     },
     lease::{egress::keep_from_metadata, network},
     node::{home_files, log_watch::last_words},
-    runtimes::launch_plan::{Plan, Prepared, Refusal, block},
+    runtimes::{
+        idle::IdleMode,
+        launch_plan::{Plan, Prepared, Refusal, block},
+    },
 };
 
 /// Longest preparation of an agent's HOME. A change of owner takes one second for 190,000 files
@@ -27,6 +30,9 @@ use crate::{
 const PREPARING_MAX: Duration = Duration::from_secs(300);
 /// Command of a launch that only writes files, which the launcher does before it runs the command.
 const ONLY_WRITE: &str = "/bin/true";
+
+/// Swap that a resting agent without a memory limit may use at least, in bytes.
+const SWAP_BYTES_MIN: u64 = 1 << 30;
 
 /// Kills the processes of a control group until it is empty or no longer exists.
 pub(crate) async fn kill_until_empty(group: &Group) {
@@ -241,11 +247,36 @@ pub(crate) async fn launch(
     }
     let limited = confine(&class, &key, &group, limited, &plan, &mut launch)?;
     limit_network(&node, &given, &group, renewed)?;
+    limit_swap(&node, &class, &key.agent, &given, &plan)?;
     let memory_kills = class.limiter.memory_kills(&class.group_name(&key.agent));
     let child = class.launcher.launch(&key.to_string(), &launch, &log, &group).await;
     let child = child.map_err(|e| of_node(format!("starting failed: {e}")))?;
     let plan = Arc::new(plan);
     Ok(Launched { child, assignment: given, plan, limited, memory_kills, version, refused_edits })
+}
+
+/// Lets an agent that may rest use swap, but not so much that a leak would fill the node's swap.
+/// Keeps an agent out of swap if its owner says that it stays.
+fn limit_swap(
+    node: &NodeState,
+    class: &ClassContext,
+    id: &AgentId,
+    assignment: &Assignment,
+    plan: &Plan,
+) -> Result<(), Refusal> {
+    let Some(spec) = assignment.spec.as_ref().filter(|_| node.context.has_swap) else {
+        return Ok(());
+    };
+    let requested_bytes = spec.requests.map_or(0, |requests| requests.memory_bytes);
+    let bytes = match (plan.idle, plan.limits.memory_bytes) {
+        (IdleMode::Stay, _) if spec.idle() == Idle::Stay => 0,
+        (IdleMode::Stay, _) => return Ok(()),
+        (_, 0) => (RESTING_REQUESTS_MAX * requested_bytes).max(SWAP_BYTES_MIN),
+        (_, limit) => limit,
+    };
+    let group = class.limiter.memory(&class.group_name(id));
+    let limited = group.map_or(Ok(()), |group| group.limit_swap(bytes));
+    limited.map_err(|error| Refusal::new(Fault::Node, format!("limiting its swap: {error}")))
 }
 
 /// Limits the addresses that the next process in the agent's control group can reach.

@@ -84,7 +84,7 @@ impl Host {
         let class = self.state.lock().expect("no holder panics").agents.get(agent)?.class;
         let group = self.agent_group(class, agent);
         let is_empty = group.is_empty().unwrap_or(true);
-        (!is_empty).then(|| Freezer::new(group, self.thawer.clone()))
+        (!is_empty).then(|| Freezer::new(group, self.shared.thawer.clone()))
     }
 
     /// Returns the times for copies of an agent's HOME.

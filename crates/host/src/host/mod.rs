@@ -5,11 +5,12 @@
 //!
 //! Read [`Host::assign`] first. `adoption.rs` takes over the agents of an earlier daemon,
 //! `stopping.rs` ends agents, `secrets.rs` removes old secrets, `shares.rs` divides the processor,
-//! and `versions.rs` finds new versions of runtimes. This folder may import every other folder of
-//! the crate.
+//! `measuring.rs` reports the load, and `versions.rs` finds new versions of runtimes. This folder
+//! may import every other folder of the crate.
 
 mod adoption;
 mod homes;
+mod measuring;
 mod points;
 pub(crate) mod readiness;
 mod secrets;
@@ -52,9 +53,17 @@ use crate::{
     },
     homes::table::NodeHomes,
     node::{
-        crash_history::CrashHistories, disk::DiskProbe, file_sets::FileSets,
-        home_usage::DiskGrowth, log_cleanup, log_watch::PollSchedule, port_watcher::PortWatcher,
-        secret_files::SecretFiles, start_queue::StartQueue,
+        crash_history::CrashHistories,
+        disk::DiskProbe,
+        file_sets::FileSets,
+        home_usage::DiskGrowth,
+        log_cleanup,
+        log_watch::PollSchedule,
+        memory::{Memory, MemorySettings},
+        port_watcher::PortWatcher,
+        secret_files::SecretFiles,
+        start_queue::StartQueue,
+        trimming::Trimmer,
     },
     runtimes::{
         launch_plan::{NodeContext, disown},
@@ -86,6 +95,10 @@ pub struct HostOptions {
     pub writable: Vec<PathBuf>,
     /// Agents that may start at the same time.
     pub starts_at_once: usize,
+    /// Settings for memory and swap.
+    pub memory: MemorySettings,
+    /// Time without work after which an agent dozes.
+    pub idle_after: Duration,
     /// Largest size of one agent's log, in bytes, unless its own limit says otherwise.
     pub log_bytes_max: u64,
     /// Shortest pause between two updates of a copy of a HOME.
@@ -176,7 +189,6 @@ pub struct Host {
     port_watcher: Arc<PortWatcher>,
     role: watch::Sender<Role>,
     certificates_ended: watch::Sender<bool>,
-    thawer: Thawer,
     installed: watch::Sender<versions::Software>,
 }
 
@@ -251,11 +263,17 @@ impl Host {
                 log_bytes_max: options.log_bytes_max,
                 entry_port: options.entry_port,
                 agent_ports: options.agent_ports,
+                has_swap: options.memory.usable_swap().is_ok(),
             },
             start_queue: Arc::new(StartQueue::new(
                 options.starts_at_once.max(1),
                 options.data_dir.join("start-ms"),
             )),
+            wake_queue: Arc::new(StartQueue::new(options.starts_at_once.max(1), PathBuf::new())),
+            idle_after: options.idle_after,
+            rests: Arc::default(),
+            memory: Arc::new(Memory::new(options.memory)),
+            thawer: Thawer::start(),
             observed: Observed::new(),
             log_schedule: PollSchedule::new(),
             crash_histories,
@@ -279,7 +297,6 @@ impl Host {
             port_watcher: Arc::new(PortWatcher::start()),
             role: watch::channel(Role::Unspecified).0,
             certificates_ended: watch::Sender::new(options.certificates_ended),
-            thawer: Thawer::start(),
             installed: watch::channel(installed).0,
         };
         host.check_homes().await;
@@ -289,11 +306,23 @@ impl Host {
                 tokio::spawn(host.clone().restart_when_ended(class));
             }
         }
-        tokio::spawn(host.clone().remove_old_logs());
-        tokio::spawn(host.clone().share_processor());
-        tokio::spawn(host.clone().follow_versions());
-        tokio::spawn(host.clone().remove_old_secrets());
+        host.start_chores();
         Ok(host)
+    }
+
+    /// Starts the tasks that serve all agents of the node.
+    fn start_chores(&self) {
+        tokio::spawn(self.clone().remove_old_logs());
+        tokio::spawn(self.clone().share_processor());
+        tokio::spawn(self.clone().follow_versions());
+        tokio::spawn(self.clone().remove_old_secrets());
+        let trimmer = Trimmer {
+            memory: self.shared.memory.clone(),
+            rests: self.shared.rests.clone(),
+            starts: self.shared.start_queue.clone(),
+            wakes: self.shared.wake_queue.clone(),
+        };
+        tokio::spawn(trimmer.run());
     }
 
     /// Removes the logs and copies of agents that left long ago. Never returns.
@@ -404,20 +433,14 @@ impl Host {
         self.state.lock().expect("no holder panics").assignments.agents.get(id).cloned()
     }
 
-    /// Measures the agents that have processes. This blocks.
-    pub fn measure(&self) -> Vec<fleet_proto::host::MeasuredAgent> {
-        let assigned = self.state.lock().expect("no holder panics").assignments.agents.clone();
-        let measured = assigned.iter().filter_map(|(id, assignment)| {
-            let class = self.class_context(class_of(assignment));
-            let fleet_process::Load { memory_bytes, cpu_time_us } =
-                class.group.at(&class.group_name(id)).load()?;
-            Some(fleet_proto::host::MeasuredAgent {
-                agent: id.to_string(),
-                memory_bytes,
-                cpu_time_us,
-            })
-        });
-        measured.collect()
+    /// Begins a call that needs an agent awake; none if the agent has no task.
+    pub(crate) fn visit(&self, id: &AgentId) -> Option<crate::node::rest::Visit> {
+        self.shared.rests.of(id).map(|rest| rest.visit())
+    }
+
+    /// Lets an agent that waits for its start go first.
+    pub(crate) fn prefer_start(&self, assignment: &Assignment) {
+        self.shared.start_queue.prefer(assignment.uid);
     }
 
     /// Returns the observations of all agents.

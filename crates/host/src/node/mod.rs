@@ -1,7 +1,7 @@
 //! Watches and shares what all agents of a node have in common: disks, ports, logs and processor
 //! time.
 //!
-//! Each file has one job and stands alone. Read `start_queue.rs` first, which decides when an agent
+//! Each file has one job. Read `start_queue.rs` first, which decides when an agent
 //! may start. This folder may import `runtimes`.
 //!
 //! - `disk.rs` tells whether the disks accept writes, and `home_usage.rs` how fast HOMEs grow.
@@ -11,6 +11,8 @@
 //! - `secret_files.rs` writes the secrets of agents.
 //! - `file_sets.rs` keeps the files that owners state, and `home_files.rs` writes them into HOMEs.
 //! - `log_times.rs` notes when logs grew.
+//! - `rest.rs` knows which agents rest and who needs them, and `memory.rs` how much memory is left.
+//! - `trimming.rs` moves the memory of resting agents to swap, within `swap_budget.rs`.
 
 pub(crate) mod crash_history;
 pub mod disk;
@@ -20,7 +22,11 @@ pub(crate) mod home_usage;
 pub(crate) mod log_cleanup;
 pub(crate) mod log_times;
 pub(crate) mod log_watch;
+pub mod memory;
 pub(crate) mod port_watcher;
 pub mod reserved_ports;
+pub(crate) mod rest;
 pub(crate) mod secret_files;
 pub(crate) mod start_queue;
+pub(crate) mod swap_budget;
+pub(crate) mod trimming;

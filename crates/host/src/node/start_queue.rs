@@ -5,10 +5,11 @@
 //!
 //! Choice: agents queue for a limited number of slots. A short start takes half a slot, any other
 //! start a whole one. The queue counts in half slots, so that it needs no fractions.
+//! An agent also waits while the node lacks the memory for its start. Wakes have their own queue.
 
 use std::{
     cmp::Reverse,
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     fs,
     path::PathBuf,
     sync::{
@@ -30,18 +31,41 @@ const OVERDUE_MIN: Duration = Duration::from_secs(30);
 /// A start also keeps its slot for this many times the usual start time of its runtime.
 const OVERDUE: u32 = 4;
 
-/// Position in the queue. Higher priorities come first, then older agents, then earlier arrivals.
+/// Position in the queue. Higher priorities come first, then agents that do not sleep, then older
+/// agents, then earlier arrivals.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct QueuePosition {
     priority: Reverse<i32>,
+    may_sleep: bool,
     /// The cluster assigns uids in ascending order, so that an older agent has a lower uid.
     uid: u32,
     number: u64,
 }
 
+/// An agent that asks for its turn.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Starter<'a> {
+    pub(crate) priority: i32,
+    /// True for an agent that nothing needs before a request or its next job.
+    pub(crate) may_sleep: bool,
+    pub(crate) uid: u32,
+    pub(crate) runtime: &'a str,
+    /// Memory that the agent is about to take, in bytes.
+    pub(crate) memory_bytes: u64,
+}
+
+/// Memory that the agents in the queue can take.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Room {
+    pub(crate) bytes: u64,
+    /// True if no agent may go ahead without room. Otherwise, such agents go one at a time.
+    pub(crate) is_firm: bool,
+}
+
 /// An agent in the queue.
 struct Waiting {
     runtime: String,
+    memory_bytes: u64,
     /// Receives the number of half slots that the agent may use, once its turn has come.
     admitted: oneshot::Sender<usize>,
 }
@@ -52,6 +76,10 @@ struct QueueState {
     /// Half slots in use.
     taken: usize,
     waiting: BTreeMap<QueuePosition, Waiting>,
+    /// Waiting agents for which a request waits, too. They come before all others.
+    requested: BTreeSet<QueuePosition>,
+    /// None until the node has measured its memory.
+    room: Option<Room>,
     /// Average recent time from permit to ready, by runtime.
     starts: BTreeMap<String, Duration>,
     /// The start times that the file holds.
@@ -92,14 +120,32 @@ impl QueueState {
         if start.is_some_and(|start| *start < SHORT) { 1 } else { 2 }
     }
 
-    /// Admits agents from the front of the queue while there are enough free slots.
+    /// Returns the waiting agents in the order of their turns.
+    fn in_turn(&self) -> impl Iterator<Item = (&QueuePosition, &Waiting)> {
+        let requested = self.requested.iter().filter_map(|it| self.waiting.get_key_value(it));
+        requested.chain(self.waiting.iter().filter(|(it, _)| !self.requested.contains(it)))
+    }
+
+    /// Returns whether the node has the memory for an agent, and as much for each running start.
+    fn has_room(&self, agent: &Waiting) -> bool {
+        let starts = self.taken.div_ceil(2) as u64 + 1;
+        self.room.is_none_or(|room| {
+            agent.memory_bytes.saturating_mul(starts) <= room.bytes
+                || self.taken == 0 && !room.is_firm
+        })
+    }
+
+    /// Admits agents from the front of the queue while there are enough free slots and memory.
     fn admit_next(&mut self, queue: &StartQueue) {
-        let next =
-            |state: &Self| Some(state.half_slots(&state.waiting.first_key_value()?.1.runtime));
-        while let Some(half_slots) = next(self)
+        let next = |state: &Self| {
+            let (place, first) = state.in_turn().next().filter(|(_, it)| state.has_room(it))?;
+            Some((*place, state.half_slots(&first.runtime)))
+        };
+        while let Some((place, half_slots)) = next(self)
             && self.taken + half_slots <= 2 * queue.slots
-            && let Some((_, first)) = self.waiting.pop_first()
+            && let Some(first) = self.waiting.remove(&place)
         {
+            self.requested.remove(&place);
             // Sending fails if the agent has left the queue; its slots then stay free.
             self.taken += first.admitted.send(half_slots).map_or(0, |()| half_slots);
         }
@@ -124,20 +170,41 @@ impl StartQueue {
     }
 
     /// Adds an agent to the queue.
-    pub(crate) fn join(self: &Arc<Self>, priority: i32, uid: u32, runtime: &str) -> Ticket {
+    pub(crate) fn join(self: &Arc<Self>, agent: Starter<'_>) -> Ticket {
+        let Starter { priority, may_sleep, uid, runtime, memory_bytes } = agent;
         let mut state = self.state();
-        let place = QueuePosition { priority: Reverse(priority), uid, number: state.next };
+        let place =
+            QueuePosition { priority: Reverse(priority), may_sleep, uid, number: state.next };
         let (admitted, admission) = oneshot::channel();
         state.next += 1;
-        state.waiting.insert(place, Waiting { runtime: runtime.to_owned(), admitted });
+        state
+            .waiting
+            .insert(place, Waiting { runtime: runtime.to_owned(), memory_bytes, admitted });
         state.admit_next(self);
         Ticket { queue: self.clone(), place, runtime: runtime.to_owned(), admission }
+    }
+
+    /// Moves an agent to the front, because a request waits for it. Does nothing if the agent is not
+    /// in the queue.
+    pub(crate) fn prefer(&self, uid: u32) {
+        let mut state = self.state();
+        if let Some(place) = state.waiting.keys().find(|place| place.uid == uid).copied() {
+            state.requested.insert(place);
+            state.admit_next(self);
+        }
+    }
+
+    /// Notes how much memory the node has left.
+    pub(crate) fn set_room(&self, room: Room) {
+        let mut state = self.state();
+        state.room = Some(room);
+        state.admit_next(self);
     }
 
     /// Says in words how many agents are ahead of a position, and about how long the wait will be.
     pub(crate) fn describe(&self, place: QueuePosition) -> String {
         let state = self.state();
-        let before = state.waiting.range(..place);
+        let before = state.in_turn().take_while(|(it, _)| **it != place);
         let (mut count, mut about) = (0, Duration::ZERO);
         for (_, Waiting { runtime, .. }) in before {
             count += 1;
@@ -147,7 +214,9 @@ impl StartQueue {
         let own = state.waiting.get(&place).and_then(|own| state.starts.get(&own.runtime));
         let about = own.map(|own| (about + *own).as_secs().max(1));
         let about = about.map_or_else(String::new, |s| format!(", about {s} s"));
-        format!("waits for its turn to start: {count} before it{about}")
+        let lacks_room = state.in_turn().next().is_some_and(|(_, first)| !state.has_room(first));
+        let memory = if lacks_room { "; the node has little memory left" } else { "" };
+        format!("waits for its turn to start: {count} before it{about}{memory}")
     }
 
     /// Returns how many agents of a runtime can start at the same time.
@@ -200,6 +269,7 @@ impl Ticket {
 impl Drop for Ticket {
     fn drop(&mut self) {
         self.queue.state().waiting.remove(&self.place);
+        self.queue.state().requested.remove(&self.place);
         // The agent may have been admitted just before the ticket was dropped.
         let half_slots = self.admission.try_recv().unwrap_or(0);
         // Admit others even if no slot became free: the new first agent may need fewer half slots.
@@ -256,13 +326,51 @@ mod tests {
         queue.state().starts.insert(runtime.into(), start);
     }
 
+    fn agent(priority: i32, uid: u32, runtime: &str) -> Starter<'_> {
+        Starter { priority, uid, runtime, ..Starter::default() }
+    }
+
+    fn is_admitted(ticket: &Ticket) -> bool {
+        !ticket.queue.state().waiting.contains_key(&ticket.place)
+    }
+
+    #[tokio::test]
+    async fn a_request_brings_its_agent_to_the_front_and_sleepers_start_last() {
+        let queue = Arc::new(StartQueue::new(1, PathBuf::new()));
+        let running = queue.join(agent(0, 0, "exec"));
+        let sleeper = queue.join(Starter { may_sleep: true, ..agent(0, 1, "exec") });
+        let other = queue.join(agent(0, 2, "exec"));
+        let requested = queue.join(Starter { may_sleep: true, ..agent(-5, 3, "exec") });
+        queue.prefer(3);
+        assert!(queue.describe(sleeper.place()).contains("2 before it"));
+        drop(running);
+        assert!(is_admitted(&requested) && !is_admitted(&other));
+        drop(requested);
+        assert!(is_admitted(&other) && !is_admitted(&sleeper));
+    }
+
+    #[tokio::test]
+    async fn agents_wait_for_memory() {
+        let queue = Arc::new(StartQueue::new(4, PathBuf::new()));
+        queue.set_room(Room { bytes: 99, is_firm: true });
+        let join = |uid| queue.join(Starter { memory_bytes: 100, ..agent(0, uid, "openclaw") });
+        let tickets = [1, 2, 3].map(join);
+        let admitted = || tickets.iter().filter(|it| is_admitted(it)).count();
+        assert_eq!(admitted(), 0);
+        assert!(queue.describe(tickets[0].place()).contains("little memory"));
+        queue.set_room(Room { bytes: 99, is_firm: false });
+        assert_eq!(admitted(), 1);
+        queue.set_room(Room { bytes: 299, is_firm: true });
+        assert_eq!(admitted(), 2);
+    }
+
     #[tokio::test]
     async fn start_times_survive_a_restart_of_the_daemon() {
         let (before, dir) = queue(1);
         assert_eq!(before.paces(), []);
         took(&before, "openclaw", Duration::from_secs(8));
         for runtime in ["openclaw", "exec"] {
-            before.join(0, 0, runtime).turn().await.started();
+            before.join(agent(0, 0, runtime)).turn().await.started();
         }
         let now = StartQueue::new(1, dir.path().join("start"));
         let ms = |queue: &StartQueue| {
@@ -279,14 +387,15 @@ mod tests {
         let (queue, _dir) = queue(2);
         let mut permits = Vec::new();
         for uid in 0..2 {
-            permits.push(queue.join(0, uid, "openclaw").turn().await);
+            permits.push(queue.join(agent(0, uid, "openclaw")).turn().await);
         }
-        let tickets: Vec<Ticket> = (2..7).map(|uid| queue.join(0, uid, "openclaw")).collect();
+        let tickets: Vec<Ticket> =
+            (2..7).map(|uid| queue.join(agent(0, uid, "openclaw"))).collect();
         let last = tickets[4].place();
         assert_eq!(queue.describe(last), "waits for its turn to start: 4 before it");
         took(&queue, "openclaw", Duration::from_secs(10));
         assert!(queue.describe(last).ends_with("4 before it, about 30 s"));
-        let other = queue.join(0, 9, "exec");
+        let other = queue.join(agent(0, 9, "exec"));
         assert!(queue.describe(other.place()).ends_with(": 5 before it"));
         took(&queue, "exec", Duration::from_secs(1));
         assert!(queue.describe(other.place()).ends_with("5 before it, about 26 s"));
@@ -303,11 +412,11 @@ mod tests {
     #[tokio::test]
     async fn the_highest_priority_then_the_oldest_agent_starts_first() {
         let (queue, _dir) = queue(1);
-        let permit = queue.join(0, 9, "exec").turn().await;
-        let late = queue.join(0, 8, "exec");
-        let old = queue.join(0, 7, "exec");
-        let low = queue.join(-1, 1, "exec");
-        let high = queue.join(5, 20, "exec");
+        let permit = queue.join(agent(0, 9, "exec")).turn().await;
+        let late = queue.join(agent(0, 8, "exec"));
+        let old = queue.join(agent(0, 7, "exec"));
+        let low = queue.join(agent(-1, 1, "exec"));
+        let high = queue.join(agent(5, 20, "exec"));
         drop(permit);
         let permit = high.turn().await;
         drop(permit);
@@ -323,9 +432,9 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn an_overdue_start_frees_its_slot() {
         let (queue, _dir) = queue(1);
-        let never_ready = queue.join(9, 0, "openclaw").turn().await;
+        let never_ready = queue.join(agent(9, 0, "openclaw")).turn().await;
         // The clock is paused, so that time advances only while every task waits.
-        let next = queue.join(0, 1, "openclaw").turn().await;
+        let next = queue.join(agent(0, 1, "openclaw")).turn().await;
         assert_eq!(queue.state().taken, 2);
         drop(never_ready);
         assert_eq!(queue.state().taken, 2);
@@ -338,9 +447,9 @@ mod tests {
         let (queue, _dir) = queue(1);
         took(&queue, "exec", Duration::from_millis(9));
         took(&queue, "openclaw", SHORT);
-        let short = queue.join(0, 1, "exec").turn().await;
-        let long = queue.join(0, 2, "openclaw");
-        let last = queue.join(0, 3, "exec");
+        let short = queue.join(agent(0, 1, "exec")).turn().await;
+        let long = queue.join(agent(0, 2, "openclaw"));
+        let last = queue.join(agent(0, 3, "exec"));
         assert!(queue.describe(long.place()).contains("0 before it"), "half a place is too little");
         assert!(queue.describe(last.place()).contains("1 before it"), "nobody overtakes");
         drop(long);

@@ -53,6 +53,12 @@ pub struct Channels {
     /// Rules for the state of an account. The first rule that fits decides, and an account without
     /// such a rule is connecting.
     pub states: Vec<Rule>,
+    /// Values of accounts that the chat service calls, so that they keep no connection.
+    #[serde(default)]
+    called: Vec<Value>,
+    /// Names of channels whose accounts are all like that.
+    #[serde(default)]
+    called_channels: Vec<String>,
     /// Time for which a channel must stay connected after a change, in seconds.
     #[serde(deserialize_with = "amount::seconds")]
     pub settle_s: u64,
@@ -164,6 +170,20 @@ impl Channels {
         let mut names: Vec<String> = names.take(PLUGINS_MAX).collect();
         names.sort();
         Some(names)
+    }
+
+    /// Returns the name of a channel in an `answer` to the readiness probe that needs its agent
+    /// running, because the agent keeps the connection.
+    pub(crate) fn first_dialing(&self, answer: &Value) -> Option<String> {
+        let place = self.reported.split('.').position(|key| key == "*")?;
+        paths_at(answer, &self.reported).into_iter().find_map(|(path, account)| {
+            let name = *path.get(place)?;
+            let state = self.states.iter().find_map(|rule| rule.judge(account));
+            let is_quiet = matches!(state, Some((State::Off | State::NotLinked, _)))
+                || self.called_channels.iter().any(|called| called == name)
+                || self.called.iter().any(|called| contains(account, called));
+            (!is_quiet).then(|| one_line(name, NAME_CHARS_MAX))
+        })
     }
 
     /// Returns the states of the channels in an `answer` to the readiness probe, and of the channels

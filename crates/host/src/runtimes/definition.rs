@@ -110,6 +110,9 @@ pub struct Definition {
     /// Resources reserved for an agent whose spec does not request any.
     #[serde(default)]
     pub requests: RequestsTable,
+    /// Treatment of agents that have nothing to do.
+    #[serde(default)]
+    pub idle: super::idle::IdleTable,
     /// Rules for copies of agents' HOMEs.
     #[serde(default)]
     pub home: HomeTable,
@@ -163,7 +166,7 @@ impl RequestsTable {
     /// Converts the table to the type that the scheduler uses.
     pub fn requests(self) -> Resources {
         let Self { memory_bytes, cpu_millis } = self;
-        Resources { memory_bytes, cpu_millis }
+        Resources { memory_bytes, cpu_millis, resting_memory_bytes: 0 }
     }
 }
 
@@ -308,6 +311,8 @@ pub struct PortKey {
     pub first: u16,
     /// Last port that may be used for these values, as an offset in the agent's block.
     pub last: u16,
+    /// First and last port in a block that is too small for the ports of all entries.
+    pub small: Option<[u16; 2]>,
     /// Dotted key. If the agent's config has it, the config gets `key`, too. Otherwise, the host
     /// only changes values that the config has. A `*` stands for the same name as in `key`.
     #[serde(default)]
@@ -446,6 +451,9 @@ pub enum Step {
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct PolicyTable {
+    /// Time of a start that plans assume until a node has measured one, in seconds.
+    #[serde(deserialize_with = "amount::seconds")]
+    pub usual_start_s: u64,
     #[serde(deserialize_with = "amount::seconds")]
     start_timeout_s: u64,
     #[serde(deserialize_with = "amount::seconds")]
@@ -467,6 +475,7 @@ pub struct PolicyTable {
 impl Default for PolicyTable {
     fn default() -> Self {
         Self {
+            usual_start_s: 1,
             start_timeout_s: 60,
             stop_timeout_s: 30,
             backoff_min_ms: 1_000,

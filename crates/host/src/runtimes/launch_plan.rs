@@ -30,6 +30,7 @@ use crate::runtimes::{
     config_merge,
     definition::{ConfigFile, Definition, Probe},
     directives::{self, Directives},
+    idle::IdleMode,
     models, own_place,
     own_settings::{Rewrite, SharedFile},
     registry::Runtimes,
@@ -82,6 +83,8 @@ pub(crate) struct NodeContext {
     pub(crate) entry_port: u16,
     /// Ports that the node gives its agents.
     pub(crate) agent_ports: PortRange,
+    /// True if the node had swap for idle agents when the daemon started.
+    pub(crate) has_swap: bool,
 }
 
 /// An agent that is ready to be launched.
@@ -108,6 +111,8 @@ pub(crate) struct Preflight {
 /// Settings that the agent's task needs while the agent runs.
 pub(crate) struct Plan {
     pub(crate) home: PathBuf,
+    /// Treatment of the agent while it has nothing to do.
+    pub(crate) idle: IdleMode,
     pub(crate) limits: ResourceLimits,
     pub(crate) probe: Probe,
     pub(crate) liveness: Option<Probe>,
@@ -268,6 +273,7 @@ impl NodeContext {
         let plan = Plan {
             deferred: config.map(|config| config.deferred.clone()).unwrap_or_default(),
             shared_file,
+            idle: definition.idle_mode(assignment),
             home,
             limits,
             probe,
@@ -364,6 +370,12 @@ impl NodeContext {
             self.full_environment(id, assignment, definition, &variables, own_variables)?;
         let locked = plan.shared_file.iter().filter(|file| file.is_locked);
         environment.extend(locked.flat_map(|file| file.table.locked_environment.clone()));
+        if plan.idle != IdleMode::Stay {
+            environment.insert("FLEET_IDLE".into(), plan.idle.as_str().into());
+        }
+        if plan.idle != IdleMode::Stay && self.has_swap && !command.is_empty() {
+            command.splice(1..1, definition.idle.arguments.iter().cloned());
+        }
         let program =
             command.first_mut().ok_or_else(|| fatal("the agent's spec has no command"))?;
         // The operator names the program of a runtime, and the agent's owner that of an agent.

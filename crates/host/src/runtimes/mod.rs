@@ -4,7 +4,7 @@
 //! `registry.rs`, which loads the definitions. `launch_plan.rs` combines the definition with the
 //! assignment of one agent: `template.rs` fills in the variables, and `config_merge.rs` merges the
 //! configurations. `versions.rs` finds the installed versions of a runtime. `own_place.rs` lists
-//! the variables that an agent cannot set itself.
+//! the variables that an agent cannot set itself. `idle.rs` says how agents doze and sleep.
 //!
 //! Four files concern the configuration. `config_ports.rs` puts the agent's ports into it,
 //! `own_settings.rs` keeps the keys that the agent wrote, `directives.rs` reads the keys that are
@@ -18,6 +18,7 @@ pub(crate) mod config_ports;
 pub mod conversation;
 pub mod definition;
 pub mod directives;
+pub mod idle;
 pub mod import;
 pub(crate) mod launch_plan;
 pub(crate) mod models;

@@ -68,16 +68,13 @@ fn parse(text: &Text) -> Result<(RuntimeName, Definition), RuntimeError> {
         let (ports, least) = (definition.ports, definition.ports_min);
         return Err(value(format!("ports = {ports} is less than ports_min = {least}")));
     }
-    for PortKey { key, first, last, .. } in
-        definition.config.iter().flat_map(|config| &config.ports)
-    {
-        let least = definition.ports_min;
-        if first > last || *last >= least {
-            let why = format!(
-                "config.ports: {key}: {first} to {last} are no ports of a block of {least}, the least"
-            );
-            return Err(value(why));
-        }
+    if let Some(config) = &definition.config {
+        config
+            .check_ports(definition.ports_min)
+            .map_err(|why| value(format!("config.ports: {why}")))?;
+    }
+    if definition.idle.has_exchanges() && definition.conversation.is_none() {
+        return Err(value("idle.next_job, idle.suspend and idle.resume need conversation".into()));
     }
     Skip::new(&definition.home.skip).map_err(|e| value(format!("home.skip: {e}")))?;
     let reload = definition.secrets.reload.iter().flatten();
@@ -248,7 +245,10 @@ mod tests {
         let openclaw: RuntimeName = "openclaw".parse().unwrap();
         let runtimes = built_in();
         let openclaw = runtimes.get(&openclaw).unwrap();
-        assert_eq!(openclaw.ports, 128);
+        assert_eq!(
+            (openclaw.ports, openclaw.config.as_ref().unwrap().full_block_size()),
+            (16, 128)
+        );
         let repair = openclaw.repair.as_ref().unwrap();
         assert!(repair.exit_codes == [78] && repair.command.contains(&"doctor".to_owned()));
     }
@@ -298,8 +298,9 @@ mod tests {
         let text = BUILT_IN[0].replace("ports = 16", "ports = 17");
         assert!(parse(&text).unwrap_err().to_string().contains("power of two"));
         let text = BUILT_IN.iter().find(|text| text.contains("last = 110")).unwrap();
-        let text = text.replace("last = 110", "last = 128");
-        assert!(parse(&text).unwrap_err().to_string().contains("12 to 128 are no ports"));
+        let refusal = |old, new| parse(&text.replace(old, new)).unwrap_err().to_string();
+        assert!(refusal("last = 110", "last = 1024").contains("12 to 1024 are no ports"));
+        assert!(refusal("small = [8, 10]", "small = [8, 16]").contains("8 to 16 are no ports"));
     }
 
     #[test]

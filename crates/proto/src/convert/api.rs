@@ -105,6 +105,7 @@ pub fn node(
 ) -> v1::Node {
     let (report, room) = (node.report.as_ref(), state.room(node.id));
     v1::Node {
+        memory: None,
         name: format!("nodes/{}", node.id),
         display_name: node.name.to_string(),
         role: role(node.role).into(),
@@ -378,6 +379,7 @@ pub fn agent_spec(spec: &core::AgentSpec) -> v1::AgentSpec {
         model: spec.model.clone(),
         tokens_per_day: spec.tokens_per_day,
         network: models::network(spec.network),
+        idle: placement::idle(spec.idle).into(),
     }
 }
 
@@ -484,6 +486,7 @@ pub fn agent(state: &core::State, agent: &core::Agent) -> v1::Agent {
         agent.former.filter(|(_, generation)| generation.0 > 0 || agent.inherits.is_none());
     let pending_fields = super::change::pending_fields(state, agent);
     v1::Agent {
+        sleep_obstacle: String::new(),
         name: resource::agent(&agent.id),
         spec: Some(agent_spec(agent.wanted())),
         desired_state: desired_state(agent.desired).into(),
@@ -624,6 +627,7 @@ pub fn parse_agent_spec(
         model: models::parse_model(&spec.model)?,
         tokens_per_day: spec.tokens_per_day,
         network: models::parse_network(spec.network)?,
+        idle: placement::parse_idle(spec.idle)?,
         public_paths,
         ports,
         labels: parse_labels("agent.spec.labels", spec.labels)?,

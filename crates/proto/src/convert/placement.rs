@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use fleet_core::{
     Cause, Cost, Dimension, EventKind, FULL, Headroom, HomeMode, HomePolicy, Load, Node,
     NodeCapacity, PendingReason, PlacementPolicy, Quarantine, QuarantineCause, Rejection,
-    RoleCause, Schedulable, State, Wants, scheduler::rebalance::Move,
+    RoleCause, Schedulable, State, Wants, model::Idle, scheduler::rebalance::Move,
 };
 use fleet_types::{
     Labels, NodeId, Resources,
@@ -23,12 +23,43 @@ use crate::{
 
 /// Returns resources as an API message.
 pub fn resources(r: Resources) -> v1::Resources {
-    v1::Resources { memory_bytes: r.memory_bytes, cpu_millis: r.cpu_millis }
+    v1::Resources {
+        memory_bytes: r.memory_bytes,
+        cpu_millis: r.cpu_millis,
+        resting_memory_bytes: r.resting_memory_bytes,
+    }
 }
 
 /// Returns resources as an API message, or `None` if both amounts are 0.
 pub(super) fn stated(r: Resources) -> Option<v1::Resources> {
     (r != Resources::default()).then(|| resources(r))
+}
+
+/// Returns the treatment of an idle agent as an API value.
+pub fn idle(idle: Option<Idle>) -> v1::agent_spec::Idle {
+    match idle {
+        None => v1::agent_spec::Idle::Unspecified,
+        Some(Idle::Stay) => v1::agent_spec::Idle::Stay,
+        Some(Idle::Doze) => v1::agent_spec::Idle::Doze,
+        Some(Idle::Sleep) => v1::agent_spec::Idle::Sleep,
+    }
+}
+
+/// Parses the treatment of an idle agent; none stands for the default of its runtime.
+///
+/// # Errors
+/// Returns `INVALID_ARGUMENT` for an unknown number.
+pub fn parse_idle(number: i32) -> Result<Option<Idle>, Status> {
+    match v1::agent_spec::Idle::try_from(number) {
+        Ok(v1::agent_spec::Idle::Unspecified) => Ok(None),
+        Ok(v1::agent_spec::Idle::Stay) => Ok(Some(Idle::Stay)),
+        Ok(v1::agent_spec::Idle::Doze) => Ok(Some(Idle::Doze)),
+        Ok(v1::agent_spec::Idle::Sleep) => Ok(Some(Idle::Sleep)),
+        Err(_) => {
+            let why = "use IDLE_STAY, IDLE_DOZE or IDLE_SLEEP";
+            Err(invalid_field("IDLE_INVALID", "agent.spec.idle", &number.to_string(), why))
+        }
+    }
 }
 
 /// Returns a load in percent.
@@ -114,8 +145,9 @@ states!(v1::Fleet);
 /// Returns `INVALID_ARGUMENT` with the field, the value and advice.
 pub fn parse_wants(within: &str, stated: &Stated<'_>) -> Result<Wants, Status> {
     let field = |name| format!("{within}.{name}");
-    let v1::Resources { memory_bytes, cpu_millis } = stated.requests.unwrap_or_default();
-    let requests = Resources { memory_bytes, cpu_millis };
+    let v1::Resources { memory_bytes, cpu_millis, resting_memory_bytes } =
+        stated.requests.unwrap_or_default();
+    let requests = Resources { memory_bytes, cpu_millis, resting_memory_bytes };
     requests.check().map_err(|e| {
         let name = format!("{within}.requests.{}", e.what);
         invalid_field("REQUESTS_INVALID", &name, &e.value.to_string(), e)
@@ -203,6 +235,7 @@ pub fn headroom(room: Headroom) -> v1::Headroom {
         Dimension::Memory => "memory_bytes",
         Dimension::Cpu => "cpu_millis",
         Dimension::Ports => "ports",
+        Dimension::RestingMemory => "resting_memory_bytes",
     };
     v1::Headroom {
         what: what.into(),

@@ -796,6 +796,9 @@ pub struct RegisterRequest {
     /// Size of the file system that holds the agents' HOMEs, in bytes.
     #[prost(uint64, tag = "12")]
     pub disk_bytes: u64,
+    /// Memory of agents that the node's swap can hold, in bytes.
+    #[prost(uint64, tag = "220")]
+    pub swap_bytes: u64,
     /// Newest version of the apply logic that the node's build supports.
     #[prost(uint32, tag = "13")]
     pub rules: u32,
@@ -4875,6 +4878,9 @@ pub struct ReadLoadResponse {
         ::prost::alloc::string::String,
         f64,
     >,
+    /// Memory and swap of the node.
+    #[prost(message, optional, tag = "3")]
+    pub memory: ::core::option::Option<super::super::super::v1::NodeMemory>,
 }
 impl ::prost::Name for ReadLoadResponse {
     const NAME: &'static str = "ReadLoadResponse";
@@ -4898,6 +4904,18 @@ pub struct MeasuredAgent {
     /// Processor time since the agent's last start, in microseconds.
     #[prost(uint64, tag = "3")]
     pub cpu_time_us: u64,
+    /// Memory in swap, in bytes.
+    #[prost(uint64, tag = "4")]
+    pub swap_bytes: u64,
+    /// State of rest.
+    #[prost(enumeration = "super::super::super::v1::agent_load::Rest", tag = "5")]
+    pub rest: i32,
+    /// Time since `rest` last changed, in seconds.
+    #[prost(uint64, tag = "6")]
+    pub rest_seconds: u64,
+    /// Reason why the agent does not sleep, in words.
+    #[prost(string, tag = "7")]
+    pub sleep_obstacle: ::prost::alloc::string::String,
 }
 impl ::prost::Name for MeasuredAgent {
     const NAME: &'static str = "MeasuredAgent";
@@ -5539,6 +5557,12 @@ pub struct ReadCountersResponse {
     /// Reason why agents cannot call the entry, in words. Empty if there is none.
     #[prost(string, tag = "4")]
     pub problem: ::prost::alloc::string::String,
+    /// Reasons why the latest calls through routes have failed, by "fleet/route".
+    #[prost(btree_map = "string, string", tag = "5")]
+    pub failing_routes: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
 }
 impl ::prost::Name for ReadCountersResponse {
     const NAME: &'static str = "ReadCountersResponse";

@@ -420,6 +420,9 @@ pub struct NodeReport {
     /// Size of the file system that holds the agents' HOMEs, in bytes. 0 if it is unknown.
     #[prost(uint64, tag = "10")]
     pub disk_bytes: u64,
+    /// Memory of agents that the node's swap can hold, in bytes.
+    #[prost(uint64, tag = "220")]
+    pub swap_bytes: u64,
     /// Newest version of the apply logic that the node's build supports.
     #[prost(uint32, tag = "11")]
     pub rules: u32,
@@ -466,6 +469,9 @@ pub struct Resources {
     /// Processor time, in thousandths of a core.
     #[prost(uint64, tag = "2")]
     pub cpu_millis: u64,
+    /// Part of the memory that cannot be in swap, in bytes. 0 for all of it.
+    #[prost(uint64, tag = "3")]
+    pub resting_memory_bytes: u64,
 }
 impl ::prost::Name for Resources {
     const NAME: &'static str = "Resources";
@@ -925,6 +931,9 @@ pub struct AgentSpec {
     /// Reachable addresses: 0 all, 1 the internet, 2 only local ones.
     #[prost(uint32, tag = "202")]
     pub network: u32,
+    /// Treatment while idle: 0 for the runtime's default, 1 stay, 2 doze, 3 sleep.
+    #[prost(uint32, tag = "220")]
+    pub idle: u32,
 }
 impl ::prost::Name for AgentSpec {
     const NAME: &'static str = "AgentSpec";

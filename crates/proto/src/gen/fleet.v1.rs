@@ -600,6 +600,13 @@ pub struct Resources {
     /// Processor time, in thousandths of a core. An agent can reserve at most 1,024,000.
     #[prost(uint64, tag = "2")]
     pub cpu_millis: u64,
+    /// Part of `memory_bytes` that cannot be in swap, in bytes.
+    ///
+    /// For an agent that dozes or sleeps, this is the memory that it needs at rest, and the remainder
+    /// may lie in its node's swap. 0 stands for the runtime's default if `memory_bytes` is not set
+    /// either, and otherwise for all of `memory_bytes`.
+    #[prost(uint64, tag = "3")]
+    pub resting_memory_bytes: u64,
 }
 impl ::prost::Name for Resources {
     const NAME: &'static str = "Resources";
@@ -1818,6 +1825,10 @@ pub struct Agent {
     /// processes run. Output only.
     #[prost(message, optional, tag = "210")]
     pub load: ::core::option::Option<AgentLoad>,
+    /// Reason why an agent with IDLE_SLEEP only dozes, in words. Empty if there is none. The server sets
+    /// this field.
+    #[prost(string, tag = "220")]
+    pub sleep_obstacle: ::prost::alloc::string::String,
 }
 /// Nested message and enum types in `Agent`.
 pub mod agent {
@@ -2234,6 +2245,9 @@ pub struct AgentSpec {
     /// Addresses that the agent may connect to. A change restarts the agent.
     #[prost(enumeration = "agent_spec::Network", tag = "202")]
     pub network: i32,
+    /// Treatment of the agent while it has nothing to do. A change restarts the agent.
+    #[prost(enumeration = "agent_spec::Idle", tag = "220")]
+    pub idle: i32,
 }
 /// Nested message and enum types in `AgentSpec`.
 pub mod agent_spec {
@@ -2287,6 +2301,57 @@ pub mod agent_spec {
                 "CLASS_STRICT" => Some(Self::Strict),
                 "CLASS_STICKY" => Some(Self::Sticky),
                 "CLASS_PINNED" => Some(Self::Pinned),
+                _ => None,
+            }
+        }
+    }
+    /// Treatment of an agent while it has nothing to do.
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Idle {
+        /// The default of the runtime: IDLE_DOZE for OpenClaw, and IDLE_STAY for others.
+        Unspecified = 0,
+        /// The agent keeps all its memory.
+        Stay = 1,
+        /// The agent keeps running. When its node wants memory, the node moves the agent's least used
+        /// memory to swap.
+        Doze = 2,
+        /// The agent dozes, and its node freezes it until a call of AccessService, a webhook or the
+        /// agent's next job needs it. Such a call waits for the agent.
+        ///
+        /// An agent with a channel that keeps a connection only dozes.
+        Sleep = 3,
+    }
+    impl Idle {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Unspecified => "IDLE_UNSPECIFIED",
+                Self::Stay => "IDLE_STAY",
+                Self::Doze => "IDLE_DOZE",
+                Self::Sleep => "IDLE_SLEEP",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "IDLE_UNSPECIFIED" => Some(Self::Unspecified),
+                "IDLE_STAY" => Some(Self::Stay),
+                "IDLE_DOZE" => Some(Self::Doze),
+                "IDLE_SLEEP" => Some(Self::Sleep),
                 _ => None,
             }
         }
@@ -2636,6 +2701,10 @@ pub struct PlanAgentsResponse {
     /// together.
     #[prost(message, repeated, tag = "2")]
     pub refusals: ::prost::alloc::vec::Vec<Refusal>,
+    /// The loss of a node after which the starts would take longest, with the present and the planned
+    /// agents. Absent if no agent would start on another node.
+    #[prost(message, optional, tag = "220")]
+    pub slowest_loss: ::core::option::Option<SlowestLoss>,
 }
 impl ::prost::Name for PlanAgentsResponse {
     const NAME: &'static str = "PlanAgentsResponse";
@@ -2645,6 +2714,29 @@ impl ::prost::Name for PlanAgentsResponse {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "/fleet.v1.PlanAgentsResponse".into()
+    }
+}
+/// An estimate of the time that the agents of a lost node need to come back.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SlowestLoss {
+    /// Name that the operator gave the lost node.
+    #[prost(string, tag = "1")]
+    pub node_display_name: ::prost::alloc::string::String,
+    /// Number of agents that would start on other nodes.
+    #[prost(uint32, tag = "2")]
+    pub agents: u32,
+    /// Time from the loss until the last of them is ready, in seconds.
+    #[prost(uint64, tag = "3")]
+    pub ready_seconds: u64,
+}
+impl ::prost::Name for SlowestLoss {
+    const NAME: &'static str = "SlowestLoss";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.SlowestLoss".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.SlowestLoss".into()
     }
 }
 /// Reason why a fleet or an agent cannot be created.
@@ -3216,7 +3308,7 @@ impl ::prost::Name for PendingField {
 /// Memory and processor time that all processes of an agent use.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AgentLoad {
-    /// Memory that the kernel charges to the agent, in bytes. Without a control group of version 2 for
+    /// Memory that the kernel charges to the agent, in bytes. Without a control group for
     /// memory, the resident memory of its processes.
     #[prost(uint64, tag = "1")]
     pub memory_bytes: u64,
@@ -3226,6 +3318,61 @@ pub struct AgentLoad {
     /// Processor time since the agent's last start, in milliseconds.
     #[prost(uint64, tag = "3")]
     pub cpu_time_ms: u64,
+    /// Memory of the agent that lies in swap, in bytes.
+    #[prost(uint64, tag = "4")]
+    pub swap_bytes: u64,
+    /// State of rest.
+    #[prost(enumeration = "agent_load::Rest", tag = "5")]
+    pub rest: i32,
+    /// Time since `rest` last changed, in seconds.
+    #[prost(uint64, tag = "6")]
+    pub rest_seconds: u64,
+}
+/// Nested message and enum types in `AgentLoad`.
+pub mod agent_load {
+    /// State of rest of an agent that runs.
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Rest {
+        /// The agent works, has worked a moment ago, or never rests.
+        Unspecified = 0,
+        /// The agent runs and has nothing to do.
+        Dozing = 1,
+        /// The agent is frozen.
+        Asleep = 2,
+    }
+    impl Rest {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Unspecified => "REST_UNSPECIFIED",
+                Self::Dozing => "REST_DOZING",
+                Self::Asleep => "REST_ASLEEP",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "REST_UNSPECIFIED" => Some(Self::Unspecified),
+                "REST_DOZING" => Some(Self::Dozing),
+                "REST_ASLEEP" => Some(Self::Asleep),
+                _ => None,
+            }
+        }
+    }
 }
 impl ::prost::Name for AgentLoad {
     const NAME: &'static str = "AgentLoad";
@@ -7738,6 +7885,2267 @@ pub mod join_service_server {
         const NAME: &'static str = SERVICE_NAME;
     }
 }
+/// A machine of the cluster. The server sets all fields.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Node {
+    /// Resource name: "nodes/{number}".
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// Name that the operator gave the node.
+    #[prost(string, tag = "2")]
+    pub display_name: ::prost::alloc::string::String,
+    /// Role of the node: voter or worker.
+    #[prost(enumeration = "Role", tag = "3")]
+    pub role: i32,
+    /// State of the node's membership. Only an active node runs agents of every class.
+    #[prost(enumeration = "node::State", tag = "4")]
+    pub state: i32,
+    /// Decides whether agents may be placed on the node.
+    #[prost(enumeration = "node::Schedulable", tag = "5")]
+    pub schedulable: i32,
+    /// Number of the node's registration. It rises with each registration, so that orders and leases
+    /// for an earlier one are refused.
+    #[prost(uint64, tag = "6")]
+    pub epoch: u64,
+    /// Address of the node's public API: "host:port".
+    #[prost(string, tag = "7")]
+    pub api_address: ::prost::alloc::string::String,
+    /// Ports that the node can assign to agents.
+    #[prost(message, optional, tag = "8")]
+    pub port_range: ::core::option::Option<PortRange>,
+    /// Runtimes that the node can start: the newest version of each by name.
+    #[prost(btree_map = "string, string", tag = "9")]
+    pub runtimes: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
+    /// Labels of the node, from its settings.
+    #[prost(btree_map = "string, string", tag = "10")]
+    pub labels: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
+    /// Version of fleet-cluster on the node.
+    #[prost(string, tag = "11")]
+    pub version: ::prost::alloc::string::String,
+    /// Number of agents that are placed on the node.
+    #[prost(uint32, tag = "12")]
+    pub agents: u32,
+    /// Time since the leader last heard from the node. Absent if the present leader never has.
+    #[prost(message, optional, tag = "13")]
+    pub lease_age: ::core::option::Option<::prost_types::Duration>,
+    /// Time at which the node was admitted to the cluster.
+    #[prost(message, optional, tag = "14")]
+    pub create_time: ::core::option::Option<::prost_types::Timestamp>,
+    /// Revision of the cluster's state at which the node last changed.
+    #[prost(uint64, tag = "15")]
+    pub revision: u64,
+    /// Number of ports in the node's range that agents can still get.
+    #[prost(uint32, tag = "16")]
+    pub free_ports: u32,
+    /// True if the node has a vote now.
+    ///
+    /// A voter gets its vote once it is up and has caught up with the leader's log.
+    #[prost(bool, tag = "17")]
+    pub votes: bool,
+    /// Features that the node lacks to keep every promise of fleet-cluster, in words. Empty if it
+    /// lacks none.
+    #[prost(string, repeated, tag = "18")]
+    pub degraded: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Reasons why agents of class strict are not placed on the node, in words. Empty if they are.
+    #[prost(string, repeated, tag = "19")]
+    pub unfit: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Length of the node's leases while it is held; see HoldNode. Absent if the node is not held.
+    #[prost(message, optional, tag = "20")]
+    pub hold: ::core::option::Option<::prost_types::Duration>,
+    /// True while a hold is ending: the node gets no more long leases, but the last one has not
+    /// expired yet.
+    #[prost(bool, tag = "21")]
+    pub hold_ending: bool,
+    /// Memory and processor time of the node.
+    #[prost(message, optional, tag = "22")]
+    pub capacity: ::core::option::Option<Resources>,
+    /// Memory and processor time that agents on the node may reserve in total, by the placement
+    /// policy. `memory_bytes` includes the swap that placement counts.
+    #[prost(message, optional, tag = "23")]
+    pub promisable: ::core::option::Option<Resources>,
+    /// Memory and processor time that the agents on the node have reserved.
+    #[prost(message, optional, tag = "24")]
+    pub promised: ::core::option::Option<Resources>,
+    /// Size of the file system that holds the agents' HOMEs, in bytes. 0 if it is unknown.
+    #[prost(uint64, tag = "25")]
+    pub disk_bytes: u64,
+    /// Load of the node, in percent: the largest of its reserved shares of ports, memory and processor
+    /// time.
+    #[prost(uint32, tag = "26")]
+    pub load_percent: u32,
+    /// Number of ports that no agent owns, but that are withheld from agents for now. ListNodePorts
+    /// gives the reasons.
+    #[prost(uint32, tag = "27")]
+    pub quarantined_ports: u32,
+    /// Size of the largest free port block, in ports. An agent that needs a larger block cannot be
+    /// placed on the node.
+    #[prost(uint32, tag = "28")]
+    pub largest_free_block: u32,
+    /// Progress of the drain. Absent if the node is not being drained.
+    #[prost(message, optional, tag = "29")]
+    pub drain: ::core::option::Option<Drain>,
+    /// Runtimes that the node can start, with all their versions.
+    #[prost(message, repeated, tag = "30")]
+    pub installed_runtimes: ::prost::alloc::vec::Vec<InstalledRuntime>,
+    /// Present use of memory and swap. Absent while the node reports none, and in WatchService.
+    #[prost(message, optional, tag = "220")]
+    pub memory: ::core::option::Option<NodeMemory>,
+}
+/// Nested message and enum types in `Node`.
+pub mod node {
+    /// State of a node's membership.
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum State {
+        /// Not set.
+        Unspecified = 0,
+        /// The node was admitted, but has not registered yet.
+        Joining = 1,
+        /// The node holds a lease.
+        Active = 2,
+        /// The node's lease has ended.
+        ///
+        /// Until the node registers again, it runs no strict agents, but it may still run sticky and
+        /// pinned agents.
+        Fenced = 3,
+    }
+    impl State {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Unspecified => "STATE_UNSPECIFIED",
+                Self::Joining => "STATE_JOINING",
+                Self::Active => "STATE_ACTIVE",
+                Self::Fenced => "STATE_FENCED",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "STATE_UNSPECIFIED" => Some(Self::Unspecified),
+                "STATE_JOINING" => Some(Self::Joining),
+                "STATE_ACTIVE" => Some(Self::Active),
+                "STATE_FENCED" => Some(Self::Fenced),
+                _ => None,
+            }
+        }
+    }
+    /// Setting that decides whether agents may be placed on a node.
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Schedulable {
+        /// Not set.
+        Unspecified = 0,
+        /// Agents may be placed on the node.
+        Open = 1,
+        /// The node gets no new agents.
+        Cordoned = 2,
+        /// The node gets no new agents, and its present agents move to other nodes.
+        Draining = 3,
+    }
+    impl Schedulable {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Unspecified => "SCHEDULABLE_UNSPECIFIED",
+                Self::Open => "SCHEDULABLE_OPEN",
+                Self::Cordoned => "SCHEDULABLE_CORDONED",
+                Self::Draining => "SCHEDULABLE_DRAINING",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "SCHEDULABLE_UNSPECIFIED" => Some(Self::Unspecified),
+                "SCHEDULABLE_OPEN" => Some(Self::Open),
+                "SCHEDULABLE_CORDONED" => Some(Self::Cordoned),
+                "SCHEDULABLE_DRAINING" => Some(Self::Draining),
+                _ => None,
+            }
+        }
+    }
+}
+impl ::prost::Name for Node {
+    const NAME: &'static str = "Node";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.Node".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.Node".into()
+    }
+}
+/// Present use of a node's memory and swap. The server sets all fields.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct NodeMemory {
+    /// Memory that the node may use, in bytes.
+    #[prost(uint64, tag = "1")]
+    pub total_bytes: u64,
+    /// Part of that memory that is free, or holds only cached files, in bytes.
+    #[prost(uint64, tag = "2")]
+    pub available_bytes: u64,
+    /// Size of the swap that idle agents may use, in bytes.
+    #[prost(uint64, tag = "3")]
+    pub swap_bytes: u64,
+    /// Part of that swap that is in use, in bytes.
+    #[prost(uint64, tag = "4")]
+    pub swap_used_bytes: u64,
+    /// Reason why `swap_bytes` is 0, in words.
+    #[prost(string, tag = "5")]
+    pub no_swap_reason: ::prost::alloc::string::String,
+    /// Bytes that the machine has written to swap since it started.
+    #[prost(uint64, tag = "6")]
+    pub swap_written_bytes: u64,
+    /// Bytes that the machine has written to swap in the last 24 hours, while its daemon ran.
+    #[prost(uint64, tag = "7")]
+    pub swap_written_day_bytes: u64,
+    /// Bytes that the node may write to swap in a day.
+    #[prost(uint64, tag = "8")]
+    pub swap_budget_bytes: u64,
+    /// True while the node has spent that budget, and moves memory to swap only when little is left.
+    #[prost(bool, tag = "9")]
+    pub swap_budget_spent: bool,
+    /// Number of running agents that do not rest.
+    #[prost(uint32, tag = "10")]
+    pub agents_awake: u32,
+    /// Number of dozing agents.
+    #[prost(uint32, tag = "11")]
+    pub agents_dozing: u32,
+    /// Number of sleeping agents.
+    #[prost(uint32, tag = "12")]
+    pub agents_asleep: u32,
+}
+impl ::prost::Name for NodeMemory {
+    const NAME: &'static str = "NodeMemory";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.NodeMemory".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.NodeMemory".into()
+    }
+}
+/// Progress of a node's drain. The server sets all fields.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Drain {
+    /// Largest number of agents that move at the same time. 0 for no limit.
+    #[prost(uint32, tag = "1")]
+    pub moves_at_once: u32,
+    /// Time after which all agents leave, even if no other node has room for them. Absent if there is
+    /// no deadline.
+    #[prost(message, optional, tag = "2")]
+    pub deadline: ::core::option::Option<::prost_types::Timestamp>,
+    /// Number of agents that are still on the node.
+    #[prost(uint32, tag = "3")]
+    pub agents_left: u32,
+    /// Number of these agents that are leaving now.
+    #[prost(uint32, tag = "4")]
+    pub agents_leaving: u32,
+    /// Number of HOMEs that other nodes still fetch from the node: those of agents that have left, and
+    /// those whose earlier states move to a new keeper.
+    ///
+    /// The drain is complete when this number and `agents_left` are 0.
+    #[prost(uint32, tag = "5")]
+    pub homes_left: u32,
+}
+impl ::prost::Name for Drain {
+    const NAME: &'static str = "Drain";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.Drain".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.Drain".into()
+    }
+}
+/// Request for NodeService.GetNode.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GetNodeRequest {
+    /// Resource name of the node: "nodes/{node}", with the node's number or name. Required.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+}
+impl ::prost::Name for GetNodeRequest {
+    const NAME: &'static str = "GetNodeRequest";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.GetNodeRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.GetNodeRequest".into()
+    }
+}
+/// Response of NodeService.GetNode.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct GetNodeResponse {
+    /// The node.
+    #[prost(message, optional, tag = "1")]
+    pub node: ::core::option::Option<Node>,
+}
+impl ::prost::Name for GetNodeResponse {
+    const NAME: &'static str = "GetNodeResponse";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.GetNodeResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.GetNodeResponse".into()
+    }
+}
+/// Request for NodeService.ListNodes.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListNodesRequest {
+    /// Largest number of nodes to return, at most 1000. 0 stands for 500. A page can hold fewer nodes.
+    #[prost(int32, tag = "1")]
+    pub page_size: i32,
+    /// Empty for the first page; afterwards `next_page_token` of the previous response.
+    #[prost(string, tag = "2")]
+    pub page_token: ::prost::alloc::string::String,
+}
+impl ::prost::Name for ListNodesRequest {
+    const NAME: &'static str = "ListNodesRequest";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.ListNodesRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.ListNodesRequest".into()
+    }
+}
+/// Response of NodeService.ListNodes.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListNodesResponse {
+    /// The nodes, sorted by number.
+    #[prost(message, repeated, tag = "1")]
+    pub nodes: ::prost::alloc::vec::Vec<Node>,
+    /// Value for `page_token` in the request for the next page. Empty on the last page.
+    #[prost(string, tag = "2")]
+    pub next_page_token: ::prost::alloc::string::String,
+}
+impl ::prost::Name for ListNodesResponse {
+    const NAME: &'static str = "ListNodesResponse";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.ListNodesResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.ListNodesResponse".into()
+    }
+}
+/// Request for NodeService.CordonNode.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CordonNodeRequest {
+    /// Resource name of the node: "nodes/{node}", with the node's number or name. Required.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// Idempotency key: 1 to 64 visible ASCII characters that the caller chooses, or empty.
+    ///
+    /// The server carries out a request only once, however often it is sent with the same key.
+    #[prost(string, tag = "2")]
+    pub request_id: ::prost::alloc::string::String,
+}
+impl ::prost::Name for CordonNodeRequest {
+    const NAME: &'static str = "CordonNodeRequest";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.CordonNodeRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.CordonNodeRequest".into()
+    }
+}
+/// Response of NodeService.CordonNode.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct CordonNodeResponse {
+    /// The node as it is now.
+    #[prost(message, optional, tag = "1")]
+    pub node: ::core::option::Option<Node>,
+}
+impl ::prost::Name for CordonNodeResponse {
+    const NAME: &'static str = "CordonNodeResponse";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.CordonNodeResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.CordonNodeResponse".into()
+    }
+}
+/// Request for NodeService.UncordonNode.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct UncordonNodeRequest {
+    /// Resource name of the node: "nodes/{node}", with the node's number or name. Required.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// Idempotency key: 1 to 64 visible ASCII characters that the caller chooses, or empty.
+    ///
+    /// The server carries out a request only once, however often it is sent with the same key.
+    #[prost(string, tag = "2")]
+    pub request_id: ::prost::alloc::string::String,
+}
+impl ::prost::Name for UncordonNodeRequest {
+    const NAME: &'static str = "UncordonNodeRequest";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.UncordonNodeRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.UncordonNodeRequest".into()
+    }
+}
+/// Response of NodeService.UncordonNode.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct UncordonNodeResponse {
+    /// The node as it is now.
+    #[prost(message, optional, tag = "1")]
+    pub node: ::core::option::Option<Node>,
+}
+impl ::prost::Name for UncordonNodeResponse {
+    const NAME: &'static str = "UncordonNodeResponse";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.UncordonNodeResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.UncordonNodeResponse".into()
+    }
+}
+/// Request for NodeService.DrainNode.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DrainNodeRequest {
+    /// Resource name of the node: "nodes/{node}", with the node's number or name. Required.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// Idempotency key: 1 to 64 visible ASCII characters that the caller chooses, or empty.
+    ///
+    /// The server carries out a request only once, however often it is sent with the same key.
+    #[prost(string, tag = "2")]
+    pub request_id: ::prost::alloc::string::String,
+    /// Largest number of agents that move at the same time. 0 for no limit.
+    ///
+    /// A move lasts until the agent is ready on its new node. The agent does not run during most of
+    /// that time.
+    #[prost(uint32, tag = "3")]
+    pub moves_at_once: u32,
+    /// Time after which all agents leave, even if no other node has room for them: at most 30 days.
+    ///
+    /// Before the deadline an agent leaves only if another node has room for it. Absent for no
+    /// deadline.
+    #[prost(message, optional, tag = "4")]
+    pub deadline: ::core::option::Option<::prost_types::Duration>,
+}
+impl ::prost::Name for DrainNodeRequest {
+    const NAME: &'static str = "DrainNodeRequest";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.DrainNodeRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.DrainNodeRequest".into()
+    }
+}
+/// Response of NodeService.DrainNode.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct DrainNodeResponse {
+    /// The node as it is now. Its agents leave after this response.
+    #[prost(message, optional, tag = "1")]
+    pub node: ::core::option::Option<Node>,
+}
+impl ::prost::Name for DrainNodeResponse {
+    const NAME: &'static str = "DrainNodeResponse";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.DrainNodeResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.DrainNodeResponse".into()
+    }
+}
+/// Request for NodeService.RemoveNode.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RemoveNodeRequest {
+    /// Resource name of the node: "nodes/{node}", with the node's number or name. Required.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// Idempotency key: 1 to 64 visible ASCII characters that the caller chooses, or empty.
+    ///
+    /// The server carries out a request only once, however often it is sent with the same key.
+    #[prost(string, tag = "2")]
+    pub request_id: ::prost::alloc::string::String,
+    /// If true, the server removes nothing, and only says which HOMEs the removal would give up.
+    #[prost(bool, tag = "3")]
+    pub validate_only: bool,
+}
+impl ::prost::Name for RemoveNodeRequest {
+    const NAME: &'static str = "RemoveNodeRequest";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.RemoveNodeRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.RemoveNodeRequest".into()
+    }
+}
+/// Response of NodeService.RemoveNode.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RemoveNodeResponse {
+    /// Resource names of the agents whose newest HOME is on the node: agents that wait for that HOME,
+    /// and deleted agents. At most 1,000. Empty when the request is repeated.
+    #[prost(string, repeated, tag = "1")]
+    pub homes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Number of all such agents.
+    #[prost(uint64, tag = "2")]
+    pub home_count: u64,
+    /// Resource names of the agents with earlier states of their HOMEs that no other node has. At
+    /// most 1,000. A drain before the removal moves these states to other nodes.
+    #[prost(string, repeated, tag = "3")]
+    pub earlier_states: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Number of all such agents. Absent if the node has not reported its earlier states to the
+    /// present leader, and when the request is repeated.
+    #[prost(uint64, optional, tag = "4")]
+    pub earlier_state_count: ::core::option::Option<u64>,
+}
+impl ::prost::Name for RemoveNodeResponse {
+    const NAME: &'static str = "RemoveNodeResponse";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.RemoveNodeResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.RemoveNodeResponse".into()
+    }
+}
+/// Request for NodeService.PromoteNode.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PromoteNodeRequest {
+    /// Resource name of the node: "nodes/{node}", with the node's number or name. Required.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// Idempotency key: 1 to 64 visible ASCII characters that the caller chooses, or empty.
+    ///
+    /// The server carries out a request only once, however often it is sent with the same key.
+    #[prost(string, tag = "2")]
+    pub request_id: ::prost::alloc::string::String,
+}
+impl ::prost::Name for PromoteNodeRequest {
+    const NAME: &'static str = "PromoteNodeRequest";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.PromoteNodeRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.PromoteNodeRequest".into()
+    }
+}
+/// Response of NodeService.PromoteNode.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct PromoteNodeResponse {
+    /// The node as it is now.
+    ///
+    /// If its role is voter, it votes once it has caught up with the leader's log. If its role is
+    /// worker, there are enough voters already: the node may vote from now on, and gets a vote when a
+    /// present voter is lost or demoted.
+    #[prost(message, optional, tag = "1")]
+    pub node: ::core::option::Option<Node>,
+}
+impl ::prost::Name for PromoteNodeResponse {
+    const NAME: &'static str = "PromoteNodeResponse";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.PromoteNodeResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.PromoteNodeResponse".into()
+    }
+}
+/// Request for NodeService.DemoteNode.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DemoteNodeRequest {
+    /// Resource name of the node: "nodes/{node}", with the node's number or name. Required.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// Idempotency key: 1 to 64 visible ASCII characters that the caller chooses, or empty.
+    ///
+    /// The server carries out a request only once, however often it is sent with the same key.
+    #[prost(string, tag = "2")]
+    pub request_id: ::prost::alloc::string::String,
+}
+impl ::prost::Name for DemoteNodeRequest {
+    const NAME: &'static str = "DemoteNodeRequest";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.DemoteNodeRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.DemoteNodeRequest".into()
+    }
+}
+/// Response of NodeService.DemoteNode.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct DemoteNodeResponse {
+    /// The node as it is now.
+    #[prost(message, optional, tag = "1")]
+    pub node: ::core::option::Option<Node>,
+}
+impl ::prost::Name for DemoteNodeResponse {
+    const NAME: &'static str = "DemoteNodeResponse";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.DemoteNodeResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.DemoteNodeResponse".into()
+    }
+}
+/// Request for NodeService.ConfirmNodeDead.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ConfirmNodeDeadRequest {
+    /// Resource name of the node: "nodes/{node}", with the node's number or name. Required.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// Confirms that the caller has cut the machine's power. Must be true.
+    #[prost(bool, tag = "2")]
+    pub powered_off: bool,
+    /// Idempotency key: 1 to 64 visible ASCII characters that the caller chooses, or empty.
+    ///
+    /// The server carries out a request only once, however often it is sent with the same key.
+    #[prost(string, tag = "3")]
+    pub request_id: ::prost::alloc::string::String,
+    /// Name of the person or program that makes this statement: at most 128 characters.
+    ///
+    /// The server records it in events and in the evidence of each placement that follows.
+    #[prost(string, tag = "4")]
+    pub stated_by: ::prost::alloc::string::String,
+}
+impl ::prost::Name for ConfirmNodeDeadRequest {
+    const NAME: &'static str = "ConfirmNodeDeadRequest";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.ConfirmNodeDeadRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.ConfirmNodeDeadRequest".into()
+    }
+}
+/// Response of NodeService.ConfirmNodeDead.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ConfirmNodeDeadResponse {
+    /// The node, which is now fenced.
+    #[prost(message, optional, tag = "1")]
+    pub node: ::core::option::Option<Node>,
+}
+impl ::prost::Name for ConfirmNodeDeadResponse {
+    const NAME: &'static str = "ConfirmNodeDeadResponse";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.ConfirmNodeDeadResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.ConfirmNodeDeadResponse".into()
+    }
+}
+/// Request for NodeService.HoldNode.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct HoldNodeRequest {
+    /// Resource name of the node: "nodes/{node}", with the node's number or name. Required.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// New length of the node's leases: 10 seconds to 1 hour.
+    ///
+    /// The leases of its sticky agents become at least as long.
+    #[prost(message, optional, tag = "2")]
+    pub lease: ::core::option::Option<::prost_types::Duration>,
+    /// Idempotency key: 1 to 64 visible ASCII characters that the caller chooses, or empty.
+    ///
+    /// The server carries out a request only once, however often it is sent with the same key.
+    #[prost(string, tag = "3")]
+    pub request_id: ::prost::alloc::string::String,
+}
+impl ::prost::Name for HoldNodeRequest {
+    const NAME: &'static str = "HoldNodeRequest";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.HoldNodeRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.HoldNodeRequest".into()
+    }
+}
+/// Response of NodeService.HoldNode.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct HoldNodeResponse {
+    /// The node, which is now held.
+    #[prost(message, optional, tag = "1")]
+    pub node: ::core::option::Option<Node>,
+}
+impl ::prost::Name for HoldNodeResponse {
+    const NAME: &'static str = "HoldNodeResponse";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.HoldNodeResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.HoldNodeResponse".into()
+    }
+}
+/// Request for NodeService.ReleaseNode.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReleaseNodeRequest {
+    /// Resource name of the node: "nodes/{node}", with the node's number or name. Required.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// Idempotency key: 1 to 64 visible ASCII characters that the caller chooses, or empty.
+    ///
+    /// The server carries out a request only once, however often it is sent with the same key.
+    #[prost(string, tag = "2")]
+    pub request_id: ::prost::alloc::string::String,
+}
+impl ::prost::Name for ReleaseNodeRequest {
+    const NAME: &'static str = "ReleaseNodeRequest";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.ReleaseNodeRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.ReleaseNodeRequest".into()
+    }
+}
+/// Response of NodeService.ReleaseNode.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ReleaseNodeResponse {
+    /// The node as it is now.
+    #[prost(message, optional, tag = "1")]
+    pub node: ::core::option::Option<Node>,
+}
+impl ::prost::Name for ReleaseNodeResponse {
+    const NAME: &'static str = "ReleaseNodeResponse";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.ReleaseNodeResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.ReleaseNodeResponse".into()
+    }
+}
+/// Request for NodeService.PlanNodeLoss.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PlanNodeLossRequest {
+    /// Resource name of the node: "nodes/{node}", with the node's number or name. Required.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+}
+impl ::prost::Name for PlanNodeLossRequest {
+    const NAME: &'static str = "PlanNodeLossRequest";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.PlanNodeLossRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.PlanNodeLossRequest".into()
+    }
+}
+/// Response of NodeService.PlanNodeLoss.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct PlanNodeLossResponse {
+    /// The node's agents, in the order in which they would be placed again.
+    #[prost(message, repeated, tag = "1")]
+    pub losses: ::prost::alloc::vec::Vec<AgentLoss>,
+    /// True if the agents would wait because of the failover policy; see ClusterService.SetMovePolicy.
+    #[prost(bool, tag = "2")]
+    pub moves_paused: bool,
+    /// True if the remaining voters would be no majority.
+    ///
+    /// In that case the cluster stops until enough voters are back. Nothing is placed, and strict
+    /// agents on the other nodes stop too when their node's lease expires.
+    #[prost(bool, tag = "3")]
+    pub majority_lost: bool,
+}
+impl ::prost::Name for PlanNodeLossResponse {
+    const NAME: &'static str = "PlanNodeLossResponse";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.PlanNodeLossResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.PlanNodeLossResponse".into()
+    }
+}
+/// Consequence of a node's loss for one of its agents. The server sets all fields.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AgentLoss {
+    /// Resource name of the agent: "fleets/{fleet}/agents/{agent}".
+    #[prost(string, tag = "1")]
+    pub agent: ::prost::alloc::string::String,
+    /// Node that the agent would go to: "nodes/{number}". Empty if it would not be placed.
+    #[prost(string, tag = "2")]
+    pub node: ::prost::alloc::string::String,
+    /// Name that the operator gave that node.
+    #[prost(string, tag = "3")]
+    pub node_display_name: ::prost::alloc::string::String,
+    /// Time from the last contact with the lost node until the agent is placed again.
+    ///
+    /// Absent for a pinned agent, because it is not moved.
+    #[prost(message, optional, tag = "4")]
+    pub after: ::core::option::Option<::prost_types::Duration>,
+    /// Reason why the agent would not be placed, in words. Empty if it would be.
+    #[prost(string, tag = "5")]
+    pub message: ::prost::alloc::string::String,
+    /// Estimated time from the last contact with the lost node until the agent is ready again.
+    ///
+    /// The estimate uses recent start times on the new node. Absent if there are none, or if the agent
+    /// should not run.
+    #[prost(message, optional, tag = "6")]
+    pub ready_after: ::core::option::Option<::prost_types::Duration>,
+}
+impl ::prost::Name for AgentLoss {
+    const NAME: &'static str = "AgentLoss";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.AgentLoss".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.AgentLoss".into()
+    }
+}
+/// Request for NodeService.ListNodePorts.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListNodePortsRequest {
+    /// Resource name of the node: "nodes/{node}", with the node's number or name. Required.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+}
+impl ::prost::Name for ListNodePortsRequest {
+    const NAME: &'static str = "ListNodePortsRequest";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.ListNodePortsRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.ListNodePortsRequest".into()
+    }
+}
+/// Response of NodeService.ListNodePorts.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListNodePortsResponse {
+    /// All ports of the node's range, sorted by port number.
+    #[prost(message, repeated, tag = "1")]
+    pub ports: ::prost::alloc::vec::Vec<NodePorts>,
+    /// Number of ports that agents own.
+    #[prost(uint32, tag = "2")]
+    pub owned: u32,
+    /// Number of free ports.
+    #[prost(uint32, tag = "3")]
+    pub free: u32,
+    /// Number of ports that are withheld from agents.
+    #[prost(uint32, tag = "4")]
+    pub quarantined: u32,
+    /// Share of the free ports that lie outside the largest free blocks, in percent.
+    ///
+    /// 0 means that all free ports lie in blocks of the largest free size.
+    #[prost(uint32, tag = "5")]
+    pub fragmentation_percent: u32,
+}
+impl ::prost::Name for ListNodePortsResponse {
+    const NAME: &'static str = "ListNodePortsResponse";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.ListNodePortsResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.ListNodePortsResponse".into()
+    }
+}
+/// Consecutive ports with the same use. The server sets all fields.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct NodePorts {
+    /// The ports.
+    #[prost(message, optional, tag = "1")]
+    pub block: ::core::option::Option<PortBlock>,
+    /// Present use of the ports.
+    #[prost(enumeration = "node_ports::Use", tag = "2")]
+    pub r#use: i32,
+    /// Agent that owns the ports: "fleets/{fleet}/agents/{agent}". Empty if there is none.
+    #[prost(string, tag = "3")]
+    pub agent: ::prost::alloc::string::String,
+    /// Reason why the ports are withheld from agents, in words. Empty if they are not.
+    #[prost(string, tag = "4")]
+    pub message: ::prost::alloc::string::String,
+    /// Time since which the ports are withheld from agents. Absent if they are not.
+    #[prost(message, optional, tag = "5")]
+    pub since: ::core::option::Option<::prost_types::Timestamp>,
+}
+/// Nested message and enum types in `NodePorts`.
+pub mod node_ports {
+    /// Use of ports.
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Use {
+        /// Not set.
+        Unspecified = 0,
+        /// The ports are free.
+        Free = 1,
+        /// An agent owns the ports.
+        Owned = 2,
+        /// The ports are withheld from agents.
+        ///
+        /// Either another program listens on them, or sockets of an agent that left may still use them.
+        Quarantined = 3,
+    }
+    impl Use {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Unspecified => "USE_UNSPECIFIED",
+                Self::Free => "USE_FREE",
+                Self::Owned => "USE_OWNED",
+                Self::Quarantined => "USE_QUARANTINED",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "USE_UNSPECIFIED" => Some(Self::Unspecified),
+                "USE_FREE" => Some(Self::Free),
+                "USE_OWNED" => Some(Self::Owned),
+                "USE_QUARANTINED" => Some(Self::Quarantined),
+                _ => None,
+            }
+        }
+    }
+}
+impl ::prost::Name for NodePorts {
+    const NAME: &'static str = "NodePorts";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.NodePorts".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.NodePorts".into()
+    }
+}
+/// Generated client implementations.
+pub mod node_service_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// Lists, drains, holds and removes the machines of the cluster.
+    ///
+    /// Requests name a node as "nodes/{node}", with the node's number or the name that its operator gave
+    /// it. Responses always use the number.
+    #[derive(Debug, Clone)]
+    pub struct NodeServiceClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl NodeServiceClient<tonic::transport::Channel> {
+        /// Attempt to create a new client by connecting to a given endpoint.
+        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
+        where
+            D: TryInto<tonic::transport::Endpoint>,
+            D::Error: Into<StdError>,
+        {
+            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
+            Ok(Self::new(conn))
+        }
+    }
+    impl<T> NodeServiceClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> NodeServiceClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            NodeServiceClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// Returns one node.
+        pub async fn get_node(
+            &mut self,
+            request: impl tonic::IntoRequest<super::GetNodeRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::GetNodeResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.v1.NodeService/GetNode",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("fleet.v1.NodeService", "GetNode"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Lists all nodes.
+        pub async fn list_nodes(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListNodesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListNodesResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.v1.NodeService/ListNodes",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("fleet.v1.NodeService", "ListNodes"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Stops new placements on a node. Its present agents stay.
+        pub async fn cordon_node(
+            &mut self,
+            request: impl tonic::IntoRequest<super::CordonNodeRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::CordonNodeResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.v1.NodeService/CordonNode",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("fleet.v1.NodeService", "CordonNode"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Allows placements on a node again. This also ends a drain.
+        pub async fn uncordon_node(
+            &mut self,
+            request: impl tonic::IntoRequest<super::UncordonNodeRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::UncordonNodeResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.v1.NodeService/UncordonNode",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("fleet.v1.NodeService", "UncordonNode"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Stops new placements on a node and moves its agents to other nodes.
+        ///
+        /// The server refuses the request if no other node accepts agents.
+        pub async fn drain_node(
+            &mut self,
+            request: impl tonic::IntoRequest<super::DrainNodeRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::DrainNodeResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.v1.NodeService/DrainNode",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("fleet.v1.NodeService", "DrainNode"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Lists the ports of a node: owned by agents, free, or withheld from agents.
+        pub async fn list_node_ports(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListNodePortsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListNodePortsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.v1.NodeService/ListNodePorts",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("fleet.v1.NodeService", "ListNodePorts"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Removes a node from the cluster for good.
+        ///
+        /// The node must have no agents, and its daemon must be stopped.
+        pub async fn remove_node(
+            &mut self,
+            request: impl tonic::IntoRequest<super::RemoveNodeRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RemoveNodeResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.v1.NodeService/RemoveNode",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("fleet.v1.NodeService", "RemoveNode"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Gives a node a vote.
+        ///
+        /// The node's daemon restarts for this; its agents keep running.
+        pub async fn promote_node(
+            &mut self,
+            request: impl tonic::IntoRequest<super::PromoteNodeRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::PromoteNodeResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.v1.NodeService/PromoteNode",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("fleet.v1.NodeService", "PromoteNode"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Takes a node's vote away.
+        ///
+        /// The server never gives the vote back by itself. It refuses the request if the remaining voters
+        /// that are up would be no majority.
+        pub async fn demote_node(
+            &mut self,
+            request: impl tonic::IntoRequest<super::DemoteNodeRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::DemoteNodeResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.v1.NodeService/DemoteNode",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("fleet.v1.NodeService", "DemoteNode"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Places the agents of a powered-off node on other nodes at once, without waiting for its lease
+        /// to expire.
+        ///
+        /// The caller guarantees that the machine has no power. If that is wrong, agents run twice. The
+        /// server refuses the request if the node has renewed its lease a moment ago.
+        pub async fn confirm_node_dead(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ConfirmNodeDeadRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ConfirmNodeDeadResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.v1.NodeService/ConfirmNodeDead",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("fleet.v1.NodeService", "ConfirmNodeDead"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Returns what would happen to a node's agents if the node were lost now. Nothing changes.
+        pub async fn plan_node_loss(
+            &mut self,
+            request: impl tonic::IntoRequest<super::PlanNodeLossRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::PlanNodeLossResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.v1.NodeService/PlanNodeLoss",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("fleet.v1.NodeService", "PlanNodeLoss"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Lengthens the leases of a node, so that its agents keep running while its daemon is stopped.
+        ///
+        /// If the node is lost during that time, its agents are placed on other nodes correspondingly
+        /// later.
+        pub async fn hold_node(
+            &mut self,
+            request: impl tonic::IntoRequest<super::HoldNodeRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::HoldNodeResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.v1.NodeService/HoldNode",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("fleet.v1.NodeService", "HoldNode"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Returns a held node to leases of the usual length.
+        ///
+        /// The hold ends once the last long lease has expired.
+        pub async fn release_node(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ReleaseNodeRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ReleaseNodeResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.v1.NodeService/ReleaseNode",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("fleet.v1.NodeService", "ReleaseNode"));
+            self.inner.unary(req, path, codec).await
+        }
+    }
+}
+/// Generated server implementations.
+pub mod node_service_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with NodeServiceServer.
+    #[async_trait]
+    pub trait NodeService: std::marker::Send + std::marker::Sync + 'static {
+        /// Returns one node.
+        async fn get_node(
+            &self,
+            request: tonic::Request<super::GetNodeRequest>,
+        ) -> std::result::Result<tonic::Response<super::GetNodeResponse>, tonic::Status>;
+        /// Lists all nodes.
+        async fn list_nodes(
+            &self,
+            request: tonic::Request<super::ListNodesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListNodesResponse>,
+            tonic::Status,
+        >;
+        /// Stops new placements on a node. Its present agents stay.
+        async fn cordon_node(
+            &self,
+            request: tonic::Request<super::CordonNodeRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::CordonNodeResponse>,
+            tonic::Status,
+        >;
+        /// Allows placements on a node again. This also ends a drain.
+        async fn uncordon_node(
+            &self,
+            request: tonic::Request<super::UncordonNodeRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::UncordonNodeResponse>,
+            tonic::Status,
+        >;
+        /// Stops new placements on a node and moves its agents to other nodes.
+        ///
+        /// The server refuses the request if no other node accepts agents.
+        async fn drain_node(
+            &self,
+            request: tonic::Request<super::DrainNodeRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::DrainNodeResponse>,
+            tonic::Status,
+        >;
+        /// Lists the ports of a node: owned by agents, free, or withheld from agents.
+        async fn list_node_ports(
+            &self,
+            request: tonic::Request<super::ListNodePortsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListNodePortsResponse>,
+            tonic::Status,
+        >;
+        /// Removes a node from the cluster for good.
+        ///
+        /// The node must have no agents, and its daemon must be stopped.
+        async fn remove_node(
+            &self,
+            request: tonic::Request<super::RemoveNodeRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RemoveNodeResponse>,
+            tonic::Status,
+        >;
+        /// Gives a node a vote.
+        ///
+        /// The node's daemon restarts for this; its agents keep running.
+        async fn promote_node(
+            &self,
+            request: tonic::Request<super::PromoteNodeRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::PromoteNodeResponse>,
+            tonic::Status,
+        >;
+        /// Takes a node's vote away.
+        ///
+        /// The server never gives the vote back by itself. It refuses the request if the remaining voters
+        /// that are up would be no majority.
+        async fn demote_node(
+            &self,
+            request: tonic::Request<super::DemoteNodeRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::DemoteNodeResponse>,
+            tonic::Status,
+        >;
+        /// Places the agents of a powered-off node on other nodes at once, without waiting for its lease
+        /// to expire.
+        ///
+        /// The caller guarantees that the machine has no power. If that is wrong, agents run twice. The
+        /// server refuses the request if the node has renewed its lease a moment ago.
+        async fn confirm_node_dead(
+            &self,
+            request: tonic::Request<super::ConfirmNodeDeadRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ConfirmNodeDeadResponse>,
+            tonic::Status,
+        >;
+        /// Returns what would happen to a node's agents if the node were lost now. Nothing changes.
+        async fn plan_node_loss(
+            &self,
+            request: tonic::Request<super::PlanNodeLossRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::PlanNodeLossResponse>,
+            tonic::Status,
+        >;
+        /// Lengthens the leases of a node, so that its agents keep running while its daemon is stopped.
+        ///
+        /// If the node is lost during that time, its agents are placed on other nodes correspondingly
+        /// later.
+        async fn hold_node(
+            &self,
+            request: tonic::Request<super::HoldNodeRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::HoldNodeResponse>,
+            tonic::Status,
+        >;
+        /// Returns a held node to leases of the usual length.
+        ///
+        /// The hold ends once the last long lease has expired.
+        async fn release_node(
+            &self,
+            request: tonic::Request<super::ReleaseNodeRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ReleaseNodeResponse>,
+            tonic::Status,
+        >;
+    }
+    /// Lists, drains, holds and removes the machines of the cluster.
+    ///
+    /// Requests name a node as "nodes/{node}", with the node's number or the name that its operator gave
+    /// it. Responses always use the number.
+    #[derive(Debug)]
+    pub struct NodeServiceServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> NodeServiceServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>> for NodeServiceServer<T>
+    where
+        T: NodeService,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/fleet.v1.NodeService/GetNode" => {
+                    #[allow(non_camel_case_types)]
+                    struct GetNodeSvc<T: NodeService>(pub Arc<T>);
+                    impl<
+                        T: NodeService,
+                    > tonic::server::UnaryService<super::GetNodeRequest>
+                    for GetNodeSvc<T> {
+                        type Response = super::GetNodeResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::GetNodeRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as NodeService>::get_node(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = GetNodeSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.v1.NodeService/ListNodes" => {
+                    #[allow(non_camel_case_types)]
+                    struct ListNodesSvc<T: NodeService>(pub Arc<T>);
+                    impl<
+                        T: NodeService,
+                    > tonic::server::UnaryService<super::ListNodesRequest>
+                    for ListNodesSvc<T> {
+                        type Response = super::ListNodesResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ListNodesRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as NodeService>::list_nodes(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ListNodesSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.v1.NodeService/CordonNode" => {
+                    #[allow(non_camel_case_types)]
+                    struct CordonNodeSvc<T: NodeService>(pub Arc<T>);
+                    impl<
+                        T: NodeService,
+                    > tonic::server::UnaryService<super::CordonNodeRequest>
+                    for CordonNodeSvc<T> {
+                        type Response = super::CordonNodeResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::CordonNodeRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as NodeService>::cordon_node(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = CordonNodeSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.v1.NodeService/UncordonNode" => {
+                    #[allow(non_camel_case_types)]
+                    struct UncordonNodeSvc<T: NodeService>(pub Arc<T>);
+                    impl<
+                        T: NodeService,
+                    > tonic::server::UnaryService<super::UncordonNodeRequest>
+                    for UncordonNodeSvc<T> {
+                        type Response = super::UncordonNodeResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::UncordonNodeRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as NodeService>::uncordon_node(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = UncordonNodeSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.v1.NodeService/DrainNode" => {
+                    #[allow(non_camel_case_types)]
+                    struct DrainNodeSvc<T: NodeService>(pub Arc<T>);
+                    impl<
+                        T: NodeService,
+                    > tonic::server::UnaryService<super::DrainNodeRequest>
+                    for DrainNodeSvc<T> {
+                        type Response = super::DrainNodeResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::DrainNodeRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as NodeService>::drain_node(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = DrainNodeSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.v1.NodeService/ListNodePorts" => {
+                    #[allow(non_camel_case_types)]
+                    struct ListNodePortsSvc<T: NodeService>(pub Arc<T>);
+                    impl<
+                        T: NodeService,
+                    > tonic::server::UnaryService<super::ListNodePortsRequest>
+                    for ListNodePortsSvc<T> {
+                        type Response = super::ListNodePortsResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ListNodePortsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as NodeService>::list_node_ports(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ListNodePortsSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.v1.NodeService/RemoveNode" => {
+                    #[allow(non_camel_case_types)]
+                    struct RemoveNodeSvc<T: NodeService>(pub Arc<T>);
+                    impl<
+                        T: NodeService,
+                    > tonic::server::UnaryService<super::RemoveNodeRequest>
+                    for RemoveNodeSvc<T> {
+                        type Response = super::RemoveNodeResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::RemoveNodeRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as NodeService>::remove_node(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = RemoveNodeSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.v1.NodeService/PromoteNode" => {
+                    #[allow(non_camel_case_types)]
+                    struct PromoteNodeSvc<T: NodeService>(pub Arc<T>);
+                    impl<
+                        T: NodeService,
+                    > tonic::server::UnaryService<super::PromoteNodeRequest>
+                    for PromoteNodeSvc<T> {
+                        type Response = super::PromoteNodeResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::PromoteNodeRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as NodeService>::promote_node(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = PromoteNodeSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.v1.NodeService/DemoteNode" => {
+                    #[allow(non_camel_case_types)]
+                    struct DemoteNodeSvc<T: NodeService>(pub Arc<T>);
+                    impl<
+                        T: NodeService,
+                    > tonic::server::UnaryService<super::DemoteNodeRequest>
+                    for DemoteNodeSvc<T> {
+                        type Response = super::DemoteNodeResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::DemoteNodeRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as NodeService>::demote_node(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = DemoteNodeSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.v1.NodeService/ConfirmNodeDead" => {
+                    #[allow(non_camel_case_types)]
+                    struct ConfirmNodeDeadSvc<T: NodeService>(pub Arc<T>);
+                    impl<
+                        T: NodeService,
+                    > tonic::server::UnaryService<super::ConfirmNodeDeadRequest>
+                    for ConfirmNodeDeadSvc<T> {
+                        type Response = super::ConfirmNodeDeadResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ConfirmNodeDeadRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as NodeService>::confirm_node_dead(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ConfirmNodeDeadSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.v1.NodeService/PlanNodeLoss" => {
+                    #[allow(non_camel_case_types)]
+                    struct PlanNodeLossSvc<T: NodeService>(pub Arc<T>);
+                    impl<
+                        T: NodeService,
+                    > tonic::server::UnaryService<super::PlanNodeLossRequest>
+                    for PlanNodeLossSvc<T> {
+                        type Response = super::PlanNodeLossResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::PlanNodeLossRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as NodeService>::plan_node_loss(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = PlanNodeLossSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.v1.NodeService/HoldNode" => {
+                    #[allow(non_camel_case_types)]
+                    struct HoldNodeSvc<T: NodeService>(pub Arc<T>);
+                    impl<
+                        T: NodeService,
+                    > tonic::server::UnaryService<super::HoldNodeRequest>
+                    for HoldNodeSvc<T> {
+                        type Response = super::HoldNodeResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::HoldNodeRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as NodeService>::hold_node(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = HoldNodeSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.v1.NodeService/ReleaseNode" => {
+                    #[allow(non_camel_case_types)]
+                    struct ReleaseNodeSvc<T: NodeService>(pub Arc<T>);
+                    impl<
+                        T: NodeService,
+                    > tonic::server::UnaryService<super::ReleaseNodeRequest>
+                    for ReleaseNodeSvc<T> {
+                        type Response = super::ReleaseNodeResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ReleaseNodeRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as NodeService>::release_node(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ReleaseNodeSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
+            }
+        }
+    }
+    impl<T> Clone for NodeServiceServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "fleet.v1.NodeService";
+    impl<T> tonic::server::NamedService for NodeServiceServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
+    }
+}
 /// Part of a request for AccessService.OpenConnection.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct OpenConnectionRequest {
@@ -10917,2214 +13325,6 @@ pub mod change_service_server {
         const NAME: &'static str = SERVICE_NAME;
     }
 }
-/// A machine of the cluster. The server sets all fields.
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct Node {
-    /// Resource name: "nodes/{number}".
-    #[prost(string, tag = "1")]
-    pub name: ::prost::alloc::string::String,
-    /// Name that the operator gave the node.
-    #[prost(string, tag = "2")]
-    pub display_name: ::prost::alloc::string::String,
-    /// Role of the node: voter or worker.
-    #[prost(enumeration = "Role", tag = "3")]
-    pub role: i32,
-    /// State of the node's membership. Only an active node runs agents of every class.
-    #[prost(enumeration = "node::State", tag = "4")]
-    pub state: i32,
-    /// Decides whether agents may be placed on the node.
-    #[prost(enumeration = "node::Schedulable", tag = "5")]
-    pub schedulable: i32,
-    /// Number of the node's registration. It rises with each registration, so that orders and leases
-    /// for an earlier one are refused.
-    #[prost(uint64, tag = "6")]
-    pub epoch: u64,
-    /// Address of the node's public API: "host:port".
-    #[prost(string, tag = "7")]
-    pub api_address: ::prost::alloc::string::String,
-    /// Ports that the node can assign to agents.
-    #[prost(message, optional, tag = "8")]
-    pub port_range: ::core::option::Option<PortRange>,
-    /// Runtimes that the node can start: the newest version of each by name.
-    #[prost(btree_map = "string, string", tag = "9")]
-    pub runtimes: ::prost::alloc::collections::BTreeMap<
-        ::prost::alloc::string::String,
-        ::prost::alloc::string::String,
-    >,
-    /// Labels of the node, from its settings.
-    #[prost(btree_map = "string, string", tag = "10")]
-    pub labels: ::prost::alloc::collections::BTreeMap<
-        ::prost::alloc::string::String,
-        ::prost::alloc::string::String,
-    >,
-    /// Version of fleet-cluster on the node.
-    #[prost(string, tag = "11")]
-    pub version: ::prost::alloc::string::String,
-    /// Number of agents that are placed on the node.
-    #[prost(uint32, tag = "12")]
-    pub agents: u32,
-    /// Time since the leader last heard from the node. Absent if the present leader never has.
-    #[prost(message, optional, tag = "13")]
-    pub lease_age: ::core::option::Option<::prost_types::Duration>,
-    /// Time at which the node was admitted to the cluster.
-    #[prost(message, optional, tag = "14")]
-    pub create_time: ::core::option::Option<::prost_types::Timestamp>,
-    /// Revision of the cluster's state at which the node last changed.
-    #[prost(uint64, tag = "15")]
-    pub revision: u64,
-    /// Number of ports in the node's range that agents can still get.
-    #[prost(uint32, tag = "16")]
-    pub free_ports: u32,
-    /// True if the node has a vote now.
-    ///
-    /// A voter gets its vote once it is up and has caught up with the leader's log.
-    #[prost(bool, tag = "17")]
-    pub votes: bool,
-    /// Features that the node lacks to keep every promise of fleet-cluster, in words. Empty if it
-    /// lacks none.
-    #[prost(string, repeated, tag = "18")]
-    pub degraded: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// Reasons why agents of class strict are not placed on the node, in words. Empty if they are.
-    #[prost(string, repeated, tag = "19")]
-    pub unfit: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// Length of the node's leases while it is held; see HoldNode. Absent if the node is not held.
-    #[prost(message, optional, tag = "20")]
-    pub hold: ::core::option::Option<::prost_types::Duration>,
-    /// True while a hold is ending: the node gets no more long leases, but the last one has not
-    /// expired yet.
-    #[prost(bool, tag = "21")]
-    pub hold_ending: bool,
-    /// Memory and processor time of the node.
-    #[prost(message, optional, tag = "22")]
-    pub capacity: ::core::option::Option<Resources>,
-    /// Memory and processor time that agents on the node may reserve in total, by the placement
-    /// policy.
-    #[prost(message, optional, tag = "23")]
-    pub promisable: ::core::option::Option<Resources>,
-    /// Memory and processor time that the agents on the node have reserved.
-    #[prost(message, optional, tag = "24")]
-    pub promised: ::core::option::Option<Resources>,
-    /// Size of the file system that holds the agents' HOMEs, in bytes. 0 if it is unknown.
-    #[prost(uint64, tag = "25")]
-    pub disk_bytes: u64,
-    /// Load of the node, in percent: the largest of its reserved shares of ports, memory and processor
-    /// time.
-    #[prost(uint32, tag = "26")]
-    pub load_percent: u32,
-    /// Number of ports that no agent owns, but that are withheld from agents for now. ListNodePorts
-    /// gives the reasons.
-    #[prost(uint32, tag = "27")]
-    pub quarantined_ports: u32,
-    /// Size of the largest free port block, in ports. An agent that needs a larger block cannot be
-    /// placed on the node.
-    #[prost(uint32, tag = "28")]
-    pub largest_free_block: u32,
-    /// Progress of the drain. Absent if the node is not being drained.
-    #[prost(message, optional, tag = "29")]
-    pub drain: ::core::option::Option<Drain>,
-    /// Runtimes that the node can start, with all their versions.
-    #[prost(message, repeated, tag = "30")]
-    pub installed_runtimes: ::prost::alloc::vec::Vec<InstalledRuntime>,
-}
-/// Nested message and enum types in `Node`.
-pub mod node {
-    /// State of a node's membership.
-    #[derive(
-        Clone,
-        Copy,
-        Debug,
-        PartialEq,
-        Eq,
-        Hash,
-        PartialOrd,
-        Ord,
-        ::prost::Enumeration
-    )]
-    #[repr(i32)]
-    pub enum State {
-        /// Not set.
-        Unspecified = 0,
-        /// The node was admitted, but has not registered yet.
-        Joining = 1,
-        /// The node holds a lease.
-        Active = 2,
-        /// The node's lease has ended.
-        ///
-        /// Until the node registers again, it runs no strict agents, but it may still run sticky and
-        /// pinned agents.
-        Fenced = 3,
-    }
-    impl State {
-        /// String value of the enum field names used in the ProtoBuf definition.
-        ///
-        /// The values are not transformed in any way and thus are considered stable
-        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
-        pub fn as_str_name(&self) -> &'static str {
-            match self {
-                Self::Unspecified => "STATE_UNSPECIFIED",
-                Self::Joining => "STATE_JOINING",
-                Self::Active => "STATE_ACTIVE",
-                Self::Fenced => "STATE_FENCED",
-            }
-        }
-        /// Creates an enum from field names used in the ProtoBuf definition.
-        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
-            match value {
-                "STATE_UNSPECIFIED" => Some(Self::Unspecified),
-                "STATE_JOINING" => Some(Self::Joining),
-                "STATE_ACTIVE" => Some(Self::Active),
-                "STATE_FENCED" => Some(Self::Fenced),
-                _ => None,
-            }
-        }
-    }
-    /// Setting that decides whether agents may be placed on a node.
-    #[derive(
-        Clone,
-        Copy,
-        Debug,
-        PartialEq,
-        Eq,
-        Hash,
-        PartialOrd,
-        Ord,
-        ::prost::Enumeration
-    )]
-    #[repr(i32)]
-    pub enum Schedulable {
-        /// Not set.
-        Unspecified = 0,
-        /// Agents may be placed on the node.
-        Open = 1,
-        /// The node gets no new agents.
-        Cordoned = 2,
-        /// The node gets no new agents, and its present agents move to other nodes.
-        Draining = 3,
-    }
-    impl Schedulable {
-        /// String value of the enum field names used in the ProtoBuf definition.
-        ///
-        /// The values are not transformed in any way and thus are considered stable
-        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
-        pub fn as_str_name(&self) -> &'static str {
-            match self {
-                Self::Unspecified => "SCHEDULABLE_UNSPECIFIED",
-                Self::Open => "SCHEDULABLE_OPEN",
-                Self::Cordoned => "SCHEDULABLE_CORDONED",
-                Self::Draining => "SCHEDULABLE_DRAINING",
-            }
-        }
-        /// Creates an enum from field names used in the ProtoBuf definition.
-        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
-            match value {
-                "SCHEDULABLE_UNSPECIFIED" => Some(Self::Unspecified),
-                "SCHEDULABLE_OPEN" => Some(Self::Open),
-                "SCHEDULABLE_CORDONED" => Some(Self::Cordoned),
-                "SCHEDULABLE_DRAINING" => Some(Self::Draining),
-                _ => None,
-            }
-        }
-    }
-}
-impl ::prost::Name for Node {
-    const NAME: &'static str = "Node";
-    const PACKAGE: &'static str = "fleet.v1";
-    fn full_name() -> ::prost::alloc::string::String {
-        "fleet.v1.Node".into()
-    }
-    fn type_url() -> ::prost::alloc::string::String {
-        "/fleet.v1.Node".into()
-    }
-}
-/// Progress of a node's drain. The server sets all fields.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct Drain {
-    /// Largest number of agents that move at the same time. 0 for no limit.
-    #[prost(uint32, tag = "1")]
-    pub moves_at_once: u32,
-    /// Time after which all agents leave, even if no other node has room for them. Absent if there is
-    /// no deadline.
-    #[prost(message, optional, tag = "2")]
-    pub deadline: ::core::option::Option<::prost_types::Timestamp>,
-    /// Number of agents that are still on the node.
-    #[prost(uint32, tag = "3")]
-    pub agents_left: u32,
-    /// Number of these agents that are leaving now.
-    #[prost(uint32, tag = "4")]
-    pub agents_leaving: u32,
-    /// Number of HOMEs that other nodes still fetch from the node: those of agents that have left, and
-    /// those whose earlier states move to a new keeper.
-    ///
-    /// The drain is complete when this number and `agents_left` are 0.
-    #[prost(uint32, tag = "5")]
-    pub homes_left: u32,
-}
-impl ::prost::Name for Drain {
-    const NAME: &'static str = "Drain";
-    const PACKAGE: &'static str = "fleet.v1";
-    fn full_name() -> ::prost::alloc::string::String {
-        "fleet.v1.Drain".into()
-    }
-    fn type_url() -> ::prost::alloc::string::String {
-        "/fleet.v1.Drain".into()
-    }
-}
-/// Request for NodeService.GetNode.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct GetNodeRequest {
-    /// Resource name of the node: "nodes/{node}", with the node's number or name. Required.
-    #[prost(string, tag = "1")]
-    pub name: ::prost::alloc::string::String,
-}
-impl ::prost::Name for GetNodeRequest {
-    const NAME: &'static str = "GetNodeRequest";
-    const PACKAGE: &'static str = "fleet.v1";
-    fn full_name() -> ::prost::alloc::string::String {
-        "fleet.v1.GetNodeRequest".into()
-    }
-    fn type_url() -> ::prost::alloc::string::String {
-        "/fleet.v1.GetNodeRequest".into()
-    }
-}
-/// Response of NodeService.GetNode.
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct GetNodeResponse {
-    /// The node.
-    #[prost(message, optional, tag = "1")]
-    pub node: ::core::option::Option<Node>,
-}
-impl ::prost::Name for GetNodeResponse {
-    const NAME: &'static str = "GetNodeResponse";
-    const PACKAGE: &'static str = "fleet.v1";
-    fn full_name() -> ::prost::alloc::string::String {
-        "fleet.v1.GetNodeResponse".into()
-    }
-    fn type_url() -> ::prost::alloc::string::String {
-        "/fleet.v1.GetNodeResponse".into()
-    }
-}
-/// Request for NodeService.ListNodes.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct ListNodesRequest {
-    /// Largest number of nodes to return, at most 1000. 0 stands for 500. A page can hold fewer nodes.
-    #[prost(int32, tag = "1")]
-    pub page_size: i32,
-    /// Empty for the first page; afterwards `next_page_token` of the previous response.
-    #[prost(string, tag = "2")]
-    pub page_token: ::prost::alloc::string::String,
-}
-impl ::prost::Name for ListNodesRequest {
-    const NAME: &'static str = "ListNodesRequest";
-    const PACKAGE: &'static str = "fleet.v1";
-    fn full_name() -> ::prost::alloc::string::String {
-        "fleet.v1.ListNodesRequest".into()
-    }
-    fn type_url() -> ::prost::alloc::string::String {
-        "/fleet.v1.ListNodesRequest".into()
-    }
-}
-/// Response of NodeService.ListNodes.
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct ListNodesResponse {
-    /// The nodes, sorted by number.
-    #[prost(message, repeated, tag = "1")]
-    pub nodes: ::prost::alloc::vec::Vec<Node>,
-    /// Value for `page_token` in the request for the next page. Empty on the last page.
-    #[prost(string, tag = "2")]
-    pub next_page_token: ::prost::alloc::string::String,
-}
-impl ::prost::Name for ListNodesResponse {
-    const NAME: &'static str = "ListNodesResponse";
-    const PACKAGE: &'static str = "fleet.v1";
-    fn full_name() -> ::prost::alloc::string::String {
-        "fleet.v1.ListNodesResponse".into()
-    }
-    fn type_url() -> ::prost::alloc::string::String {
-        "/fleet.v1.ListNodesResponse".into()
-    }
-}
-/// Request for NodeService.CordonNode.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct CordonNodeRequest {
-    /// Resource name of the node: "nodes/{node}", with the node's number or name. Required.
-    #[prost(string, tag = "1")]
-    pub name: ::prost::alloc::string::String,
-    /// Idempotency key: 1 to 64 visible ASCII characters that the caller chooses, or empty.
-    ///
-    /// The server carries out a request only once, however often it is sent with the same key.
-    #[prost(string, tag = "2")]
-    pub request_id: ::prost::alloc::string::String,
-}
-impl ::prost::Name for CordonNodeRequest {
-    const NAME: &'static str = "CordonNodeRequest";
-    const PACKAGE: &'static str = "fleet.v1";
-    fn full_name() -> ::prost::alloc::string::String {
-        "fleet.v1.CordonNodeRequest".into()
-    }
-    fn type_url() -> ::prost::alloc::string::String {
-        "/fleet.v1.CordonNodeRequest".into()
-    }
-}
-/// Response of NodeService.CordonNode.
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct CordonNodeResponse {
-    /// The node as it is now.
-    #[prost(message, optional, tag = "1")]
-    pub node: ::core::option::Option<Node>,
-}
-impl ::prost::Name for CordonNodeResponse {
-    const NAME: &'static str = "CordonNodeResponse";
-    const PACKAGE: &'static str = "fleet.v1";
-    fn full_name() -> ::prost::alloc::string::String {
-        "fleet.v1.CordonNodeResponse".into()
-    }
-    fn type_url() -> ::prost::alloc::string::String {
-        "/fleet.v1.CordonNodeResponse".into()
-    }
-}
-/// Request for NodeService.UncordonNode.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct UncordonNodeRequest {
-    /// Resource name of the node: "nodes/{node}", with the node's number or name. Required.
-    #[prost(string, tag = "1")]
-    pub name: ::prost::alloc::string::String,
-    /// Idempotency key: 1 to 64 visible ASCII characters that the caller chooses, or empty.
-    ///
-    /// The server carries out a request only once, however often it is sent with the same key.
-    #[prost(string, tag = "2")]
-    pub request_id: ::prost::alloc::string::String,
-}
-impl ::prost::Name for UncordonNodeRequest {
-    const NAME: &'static str = "UncordonNodeRequest";
-    const PACKAGE: &'static str = "fleet.v1";
-    fn full_name() -> ::prost::alloc::string::String {
-        "fleet.v1.UncordonNodeRequest".into()
-    }
-    fn type_url() -> ::prost::alloc::string::String {
-        "/fleet.v1.UncordonNodeRequest".into()
-    }
-}
-/// Response of NodeService.UncordonNode.
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct UncordonNodeResponse {
-    /// The node as it is now.
-    #[prost(message, optional, tag = "1")]
-    pub node: ::core::option::Option<Node>,
-}
-impl ::prost::Name for UncordonNodeResponse {
-    const NAME: &'static str = "UncordonNodeResponse";
-    const PACKAGE: &'static str = "fleet.v1";
-    fn full_name() -> ::prost::alloc::string::String {
-        "fleet.v1.UncordonNodeResponse".into()
-    }
-    fn type_url() -> ::prost::alloc::string::String {
-        "/fleet.v1.UncordonNodeResponse".into()
-    }
-}
-/// Request for NodeService.DrainNode.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct DrainNodeRequest {
-    /// Resource name of the node: "nodes/{node}", with the node's number or name. Required.
-    #[prost(string, tag = "1")]
-    pub name: ::prost::alloc::string::String,
-    /// Idempotency key: 1 to 64 visible ASCII characters that the caller chooses, or empty.
-    ///
-    /// The server carries out a request only once, however often it is sent with the same key.
-    #[prost(string, tag = "2")]
-    pub request_id: ::prost::alloc::string::String,
-    /// Largest number of agents that move at the same time. 0 for no limit.
-    ///
-    /// A move lasts until the agent is ready on its new node. The agent does not run during most of
-    /// that time.
-    #[prost(uint32, tag = "3")]
-    pub moves_at_once: u32,
-    /// Time after which all agents leave, even if no other node has room for them: at most 30 days.
-    ///
-    /// Before the deadline an agent leaves only if another node has room for it. Absent for no
-    /// deadline.
-    #[prost(message, optional, tag = "4")]
-    pub deadline: ::core::option::Option<::prost_types::Duration>,
-}
-impl ::prost::Name for DrainNodeRequest {
-    const NAME: &'static str = "DrainNodeRequest";
-    const PACKAGE: &'static str = "fleet.v1";
-    fn full_name() -> ::prost::alloc::string::String {
-        "fleet.v1.DrainNodeRequest".into()
-    }
-    fn type_url() -> ::prost::alloc::string::String {
-        "/fleet.v1.DrainNodeRequest".into()
-    }
-}
-/// Response of NodeService.DrainNode.
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct DrainNodeResponse {
-    /// The node as it is now. Its agents leave after this response.
-    #[prost(message, optional, tag = "1")]
-    pub node: ::core::option::Option<Node>,
-}
-impl ::prost::Name for DrainNodeResponse {
-    const NAME: &'static str = "DrainNodeResponse";
-    const PACKAGE: &'static str = "fleet.v1";
-    fn full_name() -> ::prost::alloc::string::String {
-        "fleet.v1.DrainNodeResponse".into()
-    }
-    fn type_url() -> ::prost::alloc::string::String {
-        "/fleet.v1.DrainNodeResponse".into()
-    }
-}
-/// Request for NodeService.RemoveNode.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct RemoveNodeRequest {
-    /// Resource name of the node: "nodes/{node}", with the node's number or name. Required.
-    #[prost(string, tag = "1")]
-    pub name: ::prost::alloc::string::String,
-    /// Idempotency key: 1 to 64 visible ASCII characters that the caller chooses, or empty.
-    ///
-    /// The server carries out a request only once, however often it is sent with the same key.
-    #[prost(string, tag = "2")]
-    pub request_id: ::prost::alloc::string::String,
-    /// If true, the server removes nothing, and only says which HOMEs the removal would give up.
-    #[prost(bool, tag = "3")]
-    pub validate_only: bool,
-}
-impl ::prost::Name for RemoveNodeRequest {
-    const NAME: &'static str = "RemoveNodeRequest";
-    const PACKAGE: &'static str = "fleet.v1";
-    fn full_name() -> ::prost::alloc::string::String {
-        "fleet.v1.RemoveNodeRequest".into()
-    }
-    fn type_url() -> ::prost::alloc::string::String {
-        "/fleet.v1.RemoveNodeRequest".into()
-    }
-}
-/// Response of NodeService.RemoveNode.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct RemoveNodeResponse {
-    /// Resource names of the agents whose newest HOME is on the node: agents that wait for that HOME,
-    /// and deleted agents. At most 1,000. Empty when the request is repeated.
-    #[prost(string, repeated, tag = "1")]
-    pub homes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// Number of all such agents.
-    #[prost(uint64, tag = "2")]
-    pub home_count: u64,
-    /// Resource names of the agents with earlier states of their HOMEs that no other node has. At
-    /// most 1,000. A drain before the removal moves these states to other nodes.
-    #[prost(string, repeated, tag = "3")]
-    pub earlier_states: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// Number of all such agents. Absent if the node has not reported its earlier states to the
-    /// present leader, and when the request is repeated.
-    #[prost(uint64, optional, tag = "4")]
-    pub earlier_state_count: ::core::option::Option<u64>,
-}
-impl ::prost::Name for RemoveNodeResponse {
-    const NAME: &'static str = "RemoveNodeResponse";
-    const PACKAGE: &'static str = "fleet.v1";
-    fn full_name() -> ::prost::alloc::string::String {
-        "fleet.v1.RemoveNodeResponse".into()
-    }
-    fn type_url() -> ::prost::alloc::string::String {
-        "/fleet.v1.RemoveNodeResponse".into()
-    }
-}
-/// Request for NodeService.PromoteNode.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct PromoteNodeRequest {
-    /// Resource name of the node: "nodes/{node}", with the node's number or name. Required.
-    #[prost(string, tag = "1")]
-    pub name: ::prost::alloc::string::String,
-    /// Idempotency key: 1 to 64 visible ASCII characters that the caller chooses, or empty.
-    ///
-    /// The server carries out a request only once, however often it is sent with the same key.
-    #[prost(string, tag = "2")]
-    pub request_id: ::prost::alloc::string::String,
-}
-impl ::prost::Name for PromoteNodeRequest {
-    const NAME: &'static str = "PromoteNodeRequest";
-    const PACKAGE: &'static str = "fleet.v1";
-    fn full_name() -> ::prost::alloc::string::String {
-        "fleet.v1.PromoteNodeRequest".into()
-    }
-    fn type_url() -> ::prost::alloc::string::String {
-        "/fleet.v1.PromoteNodeRequest".into()
-    }
-}
-/// Response of NodeService.PromoteNode.
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct PromoteNodeResponse {
-    /// The node as it is now.
-    ///
-    /// If its role is voter, it votes once it has caught up with the leader's log. If its role is
-    /// worker, there are enough voters already: the node may vote from now on, and gets a vote when a
-    /// present voter is lost or demoted.
-    #[prost(message, optional, tag = "1")]
-    pub node: ::core::option::Option<Node>,
-}
-impl ::prost::Name for PromoteNodeResponse {
-    const NAME: &'static str = "PromoteNodeResponse";
-    const PACKAGE: &'static str = "fleet.v1";
-    fn full_name() -> ::prost::alloc::string::String {
-        "fleet.v1.PromoteNodeResponse".into()
-    }
-    fn type_url() -> ::prost::alloc::string::String {
-        "/fleet.v1.PromoteNodeResponse".into()
-    }
-}
-/// Request for NodeService.DemoteNode.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct DemoteNodeRequest {
-    /// Resource name of the node: "nodes/{node}", with the node's number or name. Required.
-    #[prost(string, tag = "1")]
-    pub name: ::prost::alloc::string::String,
-    /// Idempotency key: 1 to 64 visible ASCII characters that the caller chooses, or empty.
-    ///
-    /// The server carries out a request only once, however often it is sent with the same key.
-    #[prost(string, tag = "2")]
-    pub request_id: ::prost::alloc::string::String,
-}
-impl ::prost::Name for DemoteNodeRequest {
-    const NAME: &'static str = "DemoteNodeRequest";
-    const PACKAGE: &'static str = "fleet.v1";
-    fn full_name() -> ::prost::alloc::string::String {
-        "fleet.v1.DemoteNodeRequest".into()
-    }
-    fn type_url() -> ::prost::alloc::string::String {
-        "/fleet.v1.DemoteNodeRequest".into()
-    }
-}
-/// Response of NodeService.DemoteNode.
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct DemoteNodeResponse {
-    /// The node as it is now.
-    #[prost(message, optional, tag = "1")]
-    pub node: ::core::option::Option<Node>,
-}
-impl ::prost::Name for DemoteNodeResponse {
-    const NAME: &'static str = "DemoteNodeResponse";
-    const PACKAGE: &'static str = "fleet.v1";
-    fn full_name() -> ::prost::alloc::string::String {
-        "fleet.v1.DemoteNodeResponse".into()
-    }
-    fn type_url() -> ::prost::alloc::string::String {
-        "/fleet.v1.DemoteNodeResponse".into()
-    }
-}
-/// Request for NodeService.ConfirmNodeDead.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct ConfirmNodeDeadRequest {
-    /// Resource name of the node: "nodes/{node}", with the node's number or name. Required.
-    #[prost(string, tag = "1")]
-    pub name: ::prost::alloc::string::String,
-    /// Confirms that the caller has cut the machine's power. Must be true.
-    #[prost(bool, tag = "2")]
-    pub powered_off: bool,
-    /// Idempotency key: 1 to 64 visible ASCII characters that the caller chooses, or empty.
-    ///
-    /// The server carries out a request only once, however often it is sent with the same key.
-    #[prost(string, tag = "3")]
-    pub request_id: ::prost::alloc::string::String,
-    /// Name of the person or program that makes this statement: at most 128 characters.
-    ///
-    /// The server records it in events and in the evidence of each placement that follows.
-    #[prost(string, tag = "4")]
-    pub stated_by: ::prost::alloc::string::String,
-}
-impl ::prost::Name for ConfirmNodeDeadRequest {
-    const NAME: &'static str = "ConfirmNodeDeadRequest";
-    const PACKAGE: &'static str = "fleet.v1";
-    fn full_name() -> ::prost::alloc::string::String {
-        "fleet.v1.ConfirmNodeDeadRequest".into()
-    }
-    fn type_url() -> ::prost::alloc::string::String {
-        "/fleet.v1.ConfirmNodeDeadRequest".into()
-    }
-}
-/// Response of NodeService.ConfirmNodeDead.
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct ConfirmNodeDeadResponse {
-    /// The node, which is now fenced.
-    #[prost(message, optional, tag = "1")]
-    pub node: ::core::option::Option<Node>,
-}
-impl ::prost::Name for ConfirmNodeDeadResponse {
-    const NAME: &'static str = "ConfirmNodeDeadResponse";
-    const PACKAGE: &'static str = "fleet.v1";
-    fn full_name() -> ::prost::alloc::string::String {
-        "fleet.v1.ConfirmNodeDeadResponse".into()
-    }
-    fn type_url() -> ::prost::alloc::string::String {
-        "/fleet.v1.ConfirmNodeDeadResponse".into()
-    }
-}
-/// Request for NodeService.HoldNode.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct HoldNodeRequest {
-    /// Resource name of the node: "nodes/{node}", with the node's number or name. Required.
-    #[prost(string, tag = "1")]
-    pub name: ::prost::alloc::string::String,
-    /// New length of the node's leases: 10 seconds to 1 hour.
-    ///
-    /// The leases of its sticky agents become at least as long.
-    #[prost(message, optional, tag = "2")]
-    pub lease: ::core::option::Option<::prost_types::Duration>,
-    /// Idempotency key: 1 to 64 visible ASCII characters that the caller chooses, or empty.
-    ///
-    /// The server carries out a request only once, however often it is sent with the same key.
-    #[prost(string, tag = "3")]
-    pub request_id: ::prost::alloc::string::String,
-}
-impl ::prost::Name for HoldNodeRequest {
-    const NAME: &'static str = "HoldNodeRequest";
-    const PACKAGE: &'static str = "fleet.v1";
-    fn full_name() -> ::prost::alloc::string::String {
-        "fleet.v1.HoldNodeRequest".into()
-    }
-    fn type_url() -> ::prost::alloc::string::String {
-        "/fleet.v1.HoldNodeRequest".into()
-    }
-}
-/// Response of NodeService.HoldNode.
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct HoldNodeResponse {
-    /// The node, which is now held.
-    #[prost(message, optional, tag = "1")]
-    pub node: ::core::option::Option<Node>,
-}
-impl ::prost::Name for HoldNodeResponse {
-    const NAME: &'static str = "HoldNodeResponse";
-    const PACKAGE: &'static str = "fleet.v1";
-    fn full_name() -> ::prost::alloc::string::String {
-        "fleet.v1.HoldNodeResponse".into()
-    }
-    fn type_url() -> ::prost::alloc::string::String {
-        "/fleet.v1.HoldNodeResponse".into()
-    }
-}
-/// Request for NodeService.ReleaseNode.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct ReleaseNodeRequest {
-    /// Resource name of the node: "nodes/{node}", with the node's number or name. Required.
-    #[prost(string, tag = "1")]
-    pub name: ::prost::alloc::string::String,
-    /// Idempotency key: 1 to 64 visible ASCII characters that the caller chooses, or empty.
-    ///
-    /// The server carries out a request only once, however often it is sent with the same key.
-    #[prost(string, tag = "2")]
-    pub request_id: ::prost::alloc::string::String,
-}
-impl ::prost::Name for ReleaseNodeRequest {
-    const NAME: &'static str = "ReleaseNodeRequest";
-    const PACKAGE: &'static str = "fleet.v1";
-    fn full_name() -> ::prost::alloc::string::String {
-        "fleet.v1.ReleaseNodeRequest".into()
-    }
-    fn type_url() -> ::prost::alloc::string::String {
-        "/fleet.v1.ReleaseNodeRequest".into()
-    }
-}
-/// Response of NodeService.ReleaseNode.
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct ReleaseNodeResponse {
-    /// The node as it is now.
-    #[prost(message, optional, tag = "1")]
-    pub node: ::core::option::Option<Node>,
-}
-impl ::prost::Name for ReleaseNodeResponse {
-    const NAME: &'static str = "ReleaseNodeResponse";
-    const PACKAGE: &'static str = "fleet.v1";
-    fn full_name() -> ::prost::alloc::string::String {
-        "fleet.v1.ReleaseNodeResponse".into()
-    }
-    fn type_url() -> ::prost::alloc::string::String {
-        "/fleet.v1.ReleaseNodeResponse".into()
-    }
-}
-/// Request for NodeService.PlanNodeLoss.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct PlanNodeLossRequest {
-    /// Resource name of the node: "nodes/{node}", with the node's number or name. Required.
-    #[prost(string, tag = "1")]
-    pub name: ::prost::alloc::string::String,
-}
-impl ::prost::Name for PlanNodeLossRequest {
-    const NAME: &'static str = "PlanNodeLossRequest";
-    const PACKAGE: &'static str = "fleet.v1";
-    fn full_name() -> ::prost::alloc::string::String {
-        "fleet.v1.PlanNodeLossRequest".into()
-    }
-    fn type_url() -> ::prost::alloc::string::String {
-        "/fleet.v1.PlanNodeLossRequest".into()
-    }
-}
-/// Response of NodeService.PlanNodeLoss.
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct PlanNodeLossResponse {
-    /// The node's agents, in the order in which they would be placed again.
-    #[prost(message, repeated, tag = "1")]
-    pub losses: ::prost::alloc::vec::Vec<AgentLoss>,
-    /// True if the agents would wait because of the failover policy; see ClusterService.SetMovePolicy.
-    #[prost(bool, tag = "2")]
-    pub moves_paused: bool,
-    /// True if the remaining voters would be no majority.
-    ///
-    /// In that case the cluster stops until enough voters are back. Nothing is placed, and strict
-    /// agents on the other nodes stop too when their node's lease expires.
-    #[prost(bool, tag = "3")]
-    pub majority_lost: bool,
-}
-impl ::prost::Name for PlanNodeLossResponse {
-    const NAME: &'static str = "PlanNodeLossResponse";
-    const PACKAGE: &'static str = "fleet.v1";
-    fn full_name() -> ::prost::alloc::string::String {
-        "fleet.v1.PlanNodeLossResponse".into()
-    }
-    fn type_url() -> ::prost::alloc::string::String {
-        "/fleet.v1.PlanNodeLossResponse".into()
-    }
-}
-/// Consequence of a node's loss for one of its agents. The server sets all fields.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct AgentLoss {
-    /// Resource name of the agent: "fleets/{fleet}/agents/{agent}".
-    #[prost(string, tag = "1")]
-    pub agent: ::prost::alloc::string::String,
-    /// Node that the agent would go to: "nodes/{number}". Empty if it would not be placed.
-    #[prost(string, tag = "2")]
-    pub node: ::prost::alloc::string::String,
-    /// Name that the operator gave that node.
-    #[prost(string, tag = "3")]
-    pub node_display_name: ::prost::alloc::string::String,
-    /// Time from the last contact with the lost node until the agent is placed again.
-    ///
-    /// Absent for a pinned agent, because it is not moved.
-    #[prost(message, optional, tag = "4")]
-    pub after: ::core::option::Option<::prost_types::Duration>,
-    /// Reason why the agent would not be placed, in words. Empty if it would be.
-    #[prost(string, tag = "5")]
-    pub message: ::prost::alloc::string::String,
-    /// Estimated time from the last contact with the lost node until the agent is ready again.
-    ///
-    /// The estimate uses recent start times on the new node. Absent if there are none, or if the agent
-    /// should not run.
-    #[prost(message, optional, tag = "6")]
-    pub ready_after: ::core::option::Option<::prost_types::Duration>,
-}
-impl ::prost::Name for AgentLoss {
-    const NAME: &'static str = "AgentLoss";
-    const PACKAGE: &'static str = "fleet.v1";
-    fn full_name() -> ::prost::alloc::string::String {
-        "fleet.v1.AgentLoss".into()
-    }
-    fn type_url() -> ::prost::alloc::string::String {
-        "/fleet.v1.AgentLoss".into()
-    }
-}
-/// Request for NodeService.ListNodePorts.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct ListNodePortsRequest {
-    /// Resource name of the node: "nodes/{node}", with the node's number or name. Required.
-    #[prost(string, tag = "1")]
-    pub name: ::prost::alloc::string::String,
-}
-impl ::prost::Name for ListNodePortsRequest {
-    const NAME: &'static str = "ListNodePortsRequest";
-    const PACKAGE: &'static str = "fleet.v1";
-    fn full_name() -> ::prost::alloc::string::String {
-        "fleet.v1.ListNodePortsRequest".into()
-    }
-    fn type_url() -> ::prost::alloc::string::String {
-        "/fleet.v1.ListNodePortsRequest".into()
-    }
-}
-/// Response of NodeService.ListNodePorts.
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct ListNodePortsResponse {
-    /// All ports of the node's range, sorted by port number.
-    #[prost(message, repeated, tag = "1")]
-    pub ports: ::prost::alloc::vec::Vec<NodePorts>,
-    /// Number of ports that agents own.
-    #[prost(uint32, tag = "2")]
-    pub owned: u32,
-    /// Number of free ports.
-    #[prost(uint32, tag = "3")]
-    pub free: u32,
-    /// Number of ports that are withheld from agents.
-    #[prost(uint32, tag = "4")]
-    pub quarantined: u32,
-    /// Share of the free ports that lie outside the largest free blocks, in percent.
-    ///
-    /// 0 means that all free ports lie in blocks of the largest free size.
-    #[prost(uint32, tag = "5")]
-    pub fragmentation_percent: u32,
-}
-impl ::prost::Name for ListNodePortsResponse {
-    const NAME: &'static str = "ListNodePortsResponse";
-    const PACKAGE: &'static str = "fleet.v1";
-    fn full_name() -> ::prost::alloc::string::String {
-        "fleet.v1.ListNodePortsResponse".into()
-    }
-    fn type_url() -> ::prost::alloc::string::String {
-        "/fleet.v1.ListNodePortsResponse".into()
-    }
-}
-/// Consecutive ports with the same use. The server sets all fields.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct NodePorts {
-    /// The ports.
-    #[prost(message, optional, tag = "1")]
-    pub block: ::core::option::Option<PortBlock>,
-    /// Present use of the ports.
-    #[prost(enumeration = "node_ports::Use", tag = "2")]
-    pub r#use: i32,
-    /// Agent that owns the ports: "fleets/{fleet}/agents/{agent}". Empty if there is none.
-    #[prost(string, tag = "3")]
-    pub agent: ::prost::alloc::string::String,
-    /// Reason why the ports are withheld from agents, in words. Empty if they are not.
-    #[prost(string, tag = "4")]
-    pub message: ::prost::alloc::string::String,
-    /// Time since which the ports are withheld from agents. Absent if they are not.
-    #[prost(message, optional, tag = "5")]
-    pub since: ::core::option::Option<::prost_types::Timestamp>,
-}
-/// Nested message and enum types in `NodePorts`.
-pub mod node_ports {
-    /// Use of ports.
-    #[derive(
-        Clone,
-        Copy,
-        Debug,
-        PartialEq,
-        Eq,
-        Hash,
-        PartialOrd,
-        Ord,
-        ::prost::Enumeration
-    )]
-    #[repr(i32)]
-    pub enum Use {
-        /// Not set.
-        Unspecified = 0,
-        /// The ports are free.
-        Free = 1,
-        /// An agent owns the ports.
-        Owned = 2,
-        /// The ports are withheld from agents.
-        ///
-        /// Either another program listens on them, or sockets of an agent that left may still use them.
-        Quarantined = 3,
-    }
-    impl Use {
-        /// String value of the enum field names used in the ProtoBuf definition.
-        ///
-        /// The values are not transformed in any way and thus are considered stable
-        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
-        pub fn as_str_name(&self) -> &'static str {
-            match self {
-                Self::Unspecified => "USE_UNSPECIFIED",
-                Self::Free => "USE_FREE",
-                Self::Owned => "USE_OWNED",
-                Self::Quarantined => "USE_QUARANTINED",
-            }
-        }
-        /// Creates an enum from field names used in the ProtoBuf definition.
-        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
-            match value {
-                "USE_UNSPECIFIED" => Some(Self::Unspecified),
-                "USE_FREE" => Some(Self::Free),
-                "USE_OWNED" => Some(Self::Owned),
-                "USE_QUARANTINED" => Some(Self::Quarantined),
-                _ => None,
-            }
-        }
-    }
-}
-impl ::prost::Name for NodePorts {
-    const NAME: &'static str = "NodePorts";
-    const PACKAGE: &'static str = "fleet.v1";
-    fn full_name() -> ::prost::alloc::string::String {
-        "fleet.v1.NodePorts".into()
-    }
-    fn type_url() -> ::prost::alloc::string::String {
-        "/fleet.v1.NodePorts".into()
-    }
-}
-/// Generated client implementations.
-pub mod node_service_client {
-    #![allow(
-        unused_variables,
-        dead_code,
-        missing_docs,
-        clippy::wildcard_imports,
-        clippy::let_unit_value,
-    )]
-    use tonic::codegen::*;
-    use tonic::codegen::http::Uri;
-    /// Lists, drains, holds and removes the machines of the cluster.
-    ///
-    /// Requests name a node as "nodes/{node}", with the node's number or the name that its operator gave
-    /// it. Responses always use the number.
-    #[derive(Debug, Clone)]
-    pub struct NodeServiceClient<T> {
-        inner: tonic::client::Grpc<T>,
-    }
-    impl NodeServiceClient<tonic::transport::Channel> {
-        /// Attempt to create a new client by connecting to a given endpoint.
-        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
-        where
-            D: TryInto<tonic::transport::Endpoint>,
-            D::Error: Into<StdError>,
-        {
-            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
-            Ok(Self::new(conn))
-        }
-    }
-    impl<T> NodeServiceClient<T>
-    where
-        T: tonic::client::GrpcService<tonic::body::Body>,
-        T::Error: Into<StdError>,
-        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
-        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
-    {
-        pub fn new(inner: T) -> Self {
-            let inner = tonic::client::Grpc::new(inner);
-            Self { inner }
-        }
-        pub fn with_origin(inner: T, origin: Uri) -> Self {
-            let inner = tonic::client::Grpc::with_origin(inner, origin);
-            Self { inner }
-        }
-        pub fn with_interceptor<F>(
-            inner: T,
-            interceptor: F,
-        ) -> NodeServiceClient<InterceptedService<T, F>>
-        where
-            F: tonic::service::Interceptor,
-            T::ResponseBody: Default,
-            T: tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-                Response = http::Response<
-                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                >,
-            >,
-            <T as tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
-        {
-            NodeServiceClient::new(InterceptedService::new(inner, interceptor))
-        }
-        /// Compress requests with the given encoding.
-        ///
-        /// This requires the server to support it otherwise it might respond with an
-        /// error.
-        #[must_use]
-        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.inner = self.inner.send_compressed(encoding);
-            self
-        }
-        /// Enable decompressing responses.
-        #[must_use]
-        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.inner = self.inner.accept_compressed(encoding);
-            self
-        }
-        /// Limits the maximum size of a decoded message.
-        ///
-        /// Default: `4MB`
-        #[must_use]
-        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
-            self.inner = self.inner.max_decoding_message_size(limit);
-            self
-        }
-        /// Limits the maximum size of an encoded message.
-        ///
-        /// Default: `usize::MAX`
-        #[must_use]
-        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
-            self.inner = self.inner.max_encoding_message_size(limit);
-            self
-        }
-        /// Returns one node.
-        pub async fn get_node(
-            &mut self,
-            request: impl tonic::IntoRequest<super::GetNodeRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::GetNodeResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/fleet.v1.NodeService/GetNode",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("fleet.v1.NodeService", "GetNode"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// Lists all nodes.
-        pub async fn list_nodes(
-            &mut self,
-            request: impl tonic::IntoRequest<super::ListNodesRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ListNodesResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/fleet.v1.NodeService/ListNodes",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("fleet.v1.NodeService", "ListNodes"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// Stops new placements on a node. Its present agents stay.
-        pub async fn cordon_node(
-            &mut self,
-            request: impl tonic::IntoRequest<super::CordonNodeRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::CordonNodeResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/fleet.v1.NodeService/CordonNode",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("fleet.v1.NodeService", "CordonNode"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// Allows placements on a node again. This also ends a drain.
-        pub async fn uncordon_node(
-            &mut self,
-            request: impl tonic::IntoRequest<super::UncordonNodeRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::UncordonNodeResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/fleet.v1.NodeService/UncordonNode",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("fleet.v1.NodeService", "UncordonNode"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// Stops new placements on a node and moves its agents to other nodes.
-        ///
-        /// The server refuses the request if no other node accepts agents.
-        pub async fn drain_node(
-            &mut self,
-            request: impl tonic::IntoRequest<super::DrainNodeRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::DrainNodeResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/fleet.v1.NodeService/DrainNode",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("fleet.v1.NodeService", "DrainNode"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// Lists the ports of a node: owned by agents, free, or withheld from agents.
-        pub async fn list_node_ports(
-            &mut self,
-            request: impl tonic::IntoRequest<super::ListNodePortsRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ListNodePortsResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/fleet.v1.NodeService/ListNodePorts",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("fleet.v1.NodeService", "ListNodePorts"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// Removes a node from the cluster for good.
-        ///
-        /// The node must have no agents, and its daemon must be stopped.
-        pub async fn remove_node(
-            &mut self,
-            request: impl tonic::IntoRequest<super::RemoveNodeRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::RemoveNodeResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/fleet.v1.NodeService/RemoveNode",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("fleet.v1.NodeService", "RemoveNode"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// Gives a node a vote.
-        ///
-        /// The node's daemon restarts for this; its agents keep running.
-        pub async fn promote_node(
-            &mut self,
-            request: impl tonic::IntoRequest<super::PromoteNodeRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::PromoteNodeResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/fleet.v1.NodeService/PromoteNode",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("fleet.v1.NodeService", "PromoteNode"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// Takes a node's vote away.
-        ///
-        /// The server never gives the vote back by itself. It refuses the request if the remaining voters
-        /// that are up would be no majority.
-        pub async fn demote_node(
-            &mut self,
-            request: impl tonic::IntoRequest<super::DemoteNodeRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::DemoteNodeResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/fleet.v1.NodeService/DemoteNode",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("fleet.v1.NodeService", "DemoteNode"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// Places the agents of a powered-off node on other nodes at once, without waiting for its lease
-        /// to expire.
-        ///
-        /// The caller guarantees that the machine has no power. If that is wrong, agents run twice. The
-        /// server refuses the request if the node has renewed its lease a moment ago.
-        pub async fn confirm_node_dead(
-            &mut self,
-            request: impl tonic::IntoRequest<super::ConfirmNodeDeadRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ConfirmNodeDeadResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/fleet.v1.NodeService/ConfirmNodeDead",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("fleet.v1.NodeService", "ConfirmNodeDead"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// Returns what would happen to a node's agents if the node were lost now. Nothing changes.
-        pub async fn plan_node_loss(
-            &mut self,
-            request: impl tonic::IntoRequest<super::PlanNodeLossRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::PlanNodeLossResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/fleet.v1.NodeService/PlanNodeLoss",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("fleet.v1.NodeService", "PlanNodeLoss"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// Lengthens the leases of a node, so that its agents keep running while its daemon is stopped.
-        ///
-        /// If the node is lost during that time, its agents are placed on other nodes correspondingly
-        /// later.
-        pub async fn hold_node(
-            &mut self,
-            request: impl tonic::IntoRequest<super::HoldNodeRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::HoldNodeResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/fleet.v1.NodeService/HoldNode",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("fleet.v1.NodeService", "HoldNode"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// Returns a held node to leases of the usual length.
-        ///
-        /// The hold ends once the last long lease has expired.
-        pub async fn release_node(
-            &mut self,
-            request: impl tonic::IntoRequest<super::ReleaseNodeRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ReleaseNodeResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/fleet.v1.NodeService/ReleaseNode",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("fleet.v1.NodeService", "ReleaseNode"));
-            self.inner.unary(req, path, codec).await
-        }
-    }
-}
-/// Generated server implementations.
-pub mod node_service_server {
-    #![allow(
-        unused_variables,
-        dead_code,
-        missing_docs,
-        clippy::wildcard_imports,
-        clippy::let_unit_value,
-    )]
-    use tonic::codegen::*;
-    /// Generated trait containing gRPC methods that should be implemented for use with NodeServiceServer.
-    #[async_trait]
-    pub trait NodeService: std::marker::Send + std::marker::Sync + 'static {
-        /// Returns one node.
-        async fn get_node(
-            &self,
-            request: tonic::Request<super::GetNodeRequest>,
-        ) -> std::result::Result<tonic::Response<super::GetNodeResponse>, tonic::Status>;
-        /// Lists all nodes.
-        async fn list_nodes(
-            &self,
-            request: tonic::Request<super::ListNodesRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ListNodesResponse>,
-            tonic::Status,
-        >;
-        /// Stops new placements on a node. Its present agents stay.
-        async fn cordon_node(
-            &self,
-            request: tonic::Request<super::CordonNodeRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::CordonNodeResponse>,
-            tonic::Status,
-        >;
-        /// Allows placements on a node again. This also ends a drain.
-        async fn uncordon_node(
-            &self,
-            request: tonic::Request<super::UncordonNodeRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::UncordonNodeResponse>,
-            tonic::Status,
-        >;
-        /// Stops new placements on a node and moves its agents to other nodes.
-        ///
-        /// The server refuses the request if no other node accepts agents.
-        async fn drain_node(
-            &self,
-            request: tonic::Request<super::DrainNodeRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::DrainNodeResponse>,
-            tonic::Status,
-        >;
-        /// Lists the ports of a node: owned by agents, free, or withheld from agents.
-        async fn list_node_ports(
-            &self,
-            request: tonic::Request<super::ListNodePortsRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ListNodePortsResponse>,
-            tonic::Status,
-        >;
-        /// Removes a node from the cluster for good.
-        ///
-        /// The node must have no agents, and its daemon must be stopped.
-        async fn remove_node(
-            &self,
-            request: tonic::Request<super::RemoveNodeRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::RemoveNodeResponse>,
-            tonic::Status,
-        >;
-        /// Gives a node a vote.
-        ///
-        /// The node's daemon restarts for this; its agents keep running.
-        async fn promote_node(
-            &self,
-            request: tonic::Request<super::PromoteNodeRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::PromoteNodeResponse>,
-            tonic::Status,
-        >;
-        /// Takes a node's vote away.
-        ///
-        /// The server never gives the vote back by itself. It refuses the request if the remaining voters
-        /// that are up would be no majority.
-        async fn demote_node(
-            &self,
-            request: tonic::Request<super::DemoteNodeRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::DemoteNodeResponse>,
-            tonic::Status,
-        >;
-        /// Places the agents of a powered-off node on other nodes at once, without waiting for its lease
-        /// to expire.
-        ///
-        /// The caller guarantees that the machine has no power. If that is wrong, agents run twice. The
-        /// server refuses the request if the node has renewed its lease a moment ago.
-        async fn confirm_node_dead(
-            &self,
-            request: tonic::Request<super::ConfirmNodeDeadRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ConfirmNodeDeadResponse>,
-            tonic::Status,
-        >;
-        /// Returns what would happen to a node's agents if the node were lost now. Nothing changes.
-        async fn plan_node_loss(
-            &self,
-            request: tonic::Request<super::PlanNodeLossRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::PlanNodeLossResponse>,
-            tonic::Status,
-        >;
-        /// Lengthens the leases of a node, so that its agents keep running while its daemon is stopped.
-        ///
-        /// If the node is lost during that time, its agents are placed on other nodes correspondingly
-        /// later.
-        async fn hold_node(
-            &self,
-            request: tonic::Request<super::HoldNodeRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::HoldNodeResponse>,
-            tonic::Status,
-        >;
-        /// Returns a held node to leases of the usual length.
-        ///
-        /// The hold ends once the last long lease has expired.
-        async fn release_node(
-            &self,
-            request: tonic::Request<super::ReleaseNodeRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ReleaseNodeResponse>,
-            tonic::Status,
-        >;
-    }
-    /// Lists, drains, holds and removes the machines of the cluster.
-    ///
-    /// Requests name a node as "nodes/{node}", with the node's number or the name that its operator gave
-    /// it. Responses always use the number.
-    #[derive(Debug)]
-    pub struct NodeServiceServer<T> {
-        inner: Arc<T>,
-        accept_compression_encodings: EnabledCompressionEncodings,
-        send_compression_encodings: EnabledCompressionEncodings,
-        max_decoding_message_size: Option<usize>,
-        max_encoding_message_size: Option<usize>,
-    }
-    impl<T> NodeServiceServer<T> {
-        pub fn new(inner: T) -> Self {
-            Self::from_arc(Arc::new(inner))
-        }
-        pub fn from_arc(inner: Arc<T>) -> Self {
-            Self {
-                inner,
-                accept_compression_encodings: Default::default(),
-                send_compression_encodings: Default::default(),
-                max_decoding_message_size: None,
-                max_encoding_message_size: None,
-            }
-        }
-        pub fn with_interceptor<F>(
-            inner: T,
-            interceptor: F,
-        ) -> InterceptedService<Self, F>
-        where
-            F: tonic::service::Interceptor,
-        {
-            InterceptedService::new(Self::new(inner), interceptor)
-        }
-        /// Enable decompressing requests with the given encoding.
-        #[must_use]
-        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.accept_compression_encodings.enable(encoding);
-            self
-        }
-        /// Compress responses with the given encoding, if the client supports it.
-        #[must_use]
-        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.send_compression_encodings.enable(encoding);
-            self
-        }
-        /// Limits the maximum size of a decoded message.
-        ///
-        /// Default: `4MB`
-        #[must_use]
-        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
-            self.max_decoding_message_size = Some(limit);
-            self
-        }
-        /// Limits the maximum size of an encoded message.
-        ///
-        /// Default: `usize::MAX`
-        #[must_use]
-        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
-            self.max_encoding_message_size = Some(limit);
-            self
-        }
-    }
-    impl<T, B> tonic::codegen::Service<http::Request<B>> for NodeServiceServer<T>
-    where
-        T: NodeService,
-        B: Body + std::marker::Send + 'static,
-        B::Error: Into<StdError> + std::marker::Send + 'static,
-    {
-        type Response = http::Response<tonic::body::Body>;
-        type Error = std::convert::Infallible;
-        type Future = BoxFuture<Self::Response, Self::Error>;
-        fn poll_ready(
-            &mut self,
-            _cx: &mut Context<'_>,
-        ) -> Poll<std::result::Result<(), Self::Error>> {
-            Poll::Ready(Ok(()))
-        }
-        fn call(&mut self, req: http::Request<B>) -> Self::Future {
-            match req.uri().path() {
-                "/fleet.v1.NodeService/GetNode" => {
-                    #[allow(non_camel_case_types)]
-                    struct GetNodeSvc<T: NodeService>(pub Arc<T>);
-                    impl<
-                        T: NodeService,
-                    > tonic::server::UnaryService<super::GetNodeRequest>
-                    for GetNodeSvc<T> {
-                        type Response = super::GetNodeResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::GetNodeRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as NodeService>::get_node(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = GetNodeSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/fleet.v1.NodeService/ListNodes" => {
-                    #[allow(non_camel_case_types)]
-                    struct ListNodesSvc<T: NodeService>(pub Arc<T>);
-                    impl<
-                        T: NodeService,
-                    > tonic::server::UnaryService<super::ListNodesRequest>
-                    for ListNodesSvc<T> {
-                        type Response = super::ListNodesResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::ListNodesRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as NodeService>::list_nodes(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ListNodesSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/fleet.v1.NodeService/CordonNode" => {
-                    #[allow(non_camel_case_types)]
-                    struct CordonNodeSvc<T: NodeService>(pub Arc<T>);
-                    impl<
-                        T: NodeService,
-                    > tonic::server::UnaryService<super::CordonNodeRequest>
-                    for CordonNodeSvc<T> {
-                        type Response = super::CordonNodeResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::CordonNodeRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as NodeService>::cordon_node(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = CordonNodeSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/fleet.v1.NodeService/UncordonNode" => {
-                    #[allow(non_camel_case_types)]
-                    struct UncordonNodeSvc<T: NodeService>(pub Arc<T>);
-                    impl<
-                        T: NodeService,
-                    > tonic::server::UnaryService<super::UncordonNodeRequest>
-                    for UncordonNodeSvc<T> {
-                        type Response = super::UncordonNodeResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::UncordonNodeRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as NodeService>::uncordon_node(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = UncordonNodeSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/fleet.v1.NodeService/DrainNode" => {
-                    #[allow(non_camel_case_types)]
-                    struct DrainNodeSvc<T: NodeService>(pub Arc<T>);
-                    impl<
-                        T: NodeService,
-                    > tonic::server::UnaryService<super::DrainNodeRequest>
-                    for DrainNodeSvc<T> {
-                        type Response = super::DrainNodeResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::DrainNodeRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as NodeService>::drain_node(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = DrainNodeSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/fleet.v1.NodeService/ListNodePorts" => {
-                    #[allow(non_camel_case_types)]
-                    struct ListNodePortsSvc<T: NodeService>(pub Arc<T>);
-                    impl<
-                        T: NodeService,
-                    > tonic::server::UnaryService<super::ListNodePortsRequest>
-                    for ListNodePortsSvc<T> {
-                        type Response = super::ListNodePortsResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::ListNodePortsRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as NodeService>::list_node_ports(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ListNodePortsSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/fleet.v1.NodeService/RemoveNode" => {
-                    #[allow(non_camel_case_types)]
-                    struct RemoveNodeSvc<T: NodeService>(pub Arc<T>);
-                    impl<
-                        T: NodeService,
-                    > tonic::server::UnaryService<super::RemoveNodeRequest>
-                    for RemoveNodeSvc<T> {
-                        type Response = super::RemoveNodeResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::RemoveNodeRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as NodeService>::remove_node(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = RemoveNodeSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/fleet.v1.NodeService/PromoteNode" => {
-                    #[allow(non_camel_case_types)]
-                    struct PromoteNodeSvc<T: NodeService>(pub Arc<T>);
-                    impl<
-                        T: NodeService,
-                    > tonic::server::UnaryService<super::PromoteNodeRequest>
-                    for PromoteNodeSvc<T> {
-                        type Response = super::PromoteNodeResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::PromoteNodeRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as NodeService>::promote_node(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = PromoteNodeSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/fleet.v1.NodeService/DemoteNode" => {
-                    #[allow(non_camel_case_types)]
-                    struct DemoteNodeSvc<T: NodeService>(pub Arc<T>);
-                    impl<
-                        T: NodeService,
-                    > tonic::server::UnaryService<super::DemoteNodeRequest>
-                    for DemoteNodeSvc<T> {
-                        type Response = super::DemoteNodeResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::DemoteNodeRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as NodeService>::demote_node(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = DemoteNodeSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/fleet.v1.NodeService/ConfirmNodeDead" => {
-                    #[allow(non_camel_case_types)]
-                    struct ConfirmNodeDeadSvc<T: NodeService>(pub Arc<T>);
-                    impl<
-                        T: NodeService,
-                    > tonic::server::UnaryService<super::ConfirmNodeDeadRequest>
-                    for ConfirmNodeDeadSvc<T> {
-                        type Response = super::ConfirmNodeDeadResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::ConfirmNodeDeadRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as NodeService>::confirm_node_dead(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ConfirmNodeDeadSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/fleet.v1.NodeService/PlanNodeLoss" => {
-                    #[allow(non_camel_case_types)]
-                    struct PlanNodeLossSvc<T: NodeService>(pub Arc<T>);
-                    impl<
-                        T: NodeService,
-                    > tonic::server::UnaryService<super::PlanNodeLossRequest>
-                    for PlanNodeLossSvc<T> {
-                        type Response = super::PlanNodeLossResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::PlanNodeLossRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as NodeService>::plan_node_loss(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = PlanNodeLossSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/fleet.v1.NodeService/HoldNode" => {
-                    #[allow(non_camel_case_types)]
-                    struct HoldNodeSvc<T: NodeService>(pub Arc<T>);
-                    impl<
-                        T: NodeService,
-                    > tonic::server::UnaryService<super::HoldNodeRequest>
-                    for HoldNodeSvc<T> {
-                        type Response = super::HoldNodeResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::HoldNodeRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as NodeService>::hold_node(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = HoldNodeSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/fleet.v1.NodeService/ReleaseNode" => {
-                    #[allow(non_camel_case_types)]
-                    struct ReleaseNodeSvc<T: NodeService>(pub Arc<T>);
-                    impl<
-                        T: NodeService,
-                    > tonic::server::UnaryService<super::ReleaseNodeRequest>
-                    for ReleaseNodeSvc<T> {
-                        type Response = super::ReleaseNodeResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::ReleaseNodeRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as NodeService>::release_node(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ReleaseNodeSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                _ => {
-                    Box::pin(async move {
-                        let mut response = http::Response::new(
-                            tonic::body::Body::default(),
-                        );
-                        let headers = response.headers_mut();
-                        headers
-                            .insert(
-                                tonic::Status::GRPC_STATUS,
-                                (tonic::Code::Unimplemented as i32).into(),
-                            );
-                        headers
-                            .insert(
-                                http::header::CONTENT_TYPE,
-                                tonic::metadata::GRPC_CONTENT_TYPE,
-                            );
-                        Ok(response)
-                    })
-                }
-            }
-        }
-    }
-    impl<T> Clone for NodeServiceServer<T> {
-        fn clone(&self) -> Self {
-            let inner = self.inner.clone();
-            Self {
-                inner,
-                accept_compression_encodings: self.accept_compression_encodings,
-                send_compression_encodings: self.send_compression_encodings,
-                max_decoding_message_size: self.max_decoding_message_size,
-                max_encoding_message_size: self.max_encoding_message_size,
-            }
-        }
-    }
-    /// Generated gRPC service name
-    pub const SERVICE_NAME: &str = "fleet.v1.NodeService";
-    impl<T> tonic::server::NamedService for NodeServiceServer<T> {
-        const NAME: &'static str = SERVICE_NAME;
-    }
-}
 /// Request for ClusterService.GetClusterStatus.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GetClusterStatusRequest {}
@@ -13479,7 +13679,8 @@ impl ::prost::Name for StartRebalanceResponse {
 /// The amount is such that all agents still fit after the loss of the largest node.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Headroom {
-    /// The resource: "memory_bytes", "cpu_millis" or "ports".
+    /// The resource: "memory_bytes" (with swap), "resting_memory_bytes" (without swap, and only where
+    /// the two differ), "cpu_millis" or "ports".
     #[prost(string, tag = "1")]
     pub what: ::prost::alloc::string::String,
     /// Amount that all agents together reserve.

@@ -101,6 +101,23 @@ pub fn changed_records() -> impl Iterator<Item = Record> {
     })
 }
 
+/// Returns a node with swap, and an agent that sleeps.
+pub fn resting_records() -> impl Iterator<Item = Record> {
+    super::records().into_iter().filter_map(|mut record| {
+        match &mut record {
+            Record::Node(node) => node.report.as_mut()?.swap_bytes = 1 << 38,
+            Record::Agent(agent) if agent.inherits.is_some() => {
+                let mut spec = spec();
+                spec.idle = Some(fleet_core::model::Idle::Sleep);
+                spec.wants.requests.resting_memory_bytes = 1 << 27;
+                agent.spec = Arc::new(spec);
+            }
+            _ => return None,
+        }
+        Some(record)
+    })
+}
+
 pub fn operations() -> Vec<Op> {
     let with_models = super::operations().into_iter().filter_map(|mut operation| {
         match &mut operation {

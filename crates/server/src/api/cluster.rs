@@ -85,6 +85,7 @@ impl Api {
             .chain(self.own_address(state))
             .chain(problems::of_ports(state, &links))
             .chain(problems::of_clocks(state, &links))
+            .chain(super::memory_problems::of_nodes(state, &self.observed))
             .chain(self.authority.ends().and_then(|ends| problems::of_certificates(ends, now)))
             .chain(problems::of_grants(state, now))
             .chain(
@@ -108,7 +109,7 @@ impl Api {
             .into_iter()
             .chain(problems::of_stalled_changes(&self.observed, caller))
             .chain(problems::of_copies(&lagging))
-            .chain(problems::of_routes(state, caller))
+            .chain(problems::of_routes(state, &self.meters, caller))
             .chain(problems::of_budgets(&self.budgets(state, caller)))
             .collect()
     }

@@ -25,6 +25,7 @@ mod fleet;
 mod grant;
 mod home;
 mod join;
+mod memory_problems;
 mod models;
 mod node;
 mod notifier;

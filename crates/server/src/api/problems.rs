@@ -20,13 +20,13 @@ use fleet_types::{AgentId, FleetName, NodeId, NotifierName, SecretName, Timestam
 use super::{remedies::remedy, usage::Budget};
 use crate::{
     auth::caller::Caller,
-    leader::{Observed, copies::Lagging, links::Findings},
+    leader::{Meters, Observed, copies::Lagging, links::Findings},
     lease::machines::Instability,
     membership::node_session::{LOW_DISK, WEBHOOK_CERTIFICATE_ENDS, WEBHOOKS_DOWN},
     network::ports,
 };
 
-fn problem(reason: &str, message: String, action: &str) -> Problem {
+pub(super) fn problem(reason: &str, message: String, action: &str) -> Problem {
     Problem { reason: reason.into(), message, action: action.into(), ..Problem::default() }
 }
 
@@ -34,7 +34,7 @@ fn about(subject: String, problem: Problem) -> Problem {
     Problem { subject, ..problem }
 }
 
-fn about_node(node: NodeId, problem: Problem) -> Problem {
+pub(super) fn about_node(node: NodeId, problem: Problem) -> Problem {
     about(format!("nodes/{node}"), problem)
 }
 
@@ -455,7 +455,8 @@ fn agent_problem(state: &State, observed: &Observed, agent: &Agent) -> Option<Pr
     };
     match observed.report_on(agent, trouble).flatten() {
         Some((reason, message, action)) => Some(problem(reason, message, action)),
-        None => unknown(state, observed, agent),
+        None => unknown(state, observed, agent)
+            .or_else(|| super::memory_problems::of_agent(observed, agent)),
     }
 }
 
@@ -597,8 +598,9 @@ pub(super) fn of_entries(state: &State, down: &BTreeMap<NodeId, String>) -> Vec<
         .collect()
 }
 
-/// Describes the routes that lack their key or a running agent, in fleets that have agents.
-pub(super) fn of_routes(state: &State, caller: &Caller) -> Option<Problem> {
+/// Describes the routes that lack their key, a running agent or a working provider, in
+/// fleets that have agents.
+pub(super) fn of_routes(state: &State, meters: &Meters, caller: &Caller) -> Option<Problem> {
     let fleets = state.fleets().values().filter(|it| caller.sees(&it.name));
     let routes =
         fleets.flat_map(|fleet| fleet.models.routes.iter().map(move |route| (fleet, route)));
@@ -619,9 +621,12 @@ pub(super) fn of_routes(state: &State, caller: &Caller) -> Option<Problem> {
                     format!("`fleet-cluster agent start {agent}`"),
                 )
             }
-            _ => return None,
-        };
-        Some((&fleet.name, format!("route {name} of fleet {} has {lack}", fleet.name), action))
+            _ => {
+let (node, why) = meters.failing(state, &format!("{}/{name}", fleet.name))?;
+let action = "check the route's address and key, and the provider; the next good call ends this";
+(format!("no working provider on {}: {why}", called(state, node)?), action.into())
+}
+}; Some((&fleet.name, format!("route {name} of fleet {} has {lack}", fleet.name), action))
     });
     let (fleet, message, action) = broken.next()?;
     Some(about_fleet(fleet, problem("ROUTE_BROKEN", message + &and_more(broken.count()), &action)))

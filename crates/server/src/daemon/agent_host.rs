@@ -7,7 +7,8 @@ use std::{
 
 use anyhow::{Context, Result, anyhow, bail};
 use fleet_host::{
-    ClassContext, Host, HostOptions, disk::DiskProbe, guard::Guard, runtimes::Runtimes,
+    ClassContext, Host, HostOptions, disk::DiskProbe, guard::Guard, memory::MemorySettings,
+    runtimes::Runtimes,
 };
 use fleet_process::Launcher;
 use fleet_proto::convert::api::HOMES;
@@ -51,6 +52,15 @@ impl Daemon {
         })
     }
 
+    /// Returns the settings for the memory and the swap of agents.
+    pub(super) fn memory_settings(&self) -> MemorySettings {
+        MemorySettings {
+            bytes: self.config.memory_bytes,
+            swap: self.config.swap,
+            swap_bytes_per_day: self.config.swap_bytes_per_day,
+        }
+    }
+
     /// Opens the agent host, with a guard for each class.
     pub(super) async fn host(
         &self,
@@ -75,6 +85,8 @@ impl Daemon {
             writable: self.config.writable_paths.clone(),
             starts_at_once,
             log_bytes_max: self.config.log_bytes_max,
+            memory: self.memory_settings(),
+            idle_after: Duration::from_millis(self.config.timers.idle_after_ms),
             copy_pause: Duration::from_millis(self.config.timers.home_copy_pause_ms),
             boot_id: boot_id(),
             classes: classes

@@ -84,9 +84,9 @@ impl MachineService for Service {
         let disks = [("data", self.data.clone()), ("homes", HOMES.into())];
         let measure = move || {
             let free = disks.into_iter().filter_map(|(name, path)| {
-                Some((name.to_owned(), fleet_process::free_share(&path)?))
+                Some((name.to_owned(), fleet_process::disk_use(&path)?.free_share()?))
             });
-            ReadLoadResponse { agents: host.measure(), disks_free: free.collect() }
+            ReadLoadResponse { disks_free: free.collect(), ..host.measure() }
         };
         let load = tokio::task::spawn_blocking(measure).await;
         load.map(Response::new).map_err(|_| Status::unavailable("the node is stopping"))

@@ -316,6 +316,8 @@ impl Daemon {
     fn about(&self, host: &Host, degraded: Vec<String>) -> Result<RegisterRequest> {
         let installed = host.installed().borrow().runtimes.clone();
         let newest = installed.iter().map(|it| (it.name.clone(), it.versions[0].clone()));
+        let mut capacity = capacity();
+        capacity.memory_bytes = self.memory_settings().share_of(capacity.memory_bytes);
         Ok(RegisterRequest {
             node_id: self.me.node.0,
             storage_id: self.me.storage.clone(),
@@ -330,7 +332,8 @@ impl Daemon {
             held_epoch: 0,
             degraded,
             unfit: Vec::new(),
-            capacity: Some(resources(capacity())),
+            capacity: Some(resources(capacity)),
+            swap_bytes: self.memory_settings().placeable_swap_bytes(),
             disk_bytes: disk_bytes(Path::new(HOMES)),
             addresses: Some(NodeAddresses {
                 api: self.me.address.api.clone(),

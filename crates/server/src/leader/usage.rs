@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use fleet_core::{Operation, State, commands::RecordUsage, model::Usage, usage_on};
+use fleet_core::{NodeStatus, Operation, State, commands::RecordUsage, model::Usage, usage_on};
 use fleet_proto::host::Counter;
 use fleet_runtime::clock;
 use fleet_types::{AgentId, Day, FleetName, NodeId};
@@ -29,6 +29,8 @@ pub struct Meters {
     uncommitted: Mutex<BTreeMap<(Day, AgentId), Usage>>,
     /// Reasons why the entries of nodes with routes do not work.
     problems: Mutex<BTreeMap<NodeId, String>>,
+    /// Reasons why routes fail on each node, by `fleet/route`.
+    failing: Mutex<BTreeMap<NodeId, BTreeMap<String, String>>>,
 }
 
 /// Returns whether a node may report on an agent, because the agent is there or was there last.
@@ -67,6 +69,20 @@ impl Meters {
         } else {
             problems.insert(node, why)
         };
+    }
+
+    /// Replaces the routes that fail on a node.
+    pub(super) fn note_failing(&self, node: NodeId, routes: BTreeMap<String, String>) {
+        self.failing.lock().expect("no holder panics").insert(node, routes);
+    }
+
+    /// Returns a node that is up and on which a route fails, with the reason.
+    pub(crate) fn failing(&self, state: &State, route: &str) -> Option<(NodeId, String)> {
+        let is_up =
+            |node| state.nodes().get(node).is_some_and(|it| it.status == NodeStatus::Active);
+        let failing = self.failing.lock().expect("no holder panics");
+        let mut nodes = failing.iter().filter(|(node, _)| is_up(*node));
+        nodes.find_map(|(node, routes)| Some((*node, routes.get(route)?.clone())))
     }
 
     /// Returns why the entries of nodes do not work.

@@ -5,7 +5,7 @@ use std::{cmp::Ordering, sync::Arc};
 use fleet_client::Identity;
 use fleet_core::{
     NodeAddress, NodeReport, NodeStatus, Operation, Outcome, RULES_OF_VERSIONS, RegisterNode, Role,
-    SetNodeAddress, check_register, older_versions, rules::RULES_OF_GRANTS,
+    SetNodeAddress, check_register, older_versions, rules::RULES_OF_GRANTS, rules::RULES_OF_IDLING,
 };
 use fleet_host::Host;
 use fleet_proto::{
@@ -91,9 +91,9 @@ fn is_lasting(status: &Status, is_up: bool) -> bool {
     }
 }
 
-/// Returns the report of a node. `knows_versions` says whether all voters can read several versions
-/// of a runtime.
-fn report(request: RegisterRequest, knows_versions: bool) -> Result<NodeReport, Status> {
+/// Returns the report of a node. The report has only the parts that voters with these `rules` can
+/// read.
+fn report(request: RegisterRequest, rules: u32) -> Result<NodeReport, Status> {
     let range = request.port_range.unwrap_or_default();
     let narrow = |port: u32| u16::try_from(port).unwrap_or(0);
     let invalid = |e| invalid_field("PORT_RANGE_INVALID", "port_range", "", e);
@@ -108,12 +108,13 @@ fn report(request: RegisterRequest, knows_versions: bool) -> Result<NodeReport, 
             return Err(invalid_field("DEGRADED_INVALID", field, &lacks.to_string(), limit));
         }
     }
-    let fleet_proto::v1::Resources { memory_bytes, cpu_millis } =
+    let fleet_proto::v1::Resources { memory_bytes, cpu_millis, .. } =
         request.capacity.unwrap_or_default();
-    let installed = if knows_versions { request.installed } else { Vec::new() };
+    let installed = if rules >= RULES_OF_VERSIONS { request.installed } else { Vec::new() };
     Ok(NodeReport {
         older_versions: older_versions(&parse_installed(installed)?),
-        capacity: Resources { memory_bytes, cpu_millis },
+        capacity: Resources { memory_bytes, cpu_millis, resting_memory_bytes: 0 },
+        swap_bytes: if rules >= RULES_OF_IDLING { request.swap_bytes } else { 0 },
         disk_bytes: request.disk_bytes,
         port_range: PortRange::new(narrow(range.first), narrow(range.last)).map_err(invalid)?,
         runtimes: runtimes.collect::<Result<_, Status>>()?,
@@ -234,7 +235,7 @@ impl Service {
         let storage = request.storage_id.clone();
         let held = (request.held_epoch > 0).then_some(Epoch(request.held_epoch));
         let rules = self.voter.as_ref().map_or(0, |voter| voter.raft.rules());
-        let report = report(request, rules >= RULES_OF_VERSIONS)?;
+        let report = report(request, rules)?;
         let op = RegisterNode { node, storage, held, report };
         let _registering = self.leases.registering(node);
         // Check before the proposal is written to the log. A removed machine, or a copy of one,

@@ -111,7 +111,7 @@ impl Counters {
             run: self.run,
             version: sums.version,
             counters,
-            problem: String::new(),
+            ..ReadCountersResponse::default()
         }
     }
 

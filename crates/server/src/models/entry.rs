@@ -50,6 +50,8 @@ pub(crate) struct Entry {
     pub(super) counters: Arc<Counters>,
     /// Reason why agents cannot connect; empty if they can.
     pub(super) problem: Mutex<String>,
+    /// Routes whose providers fail.
+    pub(super) failures: Arc<super::failures::Failures>,
     upstream: Upstream,
     open_calls: Arc<Mutex<BTreeMap<AgentId, usize>>>,
 }
@@ -76,6 +78,8 @@ impl Drop for OpenCall {
 
 /// A call that has passed all checks.
 struct Checked {
+    /// The route, as `fleet/route`.
+    route: String,
     /// The request for the provider, without its body.
     request: Request<()>,
     is_for_agent: bool,
@@ -142,6 +146,7 @@ impl Entry {
             routes: watch::Sender::new(None),
             counters: Arc::new(Counters::open(data.join("usage"))),
             problem: Mutex::default(),
+            failures: Arc::default(),
             upstream: Upstream::new(agents),
             open_calls: Arc::default(),
         }
@@ -260,6 +265,7 @@ impl Entry {
         let provider =
             format!("the provider of route {name} ({}{})", route.url, route.target_agent);
         Ok(Checked {
+            route: format!("{}/{name}", agent.fleet),
             request,
             is_for_agent: route.url.is_empty(),
             provider,
@@ -270,7 +276,7 @@ impl Entry {
     }
 
     async fn pass(&self, checked: Checked, body: Incoming) -> Result<Response<Body>, Refusal> {
-        let Checked { request, is_for_agent, provider, key, uses_tokens, open } = checked;
+        let Checked { request, is_for_agent, provider, key, uses_tokens, open, .. } = checked;
         let failed = |status, why: String| {
             Refusal::new(status, "provider_failed", format!("{provider} {why}"))
         };
@@ -315,7 +321,15 @@ impl Entry {
         let fits = body.size_hint().lower() <= MODEL_REQUEST_BYTES_MAX as u64;
         let checked = if fits { self.check(&head, close).await } else { Err(too_large()) };
         let answered = match checked {
-            Ok(checked) => self.pass(checked, body).await,
+            Ok(checked) => {
+                let route = checked.uses_tokens.then(|| checked.route.clone());
+                let response =
+                    self.pass(checked, body).await.unwrap_or_else(Refusal::into_response);
+                if let Some(route) = route {
+                    self.failures.note(route, response.status());
+                }
+                Ok(response)
+            }
             Err(refusal) => {
                 // A client that is still sending would see a broken connection, and not the
                 // refusal.

@@ -18,6 +18,7 @@
 mod answer;
 mod counters;
 mod entry;
+mod failures;
 mod figures;
 mod formats;
 mod listener;

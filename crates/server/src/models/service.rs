@@ -44,6 +44,10 @@ impl ModelEntryService for Entry {
         self.check_leader(addressee).await?;
         self.counters.follow_clock(Timestamp(now_ms));
         let problem = self.problem.lock().expect("no holder panics").clone();
-        Ok(Response::new(ReadCountersResponse { problem, ..self.counters.since(run, version) }))
+        Ok(Response::new(ReadCountersResponse {
+            problem,
+            failing_routes: self.failures.failing(),
+            ..self.counters.since(run, version)
+        }))
     }
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use fleet_types::AgentId;
+use fleet_types::{AgentId, limits::WAKE_SECONDS_MAX};
 use futures::{FutureExt, future::BoxFuture};
 use http::{Request, Response, Uri};
 use hyper::body::Incoming;
@@ -79,8 +79,11 @@ impl tower::Service<Uri> for Connector {
                 None => Ok(Box::new(outbound::connect(&uri).await?) as Box<dyn Connection>),
             }
         };
-        let late = || format!("no connection within {} s", CONNECTING_MAX.as_secs());
-        let timed = timeout(CONNECTING_MAX, connecting);
+        // An agent may have to wake before its node opens the connection.
+        let waking = Duration::from_secs(if self.0.is_some() { WAKE_SECONDS_MAX } else { 0 });
+        let limit = CONNECTING_MAX + waking;
+        let late = move || format!("no connection within {} s", limit.as_secs());
+        let timed = timeout(limit, connecting);
         async move { Ok(TokioIo::new(timed.await.map_err(|_| late())??)) }.boxed()
     }
 }

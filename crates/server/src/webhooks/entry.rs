@@ -16,6 +16,7 @@ use std::{
     time::Duration,
 };
 
+use fleet_proto::error::reason;
 use fleet_types::AgentId;
 use http::{
     HeaderValue, Request, Response, StatusCode, Uri,
@@ -45,6 +46,9 @@ const WAITING_BYTES_MAX: usize = 256 * 1024;
 const WAITING_MAX: [usize; 2] = [256, 64];
 /// Longest time for which a request waits for an agent.
 const WAIT_MAX: Duration = Duration::from_secs(10);
+/// Longest time for which a request waits until its agent has woken.
+const WAKE_WAIT_MAX: Duration = Duration::from_secs(fleet_types::limits::WAKE_SECONDS_MAX);
+
 /// Longest time for one attempt to reach an agent.
 const OPENING_MAX: Duration = Duration::from_secs(3);
 /// Pause between two attempts to reach an agent.
@@ -196,14 +200,15 @@ impl Entry {
         Ok((streamed(begin.freeze(), body, caller.clone()), false))
     }
 
-    /// Connects to an agent, and waits for the agent if the request `may_wait`.
+    /// Connects to an agent, and waits for the agent if the request `may_wait` or the agent wakes.
     async fn open(
         &self,
         id: &AgentId,
         path: &str,
         may_wait: bool,
     ) -> Result<Box<dyn Connection>, Status> {
-        let end = Instant::now() + WAIT_MAX;
+        let began = Instant::now();
+        let mut end = began + WAIT_MAX;
         let mut place = None;
         loop {
             // The agent's node may have lost its power a moment ago.
@@ -212,7 +217,14 @@ impl Entry {
                 Ok(Err(refusal)) => refusal,
                 Err(_) => Status::unavailable("the agent's node does not answer"),
             };
-            if !may_wait || refusal.code() != Code::Unavailable || Instant::now() > end {
+            let is_waking = reason(&refusal).as_deref() == Some("AGENT_WAKING");
+            if is_waking {
+                end = (Instant::now() + WAIT_MAX).min(began + WAKE_WAIT_MAX);
+            }
+            if !(may_wait || is_waking)
+                || refusal.code() != Code::Unavailable
+                || Instant::now() > end
+            {
                 return Err(refusal);
             }
             if place.is_none() {

@@ -63,7 +63,8 @@ async fn open(
             Ok(answers.map(|answers| (requests, answers)))
         }
     };
-    let (requests, mut answers) = client.call(begin).await?;
+    let (requests, mut answers) =
+        client.with_attempt(crate::commands::idle::WAKE_WAIT).call(begin).await?;
     let first = answers.message().await?.and_then(|answer| answer.part);
     let Some(Part::Opened(opened)) = first else {
         return Err(Status::aborted("the node did not confirm the connection"));

@@ -9,7 +9,7 @@ use fleet_types::units;
 
 use crate::{
     args::{Configuration, cores, pair, size, unique},
-    commands::{change::Mask, models, placement::Wants},
+    commands::{change::Mask, idle, models, placement::Wants},
 };
 
 /// Options that define an agent.
@@ -48,6 +48,13 @@ pub struct Definition {
     /// routes of its fleet)
     #[arg(long, value_parser = models::network)]
     pub network: Option<i32>,
+    /// Treatment of the agent while it has nothing to do: stay, doze, sleep or default [default: doze
+    /// for OpenClaw, otherwise stay]
+    ///
+    /// A dozing agent keeps running, and its node may move its memory to swap. A sleeping agent is
+    /// also frozen until a message, a command, a webhook or its next job needs it.
+    #[arg(long, value_parser = idle::idle, value_name = "MODE")]
+    pub idle: Option<i32>,
     /// Label of the agent; may be repeated
     #[arg(short, long = "label", value_parser = pair, value_name = "KEY=VALUE")]
     pub labels: Vec<(String, String)>,
@@ -127,6 +134,7 @@ impl Definition {
         mask.set("model", &mut spec.model, self.model);
         mask.set("tokens_per_day", &mut spec.tokens_per_day, self.tokens_per_day);
         mask.set("network", &mut spec.network, self.network);
+        mask.set("idle", &mut spec.idle, self.idle);
         mask.set("ports", &mut spec.ports, self.ports);
         mask.set("priority", &mut spec.priority, self.priority);
         let limits = spec.limits.get_or_insert_default();

@@ -167,7 +167,8 @@ async fn run_or_log_in(client: &Client, args: Exec, login: String) -> Result<Exi
             Ok(answers.map(|answers| (requests, answers)))
         }
     };
-    let (requests, mut answers) = client.call(begin).await?;
+    let (requests, mut answers) =
+        client.with_attempt(crate::commands::idle::WAKE_WAIT).call(begin).await?;
     let terminal = (has_terminal && reads_keys).then(Terminal::take).transpose()?;
     if has_terminal {
         send_sizes(requests.clone())?;

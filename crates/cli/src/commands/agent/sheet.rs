@@ -13,6 +13,7 @@ use super::{
 };
 use crate::{
     commands::change::words::field,
+    commands::idle,
     commands::models::{budget, network_name},
     commands::placement::home_rule,
     lookup::display_agent,
@@ -79,6 +80,7 @@ fn stated(spec: &AgentSpec) -> Vec<(&'static str, String)> {
         model,
         tokens_per_day,
         network: _,
+        idle: _,
     } = spec;
     let public = public_paths.iter().map(|(path, port)| match port {
         0 => path.clone(),
@@ -98,6 +100,7 @@ fn stated(spec: &AgentSpec) -> Vec<(&'static str, String)> {
         ("model", model.clone()),
         ("budget", budget(*tokens_per_day)),
         ("network", network_name(spec.network()).into()),
+        ("idle", idle::idle_name(spec.idle()).into()),
         ("labels", labels(own_labels)),
         ("only on", labels(node_labels)),
         ("requests", requests(*requested)),
@@ -171,6 +174,7 @@ pub fn sheet(agent: &Agent) -> String {
     let mut lines = vec![
         ("agent", display_agent(&agent.name)),
         ("state", state(agent)),
+        ("rest", idle::rest(agent.load, &agent.sleep_obstacle)),
         ("message", message(agent)),
         ("channels", channels(agent)),
         ("desired", short(agent.desired_state().as_str_name())),
@@ -180,16 +184,7 @@ pub fn sheet(agent: &Agent) -> String {
         ("why here", placement.evidence),
         ("pid", agent.pid.to_string()),
         ("starts", agent.starts.to_string()),
-        (
-            "uses",
-            agent.load.map_or_else(String::new, |it| {
-                format!(
-                    "{} of memory, {} cores",
-                    output::size(it.memory_bytes),
-                    output::cores(it.cpu_millis.into())
-                )
-            }),
-        ),
+        ("uses", agent.load.map(idle::uses).unwrap_or_default()),
         ("uid", agent.uid.to_string()),
         ("home", agent.home.clone()),
         ("home rule", rule(agent.spec.as_ref().and_then(|spec| spec.home))),

@@ -16,7 +16,9 @@ use super::{
 };
 use crate::{
     commands::change::forget_ignored_environment,
-    commands::models::{has_models_or_network, name_new_routes, warn_of_lost_limits},
+    commands::models::{
+        has_recent_fleet_setting, has_recent_setting, name_new_routes, warn_of_lost_limits,
+    },
     lookup::{display_agent, find_fleet, list_agents},
 };
 
@@ -83,9 +85,8 @@ impl Compared {
     fn needs_new_leader(&self) -> bool {
         self.fleet.files.is_some()
             || !self.fleet.environment.is_empty()
-            || !self.fleet.models.is_empty()
-            || self.fleet.tokens_per_day > 0
-            || self.specs().any(|(_, spec)| has_models_or_network(spec))
+            || has_recent_fleet_setting(&self.fleet)
+            || self.specs().any(|(_, spec)| has_recent_setting(spec))
             || self.specs().any(|(_, spec)| spec.files.is_some() || !spec.secrets.is_empty())
     }
 }

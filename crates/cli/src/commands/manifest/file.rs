@@ -18,7 +18,10 @@ use super::{
     limits::Totals,
     parts::{Limits, Wants, is_default, stated, stated_texts, stated_tokens, texts},
 };
-use crate::commands::models::{Route, network, network_name};
+use crate::commands::{
+    idle::{idle, idle_name},
+    models::{Route, network, network_name},
+};
 
 /// A manifest.
 #[derive(Default, Deserialize, Serialize)]
@@ -146,6 +149,8 @@ pub struct AgentEntry {
     tokens_per_day: u64,
     #[serde(default, skip_serializing_if = "is_default")]
     network: String,
+    #[serde(default, skip_serializing_if = "is_default")]
+    idle: String,
     #[serde(default, deserialize_with = "texts", skip_serializing_if = "is_default")]
     labels: BTreeMap<String, String>,
     #[serde(default, skip_serializing_if = "is_default")]
@@ -275,7 +280,7 @@ impl AgentEntry {
     /// Returns the agent for a request of the API.
     ///
     /// # Errors
-    /// When the class or the network is unknown.
+    /// When the class, the network or the treatment while idle is unknown.
     pub fn agent(&self) -> Result<Agent> {
         let class = match self.class.as_str() {
             "" | "strict" => Class::Strict,
@@ -297,6 +302,7 @@ impl AgentEntry {
             model: self.model.trim().to_owned(),
             tokens_per_day: self.tokens_per_day,
             network: network(&self.network).map_err(|why| anyhow!(why))?,
+            idle: idle(&self.idle).map_err(|why| anyhow!(why))?,
             ports: self.ports,
             labels: self.labels.clone(),
             limits: Some((&self.limits).into()),
@@ -333,6 +339,7 @@ impl From<Agent> for AgentEntry {
         Self {
             wants: Wants::from(&spec),
             network: network_name(spec.network()).into(),
+            idle: idle_name(spec.idle()).into(),
             model: spec.model,
             tokens_per_day: spec.tokens_per_day,
             runtime: spec.runtime,

@@ -81,6 +81,12 @@ fn gets(agent: &Agent) -> String {
     if requests.memory_bytes > 0 {
         parts.push(format!("{} memory", amount(requests.memory_bytes)));
     }
+    if requests.resting_memory_bytes > 0 {
+        parts.push(format!("{} at rest", amount(requests.resting_memory_bytes)));
+    }
+    if spec.idle != 0 {
+        parts.push(format!("idle: {}", crate::commands::idle::idle_name(spec.idle())));
+    }
     if requests.cpu_millis > 0 {
         parts.push(format!("{} cores", cores(requests.cpu_millis)));
     }
@@ -214,7 +220,8 @@ mod tests {
 
     #[test]
     fn the_effect_on_an_agent_is_shown() {
-        let requests = Resources { memory_bytes: 800 << 20, cpu_millis: 500 };
+        let requests =
+            Resources { memory_bytes: 800 << 20, cpu_millis: 500, resting_memory_bytes: 0 };
         let spec = AgentSpec {
             runtime: "exec".into(),
             command: ["sh", "-c", "a\nb"].map(str::to_owned).to_vec(),

@@ -43,6 +43,8 @@ pub(super) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
 #[serde(deny_unknown_fields, default)]
 pub(super) struct Wants {
     #[serde(deserialize_with = "amount::size", skip_serializing_if = "is_default")]
+    resting_memory_bytes: u64,
+    #[serde(deserialize_with = "amount::size", skip_serializing_if = "is_default")]
     memory_bytes: u64,
     #[serde(deserialize_with = "amount::thousandths_u64", skip_serializing_if = "is_default")]
     cpu_millis: u64,
@@ -58,8 +60,9 @@ pub(super) struct Wants {
 
 impl Wants {
     fn requests(&self) -> Option<Resources> {
-        let Self { memory_bytes, cpu_millis, .. } = *self;
-        (memory_bytes > 0 || cpu_millis > 0).then_some(Resources { memory_bytes, cpu_millis })
+        let Self { memory_bytes, cpu_millis, resting_memory_bytes, .. } = *self;
+        Some(Resources { memory_bytes, cpu_millis, resting_memory_bytes })
+            .filter(|it| !is_default(it))
     }
 
     /// Writes the wishes into a fleet.
@@ -83,9 +86,11 @@ impl Wants {
 
 impl From<&Fleet> for Wants {
     fn from(fleet: &Fleet) -> Self {
-        let Resources { memory_bytes, cpu_millis } = fleet.requests.unwrap_or_default();
+        let Resources { memory_bytes, cpu_millis, resting_memory_bytes } =
+            fleet.requests.unwrap_or_default();
         Self {
             memory_bytes,
+            resting_memory_bytes,
             cpu_millis,
             node_labels: fleet.node_labels.clone(),
             runtime_version: fleet.runtime_version.clone(),
@@ -97,9 +102,11 @@ impl From<&Fleet> for Wants {
 
 impl From<&AgentSpec> for Wants {
     fn from(spec: &AgentSpec) -> Self {
-        let Resources { memory_bytes, cpu_millis } = spec.requests.unwrap_or_default();
+        let Resources { memory_bytes, cpu_millis, resting_memory_bytes } =
+            spec.requests.unwrap_or_default();
         Self {
             memory_bytes,
+            resting_memory_bytes,
             cpu_millis,
             node_labels: spec.node_labels.clone(),
             runtime_version: spec.runtime_version.clone(),

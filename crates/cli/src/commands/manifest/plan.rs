@@ -52,6 +52,8 @@ pub(super) struct Rehearsal {
     /// Lines for the agents that would be created.
     pub(super) agents: Vec<Line>,
     faults: Vec<Fault>,
+    /// The loss whose starts would take longest, in words.
+    slowest_loss: Option<String>,
 }
 
 fn request((id, agent): &(String, Agent)) -> CreateAgentRequest {
@@ -170,7 +172,9 @@ async fn rehearse(
 ) -> Result<Rehearsal> {
     let by_name = compared.iter().map(|it| (it.name.as_str(), it)).collect();
     let mut agents = Vec::new();
+    let mut slowest_loss = None;
     let calls = calls(&compared, 4 * MESSAGE_BYTES_MAX);
+    let is_whole = calls.len() == 1;
     limits::check_room(client, &compared, calls.len()).await?;
     for (number, fleets) in calls.into_iter().enumerate() {
         let request = PlanAgentsRequest { fleets, allow_overcommit, list_refusals: true };
@@ -181,6 +185,11 @@ async fn rehearse(
             })
             .await?;
         faults.extend(answer.refusals.iter().map(|refusal| Fault::refused(refusal, &by_name)));
+        slowest_loss = answer
+            .slowest_loss
+            .as_ref()
+            .filter(|_| is_whole)
+            .map(crate::commands::idle::slowest_loss);
         let planned = answer.agents.into_iter();
         if number == 0 {
             agents.extend(planned.map(placed));
@@ -193,7 +202,7 @@ async fn rehearse(
             agents.extend(planned.map(line));
         }
     }
-    Ok(Rehearsal { compared, agents, faults })
+    Ok(Rehearsal { compared, agents, faults, slowest_loss })
 }
 
 /// Returns the names of all secrets of a fleet and its agents.
@@ -324,6 +333,9 @@ pub(super) async fn lines(client: &Client, manifest: &Manifest) -> Result<Vec<Li
         && let Some(refusal) = rehearsal.refusal()
     {
         return Err(refusal.into());
+    }
+    if let Some(loss) = &rehearsal.slowest_loss {
+        eprintln!("{loss}");
     }
     let mut files: Vec<Line> = Vec::new();
     for fleet in &rehearsal.compared {

@@ -45,7 +45,7 @@ async fn fetch(client: &Client, fleet: &str, digest: &str) -> Result<FileSet, St
 pub async fn check_known(client: &Client) -> Result<(), Status> {
     match fetch(client, "a", "").await {
         Err(status) if status.code() == Code::Unimplemented => Err(Status::failed_precondition(
-            "the node that leads runs an older version without `files`, `models`, `network`, \
+            "the node that leads runs an older version without `files`, `models`, `network`, `idle`, \
              budgets, the `environment` of fleets and the `secrets` of agents: upgrade it first",
         )),
         _ => Ok(()),

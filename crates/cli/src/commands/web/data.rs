@@ -47,6 +47,7 @@ fn row(agent: &AgentSummary) -> Value {
         time(agent.ready_time),
         load.memory_bytes,
         load.cpu_millis,
+        crate::commands::idle::rest_name(load.rest()),
     ])
 }
 
@@ -107,12 +108,15 @@ pub(super) async fn agent(client: &Client, name: &str) -> Result<Value, Status> 
     }))
 }
 
-/// Returns the history of a node, and what its loss would mean; null if the caller may not know.
+/// Returns a node, its history, and what its loss would mean; null if the caller may not know.
 pub(super) async fn node(client: &Client, name: &str) -> Result<Value, Status> {
     let request = PlanNodeLossRequest { name: name.into() };
     let loss = call!(client, NodeServiceClient::plan_node_loss, request).await.ok();
+    let request = fleet_proto::v1::GetNodeRequest { name: name.into() };
+    let node = call!(client, NodeServiceClient::get_node, request).await.ok();
     let filter = ListEventsRequest { node: name.into(), ..ListEventsRequest::default() };
     Ok(json!({
+        "node": node.map(|node| to_json("fleet.v1.GetNodeResponse", &node)),
         "loss": loss.map(|loss| to_json("fleet.v1.PlanNodeLossResponse", &loss)),
         "events": events(client, filter).await?,
     }))

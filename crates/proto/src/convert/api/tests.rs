@@ -22,7 +22,11 @@ fn every_field_of_a_spec_is_kept_and_its_change_is_named() {
         class: v1::agent_spec::Class::Pinned.into(),
         priority: 1,
         node_labels: pair(),
-        requests: Some(v1::Resources { memory_bytes: 1 << 30, cpu_millis: 100 }),
+        requests: Some(v1::Resources {
+            memory_bytes: 1 << 30,
+            cpu_millis: 100,
+            resting_memory_bytes: 0,
+        }),
         runtime_version: "1.2".into(),
         apart: true,
         spread_by: "rack".into(),
@@ -33,6 +37,7 @@ fn every_field_of_a_spec_is_kept_and_its_change_is_named() {
         version: "1.2.3".into(),
         model: "main/small".into(),
         network: v1::agent_spec::Network::Local.into(),
+        idle: v1::agent_spec::Idle::Sleep.into(),
         tokens_per_day: 5_000,
     };
     let parsed = parse_agent_spec(Some(stated.clone()), |_| Some(1)).unwrap();

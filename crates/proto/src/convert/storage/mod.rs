@@ -145,3 +145,5 @@ coded!(put_model_api, get_model_api, core::model::ModelApi, "format of a route",
 coded!(put_network, get_network, core::model::Network, "network",
     0 => core::model::Network::All, 1 => core::model::Network::Internet,
     2 => core::model::Network::Local);
+coded!(put_idle, get_idle, core::model::Idle, "treatment of an idle agent",
+    1 => core::model::Idle::Stay, 2 => core::model::Idle::Doze, 3 => core::model::Idle::Sleep);

@@ -47,13 +47,17 @@ pub(super) fn get_placement_policy(p: wire::PlacementPolicy) -> Result<core::Pla
 }
 
 fn put_resources(r: Resources) -> Option<wire::Resources> {
-    let Resources { memory_bytes, cpu_millis } = r;
-    (r != Resources::default()).then_some(wire::Resources { memory_bytes, cpu_millis })
+    let Resources { memory_bytes, cpu_millis, resting_memory_bytes } = r;
+    (r != Resources::default()).then_some(wire::Resources {
+        memory_bytes,
+        cpu_millis,
+        resting_memory_bytes,
+    })
 }
 
 fn get_resources(r: Option<wire::Resources>) -> Resources {
-    let wire::Resources { memory_bytes, cpu_millis } = r.unwrap_or_default();
-    Resources { memory_bytes, cpu_millis }
+    let wire::Resources { memory_bytes, cpu_millis, resting_memory_bytes } = r.unwrap_or_default();
+    Resources { memory_bytes, cpu_millis, resting_memory_bytes }
 }
 
 pub(super) fn put_drain(drain: core::Drain) -> wire::Drain {
@@ -139,6 +143,7 @@ pub(super) fn put_report(r: &core::NodeReport) -> wire::NodeReport {
         unfit: r.unfit.clone(),
         capacity: put_resources(r.capacity),
         disk_bytes: r.disk_bytes,
+        swap_bytes: r.swap_bytes,
         older_versions: put_versions(&r.older_versions),
     }
 }
@@ -152,6 +157,7 @@ pub(super) fn get_report(r: wire::NodeReport) -> Result<core::NodeReport> {
         older_versions: get_versions(r.older_versions)?,
         capacity: get_resources(r.capacity),
         disk_bytes: r.disk_bytes,
+        swap_bytes: r.swap_bytes,
         labels: labels(r.labels)?,
         version: r.version,
         rules: r.rules,
@@ -210,6 +216,7 @@ pub(super) fn put_spec(s: &core::AgentSpec) -> wire::AgentSpec {
         model: s.model.clone(),
         tokens_per_day: s.tokens_per_day,
         network: put_network(s.network),
+        idle: s.idle.map_or(0, put_idle),
         public_paths: s
             .public_paths
             .iter()
@@ -242,6 +249,7 @@ pub(super) fn get_spec(s: Option<wire::AgentSpec>) -> Result<core::AgentSpec> {
         model: s.model,
         tokens_per_day: s.tokens_per_day,
         network: get_network(s.network)?,
+        idle: (s.idle > 0).then(|| get_idle(s.idle)).transpose()?,
         public_paths: s.public_paths.into_iter().map(public).collect::<Result<_>>()?,
         ports: port("block size", s.ports)?,
         labels: labels(s.labels)?,

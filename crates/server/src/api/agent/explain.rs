@@ -31,7 +31,7 @@ fn reason(obstacle: Obstacle) -> &'static str {
         Obstacle::Unfit => "UNFIT",
         Obstacle::NotApart => "NOT_APART",
         Obstacle::NoRoom(Shortfall::Ports(_)) => "NO_PORTS",
-        Obstacle::NoRoom(Shortfall::Memory(_)) => "NO_MEMORY",
+        Obstacle::NoRoom(Shortfall::Memory(_) | Shortfall::RestingMemory(_)) => "NO_MEMORY",
         Obstacle::NoRoom(Shortfall::Cpu(_)) => "NO_CPU",
     }
 }
@@ -81,7 +81,7 @@ fn why(node: Option<&Node>, spec: &AgentSpec, obstacle: Obstacle) -> String {
         Obstacle::NoRoom(Shortfall::Ports(free)) => {
             format!("no block of {} ports is free, although {free} ports are", spec.ports)
         }
-        Obstacle::NoRoom(Shortfall::Memory(left)) => {
+        Obstacle::NoRoom(Shortfall::Memory(left) | Shortfall::RestingMemory(left)) => {
             format!("only {} is not reserved yet", convert::memory(left))
         }
         Obstacle::NoRoom(Shortfall::Cpu(left)) => {
@@ -134,6 +134,11 @@ fn way_out(
         Obstacle::NoRoom(Shortfall::Memory(left)) => {
             let missing = convert::memory(asked.memory_bytes.saturating_sub(left));
             free(&missing, limit.is_some_and(|it| it.memory_bytes < asked.memory_bytes))
+        }
+        Obstacle::NoRoom(Shortfall::RestingMemory(left)) => {
+            let resting = spec.reserved().resting_memory_bytes;
+            let missing = convert::memory(resting.saturating_sub(left));
+            free(&missing, limit.is_some_and(|it| it.resting_memory_bytes < resting))
         }
         Obstacle::NoRoom(Shortfall::Cpu(left)) => {
             let missing = convert::cores(asked.cpu_millis.saturating_sub(left));

@@ -16,6 +16,7 @@
 
 mod batch;
 mod create;
+mod defaults;
 mod environment;
 mod explain;
 mod heirs;
@@ -26,6 +27,7 @@ mod parse;
 mod plan;
 mod retry;
 mod serving;
+mod slowest_loss;
 mod versions;
 
 use fleet_core::{

@@ -1,6 +1,6 @@
 //! Reads requests for new agents, and checks everything that can be checked without the state.
 
-use fleet_core::{AgentSpec, Desired, RULES_OF_PUBLIC_PATHS, Wants};
+use fleet_core::{AgentSpec, Desired, RULES_OF_PUBLIC_PATHS};
 use fleet_host::config_merge;
 use fleet_proto::{
     convert::api as convert,
@@ -86,6 +86,7 @@ impl Api {
         if let Some(spec) = &agent.spec {
             self.check_runtime(&spec.runtime)?;
         }
+        let states_ports = fleet.ports > 0 || agent.spec.as_ref().is_some_and(|it| it.ports > 0);
         let mut spec = convert::parse_agent_spec(agent.spec, block_size)?;
         spec.shared = fleet.shared.clone();
         if spec.priority == 0 {
@@ -115,9 +116,9 @@ impl Api {
         if !spec.public_paths.is_empty() {
             self.check_node_rules(RULES_OF_PUBLIC_PATHS)?;
         }
-        let requests = runtime.map(|runtime| runtime.requests.requests()).unwrap_or_default();
-        let of_runtime = Wants { requests, ..Wants::default() };
-        spec.wants = std::mem::take(&mut spec.wants).or(&fleet.wants).or(&of_runtime);
+        self.choose_ports(&mut spec, states_ports, fleet)?;
+        spec.wants = std::mem::take(&mut spec.wants).or(&fleet.wants);
+        self.choose_requests(&mut spec, fleet)?;
         Ok(ParsedAgent { name, spec, desired })
     }
 

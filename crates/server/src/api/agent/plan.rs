@@ -242,8 +242,10 @@ impl Api {
             self.raft.read(|state| state.fleets().contains_key(name))
         };
         let (parsed, mut refused) = self.read_fleets(request.fleets, is_there);
+        let mut slowest_loss = None;
         let agents = self.raft.read(|state| {
             let op = parsed.place(&mut Planner::beside_moves(state), admission);
+            slowest_loss = self.slowest_loss(state, drafts(&op).map(|(_, draft)| draft));
             if op.fleets.is_empty() && op.agents.is_empty() {
                 return Vec::new();
             }
@@ -255,13 +257,13 @@ impl Api {
             drafts(&op).map(|(fleet, draft)| planned_agent(state, fleet, draft)).collect()
         });
         if refused.is_empty() {
-            return Ok(PlanAgentsResponse { agents, refusals: Vec::new() });
+            return Ok(PlanAgentsResponse { agents, refusals: Vec::new(), slowest_loss });
         }
         if !request.list_refusals {
             return Err(first(refused));
         }
         let refusals = refused.into_iter().map(Refused::shown).collect();
-        Ok(PlanAgentsResponse { agents: Vec::new(), refusals })
+        Ok(PlanAgentsResponse { agents: Vec::new(), refusals, slowest_loss: None })
     }
 }
 

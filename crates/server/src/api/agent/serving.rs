@@ -28,6 +28,12 @@ impl Api {
             if spec.config.is_empty() { "fleet.config_json" } else { "agent.spec.config_json" };
         let checked = self.runtimes.check_new_overlay(runtime, &merged, &spec.all_secrets(secrets));
         checked.map_err(|why| invalid_field("CONFIG_INVALID", field, "", why))?;
+        let file = self.runtimes.get(runtime).and_then(|it| it.config.as_ref());
+        if let Some(file) = file.filter(|it| it.has_small_ports())
+            && let Some(key) = file.listener_without_port(&merged, spec.ports)
+        {
+            return Err(super::defaults::too_few_ports(&key, spec.ports, file.full_block_size()));
+        }
         let table = self.runtimes.get(runtime).and_then(|it| it.channels.as_ref());
         let Some(table) = table else { return Ok(()) };
         let version = spec.wants.version.as_ref().map(|version| version.as_str());

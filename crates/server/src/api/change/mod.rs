@@ -153,6 +153,15 @@ impl ChangeService for Api {
             // The request states no version, so the agent keeps the one that it is to have.
             spec.version.clear();
         }
+        let names =
+            |field: &str| paths.iter().any(|path| *path == format!("spec.requests.{field}"));
+        if let Some(requests) = merged.spec.as_mut().and_then(|spec| spec.requests.as_mut())
+            && names("memory_bytes")
+            && !names("resting_memory_bytes")
+        {
+            // The figure for rest belongs to the previous memory.
+            requests.resting_memory_bytes = 0;
+        }
         let agent = Agent { name: new.name, spec: merged.spec, etag: new.etag, ..Agent::default() };
         let options = Options {
             request_id: &request.request_id,

@@ -162,7 +162,11 @@ impl Api {
                 return Err(invalid_field("WRONG_FLEET", "agents.name", &agent.name, why));
             }
             etags.push(parse_etag("agents.etag", &agent.etag)?);
-            let agent = Agent { spec: agent.spec, ..Agent::default() };
+            let mut agent = Agent { spec: agent.spec, ..Agent::default() };
+            let present = self.raft.read(|state| state.agent(&id).map(|it| it.wanted().clone()));
+            if let Some((new, present)) = agent.spec.as_mut().zip(present) {
+                self.continue_spec(new, &present, defaults);
+            }
             let agent_id = id.agent.to_string();
             requests.push(CreateAgentRequest {
                 agent_id,

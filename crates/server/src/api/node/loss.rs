@@ -58,7 +58,9 @@ fn phrase(obstacle: Obstacle) -> &'static str {
         Obstacle::NoVersion => "without the version of its runtime that it runs",
         Obstacle::Unfit => "unfit for strict agents",
         Obstacle::NotApart => "with another agent of its fleet, which must not share its node",
-        Obstacle::NoRoom(Shortfall::Memory(_)) => "without enough memory",
+        Obstacle::NoRoom(Shortfall::Memory(_) | Shortfall::RestingMemory(_)) => {
+            "without enough memory"
+        }
         Obstacle::NoRoom(Shortfall::Cpu(_)) => "without enough processor time",
         Obstacle::NoRoom(Shortfall::Ports(_)) => "without enough ports",
     }

@@ -60,6 +60,7 @@ impl Api {
         let node = state.nodes().get(&id)?;
         let votes = self.raft.status().voters.contains(&id);
         let mut shown = convert::node(state, node, self.leases.age_ms(id), votes);
+        shown.memory = self.observed.loads.memory(id);
         if let Some(drain) = &mut shown.drain {
             drain.homes_left = convert::count(self.copies.count_awaited_by_drain(state, id));
         }

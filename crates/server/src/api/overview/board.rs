@@ -78,7 +78,8 @@ impl Facts {
     /// Returns whether the other facts differ at most by a small change of the load.
     fn is_like(&self, other: &Self) -> bool {
         let is_near = |(old, new): (AgentLoad, AgentLoad)| {
-            old.memory_bytes.abs_diff(new.memory_bytes) <= old.memory_bytes / 10
+            old.rest == new.rest
+                && old.memory_bytes.abs_diff(new.memory_bytes) <= old.memory_bytes / 10
                 && old.cpu_millis.abs_diff(new.cpu_millis)
                     <= CPU_STEP_MILLIS.max(old.cpu_millis / 10)
         };
@@ -284,6 +285,8 @@ impl Board {
         picture.problems.retain(|(_, subject), (_, last)| {
             *last == now || subject.contains("/agents/") && last.plus_ms(PROBLEM_GAP_MS) > now
         });
+        // These figures always change, and each reader would get the whole status again.
+        status.nodes.iter_mut().for_each(|node| node.memory = None);
         if *picture.status != status {
             picture.status = Arc::new(status);
         }

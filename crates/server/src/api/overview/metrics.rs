@@ -111,6 +111,30 @@ impl Scrape {
         }
     }
 
+    fn of_memory(&self, status: &ClusterStatus) {
+        let gauge = |name, help| self.gauge(name, help, &["node"]);
+        let available = gauge("fleet_node_memory_available_bytes", "Memory that agents can get.");
+        let swap = gauge("fleet_node_swap_bytes", "Swap that idle agents may use.");
+        let used = gauge("fleet_node_swap_used_bytes", "Part of that swap that is in use.");
+        let budget = gauge("fleet_node_swap_budget_bytes", "Bytes that may go to swap in a day.");
+        let options = Opts::new("fleet_node_swap_written_bytes_total", "Bytes written to swap.");
+        let written = self.add(CounterVec::new(options, &["node"]).expect("a valid name"));
+        let agents =
+            self.gauge("fleet_node_agents", "Number of running agents.", &["node", "rest"]);
+        for node in &status.nodes {
+            let Some(memory) = &node.memory else { continue };
+            let name = node.display_name.as_str();
+            available.with_label_values(&[name]).set(float(memory.available_bytes));
+            swap.with_label_values(&[name]).set(float(memory.swap_bytes));
+            used.with_label_values(&[name]).set(float(memory.swap_used_bytes));
+            budget.with_label_values(&[name]).set(float(memory.swap_budget_bytes));
+            written.with_label_values(&[name]).inc_by(float(memory.swap_written_bytes));
+            agents.with_label_values(&[name, "awake"]).set(memory.agents_awake.into());
+            agents.with_label_values(&[name, "dozing"]).set(memory.agents_dozing.into());
+            agents.with_label_values(&[name, "asleep"]).set(memory.agents_asleep.into());
+        }
+    }
+
     fn of_fleets(&self, api: &Api, state: &State, agents: &AllFacts) {
         let mut counts: BTreeMap<(&str, agent::State), u32> = BTreeMap::new();
         for (id, facts) in agents {
@@ -135,6 +159,7 @@ impl Scrape {
         let labels = ["fleet", "agent"];
         let ready = self.gauge("fleet_agent_ready", "1 if the agent is ready.", &labels);
         let memory = self.gauge("fleet_agent_memory_bytes", "Memory that the agent uses.", &labels);
+        let swap = self.gauge("fleet_agent_swap_bytes", "Memory of the agent in swap.", &labels);
         let options = Opts::new("fleet_agent_cpu_seconds_total", "Processor time of the agent.");
         let time = self.add(CounterVec::new(options, &labels).expect("a valid name"));
         for (id, facts) in agents {
@@ -142,6 +167,7 @@ impl Scrape {
             ready.with_label_values(&names).set(f64::from(facts.state == agent::State::Ready));
             if let Some(load) = facts.load {
                 memory.with_label_values(&names).set(float(load.memory_bytes));
+                swap.with_label_values(&names).set(float(load.swap_bytes));
                 time.with_label_values(&names).inc_by(float(load.cpu_time_ms) / 1_000.0);
             }
         }
@@ -155,6 +181,7 @@ async fn text(api: Arc<Api>, has_agents: bool) -> Result<String, Status> {
         let scrape = Scrape(Registry::new());
         scrape.of_cluster(&status);
         scrape.of_nodes(&api, &status, &agents);
+        scrape.of_memory(&status);
         api.raft.read(|state| scrape.of_fleets(&api, state, &agents));
         if has_agents {
             scrape.of_agents(&agents);

@@ -9,7 +9,7 @@ use std::{
 use fleet_core::Agent;
 use fleet_proto::{
     host::{ReadLoadRequest, ReadLoadResponse, machine_service_client::MachineServiceClient},
-    v1::AgentLoad,
+    v1::{AgentLoad, NodeMemory},
 };
 use fleet_types::{AgentId, NodeId};
 use tonic::transport::Channel;
@@ -21,7 +21,10 @@ const PAUSE: Duration = Duration::from_secs(5);
 struct NodeLoad {
     at: Instant,
     agents: BTreeMap<AgentId, AgentLoad>,
+    /// Reasons why agents do not sleep.
+    sleep_obstacles: BTreeMap<String, String>,
     disks_free: BTreeMap<String, f64>,
+    memory: Option<NodeMemory>,
 }
 
 /// The latest measurements of all hosts.
@@ -47,15 +50,50 @@ impl Loads {
                 u32::try_from(rate?).ok()
             });
             let cpu_millis = rate.unwrap_or(0);
-            Some((id, AgentLoad { memory_bytes: measured.memory_bytes, cpu_millis, cpu_time_ms }))
+            Some((
+                id,
+                AgentLoad {
+                    memory_bytes: measured.memory_bytes,
+                    cpu_millis,
+                    cpu_time_ms,
+                    swap_bytes: measured.swap_bytes,
+                    rest: measured.rest,
+                    rest_seconds: measured.rest_seconds,
+                },
+            ))
         });
         let agents = agents.collect();
-        all.insert(node, NodeLoad { at: Instant::now(), agents, disks_free: answer.disks_free });
+        let hindered = answer.agents.into_iter().filter(|it| !it.sleep_obstacle.is_empty());
+        let sleep_obstacles = hindered.map(|it| (it.agent, it.sleep_obstacle)).collect();
+        all.insert(
+            node,
+            NodeLoad {
+                at: Instant::now(),
+                agents,
+                sleep_obstacles,
+                disks_free: answer.disks_free,
+                memory: answer.memory,
+            },
+        );
     }
 
     /// Returns the load of an agent on its present node.
     pub(crate) fn of(&self, agent: &Agent) -> Option<AgentLoad> {
         self.all().get(&agent.placement.as_ref()?.node)?.agents.get(&agent.id).copied()
+    }
+
+    /// Returns why an agent that should sleep only dozes.
+    pub(crate) fn sleep_obstacle(&self, agent: &Agent) -> Option<String> {
+        let all = self.all();
+        all.get(&agent.placement.as_ref()?.node)?
+            .sleep_obstacles
+            .get(&agent.id.to_string())
+            .cloned()
+    }
+
+    /// Returns the use of a node's memory and swap.
+    pub(crate) fn memory(&self, node: NodeId) -> Option<NodeMemory> {
+        self.all().get(&node)?.memory.clone()
     }
 
     /// Returns the free share of each disk of a node.

@@ -110,6 +110,7 @@ impl Exchange<'_> {
         let is_needed = self.sent.as_ref().is_some_and(|sent| !sent.fleets.is_empty());
         let meters = &self.leader.meters;
         meters.note_problem(self.node(), if is_needed { answer.problem } else { String::new() });
+        meters.note_failing(self.node(), answer.failing_routes);
         self.leader.raft.read(|state| meters.note(state, self.node(), answer.counters));
         Ok(())
     }

@@ -263,6 +263,7 @@ impl Observed {
                 }
                 shown.pid = said.pid;
                 shown.load = self.loads.of(agent).filter(|_| said.pid > 0);
+                shown.sleep_obstacle = self.loads.sleep_obstacle(agent).unwrap_or_default();
                 shown.starts = said.starts;
                 shown.double_run = said.double_run;
                 shown.running_version = said.version;

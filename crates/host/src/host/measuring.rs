@@ -1,0 +1,52 @@
+//! Measures the agents and the memory of this node for the leader.
+
+use fleet_process::Load;
+use fleet_proto::{
+    host::{Assignment, MeasuredAgent, ReadLoadResponse},
+    v1::agent_load::Rest,
+};
+use fleet_types::AgentId;
+
+use crate::{
+    host::{Host, class_of},
+    node::rest::Phase,
+};
+
+impl Host {
+    fn measure_agent(&self, id: &AgentId, assignment: &Assignment) -> Option<MeasuredAgent> {
+        let rest = self.shared.rests.of(id)?;
+        let group = self.agent_group(class_of(assignment), id);
+        let Load { charge, cpu_time_us } = group.load(rest.memory.as_ref())?;
+        let resting = rest.now();
+        let rest = match resting.phase {
+            Phase::Awake | Phase::Waking => Rest::Unspecified,
+            Phase::Dozing | Phase::FallingAsleep => Rest::Dozing,
+            Phase::Asleep => Rest::Asleep,
+        };
+        Some(MeasuredAgent {
+            agent: id.to_string(),
+            memory_bytes: charge.memory_bytes,
+            swap_bytes: charge.swap_bytes,
+            cpu_time_us,
+            rest: rest.into(),
+            rest_seconds: resting.since.elapsed().as_secs(),
+            sleep_obstacle: if rest == Rest::Dozing { resting.obstacle } else { String::new() },
+        })
+    }
+
+    /// Measures the memory of the node, and the agents that have processes. This blocks.
+    pub fn measure(&self) -> ReadLoadResponse {
+        let assigned = self.state.lock().expect("no holder panics").assignments.agents.clone();
+        let measured = assigned.iter().filter_map(|(id, it)| self.measure_agent(id, it));
+        let agents: Vec<MeasuredAgent> = measured.collect();
+        let mut memory = self.shared.memory.report();
+        for agent in &agents {
+            match agent.rest() {
+                Rest::Unspecified => memory.agents_awake += 1,
+                Rest::Dozing => memory.agents_dozing += 1,
+                Rest::Asleep => memory.agents_asleep += 1,
+            }
+        }
+        ReadLoadResponse { agents, memory: Some(memory), ..ReadLoadResponse::default() }
+    }
+}

@@ -1,0 +1,127 @@
+//! Knows how much memory and swap the node has left for its agents.
+
+use std::sync::{Mutex, MutexGuard};
+
+use fleet_process::{MachineMemory, SwapAreas};
+use fleet_proto::v1::NodeMemory;
+use fleet_runtime::SwapUse;
+use tokio::time::Instant;
+
+use crate::node::swap_budget::SwapBudget;
+
+/// Bytes that each agent that may rest adds to the default budget of a day.
+const BUDGET_BYTES_OF_AGENT: u64 = 5 << 30;
+
+/// End of the reason why a node does not use the swap that it has.
+pub const NOT_ENCRYPTED: &str = "is not encrypted";
+
+/// The node's settings for memory and swap.
+#[derive(Clone, Copy, Debug)]
+pub struct MemorySettings {
+    /// Memory that the agents may use together, in bytes; 0 for the machine's memory.
+    pub bytes: u64,
+    /// The swap that idle agents may use.
+    pub swap: SwapUse,
+    /// Bytes that the node may write to swap in a day; 0 for the default.
+    pub swap_bytes_per_day: u64,
+}
+
+impl MemorySettings {
+    /// Returns the swap that idle agents may use, or the reason why there is none.
+    ///
+    /// The kernel chooses the area for each page, so one unencrypted area rules out all.
+    pub(crate) fn usable_swap(&self) -> Result<SwapAreas, String> {
+        let areas = SwapAreas::read();
+        match (self.swap, &areas.unencrypted) {
+            (SwapUse::Off, _) => Err("its settings say `swap = \"off\"`".into()),
+            _ if areas.bytes == 0 => Err("it has no swap on a disk".into()),
+            (SwapUse::Encrypted, Some(area)) => Err(format!("its swap {area} {NOT_ENCRYPTED}")),
+            _ => Ok(areas),
+        }
+    }
+
+    /// Returns the memory of agents that placement may put into swap, in bytes.
+    pub fn placeable_swap_bytes(&self) -> u64 {
+        self.usable_swap().map_or(0, |areas| placeable(areas.bytes))
+    }
+
+    /// Returns the part of the machine's `total_bytes` that the agents may use.
+    pub fn share_of(&self, total_bytes: u64) -> u64 {
+        if self.bytes == 0 { total_bytes } else { self.bytes.min(total_bytes) }
+    }
+}
+
+/// Returns the memory of agents that placement may put into swap of this size, in bytes.
+///
+/// Only half counts, because a page that an agent has read back keeps its place in swap.
+pub fn placeable(swap_bytes: u64) -> u64 {
+    swap_bytes / 2
+}
+
+struct Measured {
+    at: Instant,
+    report: NodeMemory,
+    budget: SwapBudget,
+}
+
+/// The latest measurement of the node's memory.
+pub(crate) struct Memory {
+    pub(crate) settings: MemorySettings,
+    measured: Mutex<Measured>,
+}
+
+impl Memory {
+    /// Measures a node whose agents are not known yet.
+    pub(crate) fn new(settings: MemorySettings) -> Self {
+        let swap_written_bytes = MachineMemory::read().swap_written_bytes;
+        let report = NodeMemory { swap_written_bytes, ..NodeMemory::default() };
+        let measured = Measured { at: Instant::now(), report, budget: SwapBudget::default() };
+        let memory = Self { settings, measured: Mutex::new(measured) };
+        memory.measure(0, 0);
+        memory
+    }
+
+    fn measured(&self) -> MutexGuard<'_, Measured> {
+        self.measured.lock().expect("no holder panics")
+    }
+
+    /// Returns the latest measurement, without the numbers of agents.
+    pub(crate) fn report(&self) -> NodeMemory {
+        self.measured().report.clone()
+    }
+
+    /// Measures the machine, whose agents have `charged_bytes` of memory, and of whose agents
+    /// `resting` may rest. This blocks.
+    pub(crate) fn measure(&self, charged_bytes: u64, resting: usize) -> NodeMemory {
+        let machine = MachineMemory::read();
+        let swap = self.settings.usable_swap();
+        let total_bytes = self.settings.share_of(machine.total_bytes);
+        let mut available_bytes = machine.available_bytes;
+        if self.settings.bytes > 0 {
+            available_bytes = available_bytes.min(total_bytes.saturating_sub(charged_bytes));
+        }
+        let mut measured = self.measured();
+        let written = machine.swap_written_bytes.saturating_sub(measured.report.swap_written_bytes);
+        let passed = std::mem::replace(&mut measured.at, Instant::now()).elapsed();
+        let budget = &mut measured.budget;
+        budget.bytes_per_day = match self.settings.swap_bytes_per_day {
+            0 => BUDGET_BYTES_OF_AGENT * resting as u64,
+            stated => stated,
+        };
+        budget.note(written, passed);
+        let report = NodeMemory {
+            total_bytes,
+            available_bytes,
+            swap_bytes: swap.as_ref().map_or(0, |areas| areas.bytes),
+            swap_used_bytes: swap.as_ref().map_or(0, |areas| areas.used_bytes),
+            swap_written_bytes: machine.swap_written_bytes,
+            swap_written_day_bytes: budget.day_bytes(),
+            swap_budget_bytes: budget.bytes_per_day,
+            swap_budget_spent: swap.is_ok() && budget.is_spent(),
+            no_swap_reason: swap.err().unwrap_or_default(),
+            ..NodeMemory::default()
+        };
+        measured.report = report.clone();
+        report
+    }
+}

@@ -1,0 +1,115 @@
+//! Measures the memory of a control group, and moves its least used pages to swap.
+
+use std::{fs, io, path::PathBuf};
+
+use crate::limits::{only_if_there, write};
+
+/// The memory that the kernel charges to a control group, in bytes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Charge {
+    /// Resident pages, cached files and the kernel's own tables.
+    pub memory_bytes: u64,
+    /// Pages in swap.
+    pub swap_bytes: u64,
+}
+
+/// A control group of the memory controller, of version 1 or 2. The group need not exist.
+#[derive(Clone, Debug)]
+pub struct MemoryGroup {
+    directory: PathBuf,
+    is_version_two: bool,
+}
+
+impl MemoryGroup {
+    pub(crate) fn new(directory: PathBuf, is_version_two: bool) -> Self {
+        Self { directory, is_version_two }
+    }
+
+    fn read(&self, file: &str) -> Option<u64> {
+        fs::read_to_string(self.directory.join(file)).ok()?.trim().parse().ok()
+    }
+
+    fn write(&self, file: &str, value: impl ToString) -> io::Result<()> {
+        write(&self.directory.join(file), value)
+    }
+
+    /// Measures the group; none if the group is missing.
+    pub fn charge(&self) -> Option<Charge> {
+        if self.is_version_two {
+            let swap_bytes = self.read("memory.swap.current").unwrap_or(0);
+            return Some(Charge { memory_bytes: self.read("memory.current")?, swap_bytes });
+        }
+        let counts = fs::read_to_string(self.directory.join("memory.stat")).ok()?;
+        let swap = counts.lines().find_map(|line| line.strip_prefix("swap ")?.parse().ok());
+        let memory_bytes = self.read("memory.usage_in_bytes")?;
+        Some(Charge { memory_bytes, swap_bytes: swap.unwrap_or(0) })
+    }
+
+    /// Limits the sum of memory and swap in a group of version 1; 0 removes the limit.
+    pub(crate) fn limit(&self, bytes: u64) -> io::Result<()> {
+        let value = if bytes == 0 { "-1".to_owned() } else { bytes.to_string() };
+        let with_swap = self.directory.join("memory.memsw.limit_in_bytes");
+        // The kernel refuses a limit with swap that is below the limit without swap, so remove the
+        // former first.
+        only_if_there(&with_swap, -1)?;
+        self.write("memory.limit_in_bytes", &value)?;
+        only_if_there(&with_swap, &value)
+    }
+
+    /// Lets the group have up to `bytes` in swap. Version 1 has no such limit.
+    ///
+    /// # Errors
+    /// When the kernel refuses the value.
+    pub fn limit_swap(&self, bytes: u64) -> io::Result<()> {
+        only_if_there(&self.directory.join("memory.swap.max"), bytes)
+    }
+
+    /// Makes the kernel free about `bytes` of the group's least used pages, and returns how many
+    /// bytes the group has lost. This blocks.
+    ///
+    /// # Errors
+    /// When the group is missing, or keeps a lowered limit.
+    pub fn reclaim(&self, bytes: u64) -> io::Result<u64> {
+        let charged = || self.charge().map(|it| it.memory_bytes).ok_or(io::ErrorKind::NotFound);
+        let before = charged()?;
+        let wanted = before.saturating_sub(bytes);
+        // The kernel answers each of these requests with an error if it frees less than `bytes`.
+        if !self.is_version_two {
+            // Without its killer, the kernel lets a process wait that reaches the lowered limit.
+            self.write("memory.oom_control", 1)?;
+            let _ = self.write("memory.limit_in_bytes", wanted);
+        } else if self.directory.join("memory.reclaim").exists() {
+            let _ = self.write("memory.reclaim", bytes);
+        } else {
+            // Kernels before 5.19 lack that file.
+            let _ = self.write("memory.high", wanted);
+        }
+        self.end_reclaim()?;
+        Ok(before.saturating_sub(charged()?))
+    }
+
+    /// Restores the limit that [`MemoryGroup::reclaim`] lowers for a moment.
+    ///
+    /// A new daemon calls this, because the previous one may have died in that moment.
+    ///
+    /// # Errors
+    /// When the kernel refuses the limit.
+    pub fn end_reclaim(&self) -> io::Result<()> {
+        if self.is_version_two {
+            return only_if_there(&self.directory.join("memory.high"), "max");
+        }
+        // The limit with swap has the value that both limits had.
+        let Some(limit) = self.read("memory.memsw.limit_in_bytes") else {
+            return Err(io::ErrorKind::Unsupported.into());
+        };
+        self.write("memory.limit_in_bytes", limit)?;
+        self.write("memory.oom_control", 0)
+    }
+
+    /// Returns whether [`MemoryGroup::reclaim`] works for this group.
+    pub fn can_reclaim(&self) -> bool {
+        let needed =
+            if self.is_version_two { "memory.high" } else { "memory.memsw.limit_in_bytes" };
+        self.directory.join(needed).exists()
+    }
+}
