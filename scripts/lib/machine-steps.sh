@@ -234,6 +234,59 @@ step_limits() {
   for guest in "${guests[@]}"; do on "$guest" "ip link delete blocked && sed -i /^blocked_addresses/d $settings"; done
 }
 
+# Idle agents give their memory to encrypted swap, under control groups of version 2.
+step_swap() {
+  local guest node group pid
+  local hoard=$'import os, time\nkept = b"fleet-" + b"marker" * (10 << 20)\nprint("up", flush=True)\ntime.sleep(1e6)'
+  need_cluster
+  refuses 'is not empty' on 1 fleet-cluster-swap on /dev/vdb
+  refuses 'would leave less' on 1 fleet-cluster-swap on 9T
+  for guest in "${guests[@]}"; do
+    on "$guest" "cp $settings /root/good.toml 2>/dev/null || : >/root/good.toml
+      printf 'memory_bytes = \"100M\"\ntimers = { idle_after_ms = 2000 }\n' | cat - /root/good.toml >$settings
+      fleet-cluster-swap on 256M && fleet-cluster-swap on 256M"
+  done
+  await_cluster
+  cli agent create f/hoard --runtime exec --idle sleep --memory 200M --request-memory 128M \
+    --request-resting-memory 16M --allow-overcommit --no-wait -- python3 -c "$hoard"
+  cli agent create f/firm --runtime exec --memory 200M --allow-overcommit --no-wait -- python3 -c "$hoard"
+  await 120 "f/hoard does not sleep" says 'rest +asleep' cli agent get f/hoard
+  node=$(cli agent list | awk '$1 == "f/hoard" { print $3 }')
+  guest=${node#n}
+  # The guest's own agents need not fill its share of memory.
+  [ ${#guests[@]} = 1 ] || cli agent move f/firm --to "$node" || true
+  await 120 "f/hoard keeps its memory" says 'uses +[0-9.]+[KM] of memory and [5-9][0-9.]+M in swap' \
+    cli agent get f/hoard
+  group=$(on "$guest" "find /sys/fs/cgroup -name f.hoard")
+  [ "$(on "$guest" cat "$group/memory.swap.max")" = $((200 << 20)) ] || die "the swap of f/hoard has no limit"
+  ! says 'in swap' cli agent get f/firm 2>/dev/null || die "an agent that stays has lost memory"
+  on "$guest" "grep -q -a markermarker /dev/mapper/fleet-swap && ! grep -q -a markermarker /var/lib/fleet-swap" ||
+    die "the disk has the agent's memory in plain text, or the swap lacks it"
+  pid=$(on "$guest" cat "$group/cgroup.procs")
+  on "$guest" "systemctl restart fleet-cluster && grep -q 'frozen 1' $group/cgroup.events" ||
+    die "a new daemon woke f/hoard"
+  await 60 "f/hoard does not wake" cli agent exec f/hoard -- true
+  on "$guest" grep -q -x "$pid" "$group/cgroup.procs" || die "f/hoard was started again"
+  cli agent delete f/hoard f/firm
+
+  cut_power "$guest"
+  boot "$guest" "$([ ${#guests[@]} = 1 ] || on $((guest % 3 + 1)) date -u +%FT%T)"
+  on_all set_clock
+  await_cluster
+  await 60 "the swap is gone after a power cut" says ' of 25[0-9.]+M ' cli node get "$node"
+  on "$guest" "fallocate -l 16M /plain && chmod 600 /plain && mkswap /plain >/dev/null && swapon /plain"
+  await 60 "unencrypted swap is no problem" says 'its swap /plain is not encrypted.*SWAP_LOST' cli status
+  refuses 'to /plain, which is not encrypted' on "$guest" fleet-cluster-swap on 256MiB
+  on "$guest" "swapoff /plain && rm /plain && fleet-cluster-swap off && modprobe scsi_debug dev_size_mb=64 num_parts=1"
+  await 30 "the emulated disk has no partition" on "$guest" 'ls /dev/disk/by-id/*-part1'
+  refuses 'is not empty' on "$guest" fleet-cluster-swap on /dev/sda
+  on "$guest" "fleet-cluster-swap on /dev/sda1 && fleet-cluster-swap on /dev/sda1 && grep -q dm- /proc/swaps"
+  for guest in "${guests[@]}"; do
+    on "$guest" "cp /root/good.toml $settings && fleet-cluster-swap off && [ ! -e /var/lib/fleet-swap ]"
+  done
+  await_cluster
+}
+
 # An upgrade from package to package stops at a mistake in the settings, and works after the correction.
 step_typo() {
   local before

@@ -17,6 +17,8 @@ units=(fleet-agents.service fleet-guard@.service fleet-cluster.service fleet-clu
 in_use_by_package=/usr/lib/fleet-cluster/active
 cgroup_drop_in=/etc/systemd/system/fleet-guard@.service.d/00-cgroup2.conf
 needrestart_settings=/etc/needrestart/conf.d/fleet-cluster.conf
+# shellcheck disable=SC2034 # scripts/swap writes this unit, and removal.sh reads it.
+swap_unit=/etc/systemd/system/fleet-swap.service
 # Exists while the daemon runs with files that were replaced.
 restart_marker=/run/fleet-cluster.restart
 ready_seconds=${FLEET_READY_SECONDS:-600}
@@ -171,6 +173,12 @@ add_runtime_variables() {
   rm -f "$draft" "$draft.next"
 }
 
+# Compiles a runtime for this machine, if the runtime has a script for that: build_cache FOLDER.
+build_cache() {
+  [ ! -x "$1/tuning/build-cache" ] || "$1/tuning/build-cache" ||
+    say "warning: agents will start without a compile cache. To try again: $1/tuning/build-cache"
+}
+
 # Lets each guard take the new program. A guard keeps its process, its lease and its agents.
 reload_guards() {
   local guard end=$((SECONDS + 20))
@@ -252,7 +260,7 @@ remove_script_files() {
   for unit in "${units[@]}"; do
     [ -L "/etc/systemd/system/$unit" ] || rm -f "/etc/systemd/system/$unit"
   done
-  rm -rf /usr/local/lib/fleet-cluster /usr/local/bin/fleet-cluster-uninstall
+  rm -rf /usr/local/lib/fleet-cluster /usr/local/bin/fleet-cluster-{swap,uninstall}
   rm -f "$share"/man/man1/fleet-cluster{,-*}.1 "$share/bash-completion/completions/fleet-cluster" \
     "$share/zsh/site-functions/_fleet-cluster" "$share/fish/vendor_completions.d/fleet-cluster.fish"
 }

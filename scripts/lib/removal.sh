@@ -87,6 +87,7 @@ remove_control_groups() {
 leave_machine() {
   local program
   stop_services
+  [ ! -e "$swap_unit" ] || "$root/scripts/swap" off
   remove_routing_rules
   restore_network_settings
   remove_control_groups
