@@ -1,13 +1,15 @@
-// Stands in for Telegram's Bot API with one customer, and for the door of WhatsApp's servers.
+// Stands in for Telegram's Bot API with one customer for each bot, and for the door of WhatsApp's servers.
 //
 // Usage: node chat-services.mjs HOST PORT CERTIFICATE NODE...
 //
 //   POST /customer     sends the body to the bot, and answers with the bot's reply
+//   POST /customer/ID  the same for another bot than 1000, and a webhook gets only one attempt
 //   POST /outage       Telegram fails until POST /recovery
 //   GET  /dials        answers with the number of WebSockets that WhatsApp clients have opened
 //
 // Telegram knows every token that ends in "good". It posts each update to the webhook until one of
-// the NODEs answers 200, as it would with a name that has several addresses.
+// the NODEs answers 200, as it would with a name that has several addresses. Other bots than
+// 1000 may also poll for their updates.
 import { readFileSync } from "node:fs";
 import { createServer } from "node:http";
 import { request as post } from "node:https";
@@ -16,16 +18,20 @@ import { setTimeout as sleep } from "node:timers/promises";
 
 const [host, port, certificate, ...nodes] = process.argv.slice(2);
 const ca = readFileSync(certificate);
-const PATIENCE_MS = 150_000;
+const PATIENCE_MS = 240_000;
 const CUSTOMER = { id: 4711, is_bot: false, first_name: "Ada" };
 const CHAT = { id: CUSTOMER.id, type: "private", first_name: CUSTOMER.first_name };
 const BOT = { id: 1000, is_bot: true, first_name: "Shop", username: "shop_bot" };
 
-const received = [];
-let webhook = { url: "" };
+const bots = new Map();
 let lastId = 0;
 let dials = 0;
 let isDown = false;
+
+function botOf(id) {
+  if (!bots.has(id)) bots.set(id, { id: Number(id), received: [], updates: [], webhook: { url: "" } });
+  return bots.get(id);
+}
 
 function message(from, text) {
   lastId += 1;
@@ -33,10 +39,10 @@ function message(from, text) {
 }
 
 // Posts an update through one node, and returns whether the bot has accepted the update.
-function deliver(update, node) {
+function deliver({ webhook }, update, node, timeoutMs) {
   const { hostname, port, pathname } = new URL(webhook.url);
   const headers = { "content-type": "application/json", "x-telegram-bot-api-secret-token": webhook.secret_token };
-  const signal = AbortSignal.timeout(15_000);
+  const signal = AbortSignal.timeout(timeoutMs);
   const options = { host: node, servername: hostname, port, path: pathname, method: "POST", headers, ca, signal };
   return new Promise((resolve) => {
     const request = post(options, (response) => resolve(response.resume().statusCode === 200));
@@ -46,34 +52,49 @@ function deliver(update, node) {
 
 // Sends a message of the customer, and returns the bot's message that repeats the text or asks for a
 // pairing. A gateway that was killed may first answer an earlier message again.
-async function ask(text) {
+async function ask(bot, text, attemptsMax) {
+  const { received } = bot;
   const seen = received.length;
   const sent = message(CUSTOMER, text);
   const update = { update_id: sent.message_id, message: sent };
   const end = Date.now() + PATIENCE_MS;
-  let isDelivered = false;
-  for (let attempt = 0; Date.now() < end; attempt += 1) {
-    isDelivered ||= webhook.url !== "" && (await deliver(update, nodes[attempt % nodes.length]));
+  const timeoutMs = attemptsMax === 1 ? PATIENCE_MS : 15_000;
+  let isDelivered = attemptsMax === 1 && bot.webhook.url === "";
+  if (isDelivered) bot.updates.push(update);
+  bot.endPoll?.();
+  for (let attempt = 0; Date.now() < end && (isDelivered || attempt < attemptsMax); attempt += 1) {
+    isDelivered ||= bot.webhook.url !== "" && (await deliver(bot, update, nodes[attempt % nodes.length], timeoutMs));
     const reply = received.slice(seen).find((it) => it.includes(text) || it.includes("Pairing code"));
     if (reply) return reply;
-    await sleep(200);
+    await sleep(100);
   }
   return isDelivered ? `(no reply; the bot said: ${received.slice(seen)})` : "(the bot accepts no update)";
 }
 
-function call(method, parameters) {
+// Returns the updates that a bot has not confirmed, and waits for one if there are none.
+async function poll(bot, { offset = 0, timeout = 0 }) {
+  bot.updates = bot.updates.filter((update) => update.update_id >= offset);
+  if (bot.updates.length === 0) {
+    await Promise.race([sleep(timeout * 1000), new Promise((resolve) => (bot.endPoll = resolve))]);
+  }
+  return bot.updates;
+}
+
+function call(bot, method, parameters) {
   switch (method) {
+    case "getUpdates":
+      return poll(bot, parameters);
     case "getMe":
-      return BOT;
+      return { ...BOT, id: bot.id };
     case "setWebhook":
-      webhook = parameters;
+      bot.webhook = parameters;
       return true;
     case "getWebhookInfo":
-      return { url: webhook.url, has_custom_certificate: false, pending_update_count: 0 };
+      return { url: bot.webhook.url, has_custom_certificate: false, pending_update_count: 0 };
     case "getChat":
       return CHAT;
     case "sendMessage":
-      received.push(parameters.text);
+      bot.received.push(parameters.text);
       return message(BOT, parameters.text);
     default:
       return true;
@@ -82,7 +103,8 @@ function call(method, parameters) {
 
 // Returns the status and the body of the answer to a request.
 async function answer(url, body) {
-  if (url === "/customer") return [200, await ask(body)];
+  if (url === "/customer") return [200, await ask(botOf(String(BOT.id)), body, Infinity)];
+  if (url.startsWith("/customer/")) return [200, await ask(botOf(url.split("/")[2]), body, 1)];
   if (url === "/dials") return [200, String(dials)];
   if (url === "/outage" || url === "/recovery") {
     isDown = url === "/outage";
@@ -94,7 +116,7 @@ async function answer(url, body) {
   if (isDown) return refusal(502, "Bad Gateway");
   if (!token.endsWith("good")) return refusal(401, "Unauthorized");
   const parameters = body.startsWith("{") ? JSON.parse(body) : {};
-  return [200, JSON.stringify({ ok: true, result: call(method, parameters) })];
+  return [200, JSON.stringify({ ok: true, result: await call(botOf(token.split(":")[0]), method, parameters) })];
 }
 
 const server = createServer(async (request, response) => {
@@ -105,4 +127,6 @@ server.on("upgrade", (_request, socket) => {
   dials += 1;
   socket.on("error", () => socket.destroy()).end("HTTP/1.1 503 Service Unavailable\r\n\r\n");
 });
+// A bot keeps its connection between two polls.
+server.keepAliveTimeout = 75_000;
 server.listen(Number(port), host);

@@ -1,4 +1,4 @@
-"""Runs the two scripts of OpenClaw's runtime definition with the Node.js in the first argument.
+"""Runs the scripts of OpenClaw's runtime definition with the Node.js in the first argument.
 
 A stand-in takes the place of OpenClaw's checks of databases, so that each answer can be tried.
 """
@@ -86,7 +86,34 @@ def check_preflight(home: Path) -> None:
             sys.exit(f"the check ended with {ended.returncode} after {program}: {ended.stderr}")
 
 
+def check_tuning(folder: Path) -> None:
+    """Expects the tuning to find its places in OpenClaw, and to change nothing when it is off."""
+    package = Path(NODE).parent / "node_modules/openclaw"
+    for pattern, text in (
+        ("server-maintenance-*.mjs", "if (gapMs >= 75e3) {"),
+        ("server-worker-placement-startup-*.mjs", "setInterval(sweepActivePlacements,"),
+    ):
+        if not any(text in file.read_text() for file in package.glob(f"dist/{pattern}")):
+            sys.exit(f"the tuning does not fit this OpenClaw: dist/{pattern} lacks {text!r}")
+    program = """
+    let sweeps = 0;
+    setInterval(function sweepActivePlacements() { sweeps += 1; }, 1);
+    let ticks = 0;
+    setInterval(() => ++ticks === 5 && (console.log(sweeps > 0), process.exit()), 1);
+    """
+    config = folder / "tuned.json"
+    command = [NODE, f"--import=data:text/javascript,{DEFINITION['script']}", "--eval", program]
+    tuned = DEFINITION["environment"]["GATEWAY_TUNING"]
+    for tuning, keys, sweeps in ((tuned, {}, "false"), ("off", {}, "true"), (tuned, {"cloudWorkers": {}}, "true")):
+        config.write_text(json.dumps(keys))
+        environment = {"GATEWAY_TUNING": tuning, "OPENCLAW_CONFIG_PATH": str(config), "TMPDIR": str(folder)}
+        said = subprocess.check_output([*command, str(package / "openclaw.mjs")], env=environment, text=True)
+        if said.strip() != sweeps:
+            sys.exit(f"with the tuning {tuning} and the keys {keys}, the sweep ran: {said}")
+
+
 check_listeners()
 with tempfile.TemporaryDirectory() as folder:
     check_watch(Path(folder))
     check_preflight(Path(folder))
+    check_tuning(Path(folder))
