@@ -5,11 +5,13 @@
 #![allow(clippy::print_stderr, clippy::print_stdout, reason = "figures go to standard output")]
 
 mod batch;
+mod density;
 mod etcd;
 mod failover;
 mod false_fences;
 mod fence;
 mod fleet;
+mod gateways;
 mod growth;
 mod homes;
 mod imbalance;
@@ -19,6 +21,7 @@ mod node_lost;
 mod reach;
 mod restart;
 mod snapshot;
+mod starts;
 mod tls;
 mod workers;
 
@@ -57,6 +60,10 @@ enum What {
     Reach,
     /// Freezes, processor time and age of the copies of large HOMEs and of stopped agents
     Homes,
+    /// Processor time of a real gateway's start, and the time from the death of its node to its answer
+    Starts,
+    /// Memory, processor time, writes and answers of real gateways that doze and sleep
+    Density,
 }
 
 /// Measures the release binary and its alternatives
@@ -71,7 +78,7 @@ struct Args {
     /// Numbers of concurrent clients
     #[arg(long, value_delimiter = ',', default_values_t = [1, 16, 64, 256])]
     clients: Vec<usize>,
-    /// Repetitions of throughput, batch and their alternatives; the median counts
+    /// Repetitions of throughput, batch, starts and their alternatives; the median counts
     #[arg(long, default_value_t = 3)]
     turns: usize,
     /// Number of kills for failover; node-lost makes two fewer
@@ -80,9 +87,15 @@ struct Args {
     /// Lease profiles for node-lost
     #[arg(long, value_delimiter = ',', default_values_t = [LeaseProfile::Default])]
     profiles: Vec<LeaseProfile>,
-    /// Duration of false-fences, in minutes
-    #[arg(long, default_value_t = 60)]
-    minutes: u64,
+    /// Duration of false-fences and density, in minutes [default: 60 and 10]
+    #[arg(long)]
+    minutes: Option<u64>,
+    /// Number of gateways for density
+    #[arg(long, default_value_t = 4)]
+    gateways: u32,
+    /// Memory of these gateways, in MiB; the default is so little that the node trims all it can
+    #[arg(long, default_value_t = 320)]
+    memory_mib: u64,
     /// Numbers of workers for leases
     #[arg(long, value_delimiter = ',', default_values_t = [1_000, 2_500, 5_000])]
     workers: Vec<usize>,
@@ -105,7 +118,15 @@ fn main() -> Result<()> {
         match what {
             What::Throughput => runtime.block_on(throughput(&binary, &args))?,
             What::Failover => runtime.block_on(failover::run(&binary, args.kills))?,
-            What::FalseFences => false_fences::run(&binary, args.minutes)?,
+            What::FalseFences => false_fences::run(&binary, args.minutes.unwrap_or(60))?,
+            What::Starts => starts::run(&binary, args.turns)?,
+            What::Density => {
+                let Args { gateways, memory_mib, minutes, .. } = args;
+                density::run(
+                    &binary,
+                    &density::Size { gateways, memory_mib, minutes: minutes.unwrap_or(10) },
+                )?;
+            }
             What::Fence => fence::run(&binary, args.agents, 3)?,
             What::Batch => runtime.block_on(batch::run(&binary, args.turns))?,
             What::Leases => runtime.block_on(leases::run(&binary, &args.workers))?,
