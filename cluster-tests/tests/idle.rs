@@ -129,12 +129,12 @@ fn a_copy_wakes_no_sleeper_and_a_fence_ends_it() {
     let plan = cluster.shared().join("plan.yaml");
     fs::write(
         &plan,
-        "fleets: {g: {agents: {a: {runtime: exec, command: [x], idle: sleep, count: 9}}}}",
+        "fleets: {g: {agents: {a: {runtime: exec, command: [x], idle: sleep, count: 8}}}}",
     )
     .unwrap();
     let said = cluster.cli(&["plan", "-f", plan.to_str().unwrap()]);
     assert!(
-        said.err.contains("its 4 agents would be ready on other nodes after about"),
+        said.err.contains("its 3 agents would be ready on other nodes after about"),
         "{said:?}"
     );
 
