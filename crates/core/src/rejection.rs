@@ -3,6 +3,8 @@
 //! Each refusal has a stable code for programs, and a message that names the value and the way out.
 //! Every replica refuses the same command for the same reason.
 
+mod tasks;
+
 use alloc::{
     format,
     string::{String, ToString},
@@ -13,6 +15,7 @@ use fleet_types::{
     AgentId, AgentName, Epoch, FleetName, Generation, GrantName, InvalidLimit, NodeId, NodeName,
     NotifierName, RequestId, SecretName, TokenId, limits,
 };
+pub use tasks::TaskRejection;
 
 /// Class of a refusal, named after the gRPC status codes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -267,6 +270,8 @@ pub enum Rejection {
     NotStopping(AgentId),
     /// The idempotency key was used for another request.
     RequestIdReused(RequestId),
+    /// A command about tasks or schedules is refused.
+    Task(TaskRejection),
 }
 
 impl Rejection {
@@ -333,6 +338,7 @@ impl Rejection {
             | R::StaleHold(_)
             | R::SecretChanged { .. }
             | R::NodeNumberTaken(_) => Kind::Aborted,
+            R::Task(refusal) => refusal.code().0,
             R::TokenUnknown | R::TokenExpired | R::TokenUsedUp => Kind::PermissionDenied,
         }
     }
@@ -388,6 +394,7 @@ impl Rejection {
             R::NothingToUndo { .. } => "NOTHING_TO_UNDO",
             R::UndoLacksSecret { .. } => "SECRET_MISSING",
             R::SecretChanged { .. } => "SECRET_CHANGED",
+            R::Task(refusal) => refusal.code().1,
             R::NoAgents => "NO_AGENTS",
             R::AgentExists(_) => "AGENT_EXISTS",
             R::AgentNamedTwice(_) => "AGENT_NAMED_TWICE",
@@ -454,6 +461,7 @@ impl Rejection {
             R::StaleGeneration { agent, .. } | R::NoPlaceAfterLoss { agent, .. } => {
                 agent.to_string()
             }
+            R::Task(refusal) => refusal.subject(),
             R::BlockSize(size) => size.to_string(),
             R::Limits(limit) => limit.what.to_string(),
             R::LimitReached { what, .. } => (*what).to_string(),
@@ -727,6 +735,7 @@ impl fmt::Display for Rejection {
                 "agents of fleet {fleet} still have the secret {name}, because the change that removes \
                  it is not done: see `fleet-cluster change status {fleet}`"
             ),
+            R::Task(refusal) => refusal.fmt(f),
             R::Limits(limit) => write!(f, "{limit}"),
             R::BlockSize(size) => write!(
                 f,
@@ -745,3 +754,9 @@ impl fmt::Display for Rejection {
 }
 
 impl core::error::Error for Rejection {}
+
+impl From<TaskRejection> for Rejection {
+    fn from(refusal: TaskRejection) -> Self {
+        Self::Task(refusal)
+    }
+}

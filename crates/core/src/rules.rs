@@ -87,6 +87,9 @@ pub const RULES_OF_NOTIFIERS: u32 = 9;
 /// First version whose hosts let agents doze and sleep, and in which placement counts swap.
 pub const RULES_OF_IDLING: u32 = 9;
 
+/// First version that stores tasks, schedules, descriptions and callers, and whose hosts run tasks.
+pub const RULES_OF_TASKS: u32 = 9;
+
 /// Returns the version that content needs: `rules` if the content `is_used`, and otherwise the
 /// version of the first release.
 pub(crate) fn needed_if(is_used: bool, rules: u32) -> u32 {

@@ -1,7 +1,7 @@
 //! Resource names: `nodes/3`, `fleets/demo`, `fleets/demo/agents/a1`, `fleets/demo/secrets/openai`,
 //! `tokens/…`.
 
-use fleet_types::{AgentId, FleetName, RequestId, SecretName};
+use fleet_types::{AgentId, FleetName, RequestId, ScheduleName, SecretName, TaskId};
 use tonic::Status;
 
 use crate::error::invalid_field;
@@ -57,6 +57,52 @@ pub fn parse_secret(field: &str, name: &str) -> Result<(FleetName, SecretName), 
         parts.ok_or_else(|| wrong(field, name, "fleets/{fleet}/secrets/{secret}"))?;
     let invalid = |e| invalid_field("INVALID_NAME", field, name, e);
     Ok((fleet.parse().map_err(invalid)?, secret.parse().map_err(invalid)?))
+}
+
+/// Returns the resource name of a task or of a batch.
+pub fn task(fleet: &FleetName, id: TaskId) -> String {
+    format!("fleets/{fleet}/tasks/{id}")
+}
+
+/// Returns the resource name of a schedule.
+pub fn schedule(fleet: &FleetName, name: &ScheduleName) -> String {
+    format!("fleets/{fleet}/schedules/{name}")
+}
+
+/// Parses a resource name of the form `fleets/{fleet}/{collection}/{id}`.
+///
+/// # Errors
+/// Returns `INVALID_ARGUMENT` with the field.
+pub fn parse_in_fleet<T>(
+    field: &str,
+    collection: &str,
+    name: &str,
+) -> Result<(FleetName, T), Status>
+where
+    T: std::str::FromStr<Err: std::fmt::Display>,
+{
+    let parts: Vec<&str> = name.splitn(4, '/').collect();
+    match parts[..] {
+        ["fleets", fleet, stated, id] if stated == collection => Ok((
+            fleet.parse().map_err(|error| invalid_field("INVALID_NAME", field, name, error))?,
+            id.parse().map_err(|error| invalid_field("INVALID_NAME", field, name, error))?,
+        )),
+        _ => Err(wrong(field, name, &format!("fleets/{{fleet}}/{collection}/{{id}}"))),
+    }
+}
+
+/// Returns the name that people write for a resource of a fleet, such as `shop/digest`.
+pub fn shortened(name: &str) -> String {
+    name.split('/').skip(1).step_by(2).collect::<Vec<_>>().join("/")
+}
+
+/// Returns the resource name for a name that people write, such as `shop/digest`. A resource name
+/// stays as it is.
+pub fn lengthened(collection: &str, name: &str) -> String {
+    match name.trim().split_once('/') {
+        Some((fleet, id)) if !id.contains('/') => format!("fleets/{fleet}/{collection}/{id}"),
+        _ => name.trim().to_owned(),
+    }
 }
 
 /// Returns the last part of a resource name of the form `{collection}/{id}`.

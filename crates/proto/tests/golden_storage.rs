@@ -11,6 +11,8 @@ mod backups;
 mod changes;
 #[path = "golden_storage/commands.rs"]
 mod commands;
+#[path = "golden_storage/tasks.rs"]
+mod tasks;
 #[path = "golden_storage/team.rs"]
 mod team;
 
@@ -85,6 +87,7 @@ fn spec() -> core::AgentSpec {
     core::AgentSpec {
         runtime: "exec".parse().unwrap(),
         config: "{}".into(),
+        description: Default::default(),
         command: vec!["/bin/sleep".into(), "1".into()],
         environment: Box::new([("A".to_owned(), "b".to_owned())]),
         secret_environment: Box::default(),
@@ -386,6 +389,7 @@ fn records() -> Vec<core::Record> {
     .into_iter()
     .chain(happenings().into_iter().map(event))
     .chain(team::records())
+    .chain(tasks::records())
     .collect()
 }
 
@@ -428,6 +432,7 @@ fn stored_bytes_stay_what_they_are() {
         .chain(records_with_flags())
         .chain(team::changed_records())
         .chain(team::resting_records())
+        .chain(tasks::changed_records())
     {
         let bytes = encode_record(&record);
         assert_eq!(decode_record(&bytes).unwrap(), record);
@@ -436,6 +441,7 @@ fn stored_bytes_stay_what_they_are() {
     let all = operations().into_iter().chain(operations_of_rules_9()).enumerate();
     let all = all.chain(changes::operations().into_iter().enumerate());
     let all = all.chain(team::operations().into_iter().enumerate());
+    let all = all.chain(tasks::operations().into_iter().enumerate());
     for (number, operation) in all.chain(operations_with_bundles().into_iter().enumerate()) {
         let request =
             (number % 2 == 0).then(|| core::Request { id: "key".parse().unwrap(), fingerprint: 1 });
@@ -509,6 +515,7 @@ fn every_kind_and_every_command_has_golden_bytes() {
     let command = |operation| stored_command(&pool, operation);
     let operations = operations().into_iter().chain(operations_of_rules_9());
     let operations = operations.chain(operations_with_bundles()).chain(team::operations());
+    let operations = operations.chain(tasks::operations());
     assert_every_choice(&operations.map(command).collect::<Vec<_>>());
 }
 
@@ -557,6 +564,10 @@ fn stored_keys_stay_what_they_are_and_each_kind_has_its_own_letter() {
         "d00000000000000000003",
         "m0000020000/shop/support",
         "ophone",
+        "k0000000000000401",
+        "x0000000000000400/prompt",
+        "x0000000000000401/result",
+        "lshop/digest",
     ];
     assert_eq!(stored, expected);
     let letters: BTreeSet<&str> = stored.iter().map(|key| &key[..1]).collect();
@@ -585,6 +596,7 @@ fn a_command_needs_newer_rules_exactly_if_a_release_cannot_read_it() {
             .chain(operations_with_bundles())
             .chain(changes::operations())
             .chain(team::operations())
+            .chain(tasks::operations())
         {
             let read = Value::Message(stored_command(&pool, operation.clone()));
             let is_refused = operation.min_rules() > *rules;

@@ -22,6 +22,7 @@ const PUBLIC_ERRORS: &[&str] = &[
     "crates/server/src/api",
     "crates/server/src/auth",
     "crates/server/src/network",
+    "crates/server/src/leader/tasks/cron.rs",
     "crates/server/src/proposer.rs",
 ];
 /// Reasons in [`PUBLIC_ERRORS`] that only commands of the cluster itself can get.
@@ -30,6 +31,8 @@ const INTERNAL_REASONS: &[&str] = &["CLUSTER_EXISTS", "NOT_STOPPING", "STALE_GEN
 const OTHER_CODES: &[&str] = &[
     PROBLEMS,
     MEMORY_PROBLEMS,
+    TASK_PROBLEMS,
+    "crates/core/src/model/schedule.rs",
     "crates/proto/src/problems.rs",
     "crates/server/src/api/notifier/news.rs",
     "crates/server/src/api/notifier/telling.rs",
@@ -41,6 +44,8 @@ const OTHER_CODES: &[&str] = &[
 const PROBLEMS: &str = "crates/server/src/api/problems.rs";
 /// The file that finds the problems about memory and swap.
 const MEMORY_PROBLEMS: &str = "crates/server/src/api/memory_problems.rs";
+/// The file that finds the problems about tasks and schedules.
+const TASK_PROBLEMS: &str = "crates/server/src/api/task/overview.rs";
 /// The file that names the events. Its other codes are reasons of errors.
 const EVENTS: &str = "crates/proto/src/convert/placement.rs";
 /// The part of [`EVENTS`] about events begins with this text.
@@ -132,6 +137,8 @@ fn the_page_of_the_api_lists_every_reason() {
     }
     // The host sets this environment variable for commands.
     in_code.remove("TERM");
+// This is the default time zone of schedules.
+in_code.remove("UTC");
     assert_same("api.md", &in_page, &in_code);
 }
 
@@ -161,7 +168,8 @@ fn the_page_of_the_api_names_the_status_codes() {
 #[test]
 fn the_page_of_problems_lists_every_problem() {
     let page = read("docs/reference/problems.md");
-    let source = [PROBLEMS, MEMORY_PROBLEMS].map(|path| without_tests(&read(path)).to_owned());
+    let source = [PROBLEMS, MEMORY_PROBLEMS, TASK_PROBLEMS]
+        .map(|path| without_tests(&read(path)).to_owned());
     assert_same("problems.md", &first_column(&page), &codes(&source.concat(), '"'));
     let described = fleet_proto::problems::KINDS.iter().map(|kind| kind.reason).collect();
     assert_same("problems.md", &first_column(&page), &described);
@@ -185,7 +193,7 @@ fn numbers(text: &str) -> Vec<i64> {
             Some("MiB") => 1 << 20,
             Some("GiB") => 1 << 30,
             Some("minutes") => 60,
-            Some("hour") => 3_600,
+            Some("hour" | "hours") => 3_600,
             Some("days") => 24 * 3_600,
             _ => 1,
         };
@@ -256,6 +264,36 @@ fn the_page_of_limits_has_the_numbers_of_the_code() {
         ),
         row("notifiers, address of a notifier", &[NOTIFIERS_MAX, NOTIFIER_URL_BYTES_MAX]),
         row("open streams of `Watch`", &[WATCHERS_MAX]),
+        row(
+            "prompt of a task, prompt of a schedule",
+            &[TASK_TEXT_BYTES_MAX, SCHEDULE_TEXT_BYTES_MAX],
+        ),
+        row(
+            "open tasks of an agent, open tasks of a cluster",
+            &[AGENT_OPEN_TASKS_MAX, OPEN_TASKS_MAX],
+        ),
+        row(
+            "texts of the open tasks of a fleet, and of a cluster",
+            &[FLEET_TASK_TEXTS_BYTES_MAX, TASK_TEXTS_BYTES_MAX],
+        ),
+        row(
+            "agents of a group, tasks that a task follows, tasks that a batch follows",
+            &[GROUP_MEMBERS_MAX, GROUP_MEMBERS_MAX, BATCH_PREDECESSORS_MAX],
+        ),
+        row(
+            "failed attempts of a task, time of an attempt or until a deadline",
+            &[TASK_ATTEMPTS_MAX.into(), TASK_SECONDS_MAX],
+        ),
+        row(
+            "delegations in a chain, below one task, and in an hour outside of tasks",
+            &[
+                DELEGATION_DEPTH_MAX as usize,
+                DELEGATED_TASKS_MAX as usize,
+                DELEGATIONS_PER_HOUR_MAX,
+            ],
+        ),
+        row("callers of a fleet, description of an agent", &[CALLERS_MAX, DESCRIPTION_BYTES_MAX]),
+        row("schedules of a cluster", &[SCHEDULES_MAX]),
         row("records in a page of a list", &[PAGE_SIZE_MAX, PAGE_SIZE_DEFAULT]),
         row("request ids that the cluster remembers", &[REQUESTS_REMEMBERED_MAX]),
         row(
@@ -265,6 +303,14 @@ fn the_page_of_limits_has_the_numbers_of_the_code() {
         row("events that the cluster keeps", &[EVENTS_MAX]),
         row("entries of the audit", &[AUDIT_ENTRIES_MAX]),
         row("time for which the cluster keeps usage", &[USAGE_DAYS * 24 * 3_600]),
+        row(
+            "ended tasks that the cluster remembers",
+            &[TASKS_REMEMBERED_MAX as u64, TASKS_REMEMBERED_MS / 1_000],
+        ),
+        row(
+            "stored result of a task, time for which the cluster keeps texts",
+            &[TASK_TEXT_BYTES_MAX as u64, TASK_TEXTS_KEPT_MS / 1_000],
+        ),
     ];
     let page = read("docs/reference/limits.md");
     let in_page: Vec<_> = rows(&page).map(|cells| row(cells[0], &numbers(cells[1]))).collect();

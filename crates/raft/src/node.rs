@@ -259,7 +259,8 @@ impl Node {
     /// Writes the applied state to a file and returns it. The file has no name and disappears when
     /// the caller drops it.
     ///
-    /// The copy has the effect of every command that this node answered before the call.
+    /// The copy has the effect of every command that this node answered before the call, except
+    /// that it lacks tasks.
     ///
     /// # Errors
     /// When Raft has stopped or the file cannot be written.
@@ -270,7 +271,7 @@ impl Node {
         let path = directory.path().to_owned();
         // Between two entries, the records on disk are complete.
         let builder = self.inner.raft.with_state_machine(|machine| {
-            let builder = machine.builder_in(path);
+            let builder = snapshot::Builder { omits_tasks: true, ..machine.builder_in(path) };
             Box::pin(std::future::ready(builder))
         });
         let mut builder = builder.await.map_err(io::Error::other)?;

@@ -21,7 +21,10 @@ use std::{
 };
 
 use fleet_core::Record;
-use fleet_proto::{convert::storage::decode_record, storage as wire};
+use fleet_proto::{
+    convert::storage::{decode_record, is_about_task},
+    storage as wire,
+};
 use openraft::storage::RaftSnapshotBuilder;
 use prost::Message;
 use rocksdb::{DB, IteratorMode};
@@ -244,6 +247,8 @@ pub(crate) struct Builder {
     /// openraft stops the node after an error. That would be too much, because a node without a new
     /// snapshot works well and only has a longer log.
     pub(crate) is_patient: bool,
+    /// Leaves tasks out, because a backup's queue would repeat work that is done by now.
+    pub(crate) omits_tasks: bool,
 }
 
 impl Builder {
@@ -274,7 +279,10 @@ impl Builder {
         let mut file = Checksummed::new(BufWriter::new(File::create(path)?));
         file.put(&put_meta(meta).encode_to_vec())?;
         for item in view.iterator_cf(self.store.state(), IteratorMode::Start) {
-            file.put(&item.map_err(io_error)?.1)?;
+            let (key, record) = item.map_err(io_error)?;
+            if !(self.omits_tasks && is_about_task(&key)) {
+                file.put(&record)?;
+            }
         }
         file.put(&[])?;
         let sum = file.crc.finalize().to_le_bytes();
@@ -332,7 +340,7 @@ mod tests {
 
     fn builder(dir: &TempDir, is_patient: bool) -> Builder {
         let store = Store::open(&dir.path().join("db")).unwrap();
-        Builder { store, dir: dir.path().join("snapshots"), is_patient }
+        Builder { store, dir: dir.path().join("snapshots"), is_patient, omits_tasks: false }
     }
 
     #[tokio::test]

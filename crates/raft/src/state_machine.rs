@@ -91,7 +91,7 @@ impl StateMachine {
 
     /// Returns a builder that writes the state to a file in `dir`, and reports the first error.
     pub(crate) fn builder_in(&self, dir: PathBuf) -> Builder {
-        Builder { store: self.store.clone(), dir, is_patient: false }
+        Builder { store: self.store.clone(), dir, is_patient: false, omits_tasks: false }
     }
 
     /// Applies an entry to the state in memory. Returns the write for the disk, and the results.
@@ -239,7 +239,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     /// otherwise it would hang.
     async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<Self::SnapshotBuilder> {
         let (store, dir) = (self.store.clone(), self.snapshots.clone());
-        Some(Builder { store, dir, is_patient: !force })
+        Some(Builder { store, dir, is_patient: !force, omits_tasks: false })
     }
 
     async fn get_snapshot_builder(&mut self) -> Self::SnapshotBuilder {

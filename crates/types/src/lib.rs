@@ -19,6 +19,7 @@ mod name;
 mod port;
 mod principal;
 mod resources;
+mod task;
 mod time;
 pub mod units;
 mod version;
@@ -31,10 +32,11 @@ pub use label::{InvalidLabel, Labels};
 pub use lease::{LeaseProfile, LeaseTiming, UnknownProfile};
 pub use name::{
     AgentId, AgentName, FleetName, GrantName, InvalidName, NodeName, NotifierName, RouteName,
-    RuntimeName, SecretName,
+    RuntimeName, ScheduleName, SecretName,
 };
 pub use port::{InvalidPortRange, PortBlock, PortRange};
 pub use principal::Principal;
 pub use resources::{InvalidLimit, ResourceLimits, Resources};
+pub use task::{Group, InvalidGroup, InvalidTaskId, TaskId};
 pub use time::{Day, Timestamp};
 pub use version::{ExactVersion, InvalidExactVersion, InvalidVersion, Version};

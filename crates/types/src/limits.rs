@@ -182,3 +182,42 @@ pub const WAKE_SECONDS_MAX: u64 = 240;
 
 /// Most memory that a resting agent should have, in multiples of its requested memory.
 pub const RESTING_REQUESTS_MAX: u64 = 3;
+
+/// Maximum length of a prompt or of a stored result, in bytes.
+pub const TASK_TEXT_BYTES_MAX: usize = 64 << 10;
+/// Maximum size of all prompts and results, in bytes.
+pub const TASK_TEXTS_BYTES_MAX: usize = 64 << 20;
+/// Maximum size of the prompts and results of one fleet, in bytes.
+pub const FLEET_TASK_TEXTS_BYTES_MAX: usize = 16 << 20;
+/// Maximum number of tasks that wait or run.
+pub const OPEN_TASKS_MAX: usize = 50_000;
+/// Maximum number of tasks that wait or run for one agent.
+pub const AGENT_OPEN_TASKS_MAX: usize = 1_000;
+/// Maximum number of members of a group, and of tasks that one task waits for.
+pub const GROUP_MEMBERS_MAX: usize = 1_000;
+/// Maximum number of tasks that each task of a batch waits for.
+pub const BATCH_PREDECESSORS_MAX: usize = 16;
+/// Maximum number of attempts at a task that may fail.
+pub const TASK_ATTEMPTS_MAX: u32 = 20;
+/// Maximum time until the deadline of a task, in seconds.
+pub const TASK_SECONDS_MAX: u64 = 7 * 24 * 3_600;
+/// Maximum number of tasks that the cluster remembers.
+pub const TASKS_REMEMBERED_MAX: usize = 100_000;
+/// Time for which the cluster remembers a task after its end, in milliseconds.
+pub const TASKS_REMEMBERED_MS: u64 = 7 * 24 * 3_600 * 1_000;
+/// Time for which the cluster keeps a text that no open task needs, in milliseconds.
+pub const TASK_TEXTS_KEPT_MS: u64 = 24 * 3_600 * 1_000;
+/// Maximum number of delegations in a chain.
+pub const DELEGATION_DEPTH_MAX: u32 = 4;
+/// Maximum number of delegated tasks below one task.
+pub const DELEGATED_TASKS_MAX: u32 = 100;
+/// Maximum number of tasks that an agent without a running task submits in an hour.
+pub const DELEGATIONS_PER_HOUR_MAX: usize = 60;
+/// Maximum number of fleets that a fleet names as its callers.
+pub const CALLERS_MAX: usize = 64;
+/// Maximum length of an agent's description, in bytes.
+pub const DESCRIPTION_BYTES_MAX: usize = 500;
+/// Maximum number of schedules.
+pub const SCHEDULES_MAX: usize = 4_096;
+/// Maximum length of the prompt of a schedule, in bytes.
+pub const SCHEDULE_TEXT_BYTES_MAX: usize = 16 << 10;

@@ -91,6 +91,7 @@ name!(SecretName, "secret name", "The name of a secret within its fleet.");
 name!(GrantName, "grant name", "The name of the holder of a grant.");
 name!(NotifierName, "notifier name", "The name of a target of notifications.");
 name!(RouteName, "route name", "The name of a model route within its fleet.");
+name!(ScheduleName, "schedule name", "The name of a schedule within its fleet.");
 
 impl NodeName {
     /// Returns whether the name consists of digits only. Such a name could be confused with a

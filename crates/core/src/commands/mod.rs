@@ -21,6 +21,7 @@ pub(crate) mod create_agents;
 pub(crate) mod create_all;
 pub(crate) mod create_fleet;
 pub(crate) mod create_token;
+mod delegation;
 pub(crate) mod delete_agent;
 pub(crate) mod delete_agents;
 pub(crate) mod delete_fleet;
@@ -47,6 +48,7 @@ pub(crate) mod report_versions;
 pub(crate) mod restart_agent;
 pub(crate) mod revoke_token;
 pub(crate) mod roll_agents;
+pub(crate) mod schedules;
 pub(crate) mod set_agent_desired;
 pub(crate) mod set_move_policy;
 pub(crate) mod set_node_address;
@@ -57,7 +59,9 @@ pub(crate) mod set_secret;
 pub(crate) mod shut_down_node;
 pub(crate) mod single_change;
 pub(crate) mod steer_change;
+pub(crate) mod steer_tasks;
 pub(crate) mod store_bundles;
+pub(crate) mod submit_tasks;
 
 pub use accept_home::AcceptHome;
 pub use access::{CreateGrant, EndCertificates, RecordAccess, RevokeGrant};
@@ -102,6 +106,7 @@ pub use report_versions::{InstalledRuntimes, ReportVersions, RunningVersion, old
 pub use restart_agent::RestartAgent;
 pub use revoke_token::RevokeToken;
 pub use roll_agents::{RollAgents, RolledAgent};
+pub use schedules::{DeleteSchedule, FireSchedule, PauseSchedule, SetSchedule};
 pub use set_agent_desired::SetAgentDesired;
 pub use set_move_policy::SetMovePolicy;
 pub use set_node_address::SetNodeAddress;
@@ -111,7 +116,9 @@ pub use set_schedulable::SetSchedulable;
 pub use set_secret::SetSecret;
 pub use shut_down_node::ShutDownNode;
 pub use steer_change::{ChangeStep, SteerChange};
+pub use steer_tasks::{CancelTasks, EndAttempt, RetryTasks, StartAttempt, SweepTasks};
 pub use store_bundles::StoreBundles;
+pub use submit_tasks::SubmitTasks;
 
 /// The operations. Each has a file of its own in this folder.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -223,6 +230,26 @@ pub enum Operation {
     DeleteNotifier(DeleteNotifier),
     /// See [`RecordTold`].
     RecordTold(RecordTold),
+    /// See [`SubmitTasks`].
+    SubmitTasks(SubmitTasks),
+    /// See [`StartAttempt`].
+    StartAttempt(StartAttempt),
+    /// See [`EndAttempt`].
+    EndAttempt(EndAttempt),
+    /// See [`CancelTasks`].
+    CancelTasks(CancelTasks),
+    /// See [`RetryTasks`].
+    RetryTasks(RetryTasks),
+    /// See [`SweepTasks`].
+    SweepTasks(SweepTasks),
+    /// See [`SetSchedule`].
+    SetSchedule(SetSchedule),
+    /// See [`PauseSchedule`].
+    PauseSchedule(PauseSchedule),
+    /// See [`DeleteSchedule`].
+    DeleteSchedule(DeleteSchedule),
+    /// See [`FireSchedule`].
+    FireSchedule(FireSchedule),
 }
 
 impl Operation {
@@ -287,6 +314,16 @@ impl Operation {
             Self::CreateNotifier(op) => op,
             Self::DeleteNotifier(op) => op,
             Self::RecordTold(op) => op,
+            Self::SubmitTasks(op) => op,
+            Self::StartAttempt(op) => op,
+            Self::EndAttempt(op) => op,
+            Self::CancelTasks(op) => op,
+            Self::RetryTasks(op) => op,
+            Self::SweepTasks(op) => op,
+            Self::SetSchedule(op) => op,
+            Self::PauseSchedule(op) => op,
+            Self::DeleteSchedule(op) => op,
+            Self::FireSchedule(op) => op,
         }
     }
 }

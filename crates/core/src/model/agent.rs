@@ -11,7 +11,8 @@ use crate::{
     model::{Edits, Fleet, Shared, Wants},
     rules::{
         RULES_OF_AGENT_SECRETS, RULES_OF_BUNDLES, RULES_OF_IDLING, RULES_OF_MODELS,
-        RULES_OF_NETWORKS, RULES_OF_PUBLIC_PATHS, RULES_OF_SECRET_ENVIRONMENT, needed_if,
+        RULES_OF_NETWORKS, RULES_OF_PUBLIC_PATHS, RULES_OF_SECRET_ENVIRONMENT, RULES_OF_TASKS,
+        needed_if,
     },
 };
 
@@ -59,6 +60,8 @@ pub struct AgentSpec {
     pub network: Network,
     /// Treatment of the agent while it has nothing to do; none for the default of its runtime.
     pub idle: Option<Idle>,
+    /// The owner's words about the work that the agent does.
+    pub description: String,
 }
 
 /// Treatment of an agent while it has nothing to do.
@@ -110,6 +113,7 @@ impl AgentSpec {
             tokens_per_day: 0,
             network: Network::All,
             idle: None,
+            description: String::new(),
         }
     }
 
@@ -146,6 +150,7 @@ impl AgentSpec {
             tokens_per_day,
             network,
             idle,
+            description,
         } = self;
         wants
             .min_rules()
@@ -156,6 +161,7 @@ impl AgentSpec {
             .max(needed_if(!model.is_empty() || *tokens_per_day > 0, RULES_OF_MODELS))
             .max(needed_if(*network != Network::All, RULES_OF_NETWORKS))
             .max(needed_if(idle.is_some(), RULES_OF_IDLING))
+            .max(needed_if(!description.is_empty(), RULES_OF_TASKS))
             .max(needed_if(!public_paths.is_empty(), RULES_OF_PUBLIC_PATHS))
     }
 }

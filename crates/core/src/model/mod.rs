@@ -20,8 +20,10 @@ mod notifier;
 mod parts;
 mod request;
 mod rollout;
+mod schedule;
 mod secret;
 mod spec_fields;
+mod task;
 mod token;
 mod usage;
 
@@ -51,14 +53,19 @@ pub use parts::{
 pub(crate) use parts::{may_fail, secret_of};
 pub use request::RequestRecord;
 pub use rollout::{Edits, Rollout, Rollouts};
+pub use schedule::{Schedule, ScheduleKey, ScheduleTerms};
 pub use secret::{Secret, SecretValue};
 pub(crate) use spec_fields::FieldCost;
+pub use task::{
+    Attempt, AttemptEnd, Delegation, Task, TaskReason, TaskState, TaskTerms, TaskText, TextKey,
+};
 pub use token::JoinToken;
 pub use usage::{TokenCounts, Usage};
 
 use alloc::{boxed::Box, string::String};
 use fleet_types::{
-    AgentId, Day, FleetName, GrantName, NodeId, NotifierName, RequestId, SecretName, TokenId,
+    AgentId, Day, FleetName, GrantName, NodeId, NotifierName, RequestId, SecretName, TaskId,
+    TokenId,
 };
 
 /// Identifies a record.
@@ -98,6 +105,12 @@ pub enum Key {
     Usage(Day, AgentId),
     /// A notifier.
     Notifier(NotifierName),
+    /// A task.
+    Task(TaskId),
+    /// A prompt or a result.
+    TaskText(TextKey),
+    /// A schedule.
+    Schedule(ScheduleKey),
 }
 
 /// A record of any type, which is the unit of storage and of snapshots.
@@ -140,6 +153,12 @@ pub enum Record {
     Usage(Usage),
     /// A notifier.
     Notifier(Notifier),
+    /// A task.
+    Task(Box<Task>),
+    /// A prompt or a result.
+    TaskText(TaskText),
+    /// A schedule.
+    Schedule(Box<Schedule>),
 }
 
 impl Record {
@@ -149,6 +168,9 @@ impl Record {
             Self::Cluster(_) => Key::Cluster,
             Self::Backups(_) => Key::Backups,
             Self::Notifier(notifier) => Key::Notifier(notifier.name.clone()),
+            Self::Task(task) => Key::Task(task.id),
+            Self::TaskText(text) => Key::TaskText(text.key),
+            Self::Schedule(schedule) => Key::Schedule(schedule.key()),
             Self::Grant(grant) => Key::Grant(grant.name.clone()),
             Self::Audit(entry) => Key::Audit(entry.serial),
             Self::Usage(usage) => Key::Usage(usage.day, usage.agent.clone()),

@@ -1,12 +1,12 @@
 //! The routes from the agents of a fleet to providers of models.
 
-use alloc::{collections::BTreeMap, string::String};
+use alloc::{collections::BTreeMap, string::String, vec::Vec};
 
-use fleet_types::{AgentId, RouteName, SecretName};
+use fleet_types::{AgentId, FleetName, RouteName, SecretName};
 
 use crate::{
     model::AgentSpec,
-    rules::{RULES_OF_MODELS, needed_if},
+    rules::{RULES_OF_MODELS, RULES_OF_TASKS, needed_if},
 };
 
 /// The format of the calls to a provider.
@@ -40,19 +40,24 @@ pub struct ModelRoute {
     pub secret: Option<SecretName>,
 }
 
-/// The routes and the budget of a fleet. Hosts apply them, so a change restarts no agent.
+/// The routes, the budget and the callers of a fleet.
+///
+/// They govern the calls that agents make to the entry of their node, so a change restarts no agent.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Models {
     /// The routes by name.
     pub routes: BTreeMap<RouteName, ModelRoute>,
     /// Most tokens that all agents together may use on one day; 0 for no limit.
     pub tokens_per_day: u64,
+    /// Fleets whose agents may give tasks to the agents of this fleet, sorted by name.
+    pub callers: Vec<FleetName>,
 }
 
 impl Models {
     /// Returns the oldest rules version whose voters can read these settings.
     pub fn min_rules(&self) -> u32 {
         needed_if(*self != Self::default(), RULES_OF_MODELS)
+            .max(needed_if(!self.callers.is_empty(), RULES_OF_TASKS))
     }
 
     /// Returns the routes that have a secret as their key.

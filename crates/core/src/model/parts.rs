@@ -174,6 +174,7 @@ impl Parts for AgentSpec {
             tokens_per_day,
             network,
             idle,
+            description,
         } = self;
         chooser.field("spec.runtime", runtime, &other.runtime);
         chooser.field("spec.class", class, &other.class);
@@ -197,6 +198,7 @@ impl Parts for AgentSpec {
         chooser.field("spec.tokens_per_day", tokens_per_day, &other.tokens_per_day);
         chooser.field("spec.network", network, &other.network);
         chooser.field("spec.idle", idle, &other.idle);
+        chooser.field("spec.description", description, &other.description);
     }
 }
 
@@ -248,7 +250,7 @@ impl Parts for FleetSpec {
     #[deny(unused_variables, reason = "each field needs a row")]
     fn offer(&mut self, other: &Self, chooser: &mut Chooser<'_>) {
         let Self { settings, shared, labels, wants, ports, priority, models } = self;
-        let Models { routes, tokens_per_day } = models;
+        let Models { routes, tokens_per_day, callers } = models;
         settings.offer(&other.settings, chooser);
         offer_shared(shared, &other.shared, chooser);
         chooser.field("fleet.labels", labels, &other.labels);
@@ -257,6 +259,7 @@ impl Parts for FleetSpec {
         chooser.field("fleet.priority", priority, &other.priority);
         chooser.map("fleet.models", routes, &other.models.routes);
         chooser.field("fleet.tokens_per_day", tokens_per_day, &other.models.tokens_per_day);
+        chooser.field("fleet.callers", callers, &other.models.callers);
     }
 }
 
@@ -283,7 +286,9 @@ pub(crate) fn secret_of(part: &str) -> Option<SecretName> {
 /// Returns whether a part can be the reason why a change has failed. Only a new value of such a
 /// part corrects the change.
 pub(crate) fn may_fail(part: &str) -> bool {
-    const HARMLESS: [&str; 10] = [
+    const HARMLESS: [&str; 12] = [
+        "spec.description",
+        "fleet.callers",
         "spec.tokens_per_day",
         "fleet.models",
         "fleet.tokens_per_day",

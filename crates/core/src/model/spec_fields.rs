@@ -58,6 +58,7 @@ impl AgentSpec {
             tokens_per_day,
             network,
             idle,
+            description,
         } = self;
         let Wants {
             requests,
@@ -95,6 +96,7 @@ impl AgentSpec {
             ("tokens_per_day", Free, *tokens_per_day != new.tokens_per_day),
             ("network", Restart, *network != new.network),
             ("idle", Restart, *idle != new.idle),
+            ("description", Free, *description != new.description),
         ];
         fields.into_iter().filter_map(|(name, cost, differs)| differs.then_some((name, cost)))
     }

@@ -4,7 +4,8 @@
 //! `placing.rs` decides how an agent gets and loses its placement; read it next. `quorum.rs`
 //! decides whether enough nodes vote, `quarantine.rs` which ports agents cannot have, `events.rs`
 //! what is remembered, and `home_source.rs` with which HOME an agent continues. `secrets.rs` keeps
-//! encrypted secrets. `recovery.rs` continues a cluster that lost its majority.
+//! encrypted secrets. `recovery.rs` continues a cluster that lost its majority. `tasks/` keeps
+//! tasks and schedules.
 //!
 //! Commands call the methods that change the state. Everybody else reads.
 //!
@@ -30,6 +31,7 @@ pub mod recovery;
 pub(crate) mod secrets;
 mod table;
 mod tables;
+pub(crate) mod tasks;
 pub(crate) mod usage;
 
 use alloc::{
@@ -53,7 +55,7 @@ use crate::{
     },
     rejection::Rejection,
     rules::{RULES, RULES_OF_DESCENT, RULES_OF_HOMES},
-    state::tables::Tables,
+    state::{tables::Tables, tasks::TaskIndex},
 };
 
 /// The replicated state. Anyone may read it, but only commands change it.
@@ -65,6 +67,7 @@ pub struct State {
     events_by_kind: BTreeMap<EventGroup, VecDeque<u64>>,
     homes_by_age: BTreeSet<(Revision, AgentId)>,
     audit_by_caller: BTreeMap<String, VecDeque<u64>>,
+    task_index: TaskIndex,
     index: Index,
     #[cfg(feature = "planted")]
     accepts_stale_epochs: bool,
@@ -90,6 +93,7 @@ impl State {
         for (serial, entry) in state.tables.audit.iter() {
             state.audit_by_caller.entry(entry.note.caller.clone()).or_default().push_back(*serial);
         }
+        state.task_index = TaskIndex::of(&state.tables);
         let policy = state.placement_policy();
         for node in state.tables.nodes.values() {
             state.index.put_node(None, node, &policy);
@@ -328,6 +332,7 @@ impl State {
 
     pub(crate) fn remove_fleet(&mut self, name: &FleetName) {
         self.tables.fleets.remove(name);
+        self.remove_schedules_of(name);
     }
 
     pub(crate) fn put_token(&mut self, token: JoinToken) {
@@ -386,6 +391,7 @@ impl State {
     pub(crate) fn remove_agent(&mut self, rules: u32, id: &AgentId, now: Moment) {
         self.index.unplaced.remove(id);
         if let Some(agent) = self.tables.agents.remove(id) {
+            self.cancel_tasks_of(id, now.at);
             self.index.remove_agent(&id.fleet, &agent.spec);
             let home =
                 agent.former.filter(|_| rules >= RULES_OF_HOMES && !self.is_purged(id, agent.uid));

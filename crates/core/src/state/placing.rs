@@ -212,6 +212,7 @@ impl State {
     ///
     /// Nobody else gets its ports until the node reports them unused.
     pub(crate) fn unplace(&mut self, id: &AgentId, evidence: Evidence, now: Moment) {
+        self.lose_attempt_of(id, &evidence, now.at);
         let Some(agent) = self.tables.agents.get_mut(id) else { return };
         let Some(placement) = agent.placement.take() else { return };
         agent.evidence = evidence;

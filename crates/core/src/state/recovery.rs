@@ -177,6 +177,9 @@ pub fn recovered(before: &State, how: &Circumstances) -> State {
             | Record::Audit(_)
             | Record::Usage(_)
             | Record::Notifier(_)
+            | Record::Task(_)
+            | Record::TaskText(_)
+            | Record::Schedule(_)
             | Record::Token(_)
             | Record::Request(_)
             | Record::Quarantine(_)
@@ -194,6 +197,7 @@ pub fn recovered(before: &State, how: &Circumstances) -> State {
         let name = String::from(lost.name.as_str());
         state.record_event(now, Some(lost.id), None, EventKind::NodeRemoved { name });
     }
+    state.fail_open_tasks(how.at);
     state.forget_events();
     state.forget_old_homes();
     state.take_changed();

@@ -6,13 +6,15 @@
 use alloc::{boxed::Box, collections::BTreeSet, string::String, vec::Vec};
 
 use fleet_types::{
-    AgentId, Day, FleetName, GrantName, NodeId, NotifierName, RequestId, SecretName, TokenId,
+    AgentId, Day, FleetName, GrantName, NodeId, NotifierName, RequestId, SecretName, TaskId,
+    TokenId,
 };
 
 use crate::{
     model::{
         Agent, AuditEntry, Backups, Bundle, Cluster, Event, Fleet, Grant, Home, JoinToken, Key,
-        Node, Notifier, Purge, Quarantine, Record, RequestRecord, Secret, Usage,
+        Node, Notifier, Purge, Quarantine, Record, RequestRecord, Schedule, ScheduleKey, Secret,
+        Task, TaskText, TextKey, Usage,
     },
     state::table::Table,
 };
@@ -38,6 +40,9 @@ pub(super) struct Tables {
     pub(super) audit: Table<u64, Box<AuditEntry>>,
     pub(super) usage: Table<(Day, AgentId), Usage>,
     pub(super) notifiers: Table<NotifierName, Notifier>,
+    pub(super) tasks: Table<TaskId, Box<Task>>,
+    pub(super) texts: Table<TextKey, TaskText>,
+    pub(super) schedules: Table<ScheduleKey, Box<Schedule>>,
 }
 
 impl Tables {
@@ -60,6 +65,9 @@ impl Tables {
         let mut audit = Vec::new();
         let mut usage = Vec::new();
         let mut notifiers = Vec::new();
+        let mut tasks = Vec::new();
+        let mut texts = Vec::new();
+        let mut schedules = Vec::new();
         for record in records {
             match record {
                 Record::Cluster(it) => cluster.push(((), it)),
@@ -78,6 +86,9 @@ impl Tables {
                 Record::Grant(it) => grants.push((it.name.clone(), it)),
                 Record::Audit(it) => audit.push((it.serial, it)),
                 Record::Notifier(it) => notifiers.push((it.name.clone(), it)),
+                Record::Task(it) => tasks.push((it.id, it)),
+                Record::TaskText(it) => texts.push((it.key, it)),
+                Record::Schedule(it) => schedules.push((it.key(), it)),
                 Record::Usage(it) => usage.push(((it.day, it.agent.clone()), it)),
             }
         }
@@ -99,6 +110,9 @@ impl Tables {
             audit: Table::restore(audit),
             usage: Table::restore(usage),
             notifiers: Table::restore(notifiers),
+            tasks: Table::restore(tasks),
+            texts: Table::restore(texts),
+            schedules: Table::restore(schedules),
         }
     }
 
@@ -122,6 +136,9 @@ impl Tables {
             audit,
             usage,
             notifiers,
+            tasks,
+            texts,
+            schedules,
         } = self;
         core::iter::empty()
             .chain(cluster.values().cloned().map(Record::Cluster))
@@ -140,6 +157,9 @@ impl Tables {
             .chain(audit.values().cloned().map(Record::Audit))
             .chain(usage.values().cloned().map(Record::Usage))
             .chain(notifiers.values().cloned().map(Record::Notifier))
+            .chain(tasks.values().cloned().map(Record::Task))
+            .chain(texts.values().cloned().map(Record::TaskText))
+            .chain(schedules.values().cloned().map(Record::Schedule))
     }
 
     /// Returns the record with this key.
@@ -152,6 +172,9 @@ impl Tables {
             Key::Agent(id) => self.agents.get(id).cloned().map(Record::Agent),
             Key::Grant(name) => self.grants.get(name).cloned().map(Record::Grant),
             Key::Notifier(name) => self.notifiers.get(name).cloned().map(Record::Notifier),
+            Key::Task(id) => self.tasks.get(id).cloned().map(Record::Task),
+            Key::TaskText(key) => self.texts.get(key).cloned().map(Record::TaskText),
+            Key::Schedule(key) => self.schedules.get(key).cloned().map(Record::Schedule),
             Key::Audit(serial) => self.audit.get(serial).cloned().map(Record::Audit),
             Key::Usage(day, agent) => {
                 self.usage.get(&(*day, agent.clone())).cloned().map(Record::Usage)
@@ -193,6 +216,9 @@ impl Tables {
             audit,
             usage,
             notifiers,
+            tasks,
+            texts,
+            schedules,
         } = self;
         let mut keys = Vec::new();
         keys.extend(cluster.take_changed().map(|()| Key::Cluster));
@@ -212,6 +238,9 @@ impl Tables {
         keys.extend(audit.take_changed().map(Key::Audit));
         keys.extend(usage.take_changed().map(|(day, agent)| Key::Usage(day, agent)));
         keys.extend(notifiers.take_changed().map(Key::Notifier));
+        keys.extend(tasks.take_changed().map(Key::Task));
+        keys.extend(texts.take_changed().map(Key::TaskText));
+        keys.extend(schedules.take_changed().map(Key::Schedule));
         keys.into_iter().collect()
     }
 }

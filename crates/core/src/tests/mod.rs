@@ -24,4 +24,5 @@ pub(crate) mod requests;
 mod secrets;
 pub(crate) mod small_agents;
 mod steps;
+mod tasks;
 mod versions;

@@ -108,6 +108,7 @@ fn run_history(rules: u32, steps: &[Step], seen: &mut Seen) -> TestCaseResult {
         prop_assert_eq!(audit(state), vec![]);
         check_fencing_tokens(state, &before)?;
         check_settings(state)?;
+        super::tasks::check(state);
         check_planner(state, number)?;
         let lost = state.nodes().keys().skip(number % 3).map(|node| (*node, NOW)).collect();
         let revision = Revision(index + LEAP);

@@ -80,6 +80,7 @@ pub(super) enum Step {
     Access { agent: usize },
     Usage { agent: usize, run: u64, input: u64 },
     Notifier { name: u8, change: u8 },
+    Task { kind: u8, which: usize },
 }
 
 #[expect(clippy::too_many_lines, reason = "one line a kind of step")]
@@ -154,6 +155,8 @@ pub(super) fn step() -> impl Strategy<Value = Step> {
         1 => (any::<usize>(), 0_u64..2, 0_u64..100)
             .prop_map(|(agent, run, input)| Step::Usage { agent, run, input }),
         3 => (0_u8..2, 0_u8..3).prop_map(|(name, change)| Step::Notifier { name, change }),
+        14 => (0..super::tasks::KINDS, any::<usize>())
+            .prop_map(|(kind, which)| Step::Task { kind, which }),
     ]
 }
 
@@ -538,6 +541,7 @@ pub(super) fn propose(state: &State, number: usize, step: &Step) -> Option<Comma
             Operation::RevokeGrant(RevokeGrant { name: format!("g{name}").parse().unwrap() })
         }
         Step::Notifier { name, change } => change_of_notifier(name, change),
+        Step::Task { kind, which } => return super::tasks::propose(state, number, kind, which),
         Step::EndCertificates => Operation::EndCertificates(EndCertificates),
         Step::Access { agent: n } => {
             let subjects = [format!("fleets/{}", agent(n)?.fleet)].into();

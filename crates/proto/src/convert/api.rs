@@ -196,6 +196,7 @@ fn fleet_definition(
         files: files::reference(&spec.shared.files),
         models: models::routes(&spec.models),
         tokens_per_day: spec.models.tokens_per_day,
+        callers: spec.models.callers.iter().map(ToString::to_string).collect(),
         values_hidden: false,
         environment: shared.iter().flat_map(|bundle| &bundle.environment).cloned().collect(),
         agents: 0,
@@ -380,6 +381,7 @@ pub fn agent_spec(spec: &core::AgentSpec) -> v1::AgentSpec {
         tokens_per_day: spec.tokens_per_day,
         network: models::network(spec.network),
         idle: placement::idle(spec.idle).into(),
+        description: spec.description.clone(),
     }
 }
 
@@ -628,6 +630,7 @@ pub fn parse_agent_spec(
         tokens_per_day: spec.tokens_per_day,
         network: models::parse_network(spec.network)?,
         idle: placement::parse_idle(spec.idle)?,
+        description: super::tasks::parse_description(&spec.description)?,
         public_paths,
         ports,
         labels: parse_labels("agent.spec.labels", spec.labels)?,

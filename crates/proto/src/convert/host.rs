@@ -52,6 +52,7 @@ pub fn assignment(
         purged_below_uid: 0,
         skips_test: false,
         model_api: 0,
+        may_delegate: false,
         fleet: agent.id.fleet.to_string(),
         agent: agent.id.agent.to_string(),
         generation: agent.generation.0,

@@ -11,3 +11,4 @@ pub mod host;
 pub mod models;
 pub mod placement;
 pub mod storage;
+pub mod tasks;

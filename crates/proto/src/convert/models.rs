@@ -119,7 +119,7 @@ pub fn parse_route(field: &str, route: &v1::ModelRoute) -> Result<ModelRoute, St
     Ok(ModelRoute { api, provider, secret: secret.transpose()? })
 }
 
-/// Parses the routes and the budget of a fleet.
+/// Parses the routes, the budget and the callers of a fleet.
 ///
 /// # Errors
 /// Returns `INVALID_ARGUMENT` with the field and advice.
@@ -135,7 +135,8 @@ pub fn parse_models(fleet: &v1::Fleet) -> Result<Models, Status> {
             name.parse().map_err(|e| invalid_field("INVALID_NAME", "fleet.models", name, e))?;
         routes.insert(parsed, parse_route(&format!("fleet.models.{name}"), route)?);
     }
-    Ok(Models { routes, tokens_per_day: fleet.tokens_per_day })
+    let callers = super::tasks::parse_callers(&fleet.callers)?;
+    Ok(Models { routes, tokens_per_day: fleet.tokens_per_day, callers })
 }
 
 /// Checks the model of an agent, which is empty or has the form `route/model`.

@@ -175,13 +175,503 @@ impl ::prost::Name for SnapshotMeta {
         "/fleet.internal.storage.v1.SnapshotMeta".into()
     }
 }
+/// The terms of a task, as its submitter stated them.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TaskTerms {
+    /// Name of the submitter.
+    #[prost(string, tag = "1")]
+    pub submitter: ::prost::alloc::string::String,
+    /// Keyed fingerprint of the request.
+    #[prost(fixed64, tag = "2")]
+    pub fingerprint: u64,
+    /// Name of the conversation.
+    #[prost(string, tag = "3")]
+    pub session: ::prost::alloc::string::String,
+    /// Tasks that must end first.
+    #[prost(fixed64, repeated, tag = "4")]
+    pub after: ::prost::alloc::vec::Vec<u64>,
+    /// True if these tasks need not succeed.
+    #[prost(bool, tag = "5")]
+    pub even_if_failed: bool,
+    /// Most running tasks of the batch; 0 for a single task.
+    #[prost(uint32, tag = "6")]
+    pub at_once: u32,
+    /// Most attempts that may fail.
+    #[prost(uint32, tag = "7")]
+    pub failures_max: u32,
+    /// Longest time for one attempt.
+    #[prost(uint64, tag = "8")]
+    pub attempt_ms: u64,
+    /// Time from the submission until the deadline.
+    #[prost(uint64, tag = "9")]
+    pub lifetime_ms: u64,
+}
+impl ::prost::Name for TaskTerms {
+    const NAME: &'static str = "TaskTerms";
+    const PACKAGE: &'static str = "fleet.internal.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.storage.v1.TaskTerms".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.storage.v1.TaskTerms".into()
+    }
+}
+/// An attempt at a task.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TaskAttempt {
+    /// Node of the agent.
+    #[prost(uint64, tag = "1")]
+    pub node_id: u64,
+    /// Epoch of that node.
+    #[prost(uint64, tag = "2")]
+    pub epoch: u64,
+    /// Generation of the agent.
+    #[prost(uint64, tag = "3")]
+    pub generation: u64,
+    /// Process id of the agent.
+    #[prost(uint32, tag = "4")]
+    pub pid: u32,
+    /// Number of restarts that the owner of the agent had requested.
+    #[prost(uint64, tag = "5")]
+    pub restarts: u64,
+    /// Revision at which the attempt began.
+    #[prost(uint64, tag = "6")]
+    pub revision: u64,
+    /// Time at which the attempt began.
+    #[prost(uint64, tag = "7")]
+    pub started_ms: u64,
+}
+impl ::prost::Name for TaskAttempt {
+    const NAME: &'static str = "TaskAttempt";
+    const PACKAGE: &'static str = "fleet.internal.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.storage.v1.TaskAttempt".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.storage.v1.TaskAttempt".into()
+    }
+}
+/// The place of a task among delegated tasks.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TaskDelegation {
+    /// The delegating agent, as "fleet/agent".
+    #[prost(string, tag = "1")]
+    pub caller: ::prost::alloc::string::String,
+    /// The task on which that agent worked.
+    #[prost(fixed64, optional, tag = "2")]
+    pub parent: ::core::option::Option<u64>,
+    /// The first task of the chain.
+    #[prost(fixed64, tag = "3")]
+    pub root: u64,
+    /// Number of delegations in the chain.
+    #[prost(uint32, tag = "4")]
+    pub depth: u32,
+}
+impl ::prost::Name for TaskDelegation {
+    const NAME: &'static str = "TaskDelegation";
+    const PACKAGE: &'static str = "fleet.internal.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.storage.v1.TaskDelegation".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.storage.v1.TaskDelegation".into()
+    }
+}
+/// A task.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TaskRecord {
+    /// Id of the task.
+    #[prost(fixed64, tag = "1")]
+    pub id: u64,
+    /// Position among all submissions.
+    #[prost(uint64, tag = "2")]
+    pub serial: u64,
+    /// The agent, as "fleet/agent".
+    #[prost(string, tag = "3")]
+    pub agent: ::prost::alloc::string::String,
+    /// The terms.
+    #[prost(message, optional, tag = "4")]
+    pub terms: ::core::option::Option<TaskTerms>,
+    /// Absent unless an agent has submitted the task.
+    #[prost(message, optional, tag = "5")]
+    pub delegation: ::core::option::Option<TaskDelegation>,
+    /// Number of delegated tasks with this task as their root.
+    #[prost(uint32, tag = "6")]
+    pub descendants: u32,
+    /// Code of the state.
+    #[prost(uint32, tag = "7")]
+    pub state: u32,
+    /// Code of the reason; 0 for none.
+    #[prost(uint32, tag = "8")]
+    pub reason: u32,
+    /// Code of the reason why the running task is being cancelled; 0 for none.
+    #[prost(uint32, tag = "9")]
+    pub cancel_reason: u32,
+    /// The latest attempt.
+    #[prost(message, optional, tag = "10")]
+    pub attempt: ::core::option::Option<TaskAttempt>,
+    /// Number of attempts that have begun.
+    #[prost(uint32, tag = "11")]
+    pub attempts: u32,
+    /// Number of attempts that count as failed.
+    #[prost(uint32, tag = "12")]
+    pub failures: u32,
+    /// Number of the agent's attempts in a row that had failed after the latest attempt.
+    #[prost(uint32, tag = "13")]
+    pub agent_failures: u32,
+    /// True if another node has the files of the successful attempt.
+    #[prost(bool, tag = "14")]
+    pub is_copied: bool,
+    /// True if the reply was longer than the stored result.
+    #[prost(bool, tag = "15")]
+    pub is_cut: bool,
+    /// Time of the submission.
+    #[prost(uint64, tag = "16")]
+    pub created_ms: u64,
+    /// Earliest time for the next attempt.
+    #[prost(uint64, tag = "17")]
+    pub not_before_ms: u64,
+    /// The deadline.
+    #[prost(uint64, tag = "18")]
+    pub deadline_ms: u64,
+    /// Time of the end; 0 for an open task.
+    #[prost(uint64, tag = "19")]
+    pub ended_ms: u64,
+}
+impl ::prost::Name for TaskRecord {
+    const NAME: &'static str = "TaskRecord";
+    const PACKAGE: &'static str = "fleet.internal.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.storage.v1.TaskRecord".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.storage.v1.TaskRecord".into()
+    }
+}
+/// A prompt or a result.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TaskTextRecord {
+    /// Id of the task or the batch.
+    #[prost(fixed64, tag = "1")]
+    pub task: u64,
+    /// True for a result.
+    #[prost(bool, tag = "2")]
+    pub is_result: bool,
+    /// Fleet of the task.
+    #[prost(string, tag = "3")]
+    pub fleet: ::prost::alloc::string::String,
+    /// The encrypted text.
+    #[prost(bytes = "vec", tag = "4")]
+    pub sealed: ::prost::alloc::vec::Vec<u8>,
+    /// Time since which no open task has needed the text.
+    #[prost(uint64, tag = "5")]
+    pub released_ms: u64,
+}
+impl ::prost::Name for TaskTextRecord {
+    const NAME: &'static str = "TaskTextRecord";
+    const PACKAGE: &'static str = "fleet.internal.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.storage.v1.TaskTextRecord".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.storage.v1.TaskTextRecord".into()
+    }
+}
+/// The terms of a schedule, as its owner stated them.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ScheduleTerms {
+    /// The agent or the group, as "fleet/name".
+    #[prost(string, tag = "1")]
+    pub recipient: ::prost::alloc::string::String,
+    /// The cron line.
+    #[prost(string, tag = "2")]
+    pub cron: ::prost::alloc::string::String,
+    /// Name of the time zone.
+    #[prost(string, tag = "3")]
+    pub zone: ::prost::alloc::string::String,
+    /// The encrypted prompt.
+    #[prost(bytes = "vec", tag = "4")]
+    pub sealed: ::prost::alloc::vec::Vec<u8>,
+    /// Name of the conversation.
+    #[prost(string, tag = "5")]
+    pub session: ::prost::alloc::string::String,
+    /// True if a time fires while the previous task is open.
+    #[prost(bool, tag = "6")]
+    pub allows_overlap: bool,
+    /// Longest delay with which a time fires.
+    #[prost(uint64, tag = "7")]
+    pub catch_up_ms: u64,
+}
+impl ::prost::Name for ScheduleTerms {
+    const NAME: &'static str = "ScheduleTerms";
+    const PACKAGE: &'static str = "fleet.internal.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.storage.v1.ScheduleTerms".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.storage.v1.ScheduleTerms".into()
+    }
+}
+/// A schedule.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ScheduleRecord {
+    /// Name within the fleet of the recipient.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// The terms.
+    #[prost(message, optional, tag = "2")]
+    pub terms: ::core::option::Option<ScheduleTerms>,
+    /// The next time; 0 while the schedule is paused.
+    #[prost(uint64, tag = "3")]
+    pub next_ms: u64,
+    /// The latest time that was due; 0 for none.
+    #[prost(uint64, tag = "4")]
+    pub last_due_ms: u64,
+    /// Time at which the leader dealt with that time.
+    #[prost(uint64, tag = "5")]
+    pub last_fired_ms: u64,
+    /// The latest task.
+    #[prost(fixed64, optional, tag = "6")]
+    pub last_task: ::core::option::Option<u64>,
+    /// Reason why the latest time has no task.
+    #[prost(string, tag = "7")]
+    pub skip_reason: ::prost::alloc::string::String,
+    /// Revision of the last change.
+    #[prost(uint64, tag = "8")]
+    pub revision: u64,
+}
+impl ::prost::Name for ScheduleRecord {
+    const NAME: &'static str = "ScheduleRecord";
+    const PACKAGE: &'static str = "fleet.internal.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.storage.v1.ScheduleRecord".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.storage.v1.ScheduleRecord".into()
+    }
+}
+/// Stores a task or a batch.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SubmitTasks {
+    /// Id of the task or the batch.
+    #[prost(fixed64, tag = "1")]
+    pub id: u64,
+    /// Fleet of the agents.
+    #[prost(string, tag = "2")]
+    pub fleet: ::prost::alloc::string::String,
+    /// The agents to choose from, or the agents of the batch.
+    #[prost(string, repeated, tag = "3")]
+    pub agents: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The terms.
+    #[prost(message, optional, tag = "4")]
+    pub terms: ::core::option::Option<TaskTerms>,
+    /// The encrypted prompt.
+    #[prost(bytes = "vec", tag = "5")]
+    pub sealed: ::prost::alloc::vec::Vec<u8>,
+    /// The delegating agent, as "fleet/agent"; empty for none.
+    #[prost(string, tag = "6")]
+    pub caller: ::prost::alloc::string::String,
+}
+impl ::prost::Name for SubmitTasks {
+    const NAME: &'static str = "SubmitTasks";
+    const PACKAGE: &'static str = "fleet.internal.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.storage.v1.SubmitTasks".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.storage.v1.SubmitTasks".into()
+    }
+}
+/// Begins an attempt.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct StartAttempt {
+    /// Id of the task.
+    #[prost(fixed64, tag = "1")]
+    pub task: u64,
+    /// Generation of the agent.
+    #[prost(uint64, tag = "2")]
+    pub generation: u64,
+    /// Process id of the agent.
+    #[prost(uint32, tag = "3")]
+    pub pid: u32,
+}
+impl ::prost::Name for StartAttempt {
+    const NAME: &'static str = "StartAttempt";
+    const PACKAGE: &'static str = "fleet.internal.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.storage.v1.StartAttempt".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.storage.v1.StartAttempt".into()
+    }
+}
+/// Ends an attempt.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct EndAttempt {
+    /// Id of the task.
+    #[prost(fixed64, tag = "1")]
+    pub task: u64,
+    /// Revision at which the attempt began.
+    #[prost(uint64, tag = "2")]
+    pub revision: u64,
+    /// Code of the end.
+    #[prost(uint32, tag = "3")]
+    pub end: u32,
+    /// The encrypted result; empty for none.
+    #[prost(bytes = "vec", tag = "4")]
+    pub sealed: ::prost::alloc::vec::Vec<u8>,
+    /// True if another node has the files of the attempt.
+    #[prost(bool, tag = "5")]
+    pub is_copied: bool,
+    /// True if the reply was longer than the result.
+    #[prost(bool, tag = "6")]
+    pub is_cut: bool,
+}
+impl ::prost::Name for EndAttempt {
+    const NAME: &'static str = "EndAttempt";
+    const PACKAGE: &'static str = "fleet.internal.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.storage.v1.EndAttempt".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.storage.v1.EndAttempt".into()
+    }
+}
+/// Names a task or a batch.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TaskRef {
+    /// Fleet of the task.
+    #[prost(string, tag = "1")]
+    pub fleet: ::prost::alloc::string::String,
+    /// Id of the task or the batch.
+    #[prost(fixed64, tag = "2")]
+    pub id: u64,
+}
+impl ::prost::Name for TaskRef {
+    const NAME: &'static str = "TaskRef";
+    const PACKAGE: &'static str = "fleet.internal.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.storage.v1.TaskRef".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.storage.v1.TaskRef".into()
+    }
+}
+/// Fails tasks whose deadlines have passed, and forgets old tasks.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SweepTasks {}
+impl ::prost::Name for SweepTasks {
+    const NAME: &'static str = "SweepTasks";
+    const PACKAGE: &'static str = "fleet.internal.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.storage.v1.SweepTasks".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.storage.v1.SweepTasks".into()
+    }
+}
+/// Creates or replaces a schedule.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SetSchedule {
+    /// Name within the fleet of the recipient.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// The terms.
+    #[prost(message, optional, tag = "2")]
+    pub terms: ::core::option::Option<ScheduleTerms>,
+    /// The next time by these terms.
+    #[prost(uint64, tag = "3")]
+    pub next_ms: u64,
+    /// True if no schedule may be replaced.
+    #[prost(bool, tag = "4")]
+    pub must_be_new: bool,
+}
+impl ::prost::Name for SetSchedule {
+    const NAME: &'static str = "SetSchedule";
+    const PACKAGE: &'static str = "fleet.internal.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.storage.v1.SetSchedule".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.storage.v1.SetSchedule".into()
+    }
+}
+/// Names a schedule.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ScheduleRef {
+    /// Fleet of the schedule.
+    #[prost(string, tag = "1")]
+    pub fleet: ::prost::alloc::string::String,
+    /// Name of the schedule.
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+}
+impl ::prost::Name for ScheduleRef {
+    const NAME: &'static str = "ScheduleRef";
+    const PACKAGE: &'static str = "fleet.internal.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.storage.v1.ScheduleRef".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.storage.v1.ScheduleRef".into()
+    }
+}
+/// Pauses or resumes a schedule.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PauseSchedule {
+    /// The schedule.
+    #[prost(message, optional, tag = "1")]
+    pub schedule: ::core::option::Option<ScheduleRef>,
+    /// The time with which the schedule goes on; 0 to pause.
+    #[prost(uint64, tag = "2")]
+    pub next_ms: u64,
+}
+impl ::prost::Name for PauseSchedule {
+    const NAME: &'static str = "PauseSchedule";
+    const PACKAGE: &'static str = "fleet.internal.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.storage.v1.PauseSchedule".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.storage.v1.PauseSchedule".into()
+    }
+}
+/// Deals with a time of a schedule.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FireSchedule {
+    /// The schedule.
+    #[prost(message, optional, tag = "1")]
+    pub schedule: ::core::option::Option<ScheduleRef>,
+    /// Revision of the schedule that the leader has read.
+    #[prost(uint64, tag = "2")]
+    pub revision: u64,
+    /// The time.
+    #[prost(uint64, tag = "3")]
+    pub due_ms: u64,
+    /// The next time; 0 for none.
+    #[prost(uint64, tag = "4")]
+    pub next_ms: u64,
+    /// The task. Absent for a missed time.
+    #[prost(message, optional, tag = "5")]
+    pub submit: ::core::option::Option<SubmitTasks>,
+}
+impl ::prost::Name for FireSchedule {
+    const NAME: &'static str = "FireSchedule";
+    const PACKAGE: &'static str = "fleet.internal.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.storage.v1.FireSchedule".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.storage.v1.FireSchedule".into()
+    }
+}
 /// A record of any kind.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Record {
     /// The kind of record, with its content.
     #[prost(
         oneof = "record::Kind",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 80, 60, 200, 201, 202, 210"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 80, 60, 200, 201, 202, 210, 230, 231, 232"
     )]
     pub kind: ::core::option::Option<record::Kind>,
 }
@@ -241,6 +731,15 @@ pub mod record {
         /// A target of notifications.
         #[prost(message, tag = "210")]
         Notifier(super::NotifierRecord),
+        /// A task.
+        #[prost(message, tag = "230")]
+        Task(super::TaskRecord),
+        /// A prompt or a result.
+        #[prost(message, tag = "231")]
+        TaskText(super::TaskTextRecord),
+        /// A schedule.
+        #[prost(message, tag = "232")]
+        Schedule(super::ScheduleRecord),
     }
 }
 impl ::prost::Name for Record {
@@ -934,6 +1433,9 @@ pub struct AgentSpec {
     /// Treatment while idle: 0 for the runtime's default, 1 stay, 2 doze, 3 sleep.
     #[prost(uint32, tag = "220")]
     pub idle: u32,
+    /// The owner's words about the work that the agent does.
+    #[prost(string, tag = "230")]
+    pub description: ::prost::alloc::string::String,
 }
 impl ::prost::Name for AgentSpec {
     const NAME: &'static str = "AgentSpec";
@@ -2179,6 +2681,9 @@ pub struct Models {
     /// Budget in tokens a day; 0 for none.
     #[prost(uint64, tag = "2")]
     pub tokens_per_day: u64,
+    /// Fleets whose agents may give tasks to the agents of this fleet.
+    #[prost(string, repeated, tag = "3")]
+    pub callers: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 impl ::prost::Name for Models {
     const NAME: &'static str = "Models";
@@ -2375,7 +2880,7 @@ pub struct Command {
     /// The change to apply.
     #[prost(
         oneof = "command::Operation",
-        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 50, 49, 80, 60, 61, 62, 200, 201, 202, 203, 204, 210, 211, 212"
+        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 50, 49, 80, 60, 61, 62, 200, 201, 202, 203, 204, 210, 211, 212, 230, 231, 232, 233, 234, 235, 236, 237, 238, 239"
     )]
     pub operation: ::core::option::Option<command::Operation>,
 }
@@ -2543,6 +3048,36 @@ pub mod command {
         /// Replaces the problems that a notifier has told. Only `name`, `salt` and `told` are set.
         #[prost(message, tag = "212")]
         RecordTold(super::NotifierRecord),
+        /// Stores a task or a batch.
+        #[prost(message, tag = "230")]
+        SubmitTasks(super::SubmitTasks),
+        /// Begins an attempt.
+        #[prost(message, tag = "231")]
+        StartAttempt(super::StartAttempt),
+        /// Ends an attempt.
+        #[prost(message, tag = "232")]
+        EndAttempt(super::EndAttempt),
+        /// Cancels a task or a batch.
+        #[prost(message, tag = "233")]
+        CancelTasks(super::TaskRef),
+        /// Lets failed tasks wait again.
+        #[prost(message, tag = "234")]
+        RetryTasks(super::TaskRef),
+        /// Fails overdue tasks, and forgets old tasks.
+        #[prost(message, tag = "235")]
+        SweepTasks(super::SweepTasks),
+        /// Creates or replaces a schedule.
+        #[prost(message, tag = "236")]
+        SetSchedule(super::SetSchedule),
+        /// Pauses or resumes a schedule.
+        #[prost(message, tag = "237")]
+        PauseSchedule(super::PauseSchedule),
+        /// Deletes a schedule.
+        #[prost(message, tag = "238")]
+        DeleteSchedule(super::ScheduleRef),
+        /// Deals with a time of a schedule.
+        #[prost(message, tag = "239")]
+        FireSchedule(super::FireSchedule),
     }
 }
 impl ::prost::Name for Command {

@@ -56,7 +56,7 @@ fn models() -> Models {
         ("other", route(ModelApi::Gemini, url, None)),
     ];
     let routes = routes.map(|(name, route)| (name.parse().unwrap(), route));
-    Models { routes: routes.into(), tokens_per_day: 9_000 }
+    Models { routes: routes.into(), tokens_per_day: 9_000, callers: Vec::new() }
 }
 
 fn notifier() -> Notifier {

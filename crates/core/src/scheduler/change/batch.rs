@@ -140,7 +140,10 @@ impl<H: Hosts> Batch<'_, H> {
                 continue;
             }
             let Some(rolled) = self.step(position, change, is_untried)? else {
-                left.why = format!("agent {} waits until its next node has its HOME", agent.id);
+                left.why = match self.state.running_task(&agent.id) {
+                    Some(task) => format!("agent {} first finishes its task {}", agent.id, task.id),
+                    None => format!("agent {} waits until its next node has its HOME", agent.id),
+                };
                 own_down += 1;
                 continue;
             };
@@ -154,7 +157,7 @@ impl<H: Hosts> Batch<'_, H> {
         Ok(left)
     }
 
-    /// Returns the step that gives an agent a change; none while the agent may not leave its node.
+    /// Returns the step that gives an agent a change; none while the agent must keep running.
     fn step(
         &mut self,
         position: usize,
@@ -172,6 +175,9 @@ impl<H: Hosts> Batch<'_, H> {
                 return Ok(None);
             }
             to = Some(node);
+        }
+        if cost >= Cost::Restart && !self.hosts.may_interrupt(agent) {
+            return Ok(None);
         }
         let (number, stated) = match self.is_numbered {
             true => (change.number, agent.stated.max(change.since)),

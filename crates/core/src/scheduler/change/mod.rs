@@ -97,6 +97,11 @@ pub trait Hosts {
 
     /// Returns whether the node `to` has a copy of an agent's HOME, or cannot make one.
     fn may_leave(&self, agent: &Agent, to: NodeId) -> bool;
+
+    /// Returns whether the process of an agent may end now, as far as its tasks are concerned.
+    fn may_interrupt(&self, _agent: &Agent) -> bool {
+        true
+    }
 }
 
 /// The leader's clocks and timers.

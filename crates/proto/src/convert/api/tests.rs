@@ -9,6 +9,7 @@ fn every_field_of_a_spec_is_kept_and_its_change_is_named() {
     let pair = || BTreeMap::from([("a".to_owned(), "b".to_owned())]);
     let stated = v1::AgentSpec {
         runtime: "other".into(),
+        description: "Reviews code.".into(),
         config_json: "{}".into(),
         command: vec!["true".into()],
         environment: pair(),

@@ -204,6 +204,16 @@ pub(super) fn put_operation(operation: &core::Operation) -> wire::command::Opera
         Op::CreateNotifier(o) => Wire::CreateNotifier(notifiers::put_notifier(&o.notifier)),
         Op::DeleteNotifier(o) => Wire::DeleteNotifier(o.name.to_string()),
         Op::RecordTold(o) => Wire::RecordTold(notifiers::put_record_told(o)),
+        Op::SubmitTasks(o) => Wire::SubmitTasks(tasks::put_submit(o)),
+        Op::StartAttempt(o) => Wire::StartAttempt(tasks::put_start(o)),
+        Op::EndAttempt(o) => Wire::EndAttempt(tasks::put_end(o)),
+        Op::CancelTasks(o) => Wire::CancelTasks(tasks::put_ref(&o.fleet, o.id)),
+        Op::RetryTasks(o) => Wire::RetryTasks(tasks::put_ref(&o.fleet, o.id)),
+        Op::SweepTasks(_) => Wire::SweepTasks(wire::SweepTasks {}),
+        Op::SetSchedule(o) => Wire::SetSchedule(tasks::put_set(o)),
+        Op::PauseSchedule(o) => Wire::PauseSchedule(tasks::put_pause(o)),
+        Op::DeleteSchedule(o) => Wire::DeleteSchedule(tasks::put_key(&o.schedule)),
+        Op::FireSchedule(o) => Wire::FireSchedule(tasks::put_fire(o)),
         Op::CreateGrant(o) => Wire::CreateGrant(access::put_create_grant(o)),
         Op::RevokeGrant(o) => Wire::RevokeGrant(o.name.to_string()),
         Op::EndCertificates(_) => Wire::EndCertificates(wire::EndCertificates {}),
@@ -614,6 +624,24 @@ pub(super) fn get_operation(operation: wire::command::Operation) -> Result<core:
             Op::DeleteNotifier(core::commands::DeleteNotifier { name: parse("notifier", &name)? })
         }
         Wire::RecordTold(o) => Op::RecordTold(notifiers::get_record_told(o)?),
+        Wire::SubmitTasks(o) => Op::SubmitTasks(tasks::get_submit(o)?),
+        Wire::StartAttempt(o) => Op::StartAttempt(tasks::get_start(o)),
+        Wire::EndAttempt(o) => Op::EndAttempt(tasks::get_end(o)?),
+        Wire::CancelTasks(o) => Op::CancelTasks(core::commands::CancelTasks {
+            fleet: parse("fleet", &o.fleet)?,
+            id: fleet_types::TaskId(o.id),
+        }),
+        Wire::RetryTasks(o) => Op::RetryTasks(core::commands::RetryTasks {
+            fleet: parse("fleet", &o.fleet)?,
+            id: fleet_types::TaskId(o.id),
+        }),
+        Wire::SweepTasks(_) => Op::SweepTasks(core::commands::SweepTasks),
+        Wire::SetSchedule(o) => Op::SetSchedule(tasks::get_set(o)?),
+        Wire::PauseSchedule(o) => Op::PauseSchedule(tasks::get_pause(o)?),
+        Wire::DeleteSchedule(o) => Op::DeleteSchedule(core::commands::DeleteSchedule {
+            schedule: tasks::get_key(Some(o))?,
+        }),
+        Wire::FireSchedule(o) => Op::FireSchedule(tasks::get_fire(o)?),
         Wire::CreateGrant(o) => Op::CreateGrant(access::get_create_grant(o)?),
         Wire::RevokeGrant(name) => {
             Op::RevokeGrant(core::commands::RevokeGrant { name: parse("grant", &name)? })

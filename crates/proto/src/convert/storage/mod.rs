@@ -14,12 +14,16 @@ mod models;
 mod notifiers;
 mod records;
 mod rollouts;
+mod tasks;
 
-use fleet_core as core;
+use fleet_core::{
+    self as core,
+    model::{AttemptEnd, TaskReason, TaskState},
+};
 use fleet_types::{AgentClass, Labels, NodeId, PortBlock, SecretName};
 
 pub use batch::{decode_batch, encode_batch};
-pub use records::{decode_record, encode_key, encode_record};
+pub use records::{decode_record, encode_key, encode_record, is_about_task};
 
 /// Error for stored bytes that cannot be decoded.
 #[derive(Debug, thiserror::Error)]
@@ -147,3 +151,14 @@ coded!(put_network, get_network, core::model::Network, "network",
     2 => core::model::Network::Local);
 coded!(put_idle, get_idle, core::model::Idle, "treatment of an idle agent",
     1 => core::model::Idle::Stay, 2 => core::model::Idle::Doze, 3 => core::model::Idle::Sleep);
+coded!(put_task_state, get_task_state, TaskState, "state of a task",
+    1 => TaskState::Waiting, 2 => TaskState::Running, 3 => TaskState::Succeeded,
+    4 => TaskState::Failed, 5 => TaskState::Cancelled);
+coded!(put_task_reason, get_task_reason, TaskReason, "reason of a task",
+    1 => TaskReason::AgentFailed, 2 => TaskReason::AgentEnded, 3 => TaskReason::NodeLost,
+    4 => TaskReason::TimedOut, 5 => TaskReason::Interrupted, 6 => TaskReason::DeadlinePassed,
+    7 => TaskReason::PredecessorFailed, 8 => TaskReason::Cancelled, 9 => TaskReason::ParentFailed,
+    10 => TaskReason::AgentDeleted, 11 => TaskReason::Recovered);
+coded!(put_attempt_end, get_attempt_end, AttemptEnd, "end of an attempt",
+    1 => AttemptEnd::Replied, 2 => AttemptEnd::Failed, 3 => AttemptEnd::ProcessGone,
+    4 => AttemptEnd::NodeLost, 5 => AttemptEnd::Stopped, 6 => AttemptEnd::Undelivered);

@@ -32,13 +32,15 @@ pub(super) fn put_models(models: &Models) -> Option<wire::Models> {
     (*models != Models::default()).then(|| wire::Models {
         routes: models.routes.iter().map(|(name, it)| (name.to_string(), put_route(it))).collect(),
         tokens_per_day: models.tokens_per_day,
+        callers: models.callers.iter().map(ToString::to_string).collect(),
     })
 }
 
 pub(super) fn get_models(models: Option<wire::Models>) -> Result<Models> {
-    let wire::Models { routes, tokens_per_day } = models.unwrap_or_default();
+    let wire::Models { routes, tokens_per_day, callers } = models.unwrap_or_default();
+    let callers = callers.iter().map(|name| parse("fleet", name)).collect::<Result<_>>()?;
     let routes = routes.into_iter().map(|(name, it)| Ok((parse("route", &name)?, get_route(it)?)));
-    Ok(Models { routes: routes.collect::<Result<_>>()?, tokens_per_day })
+    Ok(Models { routes: routes.collect::<Result<_>>()?, tokens_per_day, callers })
 }
 
 pub(super) fn put_usage(usage: &Usage) -> wire::UsageRecord {

@@ -217,6 +217,7 @@ pub(super) fn put_spec(s: &core::AgentSpec) -> wire::AgentSpec {
         tokens_per_day: s.tokens_per_day,
         network: put_network(s.network),
         idle: s.idle.map_or(0, put_idle),
+        description: s.description.clone(),
         public_paths: s
             .public_paths
             .iter()
@@ -250,6 +251,7 @@ pub(super) fn get_spec(s: Option<wire::AgentSpec>) -> Result<core::AgentSpec> {
         tokens_per_day: s.tokens_per_day,
         network: get_network(s.network)?,
         idle: (s.idle > 0).then(|| get_idle(s.idle)).transpose()?,
+        description: s.description,
         public_paths: s.public_paths.into_iter().map(public).collect::<Result<_>>()?,
         ports: port("block size", s.ports)?,
         labels: labels(s.labels)?,
@@ -571,6 +573,10 @@ pub fn encode_key(key: &core::Key) -> Vec<u8> {
         Key::Purge(agent) => ('p', agent.to_string()),
         Key::Bundle(fleet, digest) => ('u', format!("{fleet}/{digest}")),
         Key::Notifier(name) => ('o', name.to_string()),
+        Key::Task(id) => ('k', id.to_string()),
+        Key::TaskText(core::model::TextKey::Prompt(id)) => ('x', format!("{id}/prompt")),
+        Key::TaskText(core::model::TextKey::Result(id)) => ('x', format!("{id}/result")),
+        Key::Schedule((fleet, name)) => ('l', format!("{fleet}/{name}")),
         Key::Grant(name) => ('g', name.to_string()),
         Key::Audit(serial) => ('d', format!("{serial:020}")),
         Key::Usage(day, agent) => ('m', format!("{:010}/{agent}", day.0)),
@@ -578,6 +584,11 @@ pub fn encode_key(key: &core::Key) -> Vec<u8> {
         Key::Secret(fleet, name) => ('s', format!("{fleet}/{name}")),
     };
     format!("{kind}{name}").into_bytes()
+}
+
+/// Returns whether an encoded key belongs to a task or to one of its texts.
+pub fn is_about_task(key: &[u8]) -> bool {
+    matches!(key.first(), Some(b'k' | b'x'))
 }
 
 /// Encodes a record for storage.
@@ -647,6 +658,9 @@ pub fn encode_record(record: &core::Record) -> Vec<u8> {
         core::Record::Bundle(bundle) => Kind::Bundle(bundles::put_bundle(bundle)),
         core::Record::Backups(it) => Kind::Backups(backups::put_backups(it)),
         core::Record::Notifier(it) => Kind::Notifier(notifiers::put_notifier(it)),
+        core::Record::Task(it) => Kind::Task(super::tasks::put_task(it)),
+        core::Record::TaskText(it) => Kind::TaskText(super::tasks::put_text(it)),
+        core::Record::Schedule(it) => Kind::Schedule(super::tasks::put_schedule(it)),
         core::Record::Grant(grant) => Kind::Grant(access::put_grant(grant)),
         core::Record::Audit(entry) => Kind::Audit(access::put_entry(entry)),
         core::Record::Usage(usage) => Kind::Usage(models::put_usage(usage)),
@@ -721,6 +735,9 @@ pub fn decode_record(bytes: &[u8]) -> Result<core::Record> {
         Kind::Purge(purge) => core::Record::Purge(homes::get_purge(purge)?),
         Kind::Bundle(bundle) => core::Record::Bundle(bundles::get_bundle(bundle)?),
         Kind::Backups(it) => core::Record::Backups(Box::new(backups::get_backups(it)?)),
+        Kind::Task(it) => core::Record::Task(super::tasks::get_task(it)?.into()),
+        Kind::TaskText(it) => core::Record::TaskText(super::tasks::get_text(it)?),
+        Kind::Schedule(it) => core::Record::Schedule(super::tasks::get_schedule(it)?.into()),
         Kind::Notifier(it) => core::Record::Notifier(notifiers::get_notifier(it)?),
         Kind::Grant(grant) => core::Record::Grant(Box::new(access::get_grant(&grant)?)),
         Kind::Audit(entry) => core::Record::Audit(Box::new(access::get_entry(entry)?)),

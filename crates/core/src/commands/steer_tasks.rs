@@ -1,0 +1,183 @@
+//! Begins and ends attempts, cancels and retries tasks, and sweeps old tasks away.
+
+use alloc::vec::Vec;
+
+use fleet_types::{AgentId, FleetName, Generation, Revision, TaskId, Timestamp};
+
+use crate::{
+    commands::{
+        Apply, Context, Outcome,
+        submit_tasks::{check_predecessors, check_queues, live_agent},
+    },
+    model::{Attempt, AttemptEnd, Task, TaskReason, TaskState, TextKey},
+    rejection::{Rejection, TaskRejection},
+    rules::RULES_OF_TASKS,
+    state::State,
+};
+
+/// Begins an attempt. The leader commits this command before the host hears of the attempt.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StartAttempt {
+    /// The task.
+    pub task: TaskId,
+    /// Generation of the agent.
+    pub generation: Generation,
+    /// Process id that the host has reported for this generation.
+    pub pid: u32,
+}
+
+impl Apply for StartAttempt {
+    fn min_rules(&self) -> u32 {
+        RULES_OF_TASKS
+    }
+
+    fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
+        let changed = || TaskRejection::Changed(self.task);
+        let task = state.task(self.task).filter(|task| {
+            task.state == TaskState::Waiting && state.obstacle_of(task, context.at).is_none()
+        });
+        let task = task.ok_or_else(changed)?;
+        let agent = state.require_agent(&task.agent)?;
+        let is_free = agent.generation == self.generation
+            && state.takes_tasks(agent)
+            && state.running_task(&agent.id).is_none();
+        let node = agent.placement.as_ref().filter(|_| is_free).ok_or_else(changed)?.node;
+        let attempt = Attempt {
+            node,
+            epoch: state.require_node(node)?.epoch,
+            generation: self.generation,
+            pid: self.pid,
+            restarts: agent.restarts,
+            revision: context.revision,
+            started: context.at,
+        };
+        let task = Task {
+            state: TaskState::Running,
+            attempt: Some(attempt),
+            attempts: task.attempts + 1,
+            agent_failures: state.count_failures_of(agent),
+            ..task.clone()
+        };
+        state.put_task(task, context.at);
+        Ok(Outcome::Done(context.revision))
+    }
+}
+
+/// Ends an attempt. The attempt may have ended with its generation meanwhile, and the command is
+/// refused then.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct EndAttempt {
+    /// The task.
+    pub task: TaskId,
+    /// Revision at which the attempt began.
+    pub revision: Revision,
+    /// The end.
+    pub end: AttemptEnd,
+    /// The encrypted reply, or the agent's words about its failure; empty for none.
+    pub sealed: Vec<u8>,
+    /// True if another node has the files that the agent wrote.
+    pub is_copied: bool,
+    /// True if the reply was longer.
+    pub is_cut: bool,
+}
+
+impl Apply for EndAttempt {
+    fn min_rules(&self) -> u32 {
+        RULES_OF_TASKS
+    }
+
+    fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
+        let task = state.task(self.task).filter(|task| {
+            task.state == TaskState::Running
+                && task.attempt.is_some_and(|attempt| attempt.revision == self.revision)
+        });
+        let task = task.ok_or(TaskRejection::Changed(self.task))?.clone();
+        if !self.sealed.is_empty() {
+            state.put_text(TextKey::Result(task.id), &task.agent.fleet, &self.sealed, context.at);
+        }
+        let task = Task { is_copied: self.is_copied, is_cut: self.is_cut, ..task };
+        state.end_attempt(task, self.end, context.at);
+        Ok(Outcome::Done(context.revision))
+    }
+}
+
+/// Cancels a task or a batch. Tasks that have ended stay as they are.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CancelTasks {
+    /// Fleet of the tasks.
+    pub fleet: FleetName,
+    /// Id of the task or the batch.
+    pub id: TaskId,
+}
+
+impl Apply for CancelTasks {
+    fn min_rules(&self) -> u32 {
+        RULES_OF_TASKS
+    }
+
+    fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
+        for task in state.require_tasks(&self.fleet, self.id)? {
+            state.abandon_task(task.id, TaskReason::Cancelled, context.at);
+        }
+        Ok(Outcome::Done(context.revision))
+    }
+}
+
+/// Lets a task, or each task of a batch, wait again if it has failed or was cancelled.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RetryTasks {
+    /// Fleet of the tasks.
+    pub fleet: FleetName,
+    /// Id of the task or the batch.
+    pub id: TaskId,
+}
+
+impl Apply for RetryTasks {
+    fn min_rules(&self) -> u32 {
+        RULES_OF_TASKS
+    }
+
+    fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
+        let Self { fleet, id } = self;
+        let mut tasks = state.require_tasks(fleet, *id)?;
+        tasks.retain(|task| matches!(task.state, TaskState::Failed | TaskState::Cancelled));
+        let first = tasks.first().ok_or_else(|| TaskRejection::NotFailed(fleet.clone(), *id))?;
+        if state.task_text(TextKey::Prompt(id.submission())).is_none() {
+            return Err(TaskRejection::TextGone(fleet.clone(), *id).into());
+        }
+        check_predecessors(state, fleet, &first.terms)?;
+        let agents = tasks.iter().map(|task| Ok(live_agent(state, &task.agent)?.id.clone()));
+        let agents: Vec<AgentId> = agents.collect::<Result<_, Rejection>>()?;
+        check_queues(state, &agents)?;
+
+        for task in tasks {
+            state.remove_text(TextKey::Result(task.id));
+            let task = Task {
+                state: TaskState::Waiting,
+                reason: None,
+                failures: 0,
+                not_before: Timestamp(0),
+                deadline: context.at.plus_ms(task.terms.lifetime_ms),
+                ended: Timestamp(0),
+                ..task
+            };
+            state.put_task(task, context.at);
+        }
+        Ok(Outcome::Done(context.revision))
+    }
+}
+
+/// Fails waiting tasks whose deadlines have passed, and forgets old tasks and texts.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SweepTasks;
+
+impl Apply for SweepTasks {
+    fn min_rules(&self) -> u32 {
+        RULES_OF_TASKS
+    }
+
+    fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
+        state.sweep_tasks(context.at);
+        Ok(Outcome::Done(context.revision))
+    }
+}

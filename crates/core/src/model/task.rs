@@ -1,0 +1,219 @@
+//! Tasks: stored messages that the cluster delivers until they have an answer.
+
+use alloc::{string::String, sync::Arc, vec::Vec};
+
+use fleet_types::{AgentId, Epoch, FleetName, Generation, NodeId, Revision, TaskId, Timestamp};
+
+/// State of a task.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum TaskState {
+    /// The task waits for its agent, its turn or other tasks.
+    Waiting,
+    /// An attempt is under way.
+    Running,
+    /// The agent has replied.
+    Succeeded,
+    /// The task has ended without a reply.
+    Failed,
+    /// Somebody or something has cancelled the task.
+    Cancelled,
+}
+
+/// Reason why a task or an attempt has no reply.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TaskReason {
+    /// The agent reported an error.
+    AgentFailed,
+    /// The agent's process ended during the attempt.
+    AgentEnded,
+    /// The agent's node was lost during the attempt.
+    NodeLost,
+    /// The attempt took longer than its limit.
+    TimedOut,
+    /// A move, a stop or a restart of the agent ended the attempt.
+    Interrupted,
+    /// The deadline of the task has passed.
+    DeadlinePassed,
+    /// A task that had to succeed first has not.
+    PredecessorFailed,
+    /// A caller has cancelled the task.
+    Cancelled,
+    /// The task that delegated this task has failed or was cancelled.
+    ParentFailed,
+    /// The agent was deleted.
+    AgentDeleted,
+    /// The cluster was recovered, so nobody knows whether the task had run.
+    Recovered,
+}
+
+/// The terms of a task, as its submitter stated them.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TaskTerms {
+    /// Name of the submitter.
+    pub submitter: String,
+    /// Keyed fingerprint of the request. The same key with another request is refused.
+    pub fingerprint: u64,
+    /// Name of the conversation; empty for a conversation of the task's own.
+    pub session: String,
+    /// Tasks that must end first.
+    pub after: Vec<TaskId>,
+    /// True if these tasks need not succeed.
+    pub even_if_failed: bool,
+    /// Most tasks of the batch that run at the same time; 0 for a single task.
+    pub at_once: u32,
+    /// Most attempts that may fail. With 1, the task never runs twice.
+    pub failures_max: u32,
+    /// Longest time for one attempt, in milliseconds.
+    pub attempt_ms: u64,
+    /// Time from the submission until the deadline, in milliseconds.
+    pub lifetime_ms: u64,
+}
+
+impl TaskTerms {
+    /// Returns the default terms.
+    pub fn new(submitter: String) -> Self {
+        Self {
+            submitter,
+            fingerprint: 0,
+            session: String::new(),
+            after: Vec::new(),
+            even_if_failed: false,
+            at_once: 0,
+            failures_max: 3,
+            attempt_ms: 3_600 * 1_000,
+            lifetime_ms: 24 * 3_600 * 1_000,
+        }
+    }
+}
+
+/// An attempt at a task. It ends at the latest with the process that it names.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Attempt {
+    /// Node of the agent.
+    pub node: NodeId,
+    /// Epoch of that node.
+    pub epoch: Epoch,
+    /// Generation of the agent.
+    pub generation: Generation,
+    /// Process id of the agent.
+    pub pid: u32,
+    /// Number of restarts that the agent's owner had requested.
+    pub restarts: u64,
+    /// Revision at which the attempt began, which identifies the attempt.
+    pub revision: Revision,
+    /// Time at which the attempt began.
+    pub started: Timestamp,
+}
+
+/// The end of an attempt. The agent no longer works on the task after any of these.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AttemptEnd {
+    /// The agent has replied.
+    Replied,
+    /// The agent has reported an error.
+    Failed,
+    /// The agent's process has ended.
+    ProcessGone,
+    /// The agent's node has lost its lease.
+    NodeLost,
+    /// The agent has stopped because the task was cancelled or took too long.
+    Stopped,
+    /// The agent has certainly not acted on the task.
+    Undelivered,
+}
+
+/// The place of a task among the tasks that agents have submitted.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Delegation {
+    /// The agent that has submitted the task.
+    pub caller: AgentId,
+    /// The task on which that agent worked then.
+    pub parent: Option<TaskId>,
+    /// The first task of the chain.
+    pub root: TaskId,
+    /// Number of delegations in the chain, from 1.
+    pub depth: u32,
+}
+
+/// A task, without its texts.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Task {
+    /// Its id.
+    pub id: TaskId,
+    /// Its position among all submissions. Later tasks have higher numbers.
+    pub serial: u64,
+    /// The agent that does the task.
+    pub agent: AgentId,
+    /// Its terms, which the tasks of a batch share.
+    pub terms: Arc<TaskTerms>,
+    /// None unless an agent has submitted the task.
+    pub delegation: Option<Delegation>,
+    /// Number of delegated tasks with this task as their root.
+    pub descendants: u32,
+    /// Its state.
+    pub state: TaskState,
+    /// Reason why the task has not succeeded, or why its latest attempt has not.
+    pub reason: Option<TaskReason>,
+    /// Reason why the running task is being cancelled.
+    pub cancel_reason: Option<TaskReason>,
+    /// The latest attempt.
+    pub attempt: Option<Attempt>,
+    /// Number of attempts that have begun.
+    pub attempts: u32,
+    /// Number of attempts that count as failed.
+    pub failures: u32,
+    /// Number of the agent's attempts in a row that had failed, up to this task's latest attempt.
+    pub agent_failures: u32,
+    /// True if another node has the files of the successful attempt.
+    pub is_copied: bool,
+    /// True if the reply was longer than the stored result.
+    pub is_cut: bool,
+    /// Time of the submission.
+    pub created: Timestamp,
+    /// Earliest time for the next attempt.
+    pub not_before: Timestamp,
+    /// Time at which the task fails unless it has ended.
+    pub deadline: Timestamp,
+    /// Time of its end; 0 while it is open.
+    pub ended: Timestamp,
+}
+
+impl Task {
+    /// Returns whether the task waits or runs.
+    pub fn is_open(&self) -> bool {
+        matches!(self.state, TaskState::Waiting | TaskState::Running)
+    }
+
+    /// Returns the task that has delegated this task.
+    pub fn parent(&self) -> Option<TaskId> {
+        self.delegation.as_ref()?.parent
+    }
+
+    /// Returns whether the running attempt must stop at the time `now`.
+    pub fn must_stop(&self, now: Timestamp) -> bool {
+        let is_overdue = |attempt: Attempt| attempt.started.plus_ms(self.terms.attempt_ms) <= now;
+        self.cancel_reason.is_some() || self.deadline <= now || self.attempt.is_some_and(is_overdue)
+    }
+}
+
+/// Identifies a text.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum TextKey {
+    /// The prompt of a submission.
+    Prompt(TaskId),
+    /// The result of a task.
+    Result(TaskId),
+}
+
+/// A prompt or a result. Texts are separate records, so that a new state of a task writes no text.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TaskText {
+    /// Identifies the text.
+    pub key: TextKey,
+    /// Fleet of the task.
+    pub fleet: FleetName,
+    /// The encrypted text, which voters can open.
+    pub sealed: Arc<[u8]>,
+    /// Time at which the text was stored, or at which the last open task stopped needing it.
+    pub released: Timestamp,
+}

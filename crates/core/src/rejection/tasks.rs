@@ -1,0 +1,156 @@
+//! Reasons why the state machine refuses a command about tasks or schedules.
+
+use alloc::{
+    format,
+    string::{String, ToString},
+    vec::Vec,
+};
+use core::fmt;
+
+use fleet_types::{AgentId, FleetName, ScheduleName, TaskId, limits};
+
+use super::Kind;
+
+/// Reason why a command about tasks or schedules changed nothing.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum TaskRejection {
+    /// The cluster does not know the task.
+    Unknown(FleetName, TaskId),
+    /// The key belongs to a task with another request.
+    KeyReused(FleetName, TaskId),
+    /// The agent has too many open tasks.
+    QueueFull(AgentId),
+    /// The open tasks of the cluster are too many, or their texts too large.
+    ClusterFull,
+    /// The texts of the fleet's open tasks are too large.
+    FleetFull(FleetName),
+    /// The cluster no longer has the prompt or the result of the task.
+    TextGone(FleetName, TaskId),
+    /// No task of this id has failed or was cancelled.
+    NotFailed(FleetName, TaskId),
+    /// A task that must succeed first has not.
+    PredecessorFailed(FleetName, TaskId),
+    /// The task is no longer in the state that the leader has read.
+    Changed(TaskId),
+    /// The fleet does not name the fleet of the agent among its callers.
+    NotCaller(AgentId, FleetName),
+    /// The chain of delegations is too long.
+    TooDeep,
+    /// Too many tasks were delegated below one task.
+    TooMany,
+    /// The agent has submitted too many tasks in the last hour.
+    TooOften(AgentId),
+    /// Each of these agents would wait for the next, and the last is the first.
+    Cycle(Vec<AgentId>),
+    /// A schedule of this name exists.
+    ScheduleExists(FleetName, ScheduleName),
+    /// There is no schedule of this name.
+    ScheduleUnknown(FleetName, ScheduleName),
+}
+
+impl TaskRejection {
+    /// Returns the class and the stable code of the refusal.
+    pub(super) fn code(&self) -> (Kind, &'static str) {
+        use Kind::{FailedPrecondition, ResourceExhausted};
+        match self {
+            Self::Unknown(..) => (Kind::NotFound, "TASK_NOT_FOUND"),
+            Self::KeyReused(..) => (Kind::InvalidArgument, "REQUEST_ID_REUSED"),
+            Self::QueueFull(_) | Self::ClusterFull | Self::FleetFull(_) => {
+                (ResourceExhausted, "QUEUE_FULL")
+            }
+            Self::TextGone(..) => (FailedPrecondition, "TASK_TEXT_GONE"),
+            Self::NotFailed(..) => (FailedPrecondition, "TASK_NOT_FAILED"),
+            Self::PredecessorFailed(..) => (FailedPrecondition, "PREDECESSOR_FAILED"),
+            Self::Changed(_) => (Kind::Aborted, "STALE_GENERATION"),
+            Self::NotCaller(..) => (Kind::PermissionDenied, "NOT_ALLOWED"),
+            Self::TooDeep | Self::TooMany | Self::TooOften(_) => {
+                (ResourceExhausted, "DELEGATION_LIMIT")
+            }
+            Self::Cycle(_) => (FailedPrecondition, "DELEGATION_CYCLE"),
+            Self::ScheduleExists(..) => (Kind::AlreadyExists, "SCHEDULE_EXISTS"),
+            Self::ScheduleUnknown(..) => (Kind::NotFound, "SCHEDULE_NOT_FOUND"),
+        }
+    }
+
+    /// Returns the name that the refusal is about, or an empty text.
+    pub(super) fn subject(&self) -> String {
+        match self {
+            Self::Unknown(fleet, id)
+            | Self::KeyReused(fleet, id)
+            | Self::TextGone(fleet, id)
+            | Self::NotFailed(fleet, id)
+            | Self::PredecessorFailed(fleet, id) => format!("{fleet}/{id}"),
+            Self::QueueFull(agent) | Self::TooOften(agent) | Self::NotCaller(agent, _) => {
+                agent.to_string()
+            }
+            Self::ScheduleExists(fleet, name) | Self::ScheduleUnknown(fleet, name) => {
+                format!("{fleet}/{name}")
+            }
+            _ => String::new(),
+        }
+    }
+}
+
+impl fmt::Display for TaskRejection {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        const WAIT: &str = "wait until some tasks have ended, or cancel some";
+        const DO_IT: &str = "do the work without delegating it";
+        let name = self.subject();
+        let text = match self {
+            Self::Unknown(..) => format!("no task {name}; `fleet-cluster task list` shows them"),
+            Self::KeyReused(..) => {
+                format!("the key belongs to task {name}, which differs; choose a new key")
+            }
+            Self::QueueFull(_) => {
+                format!("agent {name} has {} open tasks: {WAIT}", limits::AGENT_OPEN_TASKS_MAX)
+            }
+            Self::ClusterFull => format!(
+                "the cluster holds at most {} open tasks with {} MiB of texts: {WAIT}",
+                limits::OPEN_TASKS_MAX,
+                limits::TASK_TEXTS_BYTES_MAX >> 20
+            ),
+            Self::FleetFull(fleet) => format!(
+                "the open tasks of fleet {fleet} may have {} MiB of texts: {WAIT}",
+                limits::FLEET_TASK_TEXTS_BYTES_MAX >> 20
+            ),
+            Self::TextGone(..) => {
+                format!("the cluster no longer has the texts of task {name}: submit it again")
+            }
+            Self::NotFailed(..) => {
+                format!("task {name} has neither failed nor was cancelled, so it needs no retry")
+            }
+            Self::PredecessorFailed(..) => format!(
+                "task {name} must succeed first, and has not: retry that task, or submit with \
+                 --even-if-failed (even_if_failed)"
+            ),
+            Self::Changed(id) => format!("task {id} has changed meanwhile"),
+            Self::NotCaller(agent, fleet) => format!(
+                "agent {agent} may not call fleet {fleet}: its owner can allow that with \
+                 `fleet-cluster fleet update {fleet} --caller {}`",
+                agent.fleet
+            ),
+            Self::TooDeep => {
+                format!("a chain has at most {} delegations: {DO_IT}", limits::DELEGATION_DEPTH_MAX)
+            }
+            Self::TooMany => format!(
+                "one task may lead to {} delegated tasks: {DO_IT}",
+                limits::DELEGATED_TASKS_MAX
+            ),
+            Self::TooOften(_) => format!(
+                "agent {name} may submit {} tasks an hour outside of a task: try again later",
+                limits::DELEGATIONS_PER_HOUR_MAX
+            ),
+            Self::Cycle(path) => {
+                let path: Vec<String> = path.iter().map(ToString::to_string).collect();
+                format!("these agents would wait for each other, {}: {DO_IT}", path.join(" → "))
+            }
+            Self::ScheduleExists(..) => {
+                format!("schedule {name} exists already: choose another name, or use --replace")
+            }
+            Self::ScheduleUnknown(..) => {
+                format!("no schedule {name}; `fleet-cluster schedule list` shows them")
+            }
+        };
+        f.write_str(&text)
+    }
+}

@@ -1,0 +1,127 @@
+//! Everything that is derived from the records of tasks, so that no command reads all tasks.
+//!
+//! No map keeps an empty entry. Otherwise a restored state would differ from the original.
+
+use alloc::collections::{BTreeMap, BTreeSet};
+
+use fleet_types::{AgentId, FleetName, Revision, TaskId, Timestamp};
+
+use super::texts::{TextIndex, needed_by};
+use crate::{
+    model::{Task, TaskState},
+    state::tables::Tables,
+};
+
+/// Numbers of tasks by their state. States without a task are left out.
+pub type TaskCounts = BTreeMap<TaskState, u32>;
+
+/// Indexes of all tasks.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(in crate::state) struct TaskIndex {
+    pub(super) by_serial: BTreeMap<u64, TaskId>,
+    pub(super) counts: BTreeMap<FleetName, TaskCounts>,
+    /// The open tasks of each agent, by their serial numbers.
+    pub(super) queues: BTreeMap<AgentId, BTreeMap<u64, TaskId>>,
+    pub(super) running: BTreeMap<AgentId, TaskId>,
+    pub(super) running_in_batch: BTreeMap<TaskId, u32>,
+    /// The waiting tasks, by their deadlines.
+    pub(super) deadlines: BTreeSet<(Timestamp, TaskId)>,
+    /// The tasks that have ended, by the times of their ends.
+    pub(super) ended: BTreeSet<(Timestamp, TaskId)>,
+    /// Pairs of a task and an open task that waits for it.
+    pub(super) successors: BTreeSet<(TaskId, TaskId)>,
+    /// Pairs of a task and an open task that it has delegated.
+    pub(super) children: BTreeSet<(TaskId, TaskId)>,
+    /// Tasks that an agent without a running task has submitted, by that agent and the time.
+    pub(super) unprompted: BTreeSet<(AgentId, Timestamp, TaskId)>,
+    /// Tasks with an attempt, by their agent and the revision of their latest attempt.
+    pub(super) attempted: BTreeSet<(AgentId, Revision, TaskId)>,
+    pub(super) texts: TextIndex,
+}
+
+/// Adds an element to a set, or removes the element.
+pub(super) fn toggle<T: Ord>(set: &mut BTreeSet<T>, element: T, is_added: bool) {
+    if is_added {
+        set.insert(element);
+    } else {
+        set.remove(&element);
+    }
+}
+
+/// Raises or lowers a number by 1, and returns the new number.
+pub(super) fn count<K: Ord + Copy>(counts: &mut BTreeMap<K, u32>, key: K, is_added: bool) -> u32 {
+    let before = counts.remove(&key).unwrap_or(0);
+    let after = if is_added { before + 1 } else { before.saturating_sub(1) };
+    if after > 0 {
+        counts.insert(key, after);
+    }
+    after
+}
+
+fn link<K: Ord>(map: &mut BTreeMap<K, TaskId>, key: K, id: TaskId, is_added: bool) {
+    if is_added {
+        map.insert(key, id);
+    } else {
+        map.remove(&key);
+    }
+}
+
+impl TaskIndex {
+    /// Derives the indexes from stored records.
+    pub(in crate::state) fn of(tables: &Tables) -> Self {
+        let mut index = Self::default();
+        for task in tables.tasks.values() {
+            index.note(task, true);
+            for key in needed_by(task).filter(|_| task.is_open()) {
+                count(&mut index.texts.needs, key, true);
+            }
+        }
+        tables.texts.values().for_each(|text| index.texts.note(text, true));
+        index
+    }
+
+    /// Adds a task to the indexes, or removes the task.
+    pub(super) fn note(&mut self, task: &Task, is_added: bool) {
+        let Task { id, agent, .. } = task;
+        link(&mut self.by_serial, task.serial, *id, is_added);
+        let counts = self.counts.entry(agent.fleet.clone()).or_default();
+        count(counts, task.state, is_added);
+        if counts.is_empty() {
+            self.counts.remove(&agent.fleet);
+        }
+        if let Some(delegation) = task.delegation.as_ref().filter(|it| it.parent.is_none()) {
+            toggle(&mut self.unprompted, (delegation.caller.clone(), task.created, *id), is_added);
+        }
+        if let Some(attempt) = task.attempt {
+            toggle(&mut self.attempted, (agent.clone(), attempt.revision, *id), is_added);
+        }
+        if task.is_open() {
+            self.note_open(task, is_added);
+        } else {
+            toggle(&mut self.ended, (task.ended, *id), is_added);
+        }
+    }
+
+    fn note_open(&mut self, task: &Task, is_added: bool) {
+        let Task { id, agent, .. } = task;
+        let queue = self.queues.entry(agent.clone()).or_default();
+        link(queue, task.serial, *id, is_added);
+        if queue.is_empty() {
+            self.queues.remove(agent);
+        }
+        for predecessor in &task.terms.after {
+            toggle(&mut self.successors, (*predecessor, *id), is_added);
+        }
+        if let Some(parent) = task.parent() {
+            toggle(&mut self.children, (parent, *id), is_added);
+        }
+        if task.state == TaskState::Waiting {
+            toggle(&mut self.deadlines, (task.deadline, *id), is_added);
+            return;
+        }
+        link(&mut self.running, agent.clone(), *id, is_added);
+        if let Some(batch) = id.batch() {
+            count(&mut self.running_in_batch, batch, is_added);
+        }
+    }
+}
