@@ -57,7 +57,7 @@ pub mod restic;
 pub mod runtimes;
 pub mod service;
 
-pub use access::{Answers, Connection, KeyHolder, Logs, Running};
+pub use access::{Answers, Attempts, Connection, KeyHolder, Logs, Running};
 pub use agent::context::{ClassContext, Observed};
 pub use assignments::freshness::AssignError;
 pub use host::{Host, HostOptions, readiness::Readiness};

@@ -31,8 +31,18 @@ pub fn cargo(root: &Path, args: &[&str], variables: &[(&str, &str)]) -> Result<(
 pub const PLANTED: &str = "fleet-mutants/planted,fleet-sim/planted";
 
 /// Packages with the programs that run on a node.
-const OURS: [&str; 8] =
-    ["-p", "fleet-cluster", "-p", "fleet-guard", "-p", "fleet-init", "-p", "fleet-process"];
+const OURS: [&str; 10] = [
+    "-p",
+    "fleet-cluster",
+    "-p",
+    "fleet-guard",
+    "-p",
+    "fleet-init",
+    "-p",
+    "fleet-process",
+    "-p",
+    "fleet-runner",
+];
 
 /// Builds the programs that the cluster tests run.
 pub fn tested_binaries(root: &Path) -> Result<()> {

@@ -21,10 +21,12 @@ const TABLE: &[(&str, &[&str])] = &[
     ("fleet-runtime", &["fleet-types", "fleet-text"]),
     ("fleet-process", &["fleet-types", "fleet-guard", "fleet-init"]),
     ("fleet-init", &[]),
+    ("fleet-runner", &[]),
     ("fleet-mutants", &[]),
     ("fleet-guard", &["fleet-types", "fleet-init", "fleet-mutants"]),
     ("fleet-home", &["fleet-types", "fleet-proto"]),
     ("fleet-client", &["fleet-types", "fleet-proto"]),
+    ("fleet-mcp", &["fleet-types", "fleet-proto", "fleet-client"]),
     ("fleet-raft", &["fleet-types", "fleet-core", "fleet-proto"]),
     (
         "fleet-host",
@@ -39,6 +41,7 @@ const TABLE: &[(&str, &[&str])] = &[
             "fleet-mutants",
             "fleet-process",
             "fleet-client",
+            "fleet-runner",
         ],
     ),
     (
@@ -54,6 +57,7 @@ const TABLE: &[(&str, &[&str])] = &[
             "fleet-guard",
             "fleet-host",
             "fleet-mutants",
+            "fleet-mcp",
         ],
     ),
     (
@@ -65,6 +69,7 @@ const TABLE: &[(&str, &[&str])] = &[
             "fleet-runtime",
             "fleet-client",
             "fleet-server",
+            "fleet-mcp",
         ],
     ),
     ("fleet-sim", &["fleet-types", "fleet-core", "fleet-supervision"]),

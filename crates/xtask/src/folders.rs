@@ -64,6 +64,7 @@ const ORDER: &[(&str, &[&str])] = &[
             "leader",
             "api",
             "access",
+            "http_api",
             "models",
             "webhooks",
             "daemon",

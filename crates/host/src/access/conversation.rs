@@ -30,6 +30,8 @@ use crate::{
 const TEXT_BYTES_MAX: usize = 256 * 1024;
 /// Longest name of a conversation, of an inner agent or of a tool, in bytes.
 const NAME_BYTES_MAX: usize = 128;
+/// Longest time for which an agent works on a message that is no task, in seconds.
+const MESSAGE_SECONDS_MAX: u64 = 3_600;
 /// Parts of a reply that wait for the network.
 const PARTS_WAITING: usize = 64;
 
@@ -157,7 +159,9 @@ impl Host {
         let session = if session.is_empty() { "main".into() } else { session };
         let add = |variables: Variables| {
             let variables = variables.with("text", text).with("session", session);
-            variables.with("to", to).with("request", request_id)
+            let variables = variables.with("to", to).with("request", request_id);
+            let seconds_max = Value::from(MESSAGE_SECONDS_MAX);
+            variables.with_json("log", false.into()).with_json("seconds_max", seconds_max)
         };
         let target = self.reach(id).await?;
         let ready = self.converse(target, Kind::Message, add).await?;

@@ -4,12 +4,15 @@
 //! says which port answers a request from outside the cluster, `command.rs` runs a command beside
 //! the agent, `conversation.rs` sends messages and calls tools, `settings.rs` resets the agent's
 //! own keys, `logs.rs` reads logs, and `key.rs` finds the agent that calls the node's entry.
+//! `attempts.rs` serves the leader's orders for tasks, which `delivery.rs` gives to the agents.
 //!
-//! This folder may import every folder before it except `homes`.
+//! This folder may import every folder before it.
 
+mod attempts;
 mod command;
 mod connect;
 mod conversation;
+mod delivery;
 mod key;
 pub(crate) mod logs;
 mod public;
@@ -17,6 +20,7 @@ mod settings;
 
 use std::{path::Path, pin::Pin, sync::Arc, time::Duration};
 
+pub use attempts::Attempts;
 pub use command::Running;
 pub use connect::Connection;
 pub use key::KeyHolder;

@@ -51,6 +51,10 @@ struct Kept {
     urgent: watch::Sender<bool>,
     /// Earlier states that only other nodes have.
     lacking: watch::Sender<Vec<EarlierStates>>,
+    /// Number of the requests for an update at once.
+    asked: watch::Sender<u64>,
+    /// Number of the requests that had been made when the latest successful update began.
+    answered: watch::Receiver<u64>,
     /// Reason why the last update failed; empty if it succeeded.
     problem: Arc<Mutex<String>>,
     /// Paths that the copy lacks, with the reasons.
@@ -112,6 +116,8 @@ struct Keeper {
     cancelled: CancellationToken,
     urgent: watch::Receiver<bool>,
     lacking: watch::Receiver<Vec<EarlierStates>>,
+    asked: watch::Receiver<u64>,
+    answered: watch::Sender<u64>,
     /// Time at which the last earlier state could not be fetched.
     fetching_failed: Option<Instant>,
     points_updated: Option<Instant>,
@@ -158,6 +164,8 @@ impl NodeHomes {
             let (problem, cancelled) = (Arc::default(), CancellationToken::new());
             let urgent = watch::Sender::new(is_urgent);
             let lacking = watch::Sender::new(lacking);
+            let asked = watch::Sender::new(0);
+            let (answering, answered) = watch::channel(0);
             let keeper = Keeper {
                 homes: self.clone(),
                 agent: agent.clone(),
@@ -166,15 +174,35 @@ impl NodeHomes {
                 cancelled: cancelled.clone(),
                 urgent: urgent.subscribe(),
                 lacking: lacking.subscribe(),
+                asked: asked.subscribe(),
+                answered: answering,
                 fetching_failed: None,
                 points_updated: None,
                 retry: RETRY,
             };
             tokio::spawn(keeper.run());
             let (left_out, _stop) = (Vec::new(), cancelled.drop_guard());
-            kept.insert(agent, Kept { order, urgent, lacking, problem, left_out, _stop });
+            kept.insert(
+                agent,
+                Kept { order, urgent, lacking, asked, answered, problem, left_out, _stop },
+            );
         }
         kept.retain(|agent, _| wanted.contains(agent));
+    }
+
+    /// Returns true once the copy has everything that this generation of an agent has written
+    /// before the call; false if this node keeps no such copy.
+    pub(crate) async fn update_now(&self, agent: &AgentId, generation: u64) -> bool {
+        let (number, mut answered) = {
+            let all = self.kept.0.lock().expect("no holder panics");
+            let is_wanted = |kept: &&Kept| {
+                kept.order.source.as_ref().is_some_and(|source| source.generation == generation)
+            };
+            let Some(kept) = all.get(agent).filter(is_wanted) else { return false };
+            kept.asked.send_modify(|number| *number += 1);
+            (*kept.asked.borrow(), kept.answered.clone())
+        };
+        answered.wait_for(|answered| *answered >= number).await.is_ok()
     }
 
     /// Stops to update the copy of an agent, because the agent starts on this node.
@@ -188,7 +216,7 @@ impl Keeper {
         let cancelled = self.cancelled.clone();
         let homes = Arc::clone(&self.homes);
         let mut next = Next::After(Duration::ZERO);
-        while cancelled.run_until_cancelled(self.wait(next)).await.is_some() {
+        while cancelled.run_until_cancelled(self.wait_unless_asked(next)).await.is_some() {
             // Wait in turn, so that copying takes only a few threads and little of the disk.
             let update = homes.updates.run(move || {
                 let next = self.update();
@@ -196,6 +224,14 @@ impl Keeper {
             });
             let Some(updated) = update.await else { return };
             (self, next) = updated;
+        }
+    }
+
+    async fn wait_unless_asked(&mut self, next: Next) {
+        let mut asked = self.asked.clone();
+        tokio::select! {
+            () = self.wait(next) => {}
+            Ok(()) = asked.changed() => {}
         }
     }
 
@@ -251,6 +287,7 @@ impl Keeper {
     }
 
     fn update_once(&mut self) -> Result<SyncEnd, CopyError> {
+        let asked = *self.asked.borrow_and_update();
         let Some(source) = &self.order.source else { return Ok(SyncEnd::default()) };
         if *self.homes.low_disk.borrow() && self.homes.copy(&self.agent).is_none() {
             return Err(CopyError::LowDisk);
@@ -264,6 +301,9 @@ impl Keeper {
             replaces_newer: false,
         };
         let end = self.homes.update(&Handle::current(), &self.cancelled, &remote)?;
+        if end.generation == source.generation {
+            self.answered.send_replace(asked);
+        }
         // New points wait for the fetched ones, because those may be recent enough.
         let is_complete = self.fetch_lacking();
         if is_complete && self.points_updated.is_none_or(|at| at.elapsed() >= POINTS_PAUSE) {

@@ -87,6 +87,25 @@ impl Host {
         (!is_empty).then(|| Freezer::new(group, self.shared.thawer.clone()))
     }
 
+    /// Returns false if the agent certainly has no process with this id.
+    pub(crate) fn may_have_process(&self, agent: &AgentId, pid: u32) -> bool {
+        let class =
+            self.state.lock().expect("no holder panics").agents.get(agent).map(|it| it.class);
+        class.is_some_and(|class| {
+            let group = Freezer::new(self.agent_group(class, agent), self.shared.thawer.clone());
+            group.processes().map_or(true, |ids| ids.contains(&pid))
+        })
+    }
+
+    /// Kills the processes of an agent. The agent's task then starts the agent again.
+    pub(crate) fn kill_processes(&self, agent: &AgentId) {
+        let class =
+            self.state.lock().expect("no holder panics").agents.get(agent).map(|it| it.class);
+        if let Some(Err(error)) = class.map(|class| self.agent_group(class, agent).kill()) {
+            tracing::error!(%agent, %error, "the processes of an agent were not killed");
+        }
+    }
+
     /// Returns the times for copies of an agent's HOME.
     pub(crate) fn pacing(&self, agent: &AgentId) -> Pacing {
         let state = self.state.lock().expect("no holder panics");

@@ -29,4 +29,5 @@ pub(crate) mod rest;
 pub(crate) mod secret_files;
 pub(crate) mod start_queue;
 pub(crate) mod swap_budget;
+pub(crate) mod task_logs;
 pub(crate) mod trimming;

@@ -19,7 +19,7 @@ use fleet_types::{LeaseTiming, NodeId, Revision, limits};
 use prost::Message;
 use tonic::{Code, Request, Response, Status};
 
-use super::{Api, agent_counts::AgentCounts, backup, idempotency, problems};
+use super::{Api, agent_counts::AgentCounts, backup, idempotency, problems, task};
 use crate::{
     auth::caller::Caller,
     leader::{Observed, count_moving},
@@ -111,6 +111,7 @@ impl Api {
             .chain(problems::of_copies(&lagging))
             .chain(problems::of_routes(state, &self.meters, caller))
             .chain(problems::of_budgets(&self.budgets(state, caller)))
+            .chain(task::overview::problems(state, caller))
             .collect()
     }
 
@@ -152,6 +153,9 @@ impl Api {
             headroom: headroom(state).map(placement::headroom).collect(),
             imbalance_percent: placement::percent(rebalance::imbalance(state)),
             backups: is_whole.then(|| backup::show(state)),
+            task_counts: task::overview::counts(state, caller),
+            newest_tasks: task::overview::newest(state, caller),
+            next_schedules: task::overview::next_schedules(state, caller),
         }
     }
 }

@@ -5,7 +5,8 @@
 //! [`Api::change`]. Read `fleet.rs` first, which is the simplest service.
 //!
 //! - `backup/`, `cluster.rs`, `node/`, `fleet.rs`, `agent/`, `home.rs`, `event.rs`, `token.rs`
-//!   and `join.rs` are the services, with `grant.rs`, `audit.rs` and `usage.rs`.
+//!   and `join.rs` are the services, with `grant.rs`, `audit.rs`, `usage.rs`, `task/` and
+//!   `schedule.rs`.
 //! - `models.rs` checks the model routes in definitions.
 //! - `problems.rs`, `remedies.rs` and `agent_counts.rs` make up the status of the cluster.
 //! - `overview/` serves the stream of changes and the metrics, and `notifier/` tells of problems.
@@ -33,8 +34,10 @@ mod overview;
 mod paging;
 mod problems;
 pub(crate) mod remedies;
+mod schedule;
 mod secret;
 pub(crate) mod shutdown;
+mod task;
 mod token;
 mod usage;
 
@@ -217,6 +220,8 @@ pub fn add_services(routes: &mut RoutesBuilder, api: &Arc<Api>) {
         grant_service_server::GrantServiceServer,
         audit_service_server::AuditServiceServer,
         usage_service_server::UsageServiceServer,
+        task_service_server::TaskServiceServer,
+        schedule_service_server::ScheduleServiceServer,
         notifier_service_server::NotifierServiceServer
     );
     overview::add_services(routes, api);

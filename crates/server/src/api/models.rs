@@ -3,7 +3,7 @@
 use fleet_core::{
     AgentSpec, ChangeFleet, State,
     model::{Models, Network},
-    rules::{RULES_OF_MODELS, RULES_OF_NETWORKS},
+    rules::{RULES_OF_MODELS, RULES_OF_NETWORKS, RULES_OF_TASKS},
 };
 use fleet_proto::error::{invalid_field, status};
 use fleet_types::SecretName;
@@ -64,7 +64,10 @@ impl Api {
         models: &Models,
         secrets: &[SecretName],
     ) -> Result<(), Status> {
-        if *models == Models::default() {
+        if !models.callers.is_empty() {
+            self.check_node_rules(RULES_OF_TASKS)?;
+        }
+        if models.routes.is_empty() && models.tokens_per_day == 0 {
             return Ok(());
         }
         self.check_node_rules(RULES_OF_MODELS)?;
@@ -80,6 +83,9 @@ impl Api {
         spec: &AgentSpec,
         models: &Models,
     ) -> Result<(), Status> {
+        if !spec.description.is_empty() {
+            self.check_node_rules(RULES_OF_TASKS)?;
+        }
         if spec.network != Network::All {
             self.check_node_rules(RULES_OF_NETWORKS)?;
         }

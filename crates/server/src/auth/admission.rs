@@ -2,7 +2,7 @@
 
 use fleet_client::GrantToken;
 use fleet_proto::error::status;
-use fleet_types::{ClusterId, NodeId};
+use fleet_types::{AgentId, ClusterId, NodeId};
 use http::{HeaderMap, header::AUTHORIZATION};
 use tonic::{Code, Status};
 
@@ -17,6 +17,8 @@ use crate::network::methods::{Answerer, Callers, Method};
 /// Header with the name of the holder of a certificate whose call a node forwards.
 pub(super) const CALLER_HEADER: &str = "fleet-caller";
 
+/// Header with the name of the agent for which a node calls.
+const AGENT_HEADER: &str = "fleet-agent";
 /// The only public method that a worker may call for itself.
 const OPEN_CONNECTION: &str = "/fleet.v1.AccessService/OpenConnection";
 
@@ -31,6 +33,8 @@ pub(super) enum Admitted {
     Webhook,
     /// A node that connects to the agent behind a model route. The state must confirm that.
     ModelRoute(NodeId),
+    /// A worker that calls for an agent. The state must confirm that the agent is on that node.
+    AgentOn(NodeId, AgentId),
     /// The holder of a certificate.
     Known(Caller),
     /// The holder of a token that a voter has yet to check.
@@ -114,6 +118,14 @@ impl Call<'_> {
 
     /// Returns the sender of a call that a node forwards without a token.
     fn admit_forwarded(&self, node: NodeId) -> Result<Admitted, Status> {
+        if let Some(name) = self.headers.get(AGENT_HEADER) {
+            let agent = name.to_str().ok().and_then(|name| name.parse().ok());
+            let agent = agent.ok_or_else(|| not_allowed("the call names no agent"))?;
+            return Ok(match self.holder {
+                Some(Holder::Voter(_)) => Admitted::Known(Caller::Agent(agent)),
+                _ => Admitted::AgentOn(node, agent),
+            });
+        }
         let is_connection = self.method.path == OPEN_CONNECTION;
         if is_connection && self.headers.contains_key(ROUTE_HEADER) {
             return Ok(Admitted::ModelRoute(node));

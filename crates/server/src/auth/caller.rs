@@ -1,7 +1,7 @@
 //! A person or a program whose credential the gate has checked.
 
 use fleet_core::model::{Grant, GrantRole};
-use fleet_types::{FleetName, NodeName};
+use fleet_types::{AgentId, FleetName, NodeName};
 use tonic::{Request, Status};
 
 /// Name of every holder of an operator's certificate. No grant can have this name.
@@ -16,6 +16,8 @@ pub(crate) enum Caller {
     Root(NodeName),
     /// The holder of a grant.
     Grant(Box<Grant>),
+    /// An agent, for which its node calls. The service for tasks checks its rights.
+    Agent(AgentId),
 }
 
 impl Caller {
@@ -31,6 +33,7 @@ impl Caller {
             Self::Certificate => CERTIFICATE.into(),
             Self::Root(node) => format!("root@{node}"),
             Self::Grant(grant) => grant.name.to_string(),
+            Self::Agent(agent) => format!("agent:{agent}"),
         }
     }
 
@@ -38,6 +41,7 @@ impl Caller {
         match self {
             Self::Certificate | Self::Root(_) => GrantRole::Admin,
             Self::Grant(grant) => grant.role,
+            Self::Agent(_) => GrantRole::Caller,
         }
     }
 
@@ -46,6 +50,7 @@ impl Caller {
         match self {
             Self::Certificate | Self::Root(_) => &[],
             Self::Grant(grant) => &grant.fleets,
+            Self::Agent(agent) => std::slice::from_ref(&agent.fleet),
         }
     }
 
@@ -60,7 +65,7 @@ impl Caller {
     }
 
     /// Returns whether the caller may read commands, configurations and the values of variables.
-    pub(super) fn sees_values(&self) -> bool {
+    pub(crate) fn sees_values(&self) -> bool {
         matches!(self.role(), GrantRole::Deployer | GrantRole::Admin)
     }
 }

@@ -403,6 +403,13 @@ impl Gate {
                 request.headers_mut().remove(HOPS_HEADER);
                 Ok(serve(request).await)
             }
+            Admitted::AgentOn(node, agent) => {
+                let raft = self.raft.as_ref().ok_or_else(|| not_leader(None))?;
+                if raft.read(|state| state.home_of(&agent)) != Some(node) {
+                    return Err(unavailable("AGENT_MOVED", "the calling agent is on another node"));
+                }
+                self.answer_caller(Caller::Agent(agent), request, serve).await
+            }
             Admitted::Known(caller) => self.answer_caller(caller, request, serve).await,
             Admitted::Token(token) => {
                 let Some(raft) = &self.raft else { return self.relay(request).await };

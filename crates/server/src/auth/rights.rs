@@ -26,6 +26,8 @@ const FIND: Roles = ANY;
 const READ: Roles = &[Viewer, Operator, Deployer];
 const SEND: Roles = &[Sender, Deployer];
 const STEER: Roles = &[Operator, Deployer];
+/// Ends or repeats tasks. The role caller reaches only its own tasks.
+const SEND_OR_STEER: Roles = &[Sender, Operator, Deployer];
 const OPERATE: Roles = &[Operator];
 const DEPLOY: Roles = &[Deployer];
 
@@ -105,9 +107,22 @@ const RIGHTS: &[(&str, Roles, Scope)] = &[
     ("NodeService/ConfirmNodeDead", OPERATE, Cluster),
     ("NodeService/HoldNode", OPERATE, Cluster),
     ("NodeService/ReleaseNode", OPERATE, Cluster),
+    ("ScheduleService/ListSchedules", READ, Listed),
+    ("ScheduleService/PauseSchedule", STEER, Named),
+    ("ScheduleService/RunSchedule", STEER, Named),
+    ("ScheduleService/SetSchedule", DEPLOY, Named),
+    ("ScheduleService/DeleteSchedule", DEPLOY, Named),
     ("SecretService/ListSecrets", READ, Listed),
     ("SecretService/SetSecret", DEPLOY, Named),
     ("SecretService/DeleteSecret", DEPLOY, Named),
+    ("TaskService/ListRecipients", FIND, Listed),
+    ("TaskService/ListTasks", ANY, Listed),
+    ("TaskService/GetTask", ANY, Named),
+    ("TaskService/WaitForTask", ANY, Named),
+    ("TaskService/SubmitTask", SEND, Named),
+    ("TaskService/GetTaskLog", SEND, Named),
+    ("TaskService/CancelTask", SEND_OR_STEER, Named),
+    ("TaskService/RetryTask", SEND_OR_STEER, Named),
     ("UsageService/ListUsage", READ, Listed),
     ("WatchService/Watch", READ, Listed),
 ];
@@ -126,8 +141,10 @@ const OPENING: [&str; 9] = [
     "CreateBackup",
 ];
 
-/// Beginnings of the names of the methods that change nothing of the cluster.
-const READING: [&str; 7] = ["Watch", "Get", "List", "Plan", "Explain", "Tail", "Send"];
+/// Beginnings of the names of the methods that change nothing of the cluster. A task names its
+/// submitter itself, and tasks would push all other entries out of the audit.
+const READING: [&str; 9] =
+    ["Watch", "Get", "List", "Plan", "Explain", "Tail", "Send", "Submit", "Wait"];
 
 /// The time at which the audit gets the entry of a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -144,6 +161,8 @@ pub(super) struct Rights<'a> {
     pub(super) audited: Audited,
     roles: Roles,
     scope: Scope,
+    /// True if agents may call the method.
+    is_for_agents: bool,
 }
 
 fn refusal(caller: &Caller, why: &str) -> Status {
@@ -180,12 +199,24 @@ impl<'a> Rights<'a> {
     pub(super) fn of(path: &'a str) -> Self {
         let action = path.rsplit('/').next().unwrap_or(path);
         if path == METRICS {
-            return Self { action, audited: Audited::Never, roles: READ, scope: Cluster };
+            return Self {
+                action,
+                audited: Audited::Never,
+                roles: READ,
+                scope: Cluster,
+                is_for_agents: false,
+            };
         }
         let Some(name) = path.strip_prefix("/fleet.v1.") else {
             // Health and reflection tell nothing about fleets.
             let roles = if path.starts_with("/grpc.") { ANY } else { &[] };
-            return Self { action, audited: Audited::Never, roles, scope: Listed };
+            return Self {
+                action,
+                audited: Audited::Never,
+                roles,
+                scope: Listed,
+                is_for_agents: false,
+            };
         };
         let row = RIGHTS.iter().find(|(method, ..)| *method == name);
         let (roles, scope) = row.map_or((&[][..], Cluster), |(_, roles, scope)| (*roles, *scope));
@@ -196,13 +227,18 @@ impl<'a> Rights<'a> {
         } else {
             Audited::WithItsCommand
         };
-        Self { action, audited, roles, scope }
+        // A retry would avoid the limits of delegation.
+        let is_for_agents = name.starts_with("TaskService/") && action != "RetryTask";
+        Self { action, audited, roles, scope, is_for_agents }
     }
 
     /// Refuses a caller who may not call the method for any fleet.
     pub(super) fn check_role(&self, caller: &Caller) -> Result<(), Status> {
         let Self { action, roles, scope, .. } = self;
         let role = caller.role();
+        if matches!(caller, Caller::Agent(_)) && !self.is_for_agents {
+            return Err(super::admission::not_allowed(&format!("agents may not call {action}")));
+        }
         if role != Admin && !roles.contains(&role) {
             let needed: Vec<&str> = roles.iter().chain(&[Admin]).map(|it| it.as_str()).collect();
             let why = format!(
@@ -224,7 +260,7 @@ impl<'a> Rights<'a> {
         caller: &Caller,
         subjects: &BTreeSet<String>,
     ) -> Result<(), Status> {
-        if !caller.is_limited() {
+        if !caller.is_limited() || matches!(caller, Caller::Agent(_)) {
             return Ok(());
         }
         let named: BTreeSet<&str> = subjects.iter().filter_map(|name| fleet_in(name)).collect();

@@ -136,6 +136,39 @@ pub fn hide_target(root: &[u8; 32], target: &NotifierTarget) -> NotifierTarget {
     NotifierTarget { url: const_hex::encode(hash), ..NotifierTarget::default() }
 }
 
+/// Length of the random bytes before an encrypted text of a task.
+const TEXT_SALT_BYTES: usize = 16;
+
+fn text_key(root: &[u8; 32], salt: &[u8]) -> LessSafeKey {
+    let key = derive(root, &format!("text of a task\0{}", const_hex::encode(salt)));
+    LessSafeKey::new(UnboundKey::new(&CHACHA20_POLY1305, &key).expect("32 bytes are a key"))
+}
+
+/// Encrypts a prompt or a result. The text opens for no other fleet.
+pub fn seal_text(root: &[u8; 32], fleet: &FleetName, text: &str) -> Vec<u8> {
+    let salt = rand::random::<[u8; TEXT_SALT_BYTES]>();
+    let mut bytes = text.as_bytes().to_vec();
+    text_key(root, &salt)
+        .seal_in_place_append_tag(nonce(), Aad::from(fleet.as_str()), &mut bytes)
+        .expect("the text is short");
+    [&salt[..], &bytes].concat()
+}
+
+/// Returns a prompt or a result; none if the text does not open.
+pub fn open_text(root: &[u8; 32], fleet: &FleetName, sealed: &[u8]) -> Option<String> {
+    let (salt, bytes) = sealed.split_at_checked(TEXT_SALT_BYTES)?;
+    let mut bytes = bytes.to_vec();
+    let text = text_key(root, salt).open_in_place(nonce(), Aad::from(fleet.as_str()), &mut bytes);
+    String::from_utf8(text.ok()?.to_vec()).ok()
+}
+
+/// Returns a number that identifies `content`, and from which a reader of the log cannot guess it.
+pub fn keyed_number(root: &[u8; 32], content: &[u8]) -> u64 {
+    let hash = const_hex::encode(ring::digest::digest(&ring::digest::SHA256, content));
+    let number = derive(root, &format!("number for a task\0{hash}"));
+    u64::from_be_bytes(*number.first_chunk().expect("32 bytes"))
+}
+
 #[cfg(test)]
 mod tests {
     use fleet_types::{Revision, Timestamp};

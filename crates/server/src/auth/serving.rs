@@ -108,7 +108,7 @@ impl Gate {
                     grants::check(raft, &it.name, &it.secret_sha256).err()
                 }
                 (Caller::Certificate, _) => self.have_certificates_ended().then(certificates_ended),
-                (Caller::Root(_), _) | (Caller::Grant(_), None) => None,
+                (Caller::Root(_) | Caller::Agent(_), _) | (Caller::Grant(_), None) => None,
             };
             if let Some(refusal) = refusal {
                 return refusal;

@@ -9,12 +9,15 @@ use std::{
 
 use anyhow::{Context, Result};
 use fleet_client::{Identity, STREAMS_MAX};
-use fleet_host::{Host, Readiness, home_service::HomeService, service::Service as HostService};
+use fleet_host::{
+    Attempts, Host, Readiness, home_service::HomeService, service::Service as HostService,
+};
 use fleet_proto::{
     home::home_copy_service_server::HomeCopyServiceServer,
     host::{
         agent_host_service_server::AgentHostServiceServer,
-        leader_service_server::LeaderServiceServer, machine_service_server::MachineServiceServer,
+        attempt_service_server::AttemptServiceServer, leader_service_server::LeaderServiceServer,
+        machine_service_server::MachineServiceServer,
         model_entry_service_server::ModelEntryServiceServer,
         registration_service_server::RegistrationServiceServer,
     },
@@ -35,6 +38,7 @@ use crate::{
     access::{self, Agents},
     api,
     auth::{gate::Gate, leader_link::LeaderLink},
+    http_api::HttpApi,
     lease::{service as lease_service, table::Leases},
     membership::registration::{self, VoterContext},
     models::Entry,
@@ -231,6 +235,7 @@ impl Daemon {
                 .max_decoding_message_size(limits::ASSIGNMENT_BYTES_MAX),
         );
         access::add_services(&mut api, agents);
+        api.add_service(AttemptServiceServer::new(Attempts::new(host.clone(), self.data.path())));
         let (members, identity) = (host.members(), self.identity.clone());
         let forwarder = Arc::new(Forwarder::new(self.me.node, raft.clone(), members, identity));
         let of_voter = voter.map(|voter| (voter.raft.clone(), voter.proposer.clone()));
@@ -268,12 +273,14 @@ impl Daemon {
     pub(super) async fn receive_webhooks(
         &self,
         agents: Agents,
+        host: &Host,
     ) -> tokio::sync::watch::Receiver<Option<String>> {
         let Some(settings) = self.config.webhooks.clone() else {
             return tokio::sync::watch::channel(None).1;
         };
         let pause = std::time::Duration::from_millis(self.config.timers.certificate_pause_ms);
-        webhooks::receive(settings, agents, pause, self.stop.clone()).await
+        let api = HttpApi::new(host.clone(), self.identity.clone());
+        webhooks::receive(settings, agents, api, pause, self.stop.clone()).await
     }
 
     fn spawn(

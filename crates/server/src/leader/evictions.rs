@@ -142,6 +142,15 @@ fn hold_back(copies: &Copies, state: &State, evict: &mut EvictAgents) {
     }
 }
 
+/// Lets agents finish their running tasks first. A rebalance never interrupts a task.
+fn spare_tasks(observed: &Observed, state: &State, evict: &mut EvictAgents) {
+    let is_balance = evict.cause == Cause::Rebalance;
+    evict.agents.retain(|eviction| {
+        let is_spared = is_balance && state.running_task(&eviction.agent).is_some();
+        eviction.to.is_none() || !is_spared && observed.turns.may_interrupt(state, &eviction.agent)
+    });
+}
+
 pub(super) async fn run(leader: Leader) {
     let calm_after =
         Duration::from_millis(leader.timers.balance_calm_leases * leader.timing.lease_ms);
@@ -171,6 +180,7 @@ pub(super) async fn run(leader: Leader) {
             }
             if homes_follow {
                 asked.iter_mut().for_each(|evict| hold_back(&leader.copies, state, evict));
+                asked.iter_mut().for_each(|evict| spare_tasks(&leader.observed, state, evict));
                 asked.retain(|evict| !evict.agents.is_empty());
             }
             asked.iter().for_each(|evict| moved.add_evicted(state, evict));

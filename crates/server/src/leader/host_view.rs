@@ -76,6 +76,10 @@ impl Hosts for HostView<'_> {
             "" => otherwise.to_owned(),
             message => message.to_owned(),
         };
+        // A runner is ready whatever its program does, so only tasks show a bad definition.
+        if self.state.failing_task(agent, fleet_runtime::clock::now()).is_some() {
+            return Report::Parked("its tasks keep failing".into());
+        }
         match (seen, said.update()) {
             (Seen::CrashLooping, _) => Report::Parked(words("it is parked")),
             // The previous definition needs a restart, as for a parked agent.
@@ -110,5 +114,9 @@ impl Hosts for HostView<'_> {
 
     fn may_leave(&self, agent: &Agent, to: NodeId) -> bool {
         self.copies.is_ready(agent, to) || !self.copies.is_coming(agent, to)
+    }
+
+    fn may_interrupt(&self, agent: &Agent) -> bool {
+        self.observed.turns.may_interrupt(self.state, &agent.id)
     }
 }

@@ -8,6 +8,7 @@
 //! - `voters.rs` keeps the number of voters.
 //! - `raft_members.rs` keeps the members of Raft in step with the nodes.
 //! - `backups/` makes backups to the target.
+//! - `tasks/` gives tasks to agents, and fires schedules.
 //! - `usage.rs` commits the tokens that agents have used.
 //! - `links.rs` looks for blocked ports and wrong clocks.
 //! - `hosts/` assigns agents to the hosts, and receives their reports.
@@ -31,6 +32,7 @@ pub(crate) mod links;
 mod meeting;
 mod placing;
 mod raft_members;
+pub(crate) mod tasks;
 mod usage;
 mod voters;
 
@@ -118,6 +120,7 @@ impl Leader {
             self.leases.note_outage(self.raft.outage_before(term));
             self.observed.clear();
             self.copies.clear();
+            self.observed.turns.reset(Duration::from_millis(self.timers.task_wait_ms));
             tracing::info!(raft.term = term, "this node leads");
             let leader = Self { proposer: self.proposer.of(term), ..self.clone() };
             let mut loops = JoinSet::new();
@@ -130,6 +133,8 @@ impl Leader {
             loops.spawn(raft_members::run(leader.clone()));
             loops.spawn(voters::run(leader.clone()));
             loops.spawn(links::run(leader.clone()));
+            loops.spawn(tasks::run(leader.clone(), term));
+            loops.spawn(tasks::schedules::run(leader.clone()));
             loops.spawn(usage::run(leader.clone()));
             loops.spawn(meeting::run(leader.clone()));
             loops.spawn(hosts::run(leader, term));

@@ -7,8 +7,9 @@ use std::{collections::BTreeMap, convert::Infallible, sync::Arc, time::Duration}
 
 use fleet_core::State;
 use fleet_proto::{
+    convert::tasks::task_counts,
     problems::KINDS,
-    v1::{ClusterStatus, Node, Role, agent, node},
+    v1::{ClusterStatus, Node, Role, TaskCounts, agent, node},
 };
 use fleet_runtime::clock;
 use fleet_types::{Day, NodeId};
@@ -155,6 +156,37 @@ impl Scrape {
         self.single("fleet_backup_timestamp_seconds", help, backed_up);
     }
 
+    fn of_tasks(&self, state: &State) {
+        let help = "Number of the tasks that the cluster remembers.";
+        let tasks = self.gauge("fleet_tasks", help, &["fleet", "state"]);
+        let help = "Age of the oldest task that waits or runs.";
+        let oldest = self.gauge("fleet_task_oldest_seconds", help, &["fleet"]);
+        for (fleet, counts) in state.task_counts() {
+            let TaskCounts { waiting, running, succeeded, failed, cancelled } = task_counts(counts);
+            let states = ["waiting", "running", "succeeded", "failed", "cancelled"];
+            for (name, count) in
+                states.into_iter().zip([waiting, running, succeeded, failed, cancelled])
+            {
+                tasks.with_label_values(&[fleet.as_str(), name]).set(count.into());
+            }
+            oldest.with_label_values(&[fleet.as_str()]).set(0.0);
+        }
+        let now = clock::now();
+        for task in state.agents_with_tasks().filter_map(|agent| state.open_tasks(agent).next()) {
+            let age = oldest.with_label_values(&[task.agent.fleet.as_str()]);
+            age.set(age.get().max(float(now.0.saturating_sub(task.created.0) / 1_000)));
+        }
+        let schedules = self.gauge("fleet_schedules", "Number of schedules.", &["fleet", "state"]);
+        for ((fleet, _), schedule) in state.schedules() {
+            let name = match schedule.next {
+                None => "paused",
+                Some(_) if schedule.was_refused() => "failing",
+                Some(_) => "active",
+            };
+            schedules.with_label_values(&[fleet.as_str(), name]).inc();
+        }
+    }
+
     fn of_agents(&self, agents: &AllFacts) {
         let labels = ["fleet", "agent"];
         let ready = self.gauge("fleet_agent_ready", "1 if the agent is ready.", &labels);
@@ -183,6 +215,7 @@ async fn text(api: Arc<Api>, has_agents: bool) -> Result<String, Status> {
         scrape.of_nodes(&api, &status, &agents);
         scrape.of_memory(&status);
         api.raft.read(|state| scrape.of_fleets(&api, state, &agents));
+        api.raft.read(|state| scrape.of_tasks(state));
         if has_agents {
             scrape.of_agents(&agents);
         }

@@ -192,6 +192,18 @@ impl Copies {
         orders
     }
 
+    /// Returns the nodes that are to keep a copy of an agent's HOME; none if no node could keep one.
+    pub(super) fn keepers(&self, state: &State, agent: &Agent) -> Option<Vec<NodeId>> {
+        let home = source(state, agent)?;
+        let is_other = |node: &&fleet_core::Node| node.id != home && is_up(state, node.id);
+        let mut others = state.nodes().values().filter(is_other);
+        others.find(|node| node.schedulable != fleet_core::Schedulable::Draining)?;
+        let key = Some(agent_key(&agent.id));
+        let inner = self.inner();
+        let keepers = inner.orders.iter().filter(|(_, all)| all.iter().any(|it| it.agent == key));
+        Some(keepers.map(|(node, _)| *node).filter(|node| *node != home).collect())
+    }
+
     /// Lets the leader call a host at once.
     pub(crate) fn call(&self, node: NodeId) {
         self.calls(node).notify_one();

@@ -10,7 +10,7 @@ use std::{
 
 use fleet_core::{Fleet, Key, Role, State};
 use fleet_proto::{convert::api::voter, v1::Member};
-use fleet_types::{AgentId, NodeId};
+use fleet_types::{AgentId, FleetName, NodeId};
 use tokio::sync::{Notify, broadcast::error::RecvError, watch};
 
 use crate::leader::{GATHER, Leader};
@@ -57,6 +57,20 @@ pub(in crate::leader) fn members(state: &State) -> Vec<Member> {
 fn places(state: &State) -> BTreeMap<AgentId, NodeId> {
     let nodes = state.nodes().keys();
     nodes.flat_map(|node| state.placed_on(*node).map(|id| (id.clone(), *node))).collect()
+}
+
+/// Returns the fleets whose agents may delegate.
+fn callers(state: &State) -> BTreeSet<FleetName> {
+    state.fleets().values().flat_map(|fleet| fleet.models.callers.iter().cloned()).collect()
+}
+
+/// Adds the agents to `keys` whose fleets have gained or lost the right to delegate.
+fn add_callers(state: &State, known: &mut BTreeSet<FleetName>, keys: &mut BTreeSet<Key>) {
+    if keys.iter().any(|key| matches!(key, Key::Fleet(_))) {
+        let before = std::mem::replace(known, callers(state));
+        let agents = before.symmetric_difference(known).flat_map(|it| state.fleet_agents(it));
+        keys.extend(agents.map(|agent| Key::Agent(agent.id.clone())));
+    }
 }
 
 /// Returns the keys of all records that may concern a host.
@@ -156,6 +170,7 @@ impl ChangeRouter {
         let mut changes = leader.raft.changes();
         let (mut placed, first) = leader.raft.read(|state| (places(state), members(state)));
         self.members.send_replace(first);
+        let mut known_callers = leader.raft.read(callers);
         loop {
             let mut keys = match changes.recv().await {
                 Ok(keys) => (*keys).clone(),
@@ -173,6 +188,7 @@ impl ChangeRouter {
                 keys.extend(more.iter().cloned());
             }
             leader.raft.read(|state| {
+                add_callers(state, &mut known_callers, &mut keys);
                 self.deliver(state, &keys, &mut placed);
                 let agents = keys.iter().filter_map(|key| match key {
                     Key::Agent(id) => Some(id),

@@ -35,6 +35,8 @@ pub struct Observed {
     progress: Mutex<AllProgress>,
     /// The memory and the processor time of the agents.
     pub(crate) loads: super::loads::Loads,
+    /// The agents that work on tasks, and those that must not begin one.
+    pub(crate) turns: crate::leader::tasks::Turns,
 }
 
 /// The progress of each running change, by fleet and number, and whether the change is stalled.

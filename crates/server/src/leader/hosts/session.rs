@@ -282,7 +282,15 @@ impl Session {
         let skips_test = skips_test(state, fleet, &settings.config, agent);
         let model_api =
             fleet.models.route_of(&agent.spec).map_or(0, |it| models_api(it.api).into());
-        Some(Assignment { secrets, purged_below_uid, skips_test, model_api, ..assignment })
+        let may_delegate = state.may_delegate(&fleet.name);
+        Some(Assignment {
+            secrets,
+            purged_below_uid,
+            skips_test,
+            model_api,
+            may_delegate,
+            ..assignment
+        })
     }
 
     /// Returns the secrets with these numbers of values; none if there are none. Only an agent that

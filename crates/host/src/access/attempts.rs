@@ -1,0 +1,151 @@
+//! `AttemptService`: keeps the latest attempt of each agent, whichever leader asks for it.
+//!
+//! An attempt goes on between the leader's calls, so a new leader finds it. A restarted daemon has
+//! forgotten its attempts, and asks the agents again under the same request ids.
+
+use std::{
+    collections::BTreeMap,
+    fs::File,
+    path::Path,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+use fleet_proto::host::{
+    Addressee, ReadTaskLogRequest, ReadTaskLogResponse, RunAttemptRequest, RunAttemptResponse,
+    SecureHomeRequest, SecureHomeResponse, attempt_service_server::AttemptService,
+};
+use fleet_types::{AgentId, Epoch, NodeId, TaskId};
+use tokio::{sync::watch, task::spawn_blocking, time::timeout};
+use tokio_util::sync::CancellationToken;
+use tonic::{Request, Response, Status};
+
+use super::delivery::Delivery;
+use crate::{host::Host, node::task_logs::TaskLogs};
+
+/// Longest time for which a call waits for the end of an attempt.
+const POLL: Duration = Duration::from_secs(20);
+
+/// The latest attempt of an agent.
+#[derive(Clone)]
+struct Slot {
+    revision: u64,
+    stop: CancellationToken,
+    end: watch::Receiver<Option<RunAttemptResponse>>,
+}
+
+/// Implementation of the service for one host.
+pub struct Attempts {
+    host: Host,
+    logs: Arc<TaskLogs>,
+    slots: Mutex<BTreeMap<AgentId, Slot>>,
+}
+
+fn parse_agent(name: &str) -> Result<AgentId, Status> {
+    name.parse().map_err(|_| Status::invalid_argument(format!("{name:?} names no agent")))
+}
+
+fn unavailable(why: impl ToString) -> Status {
+    Status::unavailable(why.to_string())
+}
+
+impl Attempts {
+    /// Serves the agents of `host`, and keeps their output below `data_dir`.
+    pub fn new(host: Host, data_dir: &Path) -> Self {
+        Self { host, logs: TaskLogs::open(data_dir), slots: Mutex::default() }
+    }
+
+    /// Refuses a former leader, and a call that is meant for another node or epoch.
+    async fn check_leader(&self, addressee: Option<Addressee>) -> Result<(), Status> {
+        let Addressee { term, node_id, epoch } = addressee.unwrap_or_default();
+        let host = self.host.clone();
+        // The host holds its lock while it writes to the disk.
+        let checked = spawn_blocking(move || host.check(term, NodeId(node_id), Epoch(epoch)));
+        let checked = checked.await.map_err(unavailable)?;
+        checked.map_err(|error| Status::failed_precondition(error.to_string()))
+    }
+
+    /// Returns the attempt that a request names, and begins the attempt if it is new.
+    fn slot(&self, request: RunAttemptRequest) -> Result<Slot, Status> {
+        let id = parse_agent(&request.agent)?;
+        let mut slots = self.slots.lock().expect("no holder panics");
+        let previous = slots.get(&id).cloned();
+        match &previous {
+            Some(known) if known.revision == request.revision => return Ok(known.clone()),
+            Some(known) if known.revision > request.revision => {
+                return Err(Status::failed_precondition("the agent has begun a later attempt"));
+            }
+            Some(_) => {}
+            None => slots
+                .retain(|id, slot| slot.end.borrow().is_none() || self.host.assigned(id).is_some()),
+        }
+        let (ended, end) = watch::channel(None);
+        let slot = Slot { revision: request.revision, stop: CancellationToken::new(), end };
+        if request.must_stop {
+            slot.stop.cancel();
+        }
+        slots.insert(id.clone(), slot.clone());
+        let log = self.logs.of(TaskId(request.task), request.number);
+        let delivery = Delivery::new(self.host.clone(), id, request, log);
+        let stop = slot.stop.clone();
+        tokio::spawn(async move {
+            // An agent that outlasts the lease of its node may still work on the previous attempt.
+            if let Some(mut previous) = previous {
+                previous.stop.cancel();
+                let _ = previous.end.wait_for(Option::is_some).await;
+            }
+            ended.send_replace(Some(Box::pin(delivery.run(&stop)).await));
+        });
+        Ok(slot)
+    }
+}
+
+#[tonic::async_trait]
+impl AttemptService for Attempts {
+    async fn run_attempt(
+        &self,
+        request: Request<RunAttemptRequest>,
+    ) -> Result<Response<RunAttemptResponse>, Status> {
+        let request = request.into_inner();
+        self.check_leader(request.addressee).await?;
+        let must_stop = request.must_stop;
+        let mut slot = self.slot(request)?;
+        if must_stop {
+            slot.stop.cancel();
+        }
+        let end = match timeout(POLL, slot.end.wait_for(Option::is_some)).await {
+            Ok(ended) => ended.map_err(unavailable)?.clone(),
+            Err(_) => None,
+        };
+        Ok(Response::new(end.unwrap_or_default()))
+    }
+
+    async fn secure_home(
+        &self,
+        request: Request<SecureHomeRequest>,
+    ) -> Result<Response<SecureHomeResponse>, Status> {
+        let SecureHomeRequest { agent, generation, is_copy } = request.into_inner();
+        let id = parse_agent(&agent)?;
+        let homes = self.host.homes();
+        if is_copy {
+            if !homes.update_now(&id, generation).await {
+                return Err(unavailable("this node keeps no copy of the HOME"));
+            }
+        } else {
+            // Without this step, a node that returns after a power cut would have less than its copy.
+            let home = homes.of(&id).home().to_owned();
+            let sync = move || File::open(home).and_then(|it| Ok(rustix::fs::syncfs(it)?));
+            spawn_blocking(sync).await.map_err(unavailable)?.map_err(unavailable)?;
+        }
+        Ok(Response::new(SecureHomeResponse {}))
+    }
+
+    async fn read_task_log(
+        &self,
+        request: Request<ReadTaskLogRequest>,
+    ) -> Result<Response<ReadTaskLogResponse>, Status> {
+        let ReadTaskLogRequest { task, offset } = request.into_inner();
+        let data = self.logs.read(TaskId(task), offset).await.map_err(unavailable)?;
+        Ok(Response::new(ReadTaskLogResponse { data }))
+    }
+}

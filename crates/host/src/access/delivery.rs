@@ -1,0 +1,197 @@
+//! Gives one attempt at a task to an agent, and finds out how the attempt ends.
+//!
+//! A lost connection says nothing about the work, so the host asks again under the same request id.
+//! An attempt ends only with an answer, with the agent's process, or with a confirmed stop.
+
+use std::{
+    sync::atomic::{AtomicBool, Ordering},
+    time::Duration,
+};
+
+use fleet_proto::{
+    host::{RunAttemptRequest, RunAttemptResponse, run_attempt_response::End},
+    v1::agent::State,
+};
+use fleet_types::{AgentId, TaskId, limits::TASK_TEXT_BYTES_MAX};
+use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
+
+use super::Target;
+use crate::{
+    agent::exchange::{LoggedIn, Unanswered, as_text},
+    host::Host,
+    node::task_logs::TaskLog,
+    runtimes::template::Variables,
+};
+
+/// Pause before the host asks an agent again, or looks at its process again.
+const PAUSE: Duration = Duration::from_millis(200);
+/// Time in which an agent must confirm that it has stopped. The host kills the agent afterwards.
+const STOP_MAX: Duration = Duration::from_secs(15);
+/// Time by which the agent's own limit exceeds that of the attempt, so that the leader acts first.
+const MARGIN_SECONDS: u64 = 30;
+/// First line of a prompt that the runtime would otherwise take for a command.
+const HARMLESS_START: &str = "Task:\n";
+
+/// One attempt.
+pub(super) struct Delivery {
+    host: Host,
+    id: AgentId,
+    request: RunAttemptRequest,
+    log: TaskLog,
+    /// True if the agent may have got the prompt.
+    may_have_acted: AtomicBool,
+}
+
+fn ended(end: End, mut text: String) -> RunAttemptResponse {
+    let is_cut = text.len() > TASK_TEXT_BYTES_MAX;
+    text.truncate(text.floor_char_boundary(TASK_TEXT_BYTES_MAX));
+    text.shrink_to_fit();
+    RunAttemptResponse { end: end.into(), text, is_cut }
+}
+
+impl Delivery {
+    pub(super) fn new(host: Host, id: AgentId, request: RunAttemptRequest, log: TaskLog) -> Self {
+        let may_have_acted = AtomicBool::new(!request.is_first_call);
+        Self { host, id, request, log, may_have_acted }
+    }
+
+    /// Returns once the agent no longer works on the attempt.
+    pub(super) async fn run(self, stop: &CancellationToken) -> RunAttemptResponse {
+        let (end, text) = tokio::select! {
+            biased;
+            () = stop.cancelled() => (self.halt().await, String::new()),
+            answer = self.deliver() => answer,
+        };
+        match end {
+            End::Replied => self.log.finish(&text, text.len() > TASK_TEXT_BYTES_MAX).await,
+            End::Failed => self.log.finish(&text, true).await,
+            _ => {}
+        }
+        ended(end, text)
+    }
+
+    fn may_have_acted(&self) -> bool {
+        self.may_have_acted.load(Ordering::Relaxed)
+    }
+
+    /// Returns whether the process of the attempt may still run.
+    fn lives(&self) -> bool {
+        self.host.may_have_process(&self.id, self.request.pid)
+    }
+
+    async fn await_exit(&self) {
+        while self.lives() {
+            sleep(PAUSE).await;
+        }
+    }
+
+    /// Returns whether the host is ending the process, which makes the agent report an error.
+    fn is_ending(&self) -> bool {
+        let assigned = self.host.assigned(&self.id);
+        let seen = self.host.observed().of(&self.id);
+        assigned.is_none_or(|it| it.is_moving || !it.run)
+            || seen.is_none_or(|it| it.pid != self.request.pid || it.state() == State::Stopping)
+    }
+
+    /// Finds the process of the attempt, and wakes the process if it sleeps.
+    async fn reach(&self) -> Result<Target, String> {
+        let target = self.host.reach(&self.id).await.map_err(|away| away.message().to_owned())?;
+        let is_same = target.pid == self.request.pid
+            && target.assignment.generation == self.request.generation;
+        is_same.then_some(target).ok_or_else(|| "the agent has another process".to_owned())
+    }
+
+    /// Adds the variables that name the conversation.
+    fn addressed(&self, variables: Variables) -> Variables {
+        let session = match self.request.session.as_str() {
+            "" => format!("task-{}.once", TaskId(self.request.task)),
+            named => named.to_owned(),
+        };
+        variables.with("session", session).with("to", "")
+    }
+
+    fn request_id(&self) -> String {
+        format!("{}-{}", TaskId(self.request.task), self.request.revision)
+    }
+
+    /// Sends the prompt once, and returns the reply.
+    async fn ask(&self) -> Result<String, Unanswered> {
+        let target = self.reach().await.map_err(Unanswered::NotNow)?;
+        let definition = self.host.definition(&target);
+        let (definition, variables) =
+            definition.map_err(|away| Unanswered::NotNow(away.message().into()))?;
+        let conversation = definition.conversation.as_ref();
+        let Some((conversation, message)) =
+            conversation.and_then(|it| Some((it, it.message.as_ref()?)))
+        else {
+            let why = format!("the runtime {} takes no messages", definition.name);
+            return Err(Unanswered::Refused(why));
+        };
+        let is_own_session = self.request.session.is_empty() && definition.turn.is_none();
+        if self.request.number > 1 && is_own_session && !self.may_have_acted() {
+            // A restarted gateway resumes an interrupted turn by itself, beside the next attempt.
+            let _ = timeout(STOP_MAX, self.cancel("")).await;
+        }
+        let is_command = |first: char| conversation.commands_begin_with.contains(first);
+        let text = &self.request.text;
+        let start = if text.trim_start().starts_with(is_command) { HARMLESS_START } else { "" };
+        let variables = self
+            .addressed(variables)
+            .with("text", format!("{start}{text}"))
+            .with("request", self.request_id())
+            .with_json("log", true.into())
+            .with_json("seconds_max", (self.request.seconds_max + MARGIN_SECONDS).into());
+        let logged_in = LoggedIn::new(conversation, message, &variables).await;
+        let logged_in = logged_in.map_err(Unanswered::NotNow)?;
+        let had_acted = self.may_have_acted.swap(true, Ordering::Relaxed);
+        let answer = logged_in.run(|part| self.log.add(part)).await;
+        if matches!(answer, Err(Unanswered::NotNow(_))) {
+            self.may_have_acted.store(had_acted, Ordering::Relaxed);
+        }
+        Ok(answer?.iter().map(as_text).collect::<Vec<_>>().join("\n\n"))
+    }
+
+    async fn deliver(&self) -> (End, String) {
+        while self.lives() {
+            match self.ask().await {
+                Ok(reply) => return (End::Replied, reply),
+                Err(Unanswered::Refused(_)) if self.is_ending() => self.await_exit().await,
+                Err(Unanswered::Refused(why)) => return (End::Failed, why),
+                Err(_) if !self.may_have_acted() => break,
+                Err(_) => sleep(PAUSE).await,
+            }
+        }
+        (if self.may_have_acted() { End::ProcessGone } else { End::Undelivered }, String::new())
+    }
+
+    /// Asks the agent to stop working on a request, or with an empty id on the whole conversation.
+    /// Returns whether the agent has confirmed that.
+    async fn cancel(&self, request_id: &str) -> Option<()> {
+        let target = self.reach().await.ok()?;
+        let (definition, variables) = self.host.definition(&target).ok()?;
+        let conversation = definition.conversation.as_ref()?;
+        let variables = self.addressed(variables).with("request", request_id);
+        let logged_in = LoggedIn::new(conversation, conversation.cancel.as_ref()?, &variables);
+        logged_in.await.ok()?.run(|_| async {}).await.ok().map(drop)
+    }
+
+    /// Stops the work on the attempt, if need be together with the agent.
+    async fn halt(&self) -> End {
+        if !self.may_have_acted() {
+            return End::Undelivered;
+        }
+        let request_id = self.request_id();
+        let confirmed = async {
+            while self.lives() && self.cancel(&request_id).await.is_none() {
+                sleep(PAUSE).await;
+            }
+        };
+        if timeout(STOP_MAX, confirmed).await.is_err() && self.lives() {
+            tracing::warn!(agent = %self.id, "killing an agent that does not stop its task");
+            self.host.kill_processes(&self.id);
+            self.await_exit().await;
+        }
+        End::Stopped
+    }
+}

@@ -1,0 +1,141 @@
+//! Keeps the output of attempts on this node's disk, in one file for each task.
+//!
+//! The output is only for people, so a failure to write it fails no task.
+
+use std::{
+    fs::{self, DirBuilder},
+    io::{self, SeekFrom},
+    os::unix::fs::DirBuilderExt,
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
+};
+
+use fleet_types::{TaskId, limits::TASK_TEXTS_KEPT_MS};
+use tokio::{
+    fs::File,
+    io::{AsyncReadExt, AsyncSeekExt, AsyncWriteExt},
+    sync::Mutex,
+};
+
+/// Most bytes that one attempt writes before its reply, and most bytes of the reply.
+const ATTEMPT_BYTES_MAX: usize = 4 << 20;
+/// Size of all logs from which on the oldest are deleted, in bytes.
+const ALL_BYTES_MAX: u64 = 256 << 20;
+/// Most bytes that one read returns.
+const READ_BYTES_MAX: u64 = 512 << 10;
+/// Pause between two cleanups.
+const CLEANUP_PAUSE: Duration = Duration::from_secs(60);
+
+/// The logs of all tasks.
+pub(crate) struct TaskLogs {
+    directory: PathBuf,
+}
+
+/// The log of one attempt.
+pub(crate) struct TaskLog {
+    path: PathBuf,
+    number: u32,
+    /// The file once it is open, and the number of bytes that the agent has sent.
+    written: Mutex<(Option<File>, usize)>,
+}
+
+/// Deletes the logs that are too old or exceed the limit. This blocks.
+fn clean(directory: &Path) -> io::Result<()> {
+    let logs = fs::read_dir(directory)?.filter_map(|entry| {
+        let entry = entry.ok()?;
+        let facts = entry.metadata().ok()?;
+        Some((facts.modified().ok()?.elapsed().unwrap_or_default(), facts.len(), entry.path()))
+    });
+    let mut logs: Vec<(Duration, u64, PathBuf)> = logs.collect();
+    logs.sort_unstable();
+    let mut all_bytes = 0;
+    for (age, bytes, path) in logs {
+        all_bytes += bytes.next_multiple_of(4_096);
+        if all_bytes > ALL_BYTES_MAX || age > Duration::from_millis(TASK_TEXTS_KEPT_MS) {
+            fs::remove_file(path)?;
+        }
+    }
+    Ok(())
+}
+
+impl TaskLogs {
+    /// Opens the logs below a data directory, and keeps them within their limits.
+    pub(crate) fn open(data_dir: &Path) -> Arc<Self> {
+        let directory = data_dir.join("task-logs");
+        let cleaned = directory.clone();
+        tokio::spawn(async move {
+            loop {
+                let directory = cleaned.clone();
+                // The directory is missing until the first task.
+                let _ = tokio::task::spawn_blocking(move || clean(&directory)).await;
+                tokio::time::sleep(CLEANUP_PAUSE).await;
+            }
+        });
+        Arc::new(Self { directory })
+    }
+
+    /// Returns the log for the attempt with this number.
+    pub(crate) fn of(&self, task: TaskId, number: u32) -> TaskLog {
+        TaskLog { path: self.directory.join(task.to_string()), number, written: Mutex::default() }
+    }
+
+    /// Returns the bytes of a task's log from `offset` on; none for a task without a log.
+    pub(crate) async fn read(&self, task: TaskId, offset: u64) -> io::Result<Vec<u8>> {
+        let mut data = Vec::new();
+        let mut file = match File::open(self.directory.join(task.to_string())).await {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(data),
+            opened => opened?,
+        };
+        if offset < file.metadata().await?.len() {
+            file.seek(SeekFrom::Start(offset)).await?;
+            file.take(READ_BYTES_MAX).read_to_end(&mut data).await?;
+        }
+        Ok(data)
+    }
+}
+
+impl TaskLog {
+    async fn write(&self, file: &mut Option<File>, text: &str) -> io::Result<()> {
+        let file = match file {
+            Some(file) => file,
+            None => {
+                let directory = self.path.parent().unwrap_or(&self.path);
+                DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
+                let mut options = File::options();
+                let mut opened =
+                    options.append(true).create(true).mode(0o600).open(&self.path).await?;
+                if self.number > 1 {
+                    let heading = format!("\n--- attempt {} ---\n", self.number);
+                    opened.write_all(heading.as_bytes()).await?;
+                }
+                file.insert(opened)
+            }
+        };
+        file.write_all(text.as_bytes()).await?;
+        file.flush().await
+    }
+
+    /// Adds a part of the output.
+    pub(crate) async fn add(&self, mut part: String) {
+        let (file, bytes) = &mut *self.written.lock().await;
+        let Some(room) = ATTEMPT_BYTES_MAX.checked_sub(*bytes) else { return };
+        *bytes += part.len();
+        if part.len() > room {
+            part.truncate(part.floor_char_boundary(room));
+            part.push_str("\n--- further output is left out ---\n");
+        }
+        let _ = self.write(file, &part).await;
+    }
+
+    /// Adds the agent's last words, unless the output has them and `is_needed` is false.
+    pub(crate) async fn finish(&self, words: &str, is_needed: bool) {
+        let (file, bytes) = &mut *self.written.lock().await;
+        let words = &words[..words.floor_char_boundary(ATTEMPT_BYTES_MAX)];
+        if *bytes == 0 {
+            let _ = self.write(file, words).await;
+        } else if is_needed {
+            let _ = self.write(file, &format!("\n--- answer ---\n{words}")).await;
+        }
+    }
+}

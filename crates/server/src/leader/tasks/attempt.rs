@@ -1,0 +1,278 @@
+//! Follows one attempt: commits its start, polls the host, secures the files, and commits its end.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+use fleet_client::{STREAMS_MAX, connect_node};
+use fleet_core::{
+    NodeStatus, Operation, State,
+    commands::{EndAttempt, StartAttempt},
+    model::{Attempt, AttemptEnd, Task, TaskState},
+};
+use fleet_proto::host::{
+    Addressee, RunAttemptRequest, RunAttemptResponse, SecureHomeRequest,
+    attempt_service_client::AttemptServiceClient, run_attempt_response::End,
+};
+use fleet_runtime::clock;
+use fleet_types::{AgentId, Epoch, NodeId, TaskId};
+use futures::{StreamExt, stream::FuturesUnordered};
+use tokio::time::{sleep, timeout};
+use tonic::transport::Channel;
+
+use super::prompt::Prompt;
+use crate::{
+    auth::sealing::seal_text,
+    leader::{Leader, RETRY},
+    proposer::SMALL,
+};
+
+/// Pause between two looks at the state while a call to a host is open.
+const LOOK: Duration = Duration::from_millis(200);
+/// Longest time for a call to a host, which answers after 20 seconds at the latest.
+const CALL_MAX: Duration = Duration::from_secs(30);
+/// Longest time for which a reply waits for the copy of its files.
+const COPY_MAX: Duration = Duration::from_secs(30);
+
+type Client = AttemptServiceClient<Channel>;
+/// The connections to one address.
+type Pool = Vec<Arc<Channel>>;
+
+/// Connections to hosts. Each open call takes a stream, and a connection has only so many.
+#[derive(Default)]
+pub(super) struct Channels(Mutex<BTreeMap<(NodeId, String), Pool>>);
+
+/// The circumstances of a running attempt.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Standing {
+    /// The present epoch of the node; none if the node is fenced.
+    epoch: Option<Epoch>,
+    must_stop: bool,
+}
+
+/// Follows the attempt of one agent.
+pub(super) struct Follower {
+    pub(super) leader: Arc<Leader>,
+    pub(super) channels: Arc<Channels>,
+    pub(super) term: u64,
+    pub(super) agent: AgentId,
+}
+
+impl Drop for Follower {
+    fn drop(&mut self) {
+        self.leader.observed.turns.end(&self.agent);
+    }
+}
+
+impl Follower {
+    /// Begins an attempt with `start`, or else takes over the running attempt. Returns after its end.
+    pub(super) async fn run(self, start: Option<StartAttempt>) {
+        let is_new = start.is_some();
+        if let Some(start) = start
+            && self.leader.proposer.submit(Operation::StartAttempt(start)).await.is_err()
+        {
+            return sleep(RETRY).await;
+        }
+        let running = self.leader.raft.read(|state| {
+            let task = state.running_task(&self.agent)?;
+            Some((task.clone(), task.attempt?, Prompt::of(state, task)))
+        });
+        let Some((task, attempt, prompt)) = running else { return };
+        let key = &self.leader.agent_token_key;
+        let ended = match prompt.open(key) {
+            Some(text) => self.poll(&task, attempt, text, is_new).await,
+            None => {
+                let text = "the prompt cannot be decrypted; submit the task again".into();
+                Some((AttemptEnd::Failed, RunAttemptResponse { text, ..Default::default() }))
+            }
+        };
+        let Some((mut end, answer)) = ended else { return };
+        let mut is_copied = false;
+        if end == AttemptEnd::Replied {
+            match self.secure(task.id, attempt).await {
+                Some(has_copy) => is_copied = has_copy,
+                None => end = AttemptEnd::NodeLost,
+            }
+        }
+        let has_text = matches!(end, AttemptEnd::Replied | AttemptEnd::Failed);
+        let sealed = has_text.then(|| seal_text(key, &self.agent.fleet, &answer.text));
+        let sealed = sealed.unwrap_or_default();
+        let bytes = SMALL + sealed.len();
+        let is_cut = has_text && answer.is_cut;
+        let revision = attempt.revision;
+        let end = EndAttempt { task: task.id, revision, end, sealed, is_copied, is_cut };
+        // After a failure the next follower asks the host again, which still has the answer.
+        let build =
+            Box::new(move |_: &mut crate::proposer::Draft<'_>| Ok(Operation::EndAttempt(end)));
+        if self.leader.proposer.commit(None, bytes, build).await.is_err() {
+            sleep(RETRY).await;
+        }
+    }
+
+    /// Returns the circumstances of an attempt; none if the attempt has ended.
+    fn standing(&self, task: TaskId, attempt: Attempt) -> Option<Standing> {
+        let read = |state: &State| {
+            let task = state
+                .task(task)
+                .filter(|task| task.state == TaskState::Running && task.attempt == Some(attempt))?;
+            let node = state.nodes().get(&attempt.node);
+            let epoch = node.filter(|it| it.status != NodeStatus::Fenced).map(|it| it.epoch);
+            Some(Standing { epoch, must_stop: task.must_stop(clock::now()) })
+        };
+        self.leader.raft.read(read)
+    }
+
+    /// Returns once the circumstances of an attempt differ from `known`.
+    async fn changed(&self, task: TaskId, attempt: Attempt, known: Standing) {
+        while self.standing(task, attempt) == Some(known) {
+            sleep(LOOK).await;
+        }
+    }
+
+    /// Returns a connection to a node with room for a call, which the clone reserves.
+    fn channel(&self, node: NodeId) -> Option<Arc<Channel>> {
+        let address =
+            self.leader.raft.read(|it| Some(it.nodes().get(&node)?.address.api.clone()))?;
+        let mut all = self.channels.0.lock().expect("no holder panics");
+        let channels = all.entry((node, address.clone())).or_default();
+        let has_room = |channel: &&Arc<Channel>| {
+            u32::try_from(Arc::strong_count(channel)).is_ok_and(|calls| calls < STREAMS_MAX)
+        };
+        if let Some(channel) = channels.iter().find(has_room) {
+            return Some(channel.clone());
+        }
+        let channel = Arc::new(connect_node(&self.leader.identity, node, &address).ok()?);
+        channels.push(channel.clone());
+        Some(channel)
+    }
+
+    async fn call(&self, node: NodeId, request: RunAttemptRequest) -> Option<RunAttemptResponse> {
+        let channel = self.channel(node)?;
+        let mut client = Client::new(Channel::clone(&channel));
+        let answer = timeout(CALL_MAX, client.run_attempt(request)).await.ok()?;
+        let answer = answer.inspect_err(|status| {
+            tracing::debug!(agent = %self.agent, %status, "a host does not report on an attempt");
+        });
+        answer.ok().map(tonic::Response::into_inner)
+    }
+
+    /// Returns the end of an attempt with the host's answer; none if the state has ended the attempt.
+    async fn poll(
+        &self,
+        task: &Task,
+        attempt: Attempt,
+        text: String,
+        is_new: bool,
+    ) -> Option<(AttemptEnd, RunAttemptResponse)> {
+        let mut request = RunAttemptRequest {
+            agent: self.agent.to_string(),
+            generation: attempt.generation.0,
+            pid: attempt.pid,
+            task: task.id.0,
+            revision: attempt.revision.0,
+            number: task.attempts,
+            text,
+            session: task.terms.session.clone(),
+            seconds_max: task.terms.attempt_ms.div_ceil(1_000),
+            is_first_call: is_new,
+            ..RunAttemptRequest::default()
+        };
+        loop {
+            let standing = self.standing(task.id, attempt)?;
+            let Some(epoch) = standing.epoch else {
+                if standing.must_stop {
+                    return Some((AttemptEnd::NodeLost, RunAttemptResponse::default()));
+                }
+                // A sticky or a pinned agent may still work. Its own fence ends the attempt.
+                self.changed(task.id, attempt, standing).await;
+                continue;
+            };
+            // After a reboot another process may have the same id, and must not get the prompt.
+            let has_returned = epoch != attempt.epoch;
+            request.must_stop = standing.must_stop || has_returned;
+            request.addressee =
+                Some(Addressee { term: self.term, node_id: attempt.node.0, epoch: epoch.0 });
+            let answer = tokio::select! {
+                answer = self.call(attempt.node, request.clone()) => answer,
+                () = self.changed(task.id, attempt, standing) => Some(RunAttemptResponse::default()),
+            };
+            request.is_first_call = false;
+            let Some(answer) = answer else {
+                sleep(RETRY).await;
+                continue;
+            };
+            let end = match answer.end() {
+                End::Unspecified => continue,
+                End::Replied => AttemptEnd::Replied,
+                End::Undelivered => AttemptEnd::Undelivered,
+                _ if has_returned => AttemptEnd::NodeLost,
+                End::Failed => AttemptEnd::Failed,
+                End::ProcessGone => AttemptEnd::ProcessGone,
+                End::Stopped => AttemptEnd::Stopped,
+            };
+            return Some((end, answer));
+        }
+    }
+
+    /// Returns whether a node has confirmed that its disk has the agent's files.
+    async fn secure_on(&self, node: NodeId, attempt: Attempt) -> bool {
+        let Some(channel) = self.channel(node) else { return false };
+        let request = SecureHomeRequest {
+            agent: self.agent.to_string(),
+            generation: attempt.generation.0,
+            is_copy: node != attempt.node,
+        };
+        let mut client = Client::new(Channel::clone(&channel));
+        matches!(timeout(CALL_MAX, client.secure_home(request)).await, Ok(Ok(_)))
+    }
+
+    /// Returns true once a keeper has the agent's files; false if no node can keep a copy.
+    async fn copy(&self, attempt: Attempt) -> bool {
+        loop {
+            let keepers = self
+                .leader
+                .raft
+                .read(|state| self.leader.copies.keepers(state, state.agent(&self.agent)?));
+            let Some(keepers) = keepers else { return false };
+            let mut calls: FuturesUnordered<_> =
+                keepers.into_iter().map(|node| self.secure_on(node, attempt)).collect();
+            while let Some(is_copied) = calls.next().await {
+                if is_copied {
+                    return true;
+                }
+            }
+            sleep(RETRY).await;
+        }
+    }
+
+    /// Waits until the files behind a reply are safe, and returns whether another node has them.
+    /// Returns none if the agent's node is lost first, because the files may be lost with it.
+    async fn secure(&self, task: TaskId, attempt: Attempt) -> Option<bool> {
+        let secured = async {
+            let (is_copied, is_synced) = tokio::join!(
+                timeout(COPY_MAX, self.copy(attempt)),
+                self.secure_on(attempt.node, attempt)
+            );
+            // The copy may be missing because the agent's node has died since its first answer.
+            let mut is_synced = is_synced && is_copied.is_ok();
+            while !is_synced && !self.standing(task, attempt)?.must_stop {
+                sleep(RETRY).await;
+                is_synced = self.secure_on(attempt.node, attempt).await;
+            }
+            Some(is_copied == Ok(true))
+        };
+        let is_there =
+            || self.standing(task, attempt).and_then(|it| it.epoch) == Some(attempt.epoch);
+        let lost = async {
+            while is_there() {
+                sleep(LOOK).await;
+            }
+        };
+        tokio::select! {
+            is_copied = secured => is_copied.filter(|is_copied| *is_copied || is_there()),
+            () = lost => None,
+        }
+    }
+}
