@@ -295,7 +295,7 @@ impl Cluster {
         let text = format!(
             "cgroup = {cgroup:?}\nguard_dir = {guards:?}\nwritable_paths = [{shared:?}]\n{timers}{toml}"
         );
-        fs::write(self.folder(number, "etc").join("config.toml"), text).unwrap();
+        fs::write(self.folder(number, "etc").join("config.toml"), self.with_runner(&text)).unwrap();
     }
 
     fn cgroup(&self, number: u32) -> String {

@@ -11,6 +11,8 @@ use crate::Cluster;
 
 /// The programs of a node.
 const PROGRAMS: [&str; 4] = ["fleet-cluster", "fleet-guard", "fleet-init", "fleet-launch"];
+/// The program that runs command-line agents, which early releases lack.
+const RUNNER: &str = "fleet-runner";
 
 static BINARY: OnceLock<PathBuf> = OnceLock::new();
 
@@ -44,13 +46,29 @@ pub fn release(commit: &str) -> PathBuf {
 }
 
 impl Cluster {
+    /// Adds a runner that agents can execute to settings, because the build folder may be closed to
+    /// their users.
+    pub(crate) fn with_runner(&self, settings: &str) -> String {
+        let (built, runner) = (binary().with_file_name(RUNNER), self.dir.path().join(RUNNER));
+        if built.exists() && !runner.exists() && fs::hard_link(&built, &runner).is_err() {
+            fs::copy(&built, &runner).unwrap();
+        }
+        let entry = format!("runner = {runner:?}");
+        let forms = [("[runtime_variables]\n", "\n"), ("runtime_variables = {", ",")];
+        match forms.into_iter().find(|(start, _)| settings.contains(start)) {
+            Some((start, end)) => settings.replacen(start, &format!("{start}{entry}{end}"), 1),
+            None => format!("runtime_variables.{entry}\n{settings}"),
+        }
+    }
+
     /// Installs `binary` and the programs beside it on a host, as `scripts/install` does.
     ///
     /// The files replace those of an earlier installation, and processes that run go on.
     pub fn install(&mut self, number: u32, binary: &Path) {
         let folder = self.folder(number, "bin");
         fs::create_dir_all(&folder).unwrap();
-        for program in PROGRAMS {
+        let runner = binary.with_file_name(RUNNER).exists().then_some(RUNNER);
+        for program in PROGRAMS.into_iter().chain(runner) {
             let new = folder.join(program).with_extension("new");
             fs::copy(binary.with_file_name(program), &new).unwrap();
             fs::rename(new, folder.join(program)).unwrap();

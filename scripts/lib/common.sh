@@ -61,7 +61,10 @@ need_build_tools() {
   mv "$settings.new" "$settings"
 }
 
-programs=(fleet-cluster fleet-guard fleet-init fleet-launch)
+programs=(fleet-cluster fleet-guard fleet-init fleet-launch fleet-runner)
+
+# Returns whether a folder should have a program: has_program FOLDER PROGRAM. Early releases have no runner.
+has_program() { [ "$2" != fleet-runner ] || [ -e "$1/$2" ]; }
 
 # Builds the programs, unless FLEET_BIN_DIR or an unpacked archive holds them: build_programs [PROFILE].
 #
@@ -74,7 +77,7 @@ build_programs() {
   need_build_tools
   say "building fleet-cluster"
   cargo build --locked --profile "$profile" --manifest-path "$root/Cargo.toml" -p fleet-cluster -p fleet-guard \
-    -p fleet-init -p fleet-process
+    -p fleet-init -p fleet-process -p fleet-runner
   built=${CARGO_TARGET_DIR:-$root/target}/$profile
 }
 
@@ -194,6 +197,67 @@ SH
   HOME=$(mktemp -d) "$into/node" "$into/node_modules/openclaw/openclaw.mjs" --version >/dev/null ||
     die "OpenClaw does not run"
   touch "$into/openclaw-$openclaw_version"
+}
+
+# The runtimes with a command-line program. Each has its recipe and its locks in packaging/runtimes.
+command_line_runtimes=(claude-code gemini-cli qwen-code kilo)
+runtimes_of_tests=${CARGO_TARGET_DIR:-$root/target}/runtimes
+
+# Prints the newest version of a runtime that has a lock.
+newest_lock() {
+  basename -a "$root/packaging/runtimes/$1"/[0-9]* | sort -V | tail -n 1
+}
+
+# Installs the packages of a lock, and runs none of their code: install_locked NAME FOLDER VERSION LINK PROGRAM.
+#
+# LINK becomes a link to PROGRAM, in whose path MACHINE stands for npm's name of the processor. A version
+# without a lock gets one, with the packages of the newest lock.
+install_locked() {
+  local name=$1 into=$2 version=$3 lock=$root/packaging/runtimes/$1/$3 newest program
+  local options=(--ignore-scripts --no-audit --no-fund --loglevel=error)
+  need npm npm
+  if [ ! -d "$lock" ]; then
+    newest=$(newest_lock "$name")
+    mkdir "$lock"
+    sed "s/\"$newest\"/\"$version\"/" "${lock%/*}/$newest/package.json" >"$lock/package.json"
+  fi
+  if [ ! -f "$lock/package-lock.json" ]; then
+    say "$name $version has no lock yet: resolving its packages"
+    (cd "$lock" && npm install --package-lock-only --omit-lockfile-registry-resolved "${options[@]}" >&2) ||
+      die "npm could not resolve $name $version: choose a version that your registry has"
+    # `npm ci` refuses a lock that names an optional part which the registry lacks, such as a clipboard for Windows.
+    node --eval '
+      const fs = require("node:fs");
+      const lock = JSON.parse(fs.readFileSync(process.argv[1], "utf8"));
+      const paths = Object.keys(lock.packages).filter((path) => path);
+      paths.filter((path) => !lock.packages[path].version).forEach((path) => delete lock.packages[path]);
+      const has = (name) => paths.some((path) => lock.packages[path] && path.endsWith("node_modules/" + name));
+      for (const path of paths) {
+        const optional = lock.packages[path]?.optionalDependencies ?? {};
+        Object.keys(optional).filter((name) => !has(name)).forEach((name) => delete optional[name]);
+      }
+      fs.writeFileSync(process.argv[1], JSON.stringify(lock, null, 2) + "\n");
+    ' "$lock/package-lock.json"
+  fi
+  say "installing $name $version from its lock"
+  mkdir -p "$into"
+  cp "$lock/package.json" "$lock/package-lock.json" "$into/"
+  (cd "$into" && npm ci "${options[@]}" >&2) ||
+    die "npm did not install $name $version: choose a version that your registry has"
+  program=${5/MACHINE/$(node --print process.arch)}
+  [ -f "$into/$program" ] || die "$name $version lacks $program: choose another version"
+  chmod +x "$into/$program"
+  ln -sfn "$program" "$into/$4"
+}
+
+# Installs command-line runtimes into the build folder: install_runtimes_of_tests NAME...
+install_runtimes_of_tests() {
+  local name version into
+  for name in "$@"; do
+    version=$(newest_lock "$name")
+    into=$runtimes_of_tests/$name-$version
+    [ -f "$into/$name-$version" ] || (umask 022 && "$root/packaging/runtimes/$name/build" "$into" "$version")
+  done
 }
 
 # Installs the S3 and SSH servers of the slow backup tests into the build folder.

@@ -120,7 +120,9 @@ put_link() {
 # Replaces the programs by those of a folder. All are on the disk before the first one is replaced.
 put_programs() {
   local program
-  for program in "${programs[@]}"; do stage "$1/$program" "$in_use/$program" 755; done
+  for program in "${programs[@]}"; do
+    ! has_program "$1" "$program" || stage "$1/$program" "$in_use/$program" 755
+  done
   for program in "${programs[@]}"; do publish "$in_use/$program"; done
 }
 

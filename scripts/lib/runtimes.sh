@@ -1,12 +1,14 @@
 # shellcheck shell=bash disable=SC2154
 # Builds the runtimes of packaging/runtimes, for scripts/install and scripts/package.
 
-# Reads `--openclaw [VERSION]` and `--plugin NAME`, and leaves all other arguments in `others`.
+# Reads `--openclaw [VERSION]`, `--plugin NAME` and `--runtime NAME [VERSION]`, and leaves all other arguments in `others`.
 #
-# Sets `version` (empty without --openclaw), `named_version` and `plugins`.
+# Sets `version` (empty without --openclaw), `named_version`, `plugins`, `runtimes` (each as NAME/VERSION) and
+# `names_runtime_version`.
 # shellcheck disable=SC2034
 read_runtime_options() {
-  version='' named_version='' plugins=() others=()
+  version='' named_version='' plugins=() runtimes=() names_runtime_version='' others=()
+  local name wanted
   while [ $# -gt 0 ]; do
     case $1 in
       --openclaw)
@@ -19,6 +21,17 @@ read_runtime_options() {
         [[ ${2:-} =~ ^[a-z0-9][a-z0-9-]*$ ]] || die "--plugin '${2:-}' names no plugin: write line for @openclaw/line"
         plugins+=("$2")
         shift
+        ;;
+      --runtime)
+        name=${2:-}
+        [[ $name =~ ^[a-z-]+$ && " ${command_line_runtimes[*]} " == *" $name "* ]] ||
+          die "--runtime '$name' is unknown: choose from ${command_line_runtimes[*]}, or write --openclaw"
+        shift
+        wanted=$(newest_lock "$name")
+        if [[ ${2:--} != -* ]]; then wanted=$2 && names_runtime_version=yes && shift; fi
+        [[ $wanted =~ ^[0-9][0-9A-Za-z.+_-]*$ ]] ||
+          die "$wanted is no version of $name: write one like $(newest_lock "$name")"
+        runtimes+=("$name/$wanted")
         ;;
       *) others+=("$1") ;;
     esac

@@ -9,6 +9,7 @@ mod models;
 mod moving_in;
 mod overview;
 mod page;
+mod programs;
 mod resting_gateways;
 mod sticky;
 mod upgrade;

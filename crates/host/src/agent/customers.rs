@@ -51,6 +51,8 @@ const TEST_MAX: Duration = Duration::from_secs(180);
 const TEST_PAUSE: Duration = Duration::from_secs(2);
 /// Name of the conversation with the test messages, which customers do not see.
 const TEST_SESSION: &str = "fleet-cluster-test";
+/// Longest work of an agent on a test message, in seconds.
+const TEST_SECONDS_MAX: u64 = 3_600;
 
 /// State of an agent's channels and of its trial.
 #[derive(Default)]
@@ -162,7 +164,8 @@ async fn send_test(
 ) -> Result<(), String> {
     let Some(exchange) = &conversation.message else { return Ok(()) };
     let variables = variables.with("text", &test.message).with("to", &test.to);
-    let variables = variables.with("session", TEST_SESSION);
+    let variables = variables.with("session", TEST_SESSION).with_json("log", false.into());
+    let variables = variables.with_number("seconds_max", TEST_SECONDS_MAX);
     let reply = loop {
         let variables = variables.clone().with("request", format!("{:x}", rand::random::<u128>()));
         if let Ok(logged_in) = LoggedIn::new(conversation, exchange, &variables).await {

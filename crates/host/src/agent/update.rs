@@ -124,9 +124,10 @@ impl LiveUpdate {
     }
 }
 
-/// Returns the configuration of an agent and of its fleet, as the agent sees it.
-fn config(assignment: &Assignment) -> serde_json::Value {
-    directives::stripped(&overlay(assignment))
+/// Returns the configuration of an agent and of its fleet, as the agent sees it, and whether the
+/// configuration gets the keys for delegation.
+fn config(assignment: &Assignment) -> (serde_json::Value, bool) {
+    (directives::stripped(&overlay(assignment)), assignment.may_delegate)
 }
 
 impl Task {
@@ -155,7 +156,11 @@ impl Task {
         };
         // A change of both parts has given everything while its last answer is still unreported.
         let is_unreported = self.update.as_ref().is_some_and(|it| it.state == Update::Pending);
-        let has_latest = self.given.definition() == Some(latest) && !is_unreported;
+        // The right to delegate comes from other fleets, so it changes without a new definition.
+        let may_delegate = self.given.config.as_ref().map(|it| it.may_delegate);
+        let has_latest = self.given.definition() == Some(latest)
+            && may_delegate == Some(self.assignment.may_delegate)
+            && !is_unreported;
         let is_busy = self.is_updating() || self.update.as_deref().is_some_and(is_busy);
         if has_latest || is_busy || self.child.is_none() || !self.life.probed() {
             return;

@@ -1,5 +1,7 @@
 //! Describes the conversations between the host and agents of a runtime.
 
+pub use fleet_runner::Part;
+pub(crate) use fleet_runner::contains;
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
@@ -14,12 +16,23 @@ pub struct Conversation {
     /// Messages to send and to expect before every exchange.
     #[serde(default)]
     pub login: Vec<Step>,
-    /// Sends a message to the agent. Variables: `{text}`, `{session}`, `{to}` and `{request}`.
+    /// Sends a message to the agent. Variables: `{text}`, `{session}`, `{to}`, `{request}`, `{log}`
+    /// and `{seconds_max}`.
     pub message: Option<Exchange>,
+    /// Ends the work on a message. The reply means that the agent no longer works on it. Variables:
+    /// `{request}`, `{session}` and `{to}`.
+    pub cancel: Option<Exchange>,
+    /// Characters that make a text a command to the agent's program if the text begins with one.
+    #[serde(default = "usual_command_characters")]
+    pub commands_begin_with: String,
     /// Lists the agent's tools. Variable: `{to}`.
     pub list_tools: Option<Exchange>,
     /// Calls a tool. Variables: `{tool}`, `{arguments}`, `{session}`, `{to}` and `{request}`.
     pub invoke_tool: Option<Exchange>,
+}
+
+fn usual_command_characters() -> String {
+    "/!".into()
 }
 
 /// A request and its answer.
@@ -45,17 +58,6 @@ pub struct Exchange {
     /// No refusal counts as passing after such a message.
     #[serde(default)]
     pub acted: Vec<Value>,
-}
-
-/// Finds values in the agent's messages.
-#[derive(Clone, Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct Part {
-    /// Values that a message contains at least; all other messages are ignored.
-    pub when: Value,
-    /// Path of the wanted values, such as `/payload/items/*/text`. `*` stands for every item of a
-    /// list.
-    pub value: String,
 }
 
 impl Exchange {
@@ -87,29 +89,6 @@ impl Exchange {
     pub(crate) fn has_acted(&self, message: &Value) -> bool {
         let delta = self.delta.iter().map(|delta| &delta.when);
         delta.chain(&self.acted).any(|wanted| contains(message, wanted))
-    }
-}
-
-impl Part {
-    /// Returns the wanted values of a message; none if the message is another one.
-    pub(crate) fn find<'m>(&self, message: &'m Value) -> Option<Vec<&'m Value>> {
-        contains(message, &self.when).then(|| {
-            let names = self.value.split('/').skip(1);
-            names.fold(vec![message], |found, name| match name {
-                "*" => found.into_iter().filter_map(Value::as_array).flatten().collect(),
-                _ => found.into_iter().filter_map(|value| value.get(name)).collect(),
-            })
-        })
-    }
-}
-
-/// Returns whether `message` contains at least the values of `wanted`.
-pub(crate) fn contains(message: &Value, wanted: &Value) -> bool {
-    match (message, wanted) {
-        (Value::Object(message), Value::Object(wanted)) => wanted
-            .iter()
-            .all(|(key, value)| message.get(key).is_some_and(|found| contains(found, value))),
-        (found, wanted) => found == wanted,
     }
 }
 

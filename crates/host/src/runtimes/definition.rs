@@ -72,8 +72,11 @@ pub struct Definition {
     /// True if an agent's config may replace the readiness probe.
     #[serde(default)]
     pub agent_probe: bool,
-    /// Readiness probe.
+    /// Readiness probe. A runtime with `turn` has that of the runner.
+    #[serde(default = "super::runner::probe")]
     pub probe: Probe,
+    /// The way to run the command once for each message, for a command-line program.
+    pub turn: Option<fleet_runner::Turn>,
     /// Liveness probe, for runtimes that a restart can cure. It runs once the agent has been ready.
     pub liveness: Option<Probe>,
     /// Path of the agent's control page on its first port, with the token if the page needs it.
@@ -260,6 +263,9 @@ pub struct ConfigFile {
     /// Values for agents with secrets. They override everything else.
     #[serde(default = "nothing")]
     pub secrets: Value,
+    /// Values for agents that may give tasks to other agents. They override the agent's config.
+    #[serde(default = "nothing")]
+    pub delegation: Value,
     /// Keys whose values become ports of the agent's block, whatever the agent's config says.
     #[serde(default)]
     pub ports: Vec<PortKey>,

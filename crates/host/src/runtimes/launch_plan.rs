@@ -34,6 +34,7 @@ use crate::runtimes::{
     models, own_place,
     own_settings::{Rewrite, SharedFile},
     registry::Runtimes,
+    runner,
     template::Variables,
     versions::Installed,
 };
@@ -226,6 +227,8 @@ impl NodeContext {
             .with("fleet", id.fleet.as_str())
             .with("agent", id.agent.as_str())
             .with("token", &assignment.token)
+            .with("entry_url", format!("http://127.0.0.1:{}", self.entry_port))
+            .with("entry_key", models::entry_key(assignment))
             .with("secrets", secrets_file(assignment.uid))
             .with("node_name", self.node_name.as_str())
             .with_number("port", block.base.into())
@@ -387,6 +390,7 @@ impl NodeContext {
             let fault = if definition.command.is_empty() { Fault::Lasting } else { Fault::Node };
             Refusal { fault, ..fatal(why) }
         })?;
+        command.splice(..0, runner::words(definition, &variables).map_err(fatal)?);
         make_home(home, assignment.uid).map_err(|error| home_failed(home, &error))?;
         let Rewrite { mut files, refused: refused_edits, is_same: has_same_config } =
             config_files(self, definition, &overlay, &variables, assignment, &plan, is_refused)?;
@@ -423,6 +427,10 @@ impl NodeContext {
         }
         for (key, value) in &definition.reserved_environment {
             environment.insert(key.clone(), variables.fill(value).map_err(fatal)?);
+        }
+        if let Some(table) = definition.config.as_ref().and_then(|config| config.model.as_ref()) {
+            let of_model = table.environment(variables, assignment, self.entry_port);
+            environment.extend(of_model.map_err(fatal)?);
         }
         Ok(environment)
     }
@@ -501,6 +509,10 @@ fn config_files(
     let mut stated = configuration(config, overlay, variables, block, has_secrets)?;
     if let Some(table) = &config.model {
         table.write(&mut stated, variables, assignment, node.entry_port).map_err(fatal)?;
+    }
+    if assignment.may_delegate {
+        let server = variables.fill_json(&config.delegation).map_err(fatal)?;
+        config_merge::merge(&mut stated, &server);
     }
     match &plan.shared_file {
         Some(file) => file

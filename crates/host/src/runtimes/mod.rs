@@ -5,6 +5,7 @@
 //! assignment of one agent: `template.rs` fills in the variables, and `config_merge.rs` merges the
 //! configurations. `versions.rs` finds the installed versions of a runtime. `own_place.rs` lists
 //! the variables that an agent cannot set itself. `idle.rs` says how agents doze and sleep.
+//! `runner.rs` makes agents of command-line programs.
 //!
 //! Four files concern the configuration. `config_ports.rs` puts the agent's ports into it,
 //! `own_settings.rs` keeps the keys that the agent wrote, `directives.rs` reads the keys that are
@@ -26,6 +27,7 @@ pub mod own_place;
 pub mod own_settings;
 mod references;
 pub mod registry;
+mod runner;
 pub(crate) mod template;
 pub(crate) mod versions;
 

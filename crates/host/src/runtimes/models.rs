@@ -23,7 +23,11 @@ pub struct ModelTable {
     #[serde(default)]
     defaults: Value,
     /// Values that override the agent's config.
+    #[serde(default)]
     reserved: Value,
+    /// Environment variables, which override those of the agent's spec.
+    #[serde(default)]
+    environment: BTreeMap<String, String>,
 }
 
 /// Returns the key with which an agent calls the entry of its node.
@@ -55,6 +59,27 @@ pub(crate) fn environment(assignment: &Assignment, entry_port: u16) -> Vec<(&'st
 }
 
 impl ModelTable {
+    /// Adds the variables about the agent's model; none if the agent names no model.
+    fn variables(
+        &self,
+        variables: &Variables,
+        assignment: &Assignment,
+        entry_port: u16,
+    ) -> Result<Option<Variables>, String> {
+        let Some((url, name)) = model(assignment, entry_port) else { return Ok(None) };
+        let format = api_name(assignment.model_api());
+        let api = self.apis.get(format).ok_or_else(|| match format {
+            "" => format!("model: its fleet has no route for {url}: add the route to `models`"),
+            _ => format!(
+                "model: its runtime cannot use routes of the format {format}: name a route of the \
+                 format {}",
+                self.apis.keys().cloned().collect::<Vec<_>>().join(" or ")
+            ),
+        })?;
+        let variables = variables.clone().with("model_url", url).with("model", name);
+        Ok(Some(variables.with("model_api", api).with("model_key", entry_key(assignment))))
+    }
+
     /// Writes the agent's model into its configuration. Does nothing if the agent names no model.
     pub(crate) fn write(
         &self,
@@ -63,19 +88,30 @@ impl ModelTable {
         assignment: &Assignment,
         entry_port: u16,
     ) -> Result<(), String> {
-        let Some((url, name)) = model(assignment, entry_port) else { return Ok(()) };
-        let format = api_name(assignment.model_api());
-        let api = self.apis.get(format).ok_or_else(|| match format {
-            "" => format!("model: its fleet has no route for {url}: add the route to `models`"),
-            _ => format!("model: its runtime cannot use routes of the format {format}"),
-        })?;
-        let variables = variables.clone().with("model_url", url).with("model", name);
-        let variables = variables.with("model_api", api).with("model_key", entry_key(assignment));
+        let Some(variables) = self.variables(variables, assignment, entry_port)? else {
+            return Ok(());
+        };
         if self.defaults.is_object() {
             let stated = std::mem::replace(config, variables.fill_json(&self.defaults)?);
             config_merge::merge(config, &stated);
         }
-        config_merge::merge(config, &variables.fill_json(&self.reserved)?);
+        if self.reserved.is_object() {
+            config_merge::merge(config, &variables.fill_json(&self.reserved)?);
+        }
         Ok(())
+    }
+
+    /// Returns the runtime's own environment variables about the agent's model.
+    pub(crate) fn environment(
+        &self,
+        variables: &Variables,
+        assignment: &Assignment,
+        entry_port: u16,
+    ) -> Result<Vec<(String, String)>, String> {
+        let Some(variables) = self.variables(variables, assignment, entry_port)? else {
+            return Ok(Vec::new());
+        };
+        let fill = |(key, value): (&String, &String)| Ok((key.clone(), variables.fill(value)?));
+        self.environment.iter().map(fill).collect()
     }
 }

@@ -18,10 +18,18 @@ use crate::runtimes::{
     config_merge,
     definition::{Definition, PortKey, Probe, ProbeKind},
     directives::{self, Directives},
+    runner,
 };
 
-const BUILT_IN: [&str; 2] =
-    [include_str!("../../runtimes/exec.toml"), include_str!("../../runtimes/openclaw.toml")];
+const BUILT_IN: [&str; 7] = [
+    include_str!("../../runtimes/exec.toml"),
+    include_str!("../../runtimes/openclaw.toml"),
+    include_str!("../../runtimes/command.toml"),
+    include_str!("../../runtimes/claude-code.toml"),
+    include_str!("../../runtimes/gemini-cli.toml"),
+    include_str!("../../runtimes/qwen-code.toml"),
+    include_str!("../../runtimes/kilo.toml"),
+];
 
 /// Reason why a runtime definition cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -56,7 +64,8 @@ pub struct Runtimes {
 
 fn parse(text: &Text) -> Result<(RuntimeName, Definition), RuntimeError> {
     let value = |why: String| RuntimeError::Value { origin: text.name.clone(), why };
-    let definition: Definition = toml::document(text)?.decode()?;
+    let mut definition: Definition = toml::document(text)?.decode()?;
+    runner::complete(&mut definition).map_err(value)?;
     let name =
         definition.name.parse().map_err(|e: fleet_types::InvalidName| value(e.to_string()))?;
     if !definition.ports.is_power_of_two() || definition.ports > PORT_BLOCK_MAX {
@@ -115,7 +124,9 @@ impl Runtimes {
                 definitions.insert(name, definition);
             }
         }
-        Ok(Self { definitions, variables: variables.clone() })
+        let mut variables = variables.clone();
+        variables.entry(runner::VARIABLE.into()).or_insert_with(runner::usual_path);
+        Ok(Self { definitions, variables })
     }
 
     /// Returns the definition of a runtime.
@@ -304,6 +315,17 @@ mod tests {
     }
 
     #[test]
+    fn a_turn_takes_the_place_of_probe_and_conversation() {
+        let bare = SMALL.replace("probe = {kind = 'none'}", "");
+        let conversation = parse(&format!("{bare}[turn]")).unwrap().conversation.unwrap();
+        assert!(conversation.message.is_some() && conversation.cancel.is_some());
+        let refusal = |text: String| parse(&text).unwrap_err().to_string();
+        assert!(refusal(format!("{SMALL}[turn]")).contains("its own probe"));
+        assert!(refusal(format!("{bare}[turn]\nresume = ['-r']")).contains("need each other"));
+        assert!(refusal(bare).contains("probe is missing"));
+    }
+
+    #[test]
     fn a_missing_binary_is_named() {
         let variables = BTreeMap::from([
             ("node".to_owned(), "/nonexistent/node".to_owned()),
@@ -311,7 +333,9 @@ mod tests {
         ]);
         let (found, missing) = Runtimes::load(&[], &variables).unwrap().available();
         assert!(found.contains_key(&"exec".parse().unwrap()));
-        assert!(missing[0].contains("/nonexistent/node does not exist"), "{missing:?}");
+        let missing = missing.join("\n");
+        assert!(missing.contains("/nonexistent/node does not exist"), "{missing}");
+        assert!(missing.contains("runtime kilo cannot run here: it is not installed"), "{missing}");
     }
 
     #[test]

@@ -16,12 +16,14 @@ use fleet_proto::host::InstalledChannels;
 use fleet_types::{ExactVersion, RuntimeName};
 use serde_json::Value;
 
-use crate::runtimes::{Runtimes, definition::Definition, template::Variables};
+use crate::runtimes::{Runtimes, definition::Definition, runner, template::Variables};
 
 /// Part of a path that stands for the version.
 const PLACEHOLDER: &str = "{version}";
 /// Version of a runtime without versions.
 pub(crate) const NONE: &str = "-";
+/// Beginning of the reason why a runtime cannot run on a node whose settings do not mention it.
+const NOT_INSTALLED: &str = "it is not installed";
 
 /// An installed version of a runtime.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -114,6 +116,18 @@ impl Runtimes {
         (found, missing)
     }
 
+    /// Returns the runtimes that nobody has installed on this machine, and the reasons why
+    /// installed ones cannot run.
+    pub fn lacking(&self) -> (Vec<&RuntimeName>, Vec<String>) {
+        let is_absent = |name: &&RuntimeName| {
+            let reasons = self.get(name).map(|it| self.installed(it).1).unwrap_or_default();
+            reasons.iter().any(|why| why.starts_with(NOT_INSTALLED))
+        };
+        let (_, mut faults) = self.available();
+        faults.retain(|why| !why.contains(NOT_INSTALLED));
+        (self.names().filter(is_absent).collect(), faults)
+    }
+
     /// Returns the channels of each installed version of the runtimes that have channels.
     pub(crate) fn installed_channels(&self) -> Vec<InstalledChannels> {
         let mut found = Vec::new();
@@ -169,10 +183,13 @@ fn check(
 ) -> Result<String, String> {
     let variables = Variables::node(variables);
     for required in &definition.requires {
-        let path = variables.fill(required)?;
+        let path = variables.fill(required).map_err(|why| format!("{NOT_INSTALLED}: {why}"))?;
         if !Path::new(&path).is_file() {
             return Err(format!("{path} does not exist"));
         }
+    }
+    if definition.turn.is_some() {
+        runner::check(&variables)?;
     }
     for (file, mend) in &definition.forbids {
         let path = variables.fill(file)?;

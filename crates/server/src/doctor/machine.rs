@@ -3,6 +3,7 @@
 use std::{fs, path::Path, process::Stdio, time::Duration};
 
 use fleet_guard::{Delegation, Status};
+use fleet_host::runtimes::Runtimes;
 use fleet_process::{Group, disk_room, disk_use, is_in_memory, lacking, missing_controllers};
 use fleet_proto::convert::api::{HOMES, timestamp};
 use fleet_runtime::{Config, clock};
@@ -17,7 +18,7 @@ use crate::{
 };
 
 /// Programs that must be in the folder of `fleet-cluster`.
-const PROGRAMS: [&str; 3] = ["fleet-guard", "fleet-init", "fleet-launch"];
+const PROGRAMS: [&str; 4] = ["fleet-guard", "fleet-init", "fleet-launch", "fleet-runner"];
 /// Size of the file that proves that a disk can be written, in bytes.
 const PROBE_BYTES: u64 = 1 << 20;
 /// Free space below which a disk gets a warning, in bytes.
@@ -32,6 +33,7 @@ pub(super) const SET_CLOCK: &str =
 /// Checks settings, programs, kernel, control groups, guards, disks and the clock. Needs root.
 pub async fn examine_machine(config: &Config) -> Vec<Finding> {
     let mut found = vec![settings(config), programs()];
+    found.extend(runtimes(config));
     found.extend(kernel());
     found.push(control_groups(config));
     found.extend(guards(&config.guard_dir));
@@ -59,6 +61,23 @@ fn programs() -> Finding {
     }
     let message = format!("{} lacks {}", folder.display(), missing.join(", "));
     Finding::blocks("programs", message, "install all programs of the release into one folder")
+}
+
+fn runtimes(config: &Config) -> Vec<Finding> {
+    // The check of the settings reports a definition that is not valid.
+    let Ok(runtimes) = Runtimes::load(&config.runtime_dirs, &config.runtime_variables) else {
+        return Vec::new();
+    };
+    let (absent, faults) = runtimes.lacking();
+    let action = "install the runtime again with scripts/install, or correct [runtime_variables]";
+    let faults = faults.into_iter().map(|why| Finding::warning("runtimes", why, action));
+    let present: Vec<String> = runtimes.available().0.keys().map(ToString::to_string).collect();
+    let absent: Vec<&str> = absent.into_iter().map(|name| name.as_str()).collect();
+    let mut message = format!("installed: {}", present.join(", "));
+    if !absent.is_empty() {
+        message += &format!("; not installed: {}", absent.join(", "));
+    }
+    faults.chain([Finding::ok("runtimes", message)]).collect()
 }
 
 fn kernel() -> Vec<Finding> {

@@ -1,0 +1,131 @@
+"""A model in three formats that calls the tool which the last order of its user names.
+
+Orders are `[[shell COMMAND]]`, `[[list agents]]`, `[[ask AGENT COMMAND]]` and `[[fail now]]`. The answer has the
+tool's result, and every word like `patch-42` that the conversation has shown to the model.
+"""
+
+import json
+import re
+import sys
+import uuid
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+
+ORDER = re.compile(r"\[\[(shell|list|ask|fail) (.*?)\]\]")
+WORD = re.compile(r"\b[a-z]+-42\b")
+TOOLS = {"shell": "[Bb]ash|run_shell_command|exec", "list": ".*fleet.*list_agents", "ask": ".*fleet.*_ask"}
+
+
+def strings(value):
+    if isinstance(value, (dict, list)):
+        return "\n".join(map(strings, value.values() if isinstance(value, dict) else value))
+    return value if isinstance(value, str) else ""
+
+
+def is_result(message):
+    text = json.dumps(message)
+    return message["role"] == "tool" or '"tool_result"' in text or '"functionResponse"' in text
+
+
+def tool_names(request):
+    tools = [it for tool in request.get("tools", []) for it in tool.get("functionDeclarations", [tool])]
+    return [tool.get("function", tool).get("name", "") for tool in tools]
+
+
+def decide(request):
+    """Returns a text, the name and the arguments of a call, or None for a failure."""
+    order, result, words = None, None, set()
+    for message in request.get("messages") or request.get("contents"):
+        text = strings(message)
+        words.update(WORD.findall(text))
+        if is_result(message):
+            result = text
+        elif message["role"] == "user" and ORDER.search(text):
+            order, result = ORDER.findall(text)[-1], None
+    kind, rest = order or ("", "")
+    if kind == "fail":
+        return None
+    names = tool_names(request)
+    # `ask` gives up waiting after a while, and the same question then finds the same task.
+    waits = kind == "ask" and result and re.search("waiting|running", result) and not WORD.search(result)
+    if not kind or not names or (result and not waits):
+        return f"seen: {' '.join(sorted(words))}; result: {result}".replace("[[", "")
+    agent, _, command = rest.partition(" ")
+    arguments = {
+        "shell": {"command": rest, "description": "does the job"},
+        "list": {},
+        "ask": {"agent": agent, "text": f"[[shell {command}]]"},
+    }
+    name = next((name for name in names if re.fullmatch(TOOLS[kind], name)), None)
+    return (name, arguments[kind]) if name else f"no such tool among {names}"
+
+
+def anthropic(answer):
+    if isinstance(answer, str):
+        block, delta, end = {"type": "text", "text": ""}, {"type": "text_delta", "text": answer}, "end_turn"
+    else:
+        block = {"type": "tool_use", "id": f"toolu_{uuid.uuid4().hex}", "name": answer[0], "input": {}}
+        delta, end = {"type": "input_json_delta", "partial_json": json.dumps(answer[1])}, "tool_use"
+    head = {"id": f"msg_{uuid.uuid4().hex}", "type": "message", "role": "assistant", "model": "large", "content": []}
+    return [
+        {"type": "message_start", "message": {**head, "usage": {"input_tokens": 9, "output_tokens": 1}}},
+        {"type": "content_block_start", "index": 0, "content_block": block},
+        {"type": "content_block_delta", "index": 0, "delta": delta},
+        {"type": "content_block_stop", "index": 0},
+        {"type": "message_delta", "delta": {"stop_reason": end}, "usage": {"output_tokens": 1}},
+        {"type": "message_stop"},
+    ]
+
+
+def gemini(answer):
+    part = {"text": answer} if isinstance(answer, str) else {"functionCall": {"name": answer[0], "args": answer[1]}}
+    candidate = {"content": {"role": "model", "parts": [part]}, "finishReason": "STOP"}
+    return [{"candidates": [candidate], "usageMetadata": {"promptTokenCount": 9, "candidatesTokenCount": 1}}]
+
+
+def openai(answer):
+    if isinstance(answer, str):
+        delta, end = {"content": answer}, "stop"
+    else:
+        function = {"name": answer[0], "arguments": json.dumps(answer[1])}
+        call = {"index": 0, "id": f"call{uuid.uuid4().hex}", "type": "function", "function": function}
+        delta, end = {"tool_calls": [call]}, "tool_calls"
+    head = {"id": "1", "created": 1, "model": "large", "object": "chat.completion.chunk"}
+    return [
+        {**head, "choices": [{"index": 0, "delta": {"role": "assistant", **delta}}]},
+        {**head, "choices": [{"index": 0, "delta": {}, "finish_reason": end}]},
+        {**head, "choices": [], "usage": {"prompt_tokens": 9, "completion_tokens": 1, "total_tokens": 10}},
+    ]
+
+
+def event(piece):
+    name = f"event: {piece['type']}\n" if "type" in piece else ""
+    return f"{name}data: {json.dumps(piece)}\n\n"
+
+
+class Model(BaseHTTPRequestHandler):
+    def log_message(self, *_):
+        pass
+
+    def answer(self, status, kind, text):
+        self.send_response(status)
+        self.send_header("content-type", kind)
+        self.send_header("content-length", len(text.encode()))
+        self.end_headers()
+        self.wfile.write(text.encode())
+
+    def do_GET(self):
+        self.answer(200, "application/json", "{}")
+
+    def do_POST(self):
+        request = json.loads(self.rfile.read(int(self.headers["content-length"])))
+        answer = decide(request) if request.get("stream") or "stream" in self.path else None
+        if answer is None:
+            error = {"type": "invalid_request_error", "code": 400, "message": "the model declines"}
+            self.answer(400, "application/json", json.dumps({"type": "error", "error": error}))
+            return
+        shape = anthropic if "/messages" in self.path else openai if "/chat/" in self.path else gemini
+        events = "".join(map(event, shape(answer)))
+        self.answer(200, "text/event-stream", events + ("data: [DONE]\n\n" if shape is openai else ""))
+
+
+ThreadingHTTPServer(("0.0.0.0", int(sys.argv[1])), Model).serve_forever()

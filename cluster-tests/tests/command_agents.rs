@@ -1,0 +1,54 @@
+//! Agents of the runtime `command` answer messages with a program that runs once for each.
+
+use std::{fs, thread};
+
+use cluster_tests::{Cluster, until};
+
+/// Runs the message as a script.
+const CREATE: [&str; 7] = ["agent", "create", "f/a", "--runtime", "command", "--", "sh"];
+
+#[test]
+fn a_command_answers_messages_in_sessions() {
+    let cluster = Cluster::formed(1, "fast");
+    cluster.ok(&["fleet", "create", "f"]);
+    cluster.ok(&CREATE);
+    let count = r#"echo >>"$FLEET_SESSION"; wc -l <"$FLEET_SESSION""#;
+    let send = |session| cluster.ok(&["agent", "send", "f/a", "--session", session, count]);
+    assert_eq!(
+        ["one", "two", "one"].map(|session| send(session).trim().to_owned()),
+        ["1", "1", "2"]
+    );
+
+    let failed = cluster.cli(&["agent", "send", "f/a", "echo no paper >&2; exit 3"]);
+    assert!(failed.code != 0 && failed.err.contains("exit code 3: no paper"), "{failed:?}");
+    let entry = r#"test "$FLEET_ENTRY_URL $FLEET_ENTRY_KEY" = "$FLEET_URL $FLEET_KEY""#;
+    cluster.ok(&["agent", "send", "f/a", entry]);
+    let leave = "setsid sleep 1000 & echo $! >pid";
+    cluster.ok(&["agent", "send", "f/a", leave]);
+    cluster.ok(&["agent", "send", "f/a", "! kill -0 $(cat pid)"]);
+
+    let refused = cluster.cli(&["agent", "create", "f/b", "--runtime", "kilo"]);
+    assert!(refused.code != 0 && refused.err.contains("kilo"), "{refused:?}");
+    let examined = cluster.on(1, &["doctor"], "");
+    assert!(examined.out.contains("not installed: claude-code, gemini-cli"), "{examined:?}");
+}
+
+#[test]
+fn a_restart_of_the_daemon_starts_no_second_command() {
+    let mut cluster = Cluster::formed(1, "default");
+    cluster.ok(&["fleet", "create", "f"]);
+    cluster.ok(&CREATE);
+    let (runs, go) = (cluster.shared().join("runs"), cluster.shared().join("go"));
+    let script = format!("echo >>{runs:?}; until test -e {go:?}; do sleep 0.1; done; echo done");
+    let operator = cluster.operator();
+    let send = move || operator.run(&["task", "submit", "f/a", "--wait", &script], "");
+    let sender = thread::spawn(send);
+    until(30, "the command", || runs.exists().then_some(()));
+    assert_eq!(cluster.end(1, "TERM"), Some(0));
+    cluster.start(1);
+    cluster.wait_ready_anywhere("f/a", 60);
+    fs::write(go, "").unwrap();
+    let said = sender.join().unwrap();
+    assert_eq!(said.out.trim(), "done", "{said:?}");
+    assert_eq!(fs::read_to_string(runs).unwrap(), "\n");
+}
