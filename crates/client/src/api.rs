@@ -121,6 +121,21 @@ impl Client {
         Ok(Self { channels, answered: Arc::default(), patience, attempt: ATTEMPT })
     }
 
+    /// Returns a client for open connections. `answered` may be shared with other clients.
+    pub(crate) fn over(
+        channels: Vec<(String, Link)>,
+        answered: Arc<AtomicUsize>,
+        patience: Duration,
+    ) -> Self {
+        Self { channels, answered, patience, attempt: ATTEMPT }
+    }
+
+    /// Returns a client that tries each endpoint once, for a caller that repeats calls itself.
+    #[must_use]
+    pub fn without_patience(&self) -> Self {
+        Self { patience: Duration::ZERO, ..self.clone() }
+    }
+
     /// Returns a client for calls that take long. One attempt may last for `limit`.
     #[must_use]
     pub fn with_attempt(&self, limit: Duration) -> Self {

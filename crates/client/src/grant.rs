@@ -2,7 +2,7 @@
 
 use std::{fmt, str::FromStr};
 
-use fleet_types::{ClusterId, GrantName};
+use fleet_types::{AgentId, ClusterId, GrantName};
 use tonic::{
     Request, Status,
     metadata::AsciiMetadataValue,
@@ -56,14 +56,33 @@ impl fmt::Debug for GrantToken {
     }
 }
 
-/// Adds the token of a grant to each call, if there is a token.
+/// Adds the headers that say for whom a call is made, such as the token of a grant.
 #[derive(Clone)]
-pub struct Bearer(Option<AsciiMetadataValue>);
+pub struct Bearer(Vec<(&'static str, AsciiMetadataValue)>);
+
+impl Bearer {
+    pub(crate) fn of_grant(token: &GrantToken) -> Self {
+        let text = format!("Bearer {}", token.reveal());
+        let mut value: AsciiMetadataValue = text.parse().expect("names and digits are ASCII");
+        value.set_sensitive(true);
+        Self(vec![("authorization", value)])
+    }
+
+    pub(crate) fn of_agent(id: &AgentId) -> Self {
+        Self(vec![("fleet-agent", id.to_string().parse().expect("names are ASCII"))])
+    }
+
+    /// Marks the calls as those that a node makes for somebody else.
+    pub(crate) fn passed_on(mut self) -> Self {
+        self.0.push(("fleet-passed-on", AsciiMetadataValue::from_static("1")));
+        self
+    }
+}
 
 impl Interceptor for Bearer {
     fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
-        if let Some(value) = &self.0 {
-            request.metadata_mut().insert("authorization", value.clone());
+        for (name, value) in &self.0 {
+            request.metadata_mut().insert(*name, value.clone());
         }
         Ok(request)
     }
@@ -74,13 +93,7 @@ pub type Link = InterceptedService<Channel, Bearer>;
 
 /// Returns a connection that sends `token` with each call.
 pub fn with_token(channel: Channel, token: Option<&GrantToken>) -> Link {
-    let value = token.map(|token| {
-        let text = format!("Bearer {}", token.reveal());
-        let mut value: AsciiMetadataValue = text.parse().expect("names and digits are ASCII");
-        value.set_sensitive(true);
-        value
-    });
-    InterceptedService::new(channel, Bearer(value))
+    InterceptedService::new(channel, token.map_or(Bearer(Vec::new()), Bearer::of_grant))
 }
 
 #[cfg(test)]

@@ -3,7 +3,8 @@
 //! [`Client`] calls the public API and retries on other nodes. [`connect_node`],
 //! [`connect_to_agents`] and [`connect_any_member`] open connections for an [`Identity`].
 //! [`join()`] is the first call of a machine that has only a join [`Token`]. A [`Context`] is the
-//! file from which the command line reads the addresses and the identity.
+//! file from which the command line reads the addresses and the identity. With a [`Relay`], a node
+//! makes calls for an agent or for the holder of a grant.
 #![forbid(unsafe_code)]
 
 mod api;
@@ -14,6 +15,7 @@ mod grant;
 pub mod identity;
 mod join;
 pub mod private_file;
+mod relay;
 mod token;
 
 pub use api::Client;
@@ -25,4 +27,5 @@ pub use context::{Context, ContextError};
 pub use grant::{Bearer, GrantToken, InvalidGrantToken, Link, with_token};
 pub use identity::{Identity, OwnNode};
 pub use join::{JoinError, check_join, join};
+pub use relay::{Relay, Sender};
 pub use token::{InvalidToken, Token};

@@ -65,6 +65,9 @@ pub struct Webhooks {
     pub certificate: PathBuf,
     /// File with the private key of the certificate (PEM).
     pub key: PathBuf,
+    /// If true, the holders of grants can also use chat, tasks and MCP at this address.
+    #[serde(default)]
+    pub api: bool,
 }
 
 /// The daemon's settings: `/etc/fleet-cluster/config.toml`, every key optional.

@@ -40,6 +40,8 @@ pub fn start(level: &str, format: LogFormat) {
     // This module dumps each message that arrives after Raft has stopped. The daemon logs the
     // reason for the stop by itself.
     let filter = filter.add_directive("openraft::raft::raft_inner=off".parse().expect("a filter"));
+    // The library for MCP writes several lines for each request, with words of the caller in them.
+    let filter = filter.add_directive("rmcp=off".parse().expect("a filter"));
     let builder = tracing_subscriber::fmt()
         .with_env_filter(filter)
         // Otherwise the subscriber reports a failed write with `eprintln!`, which panics because

@@ -15,6 +15,7 @@
 //! - `leader`: the tasks that run only on the leader.
 //! - `api`: the public API.
 //! - `access`: reaches agents from any node.
+//! - `http_api`: tasks, chat and MCP over HTTP, for agents and for the holders of grants.
 //! - `models`: passes the calls of agents on to providers of models.
 //! - `webhooks`: passes requests from outside the cluster on to agents.
 //! - `daemon`: starts and stops everything.
@@ -38,6 +39,7 @@ pub mod backup;
 mod daemon;
 pub mod data_dir;
 pub mod doctor;
+mod http_api;
 mod leader;
 mod lease;
 mod membership;

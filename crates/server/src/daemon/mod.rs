@@ -19,7 +19,7 @@
 //! - One task for each listener. The one for leases has a thread of its own.
 //! - A task that stores the list of voters whenever the list changes.
 //! - `membership::certificate::Renewer::run`: renews the node's certificate.
-//! - `models::listen`: serves the model routes of the node's agents.
+//! - `models::listen`: serves model routes, tasks and MCP to the node's agents.
 
 pub mod advertise;
 mod agent_host;
@@ -61,6 +61,7 @@ use tokio_util::sync::CancellationToken;
 use self::{groups::AgentGroups, voter::VoterServices};
 use crate::{
     data_dir::{DataDir, NodeFile, lock},
+    http_api::HttpApi,
     lease::table::Leases,
     membership::{certificate::Renewer, node_session::Session, role_change},
     models,
@@ -220,10 +221,11 @@ impl Daemon {
         let host = self.host(runtimes, &groups, &guards).await?;
 
         let (reached, entry) = self.listen(voter, &host, leases).await?;
-        let webhooks = self.receive_webhooks(reached).await;
+        let webhooks = self.receive_webhooks(reached, &host).await;
         self.watch_own_address();
         let degraded = self.prepare_network(&host, &leased, range);
-        models::listen(&entry, self.entry_port()?, &self.stop);
+        let api = HttpApi::new(host.clone(), self.identity.clone());
+        models::listen(&entry, api, self.entry_port()?, &self.stop);
         let about = self.about(&host, degraded)?;
         if let Some(voter) = voter {
             self.bootstrap(voter).await?;

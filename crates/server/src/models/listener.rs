@@ -12,13 +12,15 @@ use std::{
     time::Duration,
 };
 
+use http::Request;
 use http_body_util::BodyExt;
-use hyper::{server::conn::http1, service::service_fn};
+use hyper::{body::Incoming, server::conn::http1, service::service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_util::sync::CancellationToken;
 
 use super::Entry;
+use crate::http_api::{self, HttpApi};
 
 /// Most connections without a call of an agent.
 const IDLE_MAX: usize = 2_048;
@@ -82,15 +84,26 @@ impl Drop for Exchange {
     }
 }
 
-async fn converse(entry: Arc<Entry>, stream: TcpStream, connection: Arc<Connection>) {
+async fn converse(
+    entry: Arc<Entry>,
+    api: Arc<HttpApi>,
+    stream: TcpStream,
+    connection: Arc<Connection>,
+) {
     // The first bytes of an answer must not wait for more.
     let _ = stream.set_nodelay(true);
     let close = connection.close.clone();
-    let answer = service_fn(move |request| {
+    let answer = service_fn(move |request: Request<Incoming>| {
         connection.end_waiting();
         let (entry, exchange) = (entry.clone(), Exchange(connection.clone()));
+        let api = api.clone();
         async move {
-            let response = entry.answer(request, &exchange.0.close).await;
+            let close = &exchange.0.close;
+            let response = if http_api::is_for_agents(request.uri().path()) {
+                Box::pin(api.answer_agent(request, close)).await
+            } else {
+                entry.answer(request, close).await
+            };
             let hold = move |frame| {
                 let _held_by_the_body = &exchange;
                 frame
@@ -122,7 +135,7 @@ async fn bind(entry: &Entry, port: u16) -> TcpListener {
     }
 }
 
-async fn accept(entry: Arc<Entry>, port: u16) {
+async fn accept(entry: Arc<Entry>, api: Arc<HttpApi>, port: u16) {
     let socket = bind(&entry, port).await;
     let waiting = Arc::new(Mutex::default());
     loop {
@@ -132,7 +145,7 @@ async fn accept(entry: Arc<Entry>, port: u16) {
                 let connection =
                     Connection { waiting: waiting.clone(), number: Mutex::default(), close };
                 connection.begin_waiting();
-                tokio::spawn(converse(entry.clone(), stream, Arc::new(connection)));
+                tokio::spawn(converse(entry.clone(), api.clone(), stream, Arc::new(connection)));
             }
             Err(error) => {
                 // The kernel may have no file descriptors or memory for the moment.
@@ -152,8 +165,9 @@ async fn keep_saving(entry: Arc<Entry>) {
     }
 }
 
-/// Serves the entry on a port of loopback until `stop`.
-pub(crate) fn listen(entry: &Arc<Entry>, port: u16, stop: &CancellationToken) {
-    tokio::spawn(stop.clone().run_until_cancelled_owned(accept(entry.clone(), port)));
+/// Serves the entry and `api` on a port of loopback until `stop`.
+pub(crate) fn listen(entry: &Arc<Entry>, api: HttpApi, port: u16, stop: &CancellationToken) {
+    let accepting = accept(entry.clone(), Arc::new(api), port);
+    tokio::spawn(stop.clone().run_until_cancelled_owned(accepting));
     tokio::spawn(stop.clone().run_until_cancelled_owned(keep_saving(entry.clone())));
 }

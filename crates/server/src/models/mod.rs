@@ -5,7 +5,7 @@
 //!
 //! Read `entry.rs` first, which answers a call.
 //!
-//! - `listener.rs` accepts the connections of agents.
+//! - `listener.rs` accepts the connections of agents, and leaves tasks and MCP to `http_api`.
 //! - `formats.rs` knows the paths and headers of the three formats.
 //! - `upstream.rs` connects to providers.
 //! - `answer.rs` passes an answer on, while `figures.rs` reads its token counts and `mask.rs`
@@ -13,7 +13,7 @@
 //! - `counters.rs` sums the counts up until the leader has them.
 //! - `service.rs` receives the routes from the leader.
 //!
-//! This folder may import `access` and the folders before it.
+//! This folder may import `http_api` and the folders before it.
 
 mod answer;
 mod counters;

@@ -36,7 +36,10 @@ use super::{
     callers::{Caller, Exchange},
     headers::clean,
 };
-use crate::access::{Agents, Connection};
+use crate::{
+    access::{Agents, Connection},
+    http_api::{self, HttpApi},
+};
 
 /// Beginning of the paths of all agents.
 const PREFIX: &str = "/a/";
@@ -70,6 +73,8 @@ type Body = UnsyncBoxBody<Bytes, Error>;
 /// Passes requests on to agents.
 pub(super) struct Entry {
     agents: Agents,
+    /// The routes for the holders of grants; none unless the configuration opens them.
+    api: Option<HttpApi>,
     waiting: Mutex<BTreeMap<AgentId, usize>>,
 }
 
@@ -127,8 +132,8 @@ fn is_too_long(error: &(dyn std::error::Error + 'static)) -> bool {
 
 impl Entry {
     /// Passes requests on to `agents`.
-    pub(super) fn new(agents: Agents) -> Self {
-        Self { agents, waiting: Mutex::default() }
+    pub(super) fn new(agents: Agents, api: Option<HttpApi>) -> Self {
+        Self { agents, api, waiting: Mutex::default() }
     }
 
     /// Lets a request wait for its agent, unless too many wait already.
@@ -244,7 +249,13 @@ impl Entry {
         caller: Arc<Caller>,
     ) -> Response<Body> {
         let exchange = Exchange(caller);
-        let response = self.respond(request, &exchange.0).await;
+        let response = match &self.api {
+            Some(api) if http_api::is_for_grants(request.uri().path()) => {
+                // Only a known caller keeps its connection when room is short.
+                Box::pin(api.answer_grant(request, || exchange.0.note(true))).await
+            }
+            _ => self.respond(request, &exchange.0).await,
+        };
         // The exchange lasts as long as the body of the answer.
         let keep = move |frame| {
             let _kept = &exchange;

@@ -8,11 +8,13 @@
 //! agent's node decides that, see `fleet_host::access`. The agent itself must check who sent a
 //! request, because each service signs its requests in its own way.
 //!
+//! With the setting `api`, the same listener also serves the routes of `http_api`.
+//!
 //! Read `entry.rs` first: it answers a request. `headers.rs` removes headers that must not pass.
 //! `certificate.rs` reads the certificate, and reads it again after each renewal. `callers.rs`
 //! decides which connections make room for others.
 //!
-//! This folder may import `network`, `membership` and `access`.
+//! This folder may import `network`, `membership`, `access` and `http_api`.
 
 mod callers;
 mod certificate;
@@ -42,7 +44,7 @@ use self::{
     certificate::Certificate,
     entry::Entry,
 };
-use crate::{access::Agents, membership::node_session::WEBHOOKS_DOWN};
+use crate::{access::Agents, http_api::HttpApi, membership::node_session::WEBHOOKS_DOWN};
 
 /// Longest time for a caller to open a connection, and then to send the headers of a request.
 const OPENING_MAX: Duration = Duration::from_secs(10);
@@ -59,12 +61,20 @@ const LOG_PAUSE: Duration = Duration::from_secs(60);
 pub(crate) async fn receive(
     settings: Webhooks,
     agents: Agents,
+    api: HttpApi,
     pause: Duration,
     stop: CancellationToken,
 ) -> watch::Receiver<Option<String>> {
     let (problem, view) = watch::channel(None);
-    let mut entry =
-        Listener { settings, agents, certificate: Arc::default(), is_bound: false, stop, problem };
+    let answering = Arc::new(Entry::new(agents, settings.api.then_some(api)));
+    let mut entry = Listener {
+        settings,
+        answering,
+        certificate: Arc::default(),
+        is_bound: false,
+        stop,
+        problem,
+    };
     // The first attempt precedes the node's registration, so that a registered node has its entry.
     entry.tend().await;
     tokio::spawn(async move {
@@ -78,7 +88,7 @@ pub(crate) async fn receive(
 /// The entry of this node.
 struct Listener {
     settings: Webhooks,
-    agents: Agents,
+    answering: Arc<Entry>,
     certificate: Arc<Certificate>,
     is_bound: bool,
     stop: CancellationToken,
@@ -109,9 +119,9 @@ impl Listener {
         let socket =
             TcpListener::bind(address).await.with_context(|| format!("cannot bind {address}"))?;
         let tls = certificate::acceptor(self.certificate.clone())?;
-        let serving = accept(socket, tls, Arc::new(Entry::new(self.agents.clone())));
+        let serving = accept(socket, tls, self.answering.clone());
         tokio::spawn(self.stop.clone().run_until_cancelled_owned(serving));
-        tracing::info!(%address, "this node receives webhooks");
+        tracing::info!(%address, api = self.settings.api, "this node receives webhooks");
         self.is_bound = true;
         Ok(())
     }
