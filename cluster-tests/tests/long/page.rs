@@ -98,6 +98,28 @@ fn the_page_follows_a_takeover_to_its_end() {
 }
 
 #[test]
+fn the_page_lists_tasks_and_schedules_without_their_texts() {
+    let cluster = Cluster::formed(1, "default");
+    cluster.ok(&["fleet", "create", "shop"]);
+    cluster.ok(&["agent", "create", "shop/echo", "--runtime", "command", "--", "/bin/cat"]);
+    let (_web, link) = serve_page(&cluster, &cluster.context());
+    let mut browser = Browser::start(&cluster, &[]);
+    browser.open(&link);
+    browser.wait_for("1 agent is ready");
+    assert_eq!(browser.value("document.querySelectorAll('.work').length"), 0);
+
+    cluster.ok(&["schedule", "create", "shop/digest", "echo", "--cron", "0 8 1 1 *", MARKUP]);
+    browser.wait_for("shop/digest");
+    let task = cluster.ok(&["schedule", "run", "shop/digest"]);
+    browser.wait_for(task.trim());
+    browser.wait_for("1 succeeded");
+    assert_eq!(browser.value("document.body.innerHTML.includes('onerror')"), false);
+    inspect(&mut browser, "tasks");
+    cluster.ok(&["schedule", "pause", "shop/digest"]);
+    browser.wait_for("paused");
+}
+
+#[test]
 fn a_phone_logs_in_once_with_a_real_certificate() {
     let cluster = Cluster::formed(1, "default");
     cluster.ok(&["fleet", "create", "f"]);

@@ -1,13 +1,17 @@
 // The first screen: the verdict, the problems, a square for each agent, and what has happened.
 
 import { cluster, nodeOf } from "./cluster.js";
-import { count, element, refill, section } from "./dom.js";
+import { count, element, refill, section, since } from "./dom.js";
 import {
-  LOOKS, agentList, happeningList, lookOf, nodeLink, nodeState, problemList, seriousProblems, square,
+  LOOKS, agentLink, agentList, happeningList, lookOf, nodeLink, nodeState, problemList, seriousProblems, square,
 } from "./parts.js";
 
 // From this number of agents on, the squares are smaller.
 const MANY_AGENTS = 1500;
+// Most tasks and most schedules that the screen lists.
+const WORK_ROWS = 8;
+// The looks of tasks, by state.
+const TASK_LOOKS = { waiting: "waiting", running: "starting", succeeded: "ready", failed: "parked", cancelled: "stopped" };
 
 export function verdict() {
   const problems = seriousProblems().length;
@@ -113,15 +117,51 @@ class NodeMap {
   }
 }
 
+// Returns "shop/digest" for "fleets/shop/schedules/digest".
+function shortened(resource) {
+  return resource.split("/").filter((_, index) => index % 2 === 1).join("/");
+}
+
+function workRow(look, title, details, end) {
+  return element("li.work", square(look), element("div", title, element("div.dim", details.filter(Boolean).join(" · "))), element("span.dim", end));
+}
+
+function taskList() {
+  const { taskCounts = {}, newestTasks = [] } = cluster.status;
+  const sum = (state) => Object.values(taskCounts).reduce((all, counts) => all + (counts[state] ?? 0), 0);
+  const counts = Object.keys(TASK_LOOKS).filter(sum).map((state) => `${sum(state).toLocaleString("en")} ${state}`);
+  const row = (task) => {
+    const state = task.state.replace("STATE_", "").toLowerCase();
+    const title = [agentLink(shortened(task.agent)), ` ${state}`];
+    return workRow(TASK_LOOKS[state] ?? "stopped", title, [shortened(task.name), task.stateMessage], since(Date.parse(task.createTime)));
+  };
+  return newestTasks.length > 0 && [
+    element("div.bar", element("h2", "Tasks"), element("span.dim", counts.join(", "))),
+    element("ol", newestTasks.slice(0, WORK_ROWS).map(row)),
+  ];
+}
+
+function scheduleList() {
+  const { nextSchedules = [] } = cluster.status;
+  const format = { day: "numeric", month: "short", hour: "2-digit", minute: "2-digit" };
+  const row = (schedule) => {
+    const { name, recipient, cron, zone, paused, nextTime, skipReason } = schedule;
+    const details = [`for ${recipient}`, `${cron} ${zone}`, skipReason && `its latest time has no task: ${skipReason}`];
+    const next = paused ? "paused" : new Date(nextTime).toLocaleString("en-GB", format);
+    return workRow(paused ? "stopped" : skipReason ? "unwell" : "ready", shortened(name), details, next);
+  };
+  return nextSchedules.length > 0 && [element("h2", "Next schedules"), element("ol", nextSchedules.slice(0, WORK_ROWS).map(row))];
+}
+
 export function nowScreen() {
-  const [heading, sentence, numbers, problems, legend, happenings] =
-    ["h1", "p.lead", "dl.figures", "ul.problems", "nav.legend", "ol"].map((it) => element(it));
+  const [heading, sentence, numbers, problems, legend, happenings, tasks, schedules] =
+    ["h1", "p.lead", "dl.figures", "ul.problems", "nav.legend", "ol", "div.works", "div.works"].map((it) => element(it));
   const map = new NodeMap();
   const screen = element("div.screen",
     element("div.top", element("div", heading, sentence), numbers),
     problems,
     element("div.columns",
-      element("section", element("div.bar", element("h2", "Nodes"), legend), map.element),
+      element("section", element("div.bar", element("h2", "Nodes"), legend), map.element, tasks, schedules),
       section("What happened", happenings)));
   const update = (changed) => {
     const looks = Object.fromEntries(LOOKS.map((look) => [look, 0]));
@@ -133,6 +173,8 @@ export function nowScreen() {
     const entry = (look) => element("a", { href: `#find/${look}` }, square(look), `${looks[look].toLocaleString("en")} ${look}`);
     refill(legend, LOOKS.filter((look) => looks[look] > 0).map(entry));
     refill(happenings, happeningList());
+    refill(tasks, taskList());
+    refill(schedules, scheduleList());
     map.update(changed);
   };
   return { screen, update };

@@ -6,10 +6,11 @@ use tonic::Status;
 /// Returns the key of a manifest that belongs to a field of the API.
 pub fn key_of(field: &str) -> String {
     let field = field.trim_start_matches("agent.").trim_start_matches("spec.");
-    let field = field.trim_start_matches("fleet.");
+    let field = field.trim_start_matches("fleet.").trim_start_matches("schedule.");
     let field = field.replace("config_json:", "config.").replace("config_json", "config");
     match field.split('.').next().unwrap_or_default() {
         "agent_id" | "fleet_id" => String::new(),
+        "recipient" => "agent".into(),
         "requests" => field.replacen("requests", "wants", 1),
         "models" => field.replace("target_agent", "agent"),
         "home" => field.replace("copy_age_max_seconds", "copy_age_max"),

@@ -111,6 +111,8 @@ async fn run(args: Args) -> anyhow::Result<ExitCode> {
             | Command::Fleet(_)
             | Command::Secret(_)
             | Command::Agent(_)
+            | Command::Task(_)
+            | Command::Schedule(_)
             | Command::Change(_)
             | Command::Failover(_)
             | Command::Placement(_)
@@ -136,6 +138,7 @@ async fn carry_out(args: Args) -> anyhow::Result<ExitCode> {
         Command::Status(status) => commands::status::run(&args.global, &status).await,
         Command::Top => commands::top::run(&args.global).await,
         Command::Web(web) => commands::web::run(&args.global, web).await,
+        Command::Mcp => commands::mcp::run(&args.global).await,
         Command::Notify(command) => commands::notify::run(&args.global, command).await,
         Command::Token(command) => commands::token::run(&args.global, command).await,
         Command::Access(command) => commands::access::run(&args.global, command).await,
@@ -146,6 +149,10 @@ async fn carry_out(args: Args) -> anyhow::Result<ExitCode> {
         Command::Fleet(command) => commands::fleet::run(&args.global, command).await,
         Command::Secret(command) => commands::secret::run(&args.global, command).await,
         Command::Agent(command) => Box::pin(commands::agent::run(&args.global, command)).await,
+        Command::Task(command) => Box::pin(commands::task::run(&args.global, command)).await,
+        Command::Schedule(command) => {
+            Box::pin(commands::schedule::run(&args.global, command)).await
+        }
         Command::Change(command) => commands::change::run(&args.global, command).await,
         Command::Failover(command) => commands::failover::run(&args.global, command).await,
         Command::Placement(command) => commands::placement::run(&args.global, command).await,

@@ -9,6 +9,8 @@ use clap::Command;
 
 /// Commands that are nouns and have verbs as subcommands.
 const NOUNS: [&str; 6] = ["agent", "node", "fleet", "token", "port", "secret"];
+/// Nouns whose verbs never stand alone, so that `logs` keeps meaning `agent logs`.
+const STATED_NOUNS: [&str; 2] = ["task", "schedule"];
 /// Verbs that list agents when they stand alone.
 const LISTS: [&str; 3] = ["ps", "ls", "list"];
 /// Verbs that show a thing if its name follows, and otherwise list all things of its kind.
@@ -42,7 +44,8 @@ fn next_word(cli: &Command, words: &[OsString], from: usize) -> Option<usize> {
 
 /// Returns the command of a noun if `word` is one of its names.
 fn noun<'a>(cli: &'a Command, word: &str) -> Option<&'a Command> {
-    cli.find_subcommand(word).filter(|found| NOUNS.contains(&found.get_name()))
+    let is_noun = |name| NOUNS.contains(&name) || STATED_NOUNS.contains(&name);
+    cli.find_subcommand(word).filter(|found| is_noun(found.get_name()))
 }
 
 /// Returns the noun to which a lone verb belongs. This is `agent` if the name of an agent follows,
@@ -123,6 +126,8 @@ mod tests {
             ("ls demo", "agent list demo"),
             ("ps -a", "agent list -a"),
             ("agents", "agents list"),
+            ("tasks", "tasks list"),
+            ("get schedules", "schedules list"),
             ("nodes -o wide", "nodes list -o wide"),
             ("-o json fleets", "-o json fleets list"),
             ("agents --help", "agents --help"),

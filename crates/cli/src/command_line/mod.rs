@@ -25,8 +25,10 @@ use crate::{
         placement::Placement,
         port::Port,
         rebalance::Rebalance,
+        schedule::Schedule,
         secret::Secret,
         status::Status,
+        task::Task,
         token::Token,
         usage::Usage,
         web::Web,
@@ -109,6 +111,13 @@ pub enum Command {
     /// The command serves the page until you end it, with the rights of your context. The page only
     /// looks, and changes nothing.
     Web(Web),
+    /// Give an assistant tools for the cluster, by MCP on standard input and output
+    ///
+    /// The assistant can hand tasks to agents and look at the cluster, as far as the role of your
+    /// context allows. It cannot change definitions or nodes.
+    ///
+    /// Example: `claude mcp add fleet -- fleet-cluster mcp`
+    Mcp,
     /// Manage notifiers, which tell you of problems by chat or webhook
     #[command(subcommand, aliases = ["notifier", "notifiers"])]
     Notify(Notify),
@@ -145,6 +154,12 @@ pub enum Command {
     /// Manage agents, the programs that the cluster runs
     #[command(subcommand, alias = "agents")]
     Agent(Agent),
+    /// Give agents tasks, which the cluster keeps until they have a result
+    #[command(subcommand, alias = "tasks")]
+    Task(Task),
+    /// Manage schedules, which submit tasks at the times of cron lines
+    #[command(subcommand, aliases = ["schedules", "cron"])]
+    Schedule(Schedule),
     /// Follow, list, stop, resume or undo the changes of a fleet
     ///
     /// `apply`, `fleet update` and `agent update` change definitions. One agent gets its new
@@ -320,6 +335,7 @@ mod tests {
             ("agnts", "'agent'"),
             ("agent delete demo/a1 --force", "leave this option out"),
             ("logs demo/a1 --until 1m", "have no times"),
+            ("task submit demo/a1 -x", "`--` before a prompt"),
             ("agent create demo/a1 --runtime exec sleep 5", "`-- sleep ...`"),
             ("agent get", "Usage: fleet-cluster agent get [OPTIONS] <FLEET/AGENT>"),
             ("--connect-timeout 3 fleet get", "Usage: fleet-cluster fleet get [OPTIONS] <NAME>"),

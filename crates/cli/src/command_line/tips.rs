@@ -52,6 +52,12 @@ fn instead(command: &Command, argument: &str) -> Option<String> {
     if let Some((.., tip)) = known {
         return Some((*tip).into());
     }
+    // For a misspelt long option, the parser knows a better tip.
+    let takes_prompt =
+        ["text", "file"].iter().all(|id| command.get_arguments().any(|it| it.get_id() == id));
+    if takes_prompt && (!argument.starts_with("--") || argument.contains(char::is_whitespace)) {
+        return Some("write `--` before a prompt that begins with `-`, after all options".into());
+    }
     let takes_command = command.get_arguments().any(clap::Arg::is_last_set);
     takes_command.then(|| format!("write the command to run after `--`: `-- {argument} ...`"))
 }

@@ -66,6 +66,12 @@ pub struct Definition {
     /// limit
     #[arg(long, value_parser = units::tokens, value_name = "COUNT")]
     tokens_per_day: Option<u64>,
+    /// Fleet whose agents may give tasks to the agents of this fleet; may be repeated
+    ///
+    /// The agents of one fleet may call each other only if the fleet names itself. A caller can ask
+    /// an agent for anything that the agent can do.
+    #[arg(long = "caller", value_name = "FLEET", value_delimiter = ',')]
+    callers: Vec<String>,
 }
 
 impl Definition {
@@ -79,6 +85,9 @@ impl Definition {
         mask.extend("environment", &mut fleet.environment, unique("--env", self.environment)?);
         mask.extend("models", &mut fleet.models, unique("--route", self.routes)?);
         mask.set("tokens_per_day", &mut fleet.tokens_per_day, self.tokens_per_day);
+        mask.add("callers", &mut fleet.callers, self.callers);
+        // The cluster keeps the callers in this order.
+        fleet.callers.sort();
         self.wants.write(fleet.into(), mask)
     }
 }
@@ -106,6 +115,9 @@ pub struct UpdateFleet {
     /// Remove this model route; may be repeated
     #[arg(long, value_name = "NAME")]
     remove_route: Vec<String>,
+    /// Take no more tasks from the agents of this fleet; may be repeated
+    #[arg(long, value_name = "FLEET", value_delimiter = ',')]
+    remove_caller: Vec<String>,
     /// Give all agents of the fleet this version of their runtime, like 2026.9.6
     ///
     /// The HOME of each agent is saved first. An agent that does not become ready gets its previous
@@ -124,6 +136,25 @@ pub struct UpdateFleet {
     /// Waiting for the result.
     #[command(flatten)]
     follow: Follow,
+}
+
+impl UpdateFleet {
+    /// Removes from a fleet what the options name.
+    fn remove(&self, fleet: &mut v1::Fleet, mask: &mut Mask) {
+        let name = &self.name;
+        mask.remove("labels", &mut fleet.labels, &self.remove_label);
+        mask.remove("node_labels", &mut fleet.node_labels, &self.remove_node_label);
+        mask.drop("secrets", &mut fleet.secrets, &self.remove_secret);
+        mask.remove("environment", &mut fleet.environment, &self.remove_env);
+        if let Some(unknown) = self.remove_route.iter().find(|it| !fleet.models.contains_key(*it)) {
+            eprintln!("note: fleet {name} has no route {unknown}");
+        }
+        mask.remove("models", &mut fleet.models, &self.remove_route);
+        if let Some(unknown) = self.remove_caller.iter().find(|it| !fleet.callers.contains(it)) {
+            eprintln!("note: fleet {name} has no caller {unknown}");
+        }
+        mask.drop("callers", &mut fleet.callers, &self.remove_caller);
+    }
 }
 
 /// Arguments of `fleet restart`.
@@ -250,6 +281,7 @@ fn sheet(fleet: &v1::Fleet) -> String {
         ("secrets", fleet.secrets.join(", ")),
         ("models", models::routes(&fleet.models)),
         ("budget", models::budget(fleet.tokens_per_day)),
+        ("callers", fleet.callers.join(", ")),
         // Only the names, because the values may be secrets.
         ("environment", fleet.environment.keys().cloned().collect::<Vec<_>>().join(" ")),
         ("files", output::files(fleet.files.as_ref())),
@@ -268,19 +300,20 @@ async fn create(global: &Global, client: &Client, name: String, fleet: v1::Fleet
     print(global.output, "CreateFleetResponse", &answer, |_| format!("fleet {name} created"))
 }
 
+/// Says whose agents may give tasks to the agents of a fleet.
+fn callers_in_words(fleet: &v1::Fleet, is_dry_run: bool) -> String {
+    let takes = if is_dry_run { "would take" } else { "takes" };
+    let callers =
+        if fleet.callers.is_empty() { "no fleet".into() } else { fleet.callers.join(", ") };
+    format!("fleet {} {takes} tasks from the agents of {callers}", last(&fleet.name))
+}
+
 /// Changes the settings of a fleet, and waits until its agents have them.
 pub(super) async fn update(global: &Global, client: &Client, args: UpdateFleet) -> Result<()> {
-    let name = args.name;
+    let name = args.name.clone();
     let before = get_fleet(client, &name).await?.fleet.unwrap_or_default();
     let (mut fleet, mut mask) = (before.clone(), Mask::default());
-    mask.remove("labels", &mut fleet.labels, &args.remove_label);
-    mask.remove("node_labels", &mut fleet.node_labels, &args.remove_node_label);
-    mask.drop("secrets", &mut fleet.secrets, &args.remove_secret);
-    mask.remove("environment", &mut fleet.environment, &args.remove_env);
-    if let Some(unknown) = args.remove_route.iter().find(|it| !fleet.models.contains_key(*it)) {
-        eprintln!("note: fleet {name} has no route {unknown}");
-    }
-    mask.remove("models", &mut fleet.models, &args.remove_route);
+    args.remove(&mut fleet, &mut mask);
     args.definition.write(&mut fleet, &mut mask)?;
     models::check_known_for_fleet(client, &fleet).await?;
     models::name_new_routes(&name, &before, &fleet);
@@ -299,6 +332,7 @@ pub(super) async fn update(global: &Global, client: &Client, args: UpdateFleet) 
     let is_same = fleet == before;
     let are_routes_changed =
         (&fleet.models, fleet.tokens_per_day) != (&before.models, before.tokens_per_day);
+    let callers = (fleet.callers != before.callers).then(|| callers_in_words(&fleet, args.dry_run));
     let request = UpdateFleetRequest {
         fleet: Some(v1::Fleet { name: format!("fleets/{name}"), ..fleet }),
         update_mask: Some(FieldMask { paths: mask.paths("") }),
@@ -316,6 +350,7 @@ pub(super) async fn update(global: &Global, client: &Client, args: UpdateFleet) 
                 .into()
         }
         (true, _) => format!("nothing would change: fleet {name} has these settings already"),
+        (_, "") if !are_routes_changed && callers.is_some() => callers.unwrap_or_default(),
         (_, "") if are_routes_changed && !args.dry_run => {
             format!("the routes and budgets of fleet {name} are in force within seconds")
         }

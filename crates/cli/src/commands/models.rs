@@ -137,24 +137,26 @@ pub fn has_recent_setting(spec: &v1::AgentSpec) -> bool {
     spec.idle != 0
         || spec.requests.is_some_and(|it| it.resting_memory_bytes > 0)
         || !spec.model.is_empty()
+        || !spec.description.is_empty()
         || spec.tokens_per_day > 0
         || !network_name(spec.network()).is_empty()
 }
 
-/// Refuses a leader that would silently drop the model, the budget, the network or the rest of an
-/// agent.
+/// Refuses a leader that would silently drop the model, the budget, the network, the description
+/// or the rest of an agent.
 pub async fn check_known_for_agent(client: &Client, spec: &v1::AgentSpec) -> Result<(), Status> {
     if has_recent_setting(spec) { check_known(client).await } else { Ok(()) }
 }
 
-/// Returns whether a fleet has routes, a budget or a resting memory.
+/// Returns whether a fleet has routes, a budget, callers or a resting memory.
 pub fn has_recent_fleet_setting(fleet: &v1::Fleet) -> bool {
     !fleet.models.is_empty()
         || fleet.tokens_per_day > 0
+        || !fleet.callers.is_empty()
         || fleet.requests.is_some_and(|it| it.resting_memory_bytes > 0)
 }
 
-/// Refuses a leader that would silently drop the routes or the budget of a fleet.
+/// Refuses a leader that would silently drop the routes, the budget or the callers of a fleet.
 pub async fn check_known_for_fleet(client: &Client, fleet: &v1::Fleet) -> Result<(), Status> {
     if has_recent_fleet_setting(fleet) { check_known(client).await } else { Ok(()) }
 }

@@ -13,7 +13,7 @@ use fleet_proto::{
 use crate::{
     args::{Format, Global},
     client::{client, silent_nodes},
-    commands::{backup, idle, node, placement},
+    commands::{backup, idle, node, placement, task},
     exit,
     lookup::cluster_status,
     output::{age, last, print, short},
@@ -112,6 +112,10 @@ fn table(status: &ClusterStatus, wide: bool) -> String {
     let states = if states.is_empty() { String::new() } else { format!(": {}", states.join(", ")) };
     // Writing to a string cannot fail.
     let _ = writeln!(text, "\nagents: {}{states}", status.agents);
+    let tasks = task::show::counts(status.task_counts.values());
+    if !tasks.is_empty() {
+        let _ = writeln!(text, "tasks: {tasks}");
+    }
     let room: Vec<String> = status.headroom.iter().map(placement::left).collect();
     if !room.is_empty() {
         let _ = writeln!(text, "room if the largest node is lost: {}", room.join(", "));

@@ -18,6 +18,9 @@ pub struct Definition {
     /// The configuration.
     #[command(flatten)]
     pub configuration: Configuration,
+    /// The work that the agent does, in one line; other agents choose by this text; '' for none
+    #[arg(long, value_name = "TEXT")]
+    pub description: Option<String>,
     /// Environment variable; may be repeated
     #[arg(short, long = "env", value_parser = pair, value_name = "KEY=VALUE")]
     pub environment: Vec<(String, String)>,
@@ -131,6 +134,7 @@ impl Definition {
         mask.extend("public_paths", &mut spec.public_paths, public);
         mask.extend("labels", &mut spec.labels, unique("--label", self.labels)?);
         mask.set("version", &mut spec.version, self.version);
+        mask.set("description", &mut spec.description, self.description);
         mask.set("model", &mut spec.model, self.model);
         mask.set("tokens_per_day", &mut spec.tokens_per_day, self.tokens_per_day);
         mask.set("network", &mut spec.network, self.network);

@@ -81,6 +81,7 @@ fn stated(spec: &AgentSpec) -> Vec<(&'static str, String)> {
         tokens_per_day,
         network: _,
         idle: _,
+        description,
     } = spec;
     let public = public_paths.iter().map(|(path, port)| match port {
         0 => path.clone(),
@@ -89,6 +90,7 @@ fn stated(spec: &AgentSpec) -> Vec<(&'static str, String)> {
     let public: Vec<String> = public.collect();
     let variables: Vec<&str> = environment.keys().map(String::as_str).collect();
     vec![
+        ("description", description.clone()),
         ("runtime", format!("{runtime} {version}").trim_end().to_owned()),
         ("command", command_line(command)),
         // Only the names, because the values may be secrets.

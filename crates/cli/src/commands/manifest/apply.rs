@@ -36,7 +36,6 @@ use crate::{
     },
     exit,
     lookup::display_agent,
-    output::some_of,
 };
 
 /// Time for which new agents must keep their processes before others are deleted, unless the user
@@ -173,15 +172,14 @@ fn awaited(compared: &[Compared], created: &[Agent], proof: Proof, prunes: bool)
 }
 
 /// Adds to an error which steps were left out because of it.
-fn with_rest(error: &anyhow::Error, uncreated: &str, undeleted: usize) -> exit::Refused {
+fn with_rest(error: &anyhow::Error, uncreated: &str, undeleted: &str) -> exit::Refused {
     let mut text = exit::describe(error);
     if !uncreated.is_empty() {
         text += &format!("\nnot created, because they would get the same values: {uncreated}");
     }
-    if undeleted > 0 {
+    if !undeleted.is_empty() {
         text += &format!(
-            "\n--prune has deleted nothing; still there: {} that the file does not name",
-            counted(0, undeleted)
+            "\n--prune has deleted nothing; still there: {undeleted} that the file does not name"
         );
     }
     exit::Refused { text, exit: exit::code_of(error) }
@@ -204,13 +202,18 @@ async fn switch(client: &Client, compared: &[Compared]) -> Result<()> {
     Ok(())
 }
 
-/// Says which agents the manifests do not name.
-fn report_unstated(compared: &[Compared]) {
-    let names = compared.iter().flat_map(|it| &it.unstated);
-    let names: Vec<String> = names.map(|name| display_agent(name)).collect();
-    if !names.is_empty() {
-        let (shown, count) = (some_of(&names), names.len());
-        eprintln!("not stated: {shown}; they stay, and --prune {count} deletes them");
+/// Says which agents and schedules the manifests do not name, or that `--prune` finds none.
+fn report_unstated(compared: &[Compared], is_pruned: bool) {
+    match (prune::count(compared), is_pruned) {
+        (0, true) => eprintln!(
+            "--prune finds no agent to delete. It looks only at the fleets that the file names; \
+             `fleet-cluster fleet delete` deletes another fleet"
+        ),
+        (count @ 1.., false) => {
+            let shown = prune::shown(compared);
+            eprintln!("not stated: {shown}; they stay, and --prune {count} deletes them");
+        }
+        _ => {}
     }
 }
 
@@ -229,14 +232,8 @@ pub(super) async fn carry_out(client: &Client, args: Apply) -> Result<Vec<Line>>
     let compared = &rehearsal.compared;
     let is_pruned = manifest.prune.is_some();
     let surplus = if is_pruned { prune::count(compared) } else { 0 };
-    match is_pruned {
-        false => report_unstated(compared),
-        true if surplus == 0 => eprintln!(
-            "--prune finds no agent to delete. It looks only at the fleets that the file names; \
-             `fleet-cluster fleet delete` deletes another fleet"
-        ),
-        true => {}
-    }
+    let undeleted = if is_pruned { prune::counted(compared) } else { String::new() };
+    report_unstated(compared, is_pruned);
     let before_prune = (surplus > 0).then_some(TRIAL_BEFORE_PRUNE_S);
     let proof = Proof::stated(args.trial.trial.map(u64::from).or(before_prune))?;
     // Only success allows a deletion, so the command must see the result.
@@ -252,14 +249,23 @@ pub(super) async fn carry_out(client: &Client, args: Apply) -> Result<Vec<Line>>
     let uncreated = if creates_later { rehearsal.missing() } else { String::new() };
     let changed = until_done(client, &changes, follow).await;
     let changed = changed.and_then(|()| check_none_stopped(compared));
-    changed.map_err(|error| with_rest(&error, &uncreated, surplus))?;
+    changed.map_err(|error| {
+        let mut refusal = with_rest(&error, &uncreated, &undeleted);
+        if compared.iter().any(|fleet| !fleet.schedules.is_empty()) {
+            refusal.text.push_str("\nno schedule was created or changed");
+        }
+        refusal
+    })?;
     if creates_later {
         created = create(client, &rehearsal, manifest.allow_overcommit).await?;
+    }
+    for fleet in compared {
+        fleet.schedules.carry_out(client).await?;
     }
     if !follow.no_wait {
         let awaited = awaited(compared, &created, proof, surplus > 0);
         let ready = awaited.wait(client, Duration::from_secs(follow.timeout)).await;
-        ready.map_err(|error| with_rest(&error, "", surplus))?;
+        ready.map_err(|error| with_rest(&error, "", &undeleted))?;
     }
     if surplus > 0 {
         let deleted = prune::ask(client, compared).await?;

@@ -10,14 +10,17 @@ use std::{
 use anyhow::Result;
 use clap::Parser;
 use fleet_client::Client;
-use fleet_proto::v1::{
-    Agent, BatchDeleteAgentsRequest, DeleteFleetRequest, agent_service_client::AgentServiceClient,
-    fleet_service_client::FleetServiceClient,
+use fleet_proto::{
+    resource::shortened,
+    v1::{
+        Agent, BatchDeleteAgentsRequest, DeleteFleetRequest,
+        agent_service_client::AgentServiceClient, fleet_service_client::FleetServiceClient,
+    },
 };
 use fleet_types::limits::AGENTS_PER_CALL_MAX;
 use tonic::{Code, Status};
 
-use super::load;
+use super::{load, schedules};
 use crate::{
     args::{Global, seconds},
     client::{call, client, request_id},
@@ -162,6 +165,8 @@ pub async fn fleet(
 struct Doomed {
     /// Agents that the manifests name.
     agents: Vec<Agent>,
+    /// Resource names of the schedules that the manifests name.
+    schedules: Vec<String>,
     /// Fleets that have no other agents.
     fleets: Vec<String>,
     /// Fleets that stay because they have other agents, with the number of these agents.
@@ -176,6 +181,8 @@ impl Doomed {
     /// Asks the user to confirm what would be deleted.
     fn unconfirmed(&self) -> Refused {
         let names = self.agents.iter().map(|it| format!("agent {}", display_agent(&it.name)));
+        let names =
+            names.chain(self.schedules.iter().map(|it| format!("schedule {}", shortened(it))));
         let names = names.chain(self.fleets.iter().map(|name| format!("fleet {name}")));
         let names: Vec<String> = names.collect();
         let shown = some_of(&names);
@@ -202,6 +209,7 @@ async fn find(client: &Client, args: &Delete) -> Result<Doomed> {
         };
         let (named, others): (Vec<Agent>, Vec<Agent>) = agents.into_iter().partition(is_named);
         doomed.agents.extend(named);
+        doomed.schedules.extend(schedules::existing(client, &stated).await?);
         match others.len() {
             0 => doomed.fleets.push(stated.name),
             count => doomed.kept.push((stated.name, count)),
@@ -214,7 +222,7 @@ async fn find(client: &Client, args: &Delete) -> Result<Doomed> {
 pub async fn run(global: &Global, args: Delete) -> Result<ExitCode> {
     let client = client(global)?;
     let doomed = find(&client, &args).await?;
-    if doomed.agents.is_empty() && doomed.fleets.is_empty() {
+    if doomed.agents.is_empty() && doomed.fleets.is_empty() && doomed.schedules.is_empty() {
         eprintln!("no fleet or agent of the manifest exists");
         return Ok(ExitCode::SUCCESS);
     }
@@ -226,6 +234,7 @@ pub async fn run(global: &Global, args: Delete) -> Result<ExitCode> {
     let named = doomed.fleets.iter().chain(doomed.kept.iter().map(|(name, _)| name));
     let fleets: BTreeSet<&str> = named.map(String::as_str).collect();
     let timeout = Duration::from_secs(args.timeout);
+    schedules::delete(&client, doomed.schedules.iter()).await?;
     delete_agents(&client, &fleets, &doomed.agents, timeout).await?;
     if !doomed.agents.is_empty() {
         let count = number_of(doomed.agents.len(), "agent");
@@ -272,7 +281,7 @@ mod tests {
     fn agents_to_delete_are_listed() {
         let agent = |n: usize| Agent { name: format!("fleets/f/agents/a{n}"), ..Agent::default() };
         let fleets = vec!["f".to_owned()];
-        let doomed = Doomed { agents: (0..12).map(agent).collect(), fleets, kept: Vec::new() };
+        let doomed = Doomed { agents: (0..12).map(agent).collect(), fleets, ..Doomed::default() };
         let refused = doomed.unconfirmed().text;
         assert!(refused.contains("agent f/a9 and 3 more"), "{refused}");
         assert!(refused.contains("--with-agents 12 or --yes"), "{refused}");

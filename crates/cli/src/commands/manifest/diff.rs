@@ -11,6 +11,7 @@ use fleet_proto::v1::{Agent, AgentSpec, Fleet, agent::DesiredState};
 use super::{
     Stated,
     file::same_text,
+    schedules::Schedules,
     sets::{Sets, check_known},
     update::Update,
 };
@@ -63,6 +64,8 @@ pub struct Compared {
     pub update: Update,
     /// Files that the manifest states for the fleet and its agents.
     pub sets: Sets,
+    /// Changes that the manifest makes to the schedules of the fleet.
+    pub schedules: Schedules,
 }
 
 impl Compared {

@@ -142,6 +142,7 @@ pub async fn run(global: &Global, export: Export) -> Result<ExitCode> {
     for (name, fleet) in &mut fleets {
         super::sets::export(&client, name, fleet).await?;
     }
+    super::schedules::export(&client, &mut fleets).await?;
     let file = File { fleets };
     match global.output {
         Format::Json => println!("{:#}", serde_json::json!(file)),

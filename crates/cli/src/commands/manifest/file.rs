@@ -17,6 +17,7 @@ use super::{
     home,
     limits::Totals,
     parts::{Limits, Wants, is_default, stated, stated_texts, stated_tokens, texts},
+    schedules::ScheduleEntry,
 };
 use crate::commands::{
     idle::{idle, idle_name},
@@ -66,6 +67,9 @@ impl File {
                     return Err(documents::fleet_twice(&document, &name));
                 }
                 entry.lines = documents::lines_of_agents(&document, &name, &entry.agents);
+                for (id, schedule) in entry.schedules.iter_mut().flatten() {
+                    schedule.line = document.root.line_of(&["fleets", &name, "schedules", id]);
+                }
                 all.fleets.insert(name, entry);
             }
         }
@@ -102,6 +106,9 @@ pub struct FleetEntry {
     models: Option<BTreeMap<String, Route>>,
     #[serde(deserialize_with = "stated_tokens", skip_serializing_if = "is_default")]
     tokens_per_day: Option<u64>,
+    /// Fleets whose agents may give tasks to its agents.
+    #[serde(skip_serializing_if = "is_default")]
+    callers: Option<Vec<String>>,
     #[serde(skip_serializing_if = "is_default")]
     pub(super) files: Option<Files>,
     /// Files that several agents name.
@@ -109,6 +116,9 @@ pub struct FleetEntry {
     pub(super) file_sets: BTreeMap<String, Entries>,
     /// By name.
     pub agents: BTreeMap<String, AgentEntry>,
+    /// By name. Absent if the manifest leaves the schedules of the fleet to others.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) schedules: Option<BTreeMap<String, ScheduleEntry>>,
     /// Lines of the agents in the file.
     #[serde(skip)]
     pub(super) lines: BTreeMap<String, usize>,
@@ -119,6 +129,9 @@ pub struct FleetEntry {
 #[serde(deny_unknown_fields)]
 pub struct AgentEntry {
     runtime: String,
+    /// The work that the agent does.
+    #[serde(default, skip_serializing_if = "is_default")]
+    description: String,
     /// Version of the runtime. If it is absent, an existing agent keeps its version.
     #[serde(default, skip_serializing_if = "is_default")]
     version: String,
@@ -211,6 +224,9 @@ impl FleetEntry {
         if let Some(secrets) = &self.secrets {
             fleet.secrets.clone_from(secrets);
         }
+        if let Some(callers) = &self.callers {
+            fleet.callers.clone_from(callers);
+        }
         if let Some(environment) = &self.environment {
             fleet.environment.clone_from(environment);
         }
@@ -238,10 +254,12 @@ impl From<Fleet> for FleetEntry {
             environment: stated(fleet.environment),
             models: stated(fleet.models.into_iter().map(|(name, it)| (name, it.into())).collect()),
             tokens_per_day: stated(fleet.tokens_per_day),
+            callers: stated(fleet.callers),
             // `sets::export` replaces the digest by the files.
             files: fleet.files.map(|set| Files::Text(set.digest)),
             file_sets: BTreeMap::new(),
             agents: BTreeMap::new(),
+            schedules: None,
             lines: BTreeMap::new(),
         }
     }
@@ -290,6 +308,7 @@ impl AgentEntry {
         };
         let mut spec = AgentSpec {
             runtime: self.runtime.clone(),
+            description: self.description.clone(),
             version: self.version.clone(),
             config_json: text(&self.config),
             command: self.command.clone(),
@@ -341,6 +360,7 @@ impl From<Agent> for AgentEntry {
             network: network_name(spec.network()).into(),
             idle: idle_name(spec.idle()).into(),
             model: spec.model,
+            description: spec.description,
             tokens_per_day: spec.tokens_per_day,
             runtime: spec.runtime,
             // A manifest that is applied later must not take agents back to an older version.
@@ -557,11 +577,12 @@ fleets:
     ports: 4
     priority: -7
     secrets: [hook, openai]
+    callers: [dev, shop]
     environment: {TZ: UTC}
     agents:
       a: {runtime: exec, command: ['yes', '1'], environment: {E: ''}, class: pinned, stopped: true}
       c: {runtime: exec, command: ['yes'], secret_environment: {HOOK: hook}, public_paths: {/in: 1}}
-      d: {runtime: exec, command: ['yes'], secrets: [own]}
+      d: {runtime: exec, command: ['yes'], secrets: [own], description: says yes}
       b:
         runtime: openclaw
         config: {models: {none: null, no: false}}
@@ -586,6 +607,19 @@ fleets:
         let written = serde_yaml_ng::to_string(&File { fleets: fleets.collect() }).unwrap();
         let value = |text: &str| serde_yaml_ng::from_str::<Value>(text).unwrap();
         assert_eq!(value(&written), value(stated));
+    }
+
+    #[test]
+    fn a_schedule_has_its_line_and_needs_its_keys() {
+        let stated = |keys: &str| read(&format!("fleets:\n  f:\n    schedules:\n      s: {keys}"));
+        let file = stated("{agent: a, cron: 0 3 * * *, text: go, catch_up: 5m}").unwrap();
+        assert_eq!(file.fleets["f"].schedules.as_ref().unwrap()["s"].line, Some(4));
+        for (keys, expected) in
+            [("{agent: a, text: go}", "cron"), ("{agent: a, cron: x, text: go, tz: UTC}", "tz")]
+        {
+            let said = stated(keys).err().unwrap();
+            assert!(said.starts_with("f, line 4") && said.contains(expected), "{said}");
+        }
     }
 
     #[test]

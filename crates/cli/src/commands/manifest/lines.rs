@@ -1,7 +1,10 @@
 //! The lines of a plan: what `apply` would create, change and delete, and what it cannot do.
 
 use anyhow::Result;
-use fleet_proto::v1::{Agent, ChangeEffect, agent::DesiredState, change::State};
+use fleet_proto::{
+    resource::shortened,
+    v1::{Agent, ChangeEffect, agent::DesiredState, change::State},
+};
 use serde_json::{Value, json};
 
 use super::diff::{Compared, Fixed};
@@ -183,10 +186,10 @@ impl Compared {
         lines
     }
 
-    /// Returns a line for each agent that the manifest does not name. `is_pruned` says whether such
-    /// agents are deleted, and `all` is their number in all fleets.
+    /// Returns a line for each agent and schedule that the manifest does not name. `is_pruned` says
+    /// whether these are deleted, and `all` is their number in all fleets.
     pub(super) fn unstated(&self, is_pruned: bool, all: usize) -> impl Iterator<Item = Line> + '_ {
-        self.unstated.iter().map(move |name| match is_pruned {
+        let agents = self.unstated.iter().map(move |name| match is_pruned {
             true => {
                 Line::new("delete agent", display_agent(name), "its HOME stays on the disk".into())
             }
@@ -194,7 +197,14 @@ impl Compared {
                 let detail = format!("stays; `apply --prune {all}` deletes all such agents");
                 Line::new(NOT_STATED, display_agent(name), detail)
             }
-        })
+        });
+        agents.chain(self.schedules.unstated.iter().map(move |name| match is_pruned {
+            true => Line::new("delete schedule", shortened(name), "its tasks go on".into()),
+            false => {
+                let detail = format!("the schedule stays; `apply --prune {all}` deletes it");
+                Line::new(NOT_STATED, shortened(name), detail)
+            }
+        }))
     }
 }
 

@@ -19,6 +19,7 @@ mod numbers;
 mod parts;
 pub mod plan;
 mod prune;
+mod schedules;
 pub(super) mod sets;
 mod update;
 
@@ -66,7 +67,7 @@ pub struct Manifest {
     ///
     /// Another number is refused. `apply` deletes them last, and only if all changes have succeeded
     /// and the other agents of their fleets are ready, also with --no-wait. The HOME directories
-    /// stay on disk.
+    /// stay on disk. If a fleet has the key `schedules`, its other schedules count and go, too.
     #[arg(long, value_name = "COUNT")]
     pub prune: Option<usize>,
 }
@@ -126,6 +127,14 @@ fn remove_variables_of_the_host(file: &str, fleets: &mut BTreeMap<String, FleetE
     }
 }
 
+/// Adds the way out to the fault for a value like `*/5 * * * *`, which YAML takes for an alias.
+fn with_tip(fault: String) -> String {
+    match fault.contains("unknown anchor") {
+        true => format!("{fault}; put a text that begins with *, like a cron line, in quotes"),
+        false => fault,
+    }
+}
+
 /// Reads all manifests of a command, and returns their fleets sorted by name.
 ///
 /// # Errors
@@ -147,7 +156,7 @@ pub fn load<'a>(named: impl Iterator<Item = &'a PathBuf>) -> Result<Vec<Stated>>
         let mut stated = match File::read(&path, &mut totals) {
             Ok(file) => file.fleets,
             Err(error) => {
-                faults.push(error.to_string());
+                faults.push(with_tip(error.to_string()));
                 continue;
             }
         };
@@ -215,11 +224,14 @@ mod tests {
             ("b.yaml", "fleets: {a: {agents: {}}}"),
             ("c.yaml", "fleets: {c: {agent: {}}}"),
             ("d.yaml", "fleets: ["),
+            ("e.yaml", "fleets:\n  cron: */5 * * * *"),
         ] {
             fs::write(dir.path().join(name), text).unwrap();
         }
         let refused = load_all(&[dir.path()]).unwrap_err().to_string();
-        for expected in ["fleet a is in", "a.yaml", "b.yaml", "c.yaml, line 1", "d.yaml"] {
+        for expected in
+            ["fleet a is in", "a.yaml", "b.yaml", "c.yaml, line 1", "d.yaml", "in quotes"]
+        {
             assert!(refused.contains(expected), "{expected}: {refused}");
         }
     }

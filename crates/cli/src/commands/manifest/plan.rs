@@ -23,12 +23,12 @@ use super::{
     diff::{Compared, compare},
     limits,
     lines::{Line, placed, show},
-    load, prune, update,
+    load, prune, schedules, update,
 };
 use crate::{
     args::Global,
     client::client,
-    commands::{plain_secret::name_plain, secret::name_missing},
+    commands::{plain_secret::name_plain, secret::name_missing, task::explain_older},
     exit,
     keys::key_of,
     lookup::display_agent,
@@ -236,8 +236,16 @@ pub(super) async fn rehearse_all(client: &Client, manifest: &Manifest) -> Result
         let new = fleet.missing.iter().map(|(id, agent)| (id.as_str(), agent));
         name_plain(&fleet.name, &fleet.fleet.config_json, existing.chain(new));
     }
+    let mut of_schedules = Vec::new();
+    for (stated, fleet) in stated.iter().zip(&mut compared) {
+        let rehearsed = schedules::rehearse(client, stated, fleet, manifest.prune.is_some()).await;
+        let (schedules, refusals) = rehearsed.map_err(explain_older)?;
+        fleet.schedules = schedules;
+        of_schedules.extend(refusals.into_iter().map(|it| Fault { text: it.text, exit: it.exit }));
+    }
     prune::check(&compared, manifest.prune)?;
-    let faults = rehearse_updates(client, &mut compared).await?;
+    let mut faults = rehearse_updates(client, &mut compared).await?;
+    faults.extend(of_schedules);
     rehearse(client, compared, faults, manifest.allow_overcommit).await
 }
 
@@ -295,12 +303,15 @@ impl Rehearsal {
         let refused = compared.iter().flat_map(Compared::refused);
         let all = prune::count(&compared);
         let unstated = compared.iter().flat_map(|it| it.unstated(is_pruned, all));
-        new.chain(agents).chain(updates).chain(refused).chain(unstated).collect()
+        let schedules = compared.iter().flat_map(|it| it.schedules.lines());
+        new.chain(agents).chain(updates).chain(schedules).chain(refused).chain(unstated).collect()
     }
 
     /// Returns whether everything is as the manifests say, apart from agents that they do not name.
     pub(super) fn is_empty(&self) -> bool {
-        let is_same = |it: &Compared| it.update.is_empty() && it.switched.is_empty();
+        let is_same = |it: &Compared| {
+            it.update.is_empty() && it.switched.is_empty() && it.schedules.is_empty()
+        };
         self.missing().is_empty() && self.compared.iter().all(is_same)
     }
 

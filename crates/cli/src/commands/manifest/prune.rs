@@ -1,18 +1,41 @@
-//! The option `--prune`, which deletes agents that the manifests do not name.
+//! The option `--prune`, which deletes agents and schedules that the manifests do not name.
 
 use std::{collections::BTreeSet, time::Duration};
 
 use anyhow::Result;
 use fleet_client::Client;
+use fleet_proto::resource::shortened;
 
-use super::{delete, diff::Compared};
+use super::{delete, diff::Compared, schedules};
 use crate::{
-    commands::change::follow::Follow, exit::Refused, lookup::display_agent, output::some_of,
+    commands::change::follow::Follow,
+    exit::Refused,
+    lookup::display_agent,
+    output::{number_of, some_of},
 };
 
-/// Returns the number of agents that exist in the fleets and that the manifests do not name.
+/// Returns the number of agents and schedules that exist in the fleets and that the manifests do
+/// not name.
 pub(super) fn count(compared: &[Compared]) -> usize {
-    compared.iter().map(|it| it.unstated.len()).sum()
+    compared.iter().map(|it| it.unstated.len() + it.schedules.unstated.len()).sum()
+}
+
+/// Returns that number in words, like `2 agents and 1 schedule`.
+pub(super) fn counted(compared: &[Compared]) -> String {
+    let counts = [(names(compared).len(), "agent"), (schedules_of(compared).count(), "schedule")];
+    let known = counts.into_iter().filter(|(count, _)| *count > 0);
+    known.map(|(count, thing)| number_of(count, thing)).collect::<Vec<_>>().join(" and ")
+}
+
+/// Returns the first names of those agents and schedules.
+pub(super) fn shown(compared: &[Compared]) -> String {
+    let agents = compared.iter().flat_map(|it| &it.unstated).map(|name| display_agent(name));
+    let schedules = schedules_of(compared).map(|name| format!("schedule {}", shortened(name)));
+    some_of(&agents.chain(schedules).collect::<Vec<_>>())
+}
+
+fn schedules_of(compared: &[Compared]) -> impl Iterator<Item = &String> {
+    compared.iter().flat_map(|it| &it.schedules.unstated)
 }
 
 fn names(compared: &[Compared]) -> Vec<String> {
@@ -27,17 +50,20 @@ pub(super) fn check(compared: &[Compared], expected: Option<usize>) -> Result<()
     if there == 0 || expected.is_none_or(|expected| expected == there) {
         return Ok(());
     }
-    let shown: Vec<String> = names(compared).iter().map(|name| display_agent(name)).collect();
+
     let text = format!(
-        "these fleets have {there} agents that the file does not name: {}. If you want to delete \
+        "these fleets have {} that the file does not name: {}. If you want to delete \
          them, repeat the command with --prune {there}. Nothing was changed or deleted",
-        some_of(&shown)
+        counted(compared),
+        shown(compared)
     );
     Err(Refused { text, exit: 5 })
 }
 
-/// Asks the cluster to delete the agents that the manifests do not name. Returns their names.
+/// Asks the cluster to delete the schedules and agents that the manifests do not name. Returns the
+/// names of the agents.
 pub(super) async fn ask(client: &Client, compared: &[Compared]) -> Result<Vec<String>> {
+    schedules::delete(client, schedules_of(compared)).await?;
     let names = names(compared);
     delete::ask(client, &names).await?;
     for name in &names {

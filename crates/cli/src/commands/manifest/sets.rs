@@ -46,7 +46,8 @@ pub async fn check_known(client: &Client) -> Result<(), Status> {
     match fetch(client, "a", "").await {
         Err(status) if status.code() == Code::Unimplemented => Err(Status::failed_precondition(
             "the node that leads runs an older version without `files`, `models`, `network`, `idle`, \
-             budgets, the `environment` of fleets and the `secrets` of agents: upgrade it first",
+             `description`, `callers`, `schedules`, budgets, the `environment` of fleets and the \
+             `secrets` of agents: upgrade it first",
         )),
         _ => Ok(()),
     }

@@ -3,12 +3,16 @@
 //! Every text passes `line`, which makes control characters visible. Ratatui cuts a line at the
 //! edge.
 
-use fleet_proto::v1::{AgentSummary, Node, Problem, Role, node, problem::Severity};
+use fleet_proto::{
+    resource::shortened,
+    v1::{AgentSummary, Node, Problem, Role, node, problem::Severity, task},
+};
 use prost_types::Timestamp;
 use ratatui::{style::Style, text::Line};
 
 use super::picture::{Order, Picture};
 use crate::{
+    commands::{schedule, task::show},
     lookup::display_agent,
     output::{cores, escape::visible, passed, short, size},
 };
@@ -145,6 +149,29 @@ fn node_line(picture: &Picture, node: &Node) -> (bool, Line<'static>) {
     (style != PLAIN || unwell > 0, line(text, style))
 }
 
+/// Returns the numbers of tasks, the newest `count` tasks and the next schedule, if any exist.
+fn work(picture: &Picture, count: usize) -> Vec<Line<'static>> {
+    let status = &picture.status;
+    let counts = show::counts(status.task_counts.values());
+    let mut lines = Vec::new();
+    if !counts.is_empty() {
+        lines.push(line(format!("tasks: {counts}"), PLAIN));
+    }
+    lines.extend(status.newest_tasks.iter().take(count).map(|task| {
+        let (name, agent) = (shortened(&task.name), shortened(&task.agent));
+        let age = age(picture, task.create_time);
+        let text = format!("  {name}  {:<10}{age:>5}  {agent}", show::state(task));
+        line(text, if task.state() == task::State::Failed { BAD } else { PLAIN })
+    }));
+    lines.extend(status.next_schedules.first().filter(|it| !it.paused).map(|next| {
+        line(format!("next schedule: {} {}", shortened(&next.name), schedule::next(next)), PLAIN)
+    }));
+    if !lines.is_empty() {
+        lines.push(Line::default());
+    }
+    lines
+}
+
 fn cluster(picture: &Picture, width: usize, height: usize) -> Vec<Line<'static>> {
     let problems = serious(picture).into_iter().map(|it| problem_line(picture, it, width));
     let mut lines = limited(problems.collect(), (height / 3).max(1), "problems");
@@ -157,6 +184,7 @@ fn cluster(picture: &Picture, width: usize, height: usize) -> Vec<Line<'static>>
     let room = height.saturating_sub(lines.len() + height / 5).max(2);
     lines.extend(limited(nodes.into_iter().map(|(_, line)| line).collect(), room, "nodes"));
     lines.push(Line::default());
+    lines.extend(work(picture, height.saturating_sub(lines.len()) / 4));
     lines.extend(picture.happenings.iter().take(height).map(|happening| {
         let event = happening.event.clone().unwrap_or_default();
         let subject = if event.agent.is_empty() {

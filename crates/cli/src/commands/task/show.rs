@@ -1,0 +1,213 @@
+//! Describes tasks for people.
+
+use fleet_proto::{
+    resource::shortened,
+    v1::{Task, TaskCounts, task::State},
+};
+use prost_types::Timestamp;
+
+use crate::output::{self, age, columns, passed, short, since};
+
+/// Returns the state of a task as one word.
+pub fn state(task: &Task) -> String {
+    short(task.state().as_str_name())
+}
+
+/// Returns what a task does or how it has ended, as the rest of a sentence about the task.
+pub(super) fn progress(task: &Task) -> String {
+    let agent = shortened(&task.agent);
+    let doing = match task.state() {
+        State::Running => {
+            format!("runs at {agent} on {}, attempt {}", task.node_display_name, task.attempts)
+        }
+        State::Succeeded => format!("of {agent} has succeeded"),
+        State::Failed => format!("of {agent} has failed"),
+        State::Cancelled => format!("of {agent} was cancelled"),
+        _ if task.state_message.is_empty() => format!("of {agent} waits"),
+        State::Waiting | State::Unspecified => format!("of {agent}"),
+    };
+    match task.state_message.trim_start_matches("runs; ") {
+        "" => doing,
+        message => format!("{doing}: {message}"),
+    }
+}
+
+/// Returns the sum of the numbers of tasks in words, like `2 running, 5 succeeded`.
+pub fn counts<'a>(all: impl Iterator<Item = &'a TaskCounts> + Clone) -> String {
+    let sum = |of: fn(&TaskCounts) -> u32| all.clone().map(of).sum::<u32>();
+    let sums = [
+        (sum(|it| it.waiting), "waiting"),
+        (sum(|it| it.running), "running"),
+        (sum(|it| it.succeeded), "succeeded"),
+        (sum(|it| it.failed), "failed"),
+        (sum(|it| it.cancelled), "cancelled"),
+    ];
+    let known = sums.iter().filter(|(count, _)| *count > 0);
+    known.map(|(count, state)| format!("{count} {state}")).collect::<Vec<_>>().join(", ")
+}
+
+/// Returns the numbers of these tasks by state, in words.
+pub(super) fn summary(tasks: &[Task]) -> String {
+    let mut all = TaskCounts::default();
+    for task in tasks {
+        *match task.state() {
+            State::Waiting | State::Unspecified => &mut all.waiting,
+            State::Running => &mut all.running,
+            State::Succeeded => &mut all.succeeded,
+            State::Failed => &mut all.failed,
+            State::Cancelled => &mut all.cancelled,
+        } += 1;
+    }
+    counts([all].iter())
+}
+
+/// Returns the line above the result or the log of a task of a batch.
+pub(super) fn heading(task: &Task) -> String {
+    format!("==> {} ({}) <==", shortened(&task.agent), shortened(&task.name))
+}
+
+/// Returns a text for the lines below a name. The indent keeps an agent from faking other facts.
+pub fn indented(text: &str) -> String {
+    text.trim_end().lines().map(|line| format!("\n  {line}")).collect()
+}
+
+/// Returns what a reader must know before relying on the result of a task.
+pub(super) fn notes(task: &Task) -> Vec<String> {
+    let cut = format!(
+        "the result is cut at 64 KiB; `fleet-cluster task logs {}` has the whole reply",
+        shortened(&task.name)
+    );
+    let notes = [
+        (task.texts_hidden, "the texts are hidden; they need the role deployer"),
+        (task.result_gone, "the cluster no longer has the result; it keeps texts for 24 hours"),
+        (task.result_cut && !task.result.is_empty(), &cut),
+        (
+            task.state() == State::Succeeded && !task.copied,
+            "no other node had a copy of the agent's files when the task succeeded",
+        ),
+    ];
+    notes.into_iter().filter(|(applies, _)| *applies).map(|(_, note)| note.into()).collect()
+}
+
+/// Returns a time with its distance from now, like `2026-12-24T18:00:00Z (in 5m)`.
+pub fn moment(at: Option<&Timestamp>) -> String {
+    at.map(|at| format!("{} ({})", Timestamp { nanos: 0, ..*at }, distance(at))).unwrap_or_default()
+}
+
+/// Returns the distance of a time from now, like `in 5m` or `2h ago`.
+pub fn distance(at: &Timestamp) -> String {
+    let now = fleet_runtime::clock::now().0 / 1_000;
+    match u64::try_from(at.seconds).unwrap_or(0).saturating_sub(now) {
+        0 => format!("{} ago", passed(since(at))),
+        ahead => format!("in {}", passed(ahead)),
+    }
+}
+
+/// Returns the duration of the latest attempt of a task that runs or has ended.
+fn took(task: &Task) -> String {
+    match (&task.start_time, &task.end_time) {
+        (Some(start), Some(end)) => passed(u64::try_from(end.seconds - start.seconds).unwrap_or(0)),
+        (Some(start), None) if task.state() == State::Running => age(Some(start)),
+        _ => "-".into(),
+    }
+}
+
+/// Returns a row for each task.
+pub(super) fn table(tasks: &[Task], wide: bool) -> String {
+    let mut header = vec!["TASK", "AGENT", "STATE", "ATTEMPTS", "AGE", "TOOK"];
+    if wide {
+        header.extend(["NODE", "SUBMITTER", "BATCH", "PARENT"]);
+    }
+    header.push("MESSAGE");
+    let row = |task: &Task| {
+        let mut row = vec![
+            shortened(&task.name),
+            shortened(&task.agent),
+            state(task),
+            task.attempts.to_string(),
+            age(task.create_time.as_ref()),
+            took(task),
+        ];
+        if wide {
+            let more = [
+                task.node_display_name.clone(),
+                task.submitter.clone(),
+                shortened(&task.batch),
+                shortened(&task.parent_task),
+            ];
+            row.extend(more.map(|cell| if cell.is_empty() { "-".into() } else { cell }));
+        }
+        row.push(task.state_message.clone());
+        row
+    };
+    columns(&header, tasks.iter().map(row))
+}
+
+/// Returns a line for each known fact about a task, and its texts.
+pub(super) fn sheet(task: &Task) -> String {
+    let after: Vec<String> = task.after.iter().map(|name| shortened(name)).collect();
+    let has_succeeded = task.state() == State::Succeeded;
+    let deadline = task.deadline_time.as_ref().filter(|_| task.end_time.is_none());
+    let mut lines = vec![
+        ("task", shortened(&task.name)),
+        ("agent", shortened(&task.agent)),
+        ("state", state(task)),
+        ("message", task.state_message.clone()),
+        ("attempts", format!("{}, and at most {} may fail", task.attempts, task.attempts_max)),
+        ("node", task.node_display_name.clone()),
+        ("submitter", task.submitter.clone()),
+        ("session", task.session.clone()),
+        ("batch", shortened(&task.batch)),
+        ("parent", shortened(&task.parent_task)),
+        ("after", output::some_of(&after)),
+        ("submitted", moment(task.create_time.as_ref())),
+        ("started", moment(task.start_time.as_ref())),
+        ("ended", moment(task.end_time.as_ref())),
+        ("deadline", moment(deadline)),
+        ("files", if task.copied { "copied to another node".into() } else { String::new() }),
+    ];
+    lines.extend(notes(task).into_iter().map(|note| ("note", note)));
+    lines.push(("prompt", indented(&task.text)));
+    lines.push((if has_succeeded { "result" } else { "error" }, indented(&task.result)));
+    output::sheet(&lines)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn succeeded() -> Task {
+        Task {
+            name: "fleets/f/tasks/0000000000000400".into(),
+            state: State::Succeeded.into(),
+            result: "done\nstate        failed".into(),
+            copied: true,
+            ..Task::default()
+        }
+    }
+
+    #[test]
+    fn a_result_cannot_pass_for_a_fact() {
+        let shown = sheet(&succeeded());
+        assert!(shown.ends_with("\nresult\n  done\n  state        failed"), "{shown}");
+    }
+
+    #[test]
+    fn each_doubt_about_a_result_is_named() {
+        assert!(notes(&succeeded()).is_empty());
+        for (task, expected) in [
+            (Task { result_cut: true, ..succeeded() }, "task logs f/0000000000000400"),
+            (Task { texts_hidden: true, ..succeeded() }, "role deployer"),
+            (Task { result_gone: true, ..succeeded() }, "no longer has"),
+            (Task { copied: false, ..succeeded() }, "no other node"),
+        ] {
+            assert!(notes(&task).concat().contains(expected), "{expected}");
+        }
+    }
+
+    #[test]
+    fn states_without_tasks_are_left_out() {
+        let waiting = Task { state: State::Waiting.into(), ..Task::default() };
+        assert_eq!(summary(&[succeeded(), waiting, succeeded()]), "1 waiting, 2 succeeded");
+    }
+}
