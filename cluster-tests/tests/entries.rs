@@ -262,6 +262,7 @@ fn grants_limit_all_routes(cluster: &Cluster) {
     let open =
         app.send("/v1/tasks", &[], &json!({"agent": "shop/web-2", "text": "hang"})).json(201);
     let open = format!("/v1/tasks/{}", open["id"].as_str().unwrap());
+    assert_eq!(app.get(&format!("{open}?wait=1")).json(200)["end_time"], Value::Null);
     app.send(&format!("{open}/cancel"), &[], &json!({})).json(200);
     assert_eq!(app.get(&format!("{open}?wait=20")).json(200)["state"], "cancelled");
     let list = json!({"jsonrpc": "2.0", "id": 1, "method": "tools/list"});
