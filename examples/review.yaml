@@ -19,7 +19,12 @@ fleets:
       openai: { api: openai, url: "https://openai.example.com/v1", secret: openai }
     tokens_per_day: 20000000
     agents:
-      lead: { runtime: openclaw, model: openai/large, description: plans jobs and hands them out }
+      lead:
+        runtime: openclaw
+        model: openai/large
+        description: plans jobs and hands them out
+        # OpenClaw would otherwise show the tools of MCP servers only to a model that searches for them.
+        config: { tools: { toolSearch: false } }
       coder: { runtime: claude-code, model: anthropic/large, description: writes patches }
       gemini: { runtime: gemini-cli, model: gemini/large, description: reviews the design of patches }
       qwen: { runtime: qwen-code, model: openai/large, description: reviews the tests of patches }

@@ -27,8 +27,10 @@ fn a_command_answers_messages_in_sessions() {
     cluster.ok(&["agent", "send", "f/a", leave]);
     cluster.ok(&["agent", "send", "f/a", "! kill -0 $(cat pid)"]);
 
-    let refused = cluster.cli(&["agent", "create", "f/b", "--runtime", "kilo"]);
-    assert!(refused.code != 0 && refused.err.contains("kilo"), "{refused:?}");
+    cluster.ok(&["agent", "create", "f/b", "--runtime", "kilo", "--no-wait"]);
+    until(30, "the missing runtime in `status`", || {
+        cluster.cli(&["status"]).out.contains("kilo").then_some(())
+    });
     let examined = cluster.on(1, &["doctor"], "");
     assert!(examined.out.contains("not installed: claude-code, gemini-cli"), "{examined:?}");
 }

@@ -93,6 +93,8 @@ fn works(runtime: &str, api: &str) {
     let has_server = || shell(cluster, "f/a", HAS_SERVER).code == 0;
     assert!(!has_server());
     cluster.ok(&["fleet", "update", "f", "--caller", "f"]);
+    // The host hears of the new right with the next change of the agent.
+    cluster.ok(&["agent", "update", "f/a", "--description", "asks colleagues"]);
     until(30, "the MCP server in its settings", || has_server().then_some(()));
     assert_has(&send("[[list agents]]"), &["seen: first-42;", "f/colleague"]);
     let said = submit(&format!("/clear [[shell {}]]", printing("task")));
@@ -151,8 +153,8 @@ fn the_example_of_a_review_survives_the_loss_of_a_node() {
         (name, cluster.ok(&["task", "submit", &format!("dev/{name}"), "--after", job, &text]))
     });
     until(300, "the coder's tool", || {
-        let job = cluster.json(&["task", "get", job]);
-        assert!(!job["state"].to_string().contains("SUCCEEDED"), "{job}");
+        let ended = cluster.ok(&["task", "list", "dev/lead", "--state", "succeeded,failed"]);
+        assert!(!ended.contains(job), "{}", cluster.ok(&["task", "get", job]));
         begun.exists().then_some(())
     });
     cluster.power_off(lost);
