@@ -93,8 +93,6 @@ fn works(runtime: &str, api: &str) {
     let has_server = || shell(cluster, "f/a", HAS_SERVER).code == 0;
     assert!(!has_server());
     cluster.ok(&["fleet", "update", "f", "--caller", "f"]);
-    // The host hears of the new right with the next change of the agent.
-    cluster.ok(&["agent", "update", "f/a", "--description", "asks colleagues"]);
     until(30, "the MCP server in its settings", || has_server().then_some(()));
     assert_has(&send("[[list agents]]"), &["seen: first-42;", "f/colleague"]);
     let said = submit(&format!("/clear [[shell {}]]", printing("task")));
