@@ -126,6 +126,8 @@ struct AgentTask {
     identity: (u32, u64),
     /// Revision of the last assignment that the task received.
     revision: u64,
+    /// The right to delegate in that assignment, which changes without a new revision.
+    may_delegate: bool,
     /// True once the task has received the order to remove the agent.
     removed: bool,
     /// Orders for the task. Dropping the sender ends the task.
@@ -609,6 +611,7 @@ impl Host {
             let wanted = (identity(&assignment), assignment.revision, false);
             if (running.identity, running.revision, running.removed) == wanted
                 && assignment.revision > 0
+                && running.may_delegate == assignment.may_delegate
                 && !running.orders.is_closed()
             {
                 return Ok(());
@@ -617,6 +620,7 @@ impl Host {
             match running.orders.try_send(order) {
                 Ok(()) => {
                     (running.identity, running.revision, running.removed) = wanted;
+                    running.may_delegate = assignment.may_delegate;
                     return Ok(());
                 }
                 // Do not create a second task, because it could start the agent while the first one
@@ -640,11 +644,13 @@ impl Host {
         note_agent_uid(assignment.uid);
         let (identity, class) = (identity(&assignment), class_of(&assignment));
         let revision = assignment.revision;
+        let may_delegate = assignment.may_delegate;
         let (group, log) = (self.agent_group(class, &id), self.log(&id));
         let (orders, queue) = mpsc::channel(ORDERS_WAITING_MAX);
         let (shared, context) = (self.shared.clone(), self.class_context(class).clone());
         let task = Task::new(id.clone(), shared, context, group, log, assignment, adopted);
         state.tasks[class as usize].spawn(Box::new(task).run(queue));
-        state.agents.insert(id, AgentTask { class, identity, revision, removed: false, orders });
+        let task = AgentTask { class, identity, revision, may_delegate, removed: false, orders };
+        state.agents.insert(id, task);
     }
 }
