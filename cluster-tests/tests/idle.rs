@@ -282,3 +282,51 @@ fn slow_all_sleepers_wake_at_once_although_swap_and_budget_run_out() {
     assert_eq!(answer(post(&cluster, &names[0], 4)), "got 4");
     assert_eq!(cluster.json(&["node", "get", "n1"])["node"]["epoch"], epoch);
 }
+
+#[test]
+fn slow_dozers_that_all_work_at_once_take_turns_for_the_memory() {
+    let _swap = SwapFile::on(3_000);
+    let cluster = forming(1, "default", "swap = 'any'\nmemory_bytes = '400M'\nstarts_at_once = 2");
+    cluster.ok(&["placement", "set", "--memory-percent", "400"]);
+    let go = cluster.shared().join("go");
+    let done = |number: u32| cluster.shared().join(format!("done{number}"));
+    for number in 0..10 {
+        let create = [
+            "agent",
+            "create",
+            &format!("f/a{number}"),
+            "--runtime",
+            "exec",
+            "--idle",
+            "doze",
+            "--",
+        ];
+        let command = ["/usr/bin/python3", "-c", include_str!("../agents/hungry.py"), "120"];
+        cluster.ok(&[
+            &create[..],
+            &command,
+            &[go.to_str().unwrap(), done(number).to_str().unwrap()],
+        ]
+        .concat());
+        until(60, "its memory", || {
+            (charge(&cluster, &format!("f/a{number}")).iter().sum::<u64>() > 120).then_some(())
+        });
+    }
+    let class = cluster.agent_group(1, "");
+    let class = class.strip_prefix(cluster_tests::cgroup_root()).unwrap().display();
+    let limit = format!(
+        "echo 400M >/sys/fs/cgroup/memory/{class}/memory.limit_in_bytes || echo 400M >/sys/fs/cgroup/{class}/memory.max"
+    );
+    until(60, "the limit", || {
+        Command::new("sh").args(["-c", &limit]).status().unwrap().success().then_some(())
+    });
+    fs::write(&go, "").unwrap();
+    until(240, "the work of all agents", || {
+        (0..10).all(|number| done(number).exists()).then_some(())
+    });
+    assert!(cluster.log(1).contains("they take turns"));
+    for name in (0..10).map(|number| format!("f/a{number}")) {
+        assert_eq!(cluster.agent(&name)["starts"], 1);
+        until(10, "the thaw", || (!is_frozen(&group(&cluster, &name))).then_some(()));
+    }
+}

@@ -30,6 +30,7 @@
 //! - The port watcher, which finds quarantined ports that are free again.
 //! - The disk watcher of `home_usage`, which finds out when to measure HOMEs.
 //! - The trimmer, which measures the node's memory and moves that of resting agents to swap.
+//! - The crowd, which lets roused agents take turns while memory is short.
 //! - A daily cleanup of old logs.
 //! - A check of the processor shares of each class, every five seconds.
 //! - One task for each class that outlasts the node's lease. It restarts agents after their own

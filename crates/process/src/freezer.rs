@@ -174,13 +174,16 @@ struct Frozen {
 }
 
 impl Frozen {
-    fn new(group: &Group, thawer: &Thawer, limit: Duration) -> Result<Self, GroupError> {
+    fn new(group: &Group, thawer: &Thawer, limit: Option<Duration>) -> Result<Self, GroupError> {
         let switch = group.open_switch()?;
         *thawer.holders().entry(group.path().to_owned()).or_default() += 1;
         thawer.note(group);
         let frozen = Self { group: group.clone(), thawer: thawer.clone(), switch };
         // Dropping `frozen` after an error thaws the group.
-        group.freeze_by(&frozen.switch, limit)?;
+        match limit {
+            Some(limit) => group.freeze_by(&frozen.switch, limit)?,
+            None => (&frozen.switch).write_all(b"1").map_err(group.error())?,
+        }
         Ok(frozen)
     }
 }
@@ -195,7 +198,8 @@ impl Drop for Frozen {
         if others > 0 || self.group.sleep_note().is_some() {
             return;
         }
-        // The group may have been made anew, and frozen by another copy that has ended.
+        // The open switch fails if the agent has got a new group, which another copy may have
+        // frozen.
         let thawed =
             self.switch.write_all(b"0").or_else(|_| fs::write(self.group.path().join(SWITCH), "0"));
         match unless_missing(thawed) {
@@ -234,6 +238,18 @@ impl Freezer {
     /// # Errors
     /// When the group is missing, or a process does not freeze in time. The group is then thawed.
     pub fn freeze_within(&self, limit: Duration) -> Result<(), GroupError> {
+        self.begin(Some(limit))
+    }
+
+    /// Like [`Freezer::freeze`], but does not wait until the processes stand still.
+    ///
+    /// # Errors
+    /// When the group is missing.
+    pub fn hold(&self) -> Result<(), GroupError> {
+        self.begin(None)
+    }
+
+    fn begin(&self, limit: Option<Duration>) -> Result<(), GroupError> {
         let mut frozen = self.frozen();
         if frozen.is_none() {
             *frozen = Some(Frozen::new(&self.group, &self.thawer, limit)?);

@@ -45,6 +45,12 @@ impl MemoryGroup {
         Some(Charge { memory_bytes, swap_bytes: swap.unwrap_or(0) })
     }
 
+    /// Returns how many pages the group's processes have read from a disk; none if it is missing.
+    pub fn pages_read(&self) -> Option<u64> {
+        let counts = fs::read_to_string(self.directory.join("memory.stat")).ok()?;
+        counts.lines().find_map(|line| line.strip_prefix("pgmajfault ")?.parse().ok())
+    }
+
     /// Limits the sum of memory and swap in a group of version 1; 0 removes the limit.
     pub(crate) fn limit(&self, bytes: u64) -> io::Result<()> {
         let value = if bytes == 0 { "-1".to_owned() } else { bytes.to_string() };

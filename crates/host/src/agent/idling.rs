@@ -17,7 +17,7 @@ use crate::{
         sleep::{Sleep, Talk},
     },
     node::{
-        rest::{Phase, Rest},
+        rest::{Phase, Rest, WAKE_BYTES_MAX},
         start_queue::{Permit, Starter},
     },
     runtimes::idle::IdleMode,
@@ -35,15 +35,13 @@ const WORKING_PERCENT: u32 = 10;
 /// The same for a dozing agent, which needs time to read back the pages of its timers.
 const ROUSED_PERCENT: u32 = 30;
 
-/// Most memory that a wake is expected to read back, in bytes.
-const WAKE_BYTES_MAX: u64 = 512 << 20;
-
 /// State of an agent's rest that only its task needs.
 pub(super) struct Idling {
     pub(super) rest: Arc<Rest>,
     /// The next measurement, or the present step of falling asleep or waking.
     pub(super) work: Pending<Step>,
-    /// Time of the last measurement, and the processor time that the agent had asked for until then.
+    /// Time of the last measurement, and the processor time that the agent had asked for until
+    /// then.
     sampled: Option<(Instant, Duration)>,
     /// The woken agent's place among the agents that may wake at the same time.
     turn: Option<Box<Permit>>,

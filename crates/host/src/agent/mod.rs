@@ -208,7 +208,8 @@ impl Task {
         // An earlier daemon may not have finished giving the process its latest settings.
         let has_latest = history.definition() == assignment.definition;
         let given = if has_latest { Given::all(assignment.clone()) } else { Given::default() };
-        let rest = node.rests.add(&id, class.limiter.memory(&class.group_name(&id)));
+        let freezer = fleet_process::Freezer::new(group.clone(), node.thawer.clone());
+        let rest = node.rests.add(&id, class.limiter.memory(&class.group_name(&id)), Some(freezer));
         Self {
             id,
             node,

@@ -9,7 +9,7 @@ use crate::{
     agent::{Task, customers::CHANNEL_POLL, probe, process::waited_for_processor},
     node::{
         home_usage::{self, HomeSize},
-        rest::Phase,
+        rest::{Paging, Phase},
     },
     runtimes::{
         definition::{Probe, ProbeKind},
@@ -97,6 +97,7 @@ impl Task {
             && self.life.state() != State::Starting
             && self.answered_at.elapsed() < EXCUSED_MAX;
         let pid = self.child.as_ref().filter(|_| is_excused).map(fleet_process::Child::pid);
+        let rest = self.idling.rest.clone();
         Box::pin(async move {
             tokio::time::sleep(Duration::from_millis(pause_ms)).await;
             let before = pid.and_then(delays);
@@ -106,7 +107,10 @@ impl Task {
                 after.0 > before.0 + Duration::from_millis(probe.timeout_ms / 2)
                     || after.1 > before.1 + PAGES_READ_MIN
             });
-            (!was_delayed).then_some(answer)
+            let paging = rest.now().paging;
+            let was_held = paging == Paging::Held || paging == Paging::Reading && is_excused;
+            let is_blameless = was_delayed || was_held && answer.is_err();
+            (!is_blameless).then_some(answer)
         })
     }
 

@@ -325,6 +325,12 @@ impl Host {
             wakes: self.shared.wake_queue.clone(),
         };
         tokio::spawn(trimmer.run());
+        let crowd = crate::node::crowding::Crowd {
+            memory: self.shared.memory.clone(),
+            rests: self.shared.rests.clone(),
+            turns: self.shared.wake_queue.slots(),
+        };
+        tokio::spawn(crowd.run());
     }
 
     /// Removes the logs and copies of agents that left long ago. Never returns.

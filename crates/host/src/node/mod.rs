@@ -15,6 +15,7 @@
 //! - `trimming.rs` moves the memory of resting agents to swap, within `swap_budget.rs`.
 
 pub(crate) mod crash_history;
+pub(crate) mod crowding;
 pub mod disk;
 pub(crate) mod file_sets;
 pub(crate) mod home_files;

@@ -8,9 +8,12 @@ use std::{
     sync::{Arc, Mutex, Weak},
 };
 
-use fleet_process::MemoryGroup;
+use fleet_process::{Freezer, MemoryGroup};
 use fleet_types::AgentId;
 use tokio::{sync::watch, time::Instant};
+
+/// Most memory that a wake is expected to read back, in bytes.
+pub(crate) const WAKE_BYTES_MAX: u64 = 512 << 20;
 
 /// State of rest of an agent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,6 +37,17 @@ impl Phase {
     }
 }
 
+/// State of an agent on a node whose memory is short.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Paging {
+    /// The agent reads little from swap, or the node has enough memory.
+    Quiet,
+    /// The agent reads its memory back, or has done so a moment ago.
+    Reading,
+    /// The agent is frozen until other agents have read their memory back.
+    Held,
+}
+
 /// Everything that the node knows about the rest of an agent.
 #[derive(Clone, Debug)]
 pub(crate) struct Resting {
@@ -48,15 +62,18 @@ pub(crate) struct Resting {
     pub(crate) is_wanted: bool,
     /// Reason why an agent that should sleep only dozes; empty if there is none.
     pub(crate) obstacle: String,
-    /// Memory that the node leaves to the dozing agent, in bytes; none while the agent must keep all
-    /// its memory.
+    /// Memory that the node leaves to the dozing agent, in bytes; none while the agent must keep
+    /// all its memory.
     pub(crate) floor_bytes: Option<u64>,
+    pub(crate) paging: Paging,
 }
 
 /// The rest of one agent, which its task shares with the node.
 pub(crate) struct Rest {
     /// The group to which the kernel charges the agent's memory; none without the controller.
     pub(crate) memory: Option<MemoryGroup>,
+    /// Holds the agent while it waits for memory.
+    pub(crate) freezer: Option<Freezer>,
     state: watch::Sender<Resting>,
 }
 
@@ -90,7 +107,7 @@ impl Rest {
     /// did.
     pub(crate) fn close(&self) -> bool {
         self.state.send_if_modified(|it| {
-            let is_free = it.phase == Phase::Dozing && it.visits == 0;
+            let is_free = it.phase == Phase::Dozing && it.visits == 0 && it.paging == Paging::Quiet;
             if is_free {
                 (it.phase, it.is_wanted) = (Phase::FallingAsleep, false);
             }
@@ -137,7 +154,12 @@ pub(crate) struct Rests(Mutex<BTreeMap<AgentId, Weak<Rest>>>);
 
 impl Rests {
     /// Adds an agent that is awake. The agent leaves the table with the returned value.
-    pub(crate) fn add(&self, id: &AgentId, memory: Option<MemoryGroup>) -> Arc<Rest> {
+    pub(crate) fn add(
+        &self,
+        id: &AgentId,
+        memory: Option<MemoryGroup>,
+        freezer: Option<Freezer>,
+    ) -> Arc<Rest> {
         let now = Instant::now();
         let state = watch::Sender::new(Resting {
             phase: Phase::Awake,
@@ -147,8 +169,9 @@ impl Rests {
             is_wanted: false,
             obstacle: String::new(),
             floor_bytes: None,
+            paging: Paging::Quiet,
         });
-        let rest = Arc::new(Rest { memory, state });
+        let rest = Arc::new(Rest { memory, freezer, state });
         self.0.lock().expect("no holder panics").insert(id.clone(), Arc::downgrade(&rest));
         rest
     }
@@ -174,7 +197,7 @@ mod tests {
 
     #[test]
     fn a_visit_either_prevents_the_sleep_or_waits_for_its_end() {
-        let rest = Rests::default().add(&"f/a".parse().unwrap(), None);
+        let rest = Rests::default().add(&"f/a".parse().unwrap(), None, None);
         rest.enter(Phase::Dozing);
         let early = rest.visit();
         assert!(early.admitted().now_or_never().is_some());

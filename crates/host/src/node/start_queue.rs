@@ -164,6 +164,11 @@ impl StartQueue {
         Self { slots, file, state: Mutex::new(state) }
     }
 
+    /// Returns the number of slots.
+    pub(crate) fn slots(&self) -> usize {
+        self.slots
+    }
+
     /// Locks the state of the queue.
     fn state(&self) -> MutexGuard<'_, QueueState> {
         self.state.lock().expect("no holder panics")
@@ -184,8 +189,8 @@ impl StartQueue {
         Ticket { queue: self.clone(), place, runtime: runtime.to_owned(), admission }
     }
 
-    /// Moves an agent to the front, because a request waits for it. Does nothing if the agent is not
-    /// in the queue.
+    /// Moves an agent to the front, because a request waits for it. Does nothing if the agent is
+    /// not in the queue.
     pub(crate) fn prefer(&self, uid: u32) {
         let mut state = self.state();
         if let Some(place) = state.waiting.keys().find(|place| place.uid == uid).copied() {

@@ -15,7 +15,7 @@ use tokio::time::Instant;
 
 use crate::node::{
     memory::Memory,
-    rest::{Phase, Rest, Resting, Rests},
+    rest::{Paging, Phase, Rest, Resting, Rests, WAKE_BYTES_MAX},
     start_queue::{Room, StartQueue},
 };
 
@@ -68,6 +68,8 @@ fn want(node: &NodeMemory) -> Want {
 fn claim(agent: &Resting, memory_bytes: u64, want: Want) -> Option<(u8, u64)> {
     let floor_bytes = agent.floor_bytes.filter(|_| agent.visits == 0 && want != Want::Nothing)?;
     let (rank, floor_bytes) = match agent.phase {
+        // A roused dozer counts as dozing until its next measurement, and needs its pages.
+        _ if agent.paging == Paging::Reading => return None,
         Phase::Asleep if !agent.is_wanted => (2, 0),
         Phase::Dozing => (1, floor_bytes),
         Phase::Awake if want == Want::Much && agent.busy_at.elapsed() >= EARLY_QUIET => {
@@ -137,7 +139,10 @@ impl Trimmer {
         self.starts.set_room(Room { bytes, is_firm: makes_room });
         // While there is swap, the kernel makes room for a wake without killing anybody.
         let swap_left = node.swap_bytes.saturating_sub(node.swap_used_bytes + SWAP_RESERVE_BYTES);
-        self.wakes.set_room(Room { bytes: bytes + swap_left, is_firm: true });
+        let is_crowded = rests.iter().any(|rest| rest.now().paging == Paging::Held);
+        let one_at_a_time = Room { bytes: 0, is_firm: bytes + swap_left < WAKE_BYTES_MAX };
+        let usual = Room { bytes: bytes + swap_left, is_firm: true };
+        self.wakes.set_room(if is_crowded { one_at_a_time } else { usual });
         let Some(((_, excess), rest, charged)) = next else { return false };
         let freed = rest.memory.as_ref().and_then(|group| trim(rest, group, excess));
         if freed.is_none_or(|freed| freed < excess.min(STEP_BYTES) / 4) {
@@ -147,8 +152,8 @@ impl Trimmer {
     }
 }
 
-/// Reclaims up to `excess` bytes from an agent until somebody needs the agent. Returns the bytes that
-/// the agent has lost; none if its group refuses. This blocks.
+/// Reclaims up to `excess` bytes from an agent until somebody needs the agent. Returns the bytes
+/// that the agent has lost; none if its group refuses. This blocks.
 fn trim(rest: &Rest, group: &MemoryGroup, excess: u64) -> Option<u64> {
     let busy_at = group.can_reclaim().then(|| rest.now().busy_at)?;
     let mut freed: u64 = 0;
@@ -192,7 +197,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn sleepers_give_first_and_working_agents_never() {
-        let awake = Rests::default().add(&"f/a".parse().unwrap(), None).now();
+        let awake = Rests::default().add(&"f/a".parse().unwrap(), None, None).now();
         let agent = |phase| Resting { phase, floor_bytes: Some(90 * MIB), ..awake.clone() };
         let sleeper = claim(&agent(Phase::Asleep), 40 * MIB, Want::Some);
         let large = claim(&agent(Phase::Dozing), 900 * MIB, Want::Some);
