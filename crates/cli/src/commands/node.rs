@@ -279,8 +279,8 @@ async fn drain(
         let stuck = now.1 == 0;
         let why = match stuck {
             true => {
-                "; none is moving, because no other node has room (see `agent explain`), or because the \
-                 agents that moved are still starting"
+                "; none is moving, because no other node has room (see `agent explain`), because \
+                 agents finish their tasks first, or because the agents that moved are still starting"
             }
             false => "",
         };

@@ -21,6 +21,7 @@ use super::{
 use crate::{
     args::Wait,
     client::{call, request_id, wait_for},
+    commands::task::warn_of_interruption,
     lookup::{get_agent, parse_agent},
 };
 
@@ -92,7 +93,10 @@ pub async fn wait_ended(
 
 /// Changes one agent and returns the result as a sentence.
 async fn one(client: &Client, agent: &str, change: Change, wait: Wait) -> Result<String> {
-    let (_, name) = parse_agent(agent)?;
+    let (id, name) = parse_agent(agent)?;
+    if !matches!(change, Change::Start) {
+        warn_of_interruption(client, &id).await;
+    }
     ask(client, &name, change).await?;
     if wait.no_wait {
         return Ok(match change {
@@ -148,7 +152,8 @@ async fn ask_move(
 
 /// Moves an agent to a node, or to the best other node if none is named.
 pub async fn move_to(client: &Client, agent: &str, to: Option<&str>, wait: Wait) -> Result<()> {
-    let (_, name) = parse_agent(agent)?;
+    let (id, name) = parse_agent(agent)?;
+    warn_of_interruption(client, &id).await;
     let node = to.map(|node| format!("nodes/{node}")).unwrap_or_default();
     let request = MoveAgentRequest { name: name.clone(), node, request_id: request_id() };
     ask_move(client, agent, request, wait).await?;

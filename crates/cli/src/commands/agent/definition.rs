@@ -51,8 +51,8 @@ pub struct Definition {
     /// routes of its fleet)
     #[arg(long, value_parser = models::network)]
     pub network: Option<i32>,
-    /// Treatment of the agent while it has nothing to do: stay, doze, sleep or default [default: doze
-    /// for OpenClaw, otherwise stay]
+    /// Treatment of the agent while it has nothing to do: stay, doze, sleep or default [default:
+    /// doze for OpenClaw, otherwise stay]
     ///
     /// A dozing agent keeps running, and its node may move its memory to swap. A sleeping agent is
     /// also frozen until a message, a command, a webhook or its next job needs it.

@@ -35,6 +35,9 @@ use crate::{
     output::print,
 };
 
+/// Longest time by which the search for a running task delays another command.
+const WARNING_MAX: std::time::Duration = std::time::Duration::from_secs(1);
+
 /// Most tasks in one response.
 const PAGE_SIZE_MAX: usize = 1_000;
 
@@ -207,6 +210,21 @@ async fn members(client: &Client, name: &str) -> Result<Vec<v1::Task>> {
 /// Returns whether `name`, whose members are `tasks`, is a batch.
 fn is_batch(name: &str, tasks: &[v1::Task]) -> bool {
     tasks.iter().any(|task| task.batch == name)
+}
+
+/// Says on standard error that a command interrupts the running task of an agent, if there is one.
+pub async fn warn_of_interruption(client: &Client, agent: &fleet_types::AgentId) {
+    let request = ListTasksRequest {
+        parent: resource::fleet(&agent.fleet),
+        recipient: agent.agent.to_string(),
+        states: vec![State::Running.into()],
+        ..Default::default()
+    };
+    // The command itself reports every error, and an earlier release has no tasks.
+    let listed = tokio::time::timeout(WARNING_MAX, list(client, request, 1)).await;
+    if let Some(task) = listed.ok().and_then(Result::ok).and_then(|mut it| it.tasks.pop()) {
+        eprintln!("note: this interrupts task {} of agent {agent}", shortened(&task.name));
+    }
 }
 
 async fn get_task(client: &Client, name: &str) -> Result<GetTaskResponse, Status> {

@@ -97,7 +97,17 @@ fn is_open(task: &Task) -> bool {
 fn progress(name: &str, tasks: &[Task]) -> String {
     match tasks.first().filter(|_| !is_batch(name, tasks)) {
         Some(task) => format!("task {} {}", shortened(name), show::progress(task)),
-        None => format!("batch {}: {}", shortened(name), show::summary(tasks)),
+        None => {
+            let mut open = tasks.iter().filter(|task| is_open(task));
+            let last = open.next().filter(|_| open.next().is_none());
+            let last = last.map(|it| format!("; the last task {}", show::progress(it)));
+            format!(
+                "batch {}: {}{}",
+                shortened(name),
+                show::summary(tasks),
+                last.unwrap_or_default()
+            )
+        }
     }
 }
 
@@ -184,11 +194,11 @@ fn report_single(global: &Global, task: Task) -> Result<()> {
         return Ok(());
     }
     let reason = task.reason().as_str_name().trim_start_matches("REASON_");
-    let text = format!(
-        "{}\n`fleet-cluster task retry {}` runs the task again [{reason}]",
-        failure(&task),
-        shortened(&task.name)
-    );
+    let advice = match task.reason() {
+        fleet_proto::v1::task::Reason::AgentDeleted => "submit the task to another agent".into(),
+        _ => format!("`fleet-cluster task retry {}` runs the task again", shortened(&task.name)),
+    };
+    let text = format!("{}\n{advice} [{reason}]", failure(&task));
     Err(Refused { text, exit: 1 }.into())
 }
 
