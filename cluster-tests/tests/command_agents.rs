@@ -21,7 +21,7 @@ fn a_command_answers_messages_in_sessions() {
 
     let failed = cluster.cli(&["agent", "send", "f/a", "echo no paper >&2; exit 3"]);
     assert!(failed.code != 0 && failed.err.contains("exit code 3: no paper"), "{failed:?}");
-    let entry = r#"test "$FLEET_ENTRY_URL $FLEET_ENTRY_KEY" = "$FLEET_URL $FLEET_KEY""#;
+    let entry = r#"test "$FLEET_URL" -a "$FLEET_KEY""#;
     cluster.ok(&["agent", "send", "f/a", entry]);
     let leave = "setsid sleep 1000 & echo $! >pid";
     cluster.ok(&["agent", "send", "f/a", leave]);

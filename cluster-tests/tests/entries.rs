@@ -19,8 +19,8 @@ if sys.argv[1:]: text = 'ask ' + json.dumps({'agent': sys.argv[1], 'text': 'do i
 tool, arguments = text.strip().splitlines()[-1].split(' ', 1)
 call = {'jsonrpc': '2.0', 'id': 1, 'method': 'tools/call',
         'params': {'name': tool, 'arguments': json.loads(arguments)}}
-url = os.environ['FLEET_ENTRY_URL'] + '/mcp'
-headers = {'Authorization': 'Bearer ' + os.environ['FLEET_ENTRY_KEY'],
+url = os.environ['FLEET_URL'] + '/mcp'
+headers = {'Authorization': 'Bearer ' + os.environ['FLEET_KEY'],
            'Content-Type': 'application/json', 'Accept': 'application/json, text/event-stream'}
 request = urllib.request.Request(url, json.dumps(call).encode(), headers)
 opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))

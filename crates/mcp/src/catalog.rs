@@ -19,7 +19,9 @@ impl Audience {
         match self {
             // The cluster derives a key from the agent's own task, so that a second attempt at that
             // task finds the tasks that the first attempt has delegated.
-            Self::Agent => String::new(),
+            Self::Agent => {
+                format!("{}{}", fleet_proto::resource::MADE_UP_KEY, crate::tasks::new_key())
+            }
             Self::Role(_) => crate::tasks::new_key(),
         }
     }

@@ -64,6 +64,10 @@ pub fn task(fleet: &FleetName, id: TaskId) -> String {
     format!("fleets/{fleet}/tasks/{id}")
 }
 
+/// Beginning of a key that a node makes up for an agent's submission, so that the node can repeat
+/// its call. The key of the agent's running task replaces such a key.
+pub const MADE_UP_KEY: &str = "made-up.";
+
 /// Returns the resource name of a schedule.
 pub fn schedule(fleet: &FleetName, name: &ScheduleName) -> String {
     format!("fleets/{fleet}/schedules/{name}")

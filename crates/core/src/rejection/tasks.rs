@@ -117,7 +117,7 @@ impl fmt::Display for TaskRejection {
                 format!("the cluster no longer has the texts of task {name}: submit it again")
             }
             Self::NotFailed(..) => {
-                format!("task {name} has neither failed nor was cancelled, so it needs no retry")
+                format!("{name} has no failed or cancelled task, so there is nothing to retry")
             }
             Self::PredecessorFailed(..) => format!(
                 "task {name} must succeed first, and has not: retry that task, or submit with \

@@ -132,7 +132,8 @@ impl AttemptService for Attempts {
                 return Err(unavailable("this node keeps no copy of the HOME"));
             }
         } else {
-            // Without this step, a node that returns after a power cut would have less than its copy.
+            // Without this step, a node that returns after a power cut would have less than its
+            // copy.
             let home = homes.of(&id).home().to_owned();
             let sync = move || File::open(home).and_then(|it| Ok(rustix::fs::syncfs(it)?));
             spawn_blocking(sync).await.map_err(unavailable)?.map_err(unavailable)?;

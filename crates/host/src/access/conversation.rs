@@ -30,7 +30,7 @@ use crate::{
 const TEXT_BYTES_MAX: usize = 256 * 1024;
 /// Longest name of a conversation, of an inner agent or of a tool, in bytes.
 const NAME_BYTES_MAX: usize = 128;
-/// Longest time for which an agent works on a message that is no task, in seconds.
+/// Longest time for which a runner works on a message that is no task, in seconds.
 const MESSAGE_SECONDS_MAX: u64 = 3_600;
 /// Parts of a reply that wait for the network.
 const PARTS_WAITING: usize = 64;
@@ -134,6 +134,11 @@ impl Host {
             );
             return Err(refused(Code::FailedPrecondition, "NOT_SUPPORTED", &id, &why));
         };
+        // The request leaves an empty value out, so that a gateway keeps the limit of its
+        // configuration.
+        let seconds_max =
+            if definition.turn.is_some() { MESSAGE_SECONDS_MAX.into() } else { "".into() };
+        let variables = variables.with_json("seconds_max", seconds_max);
         let logged_in = LoggedIn::new(conversation, exchange, &add(variables)).await;
         let logged_in = logged_in.map_err(|why| self.away(&id, &why))?;
         Ok(Ready { id, logged_in, _visit: target.visit })
@@ -160,8 +165,7 @@ impl Host {
         let add = |variables: Variables| {
             let variables = variables.with("text", text).with("session", session);
             let variables = variables.with("to", to).with("request", request_id);
-            let seconds_max = Value::from(MESSAGE_SECONDS_MAX);
-            variables.with_json("log", false.into()).with_json("seconds_max", seconds_max)
+            variables.with_json("log", false.into())
         };
         let target = self.reach(id).await?;
         let ready = self.converse(target, Kind::Message, add).await?;

@@ -4,7 +4,7 @@
 //! An attempt ends only with an answer, with the agent's process, or with a confirmed stop.
 
 use std::{
-    sync::atomic::{AtomicBool, Ordering},
+    sync::atomic::{AtomicBool, AtomicU32, Ordering},
     time::Duration,
 };
 
@@ -26,8 +26,12 @@ use crate::{
 
 /// Pause before the host asks an agent again, or looks at its process again.
 const PAUSE: Duration = Duration::from_millis(200);
+/// Pause between two looks at the epoch of the node.
+const EPOCH_PAUSE: Duration = Duration::from_secs(2);
 /// Time in which an agent must confirm that it has stopped. The host kills the agent afterwards.
 const STOP_MAX: Duration = Duration::from_secs(15);
+/// Most passing refusals in one attempt. An agent may answer one id with the same refusal for ever.
+const REFUSALS_MAX: u32 = 100;
 /// Time by which the agent's own limit exceeds that of the attempt, so that the leader acts first.
 const MARGIN_SECONDS: u64 = 30;
 /// First line of a prompt that the runtime would otherwise take for a command.
@@ -41,6 +45,8 @@ pub(super) struct Delivery {
     log: TaskLog,
     /// True if the agent may have got the prompt.
     may_have_acted: AtomicBool,
+    /// Number of times that the agent has refused the prompt for now.
+    refusals: AtomicU32,
 }
 
 fn ended(end: End, mut text: String) -> RunAttemptResponse {
@@ -53,16 +59,19 @@ fn ended(end: End, mut text: String) -> RunAttemptResponse {
 impl Delivery {
     pub(super) fn new(host: Host, id: AgentId, request: RunAttemptRequest, log: TaskLog) -> Self {
         let may_have_acted = AtomicBool::new(!request.is_first_call);
-        Self { host, id, request, log, may_have_acted }
+        Self { host, id, request, log, may_have_acted, refusals: AtomicU32::new(0) }
     }
 
     /// Returns once the agent no longer works on the attempt.
     pub(super) async fn run(self, stop: &CancellationToken) -> RunAttemptResponse {
         let (end, text) = tokio::select! {
-            biased;
-            () = stop.cancelled() => (self.halt().await, String::new()),
-            answer = self.deliver() => answer,
-        };
+                    biased;
+                    // The leader counts the attempt as lost, and an agent may outlast the lease of
+                    // its node.
+        () = self.epoch_ended() => (self.halt().await, String::new()),
+        () = stop.cancelled() => (self.halt().await, String::new()),
+                    answer = self.deliver() => answer,
+                };
         match end {
             End::Replied => self.log.finish(&text, text.len() > TASK_TEXT_BYTES_MAX).await,
             End::Failed => self.log.finish(&text, true).await,
@@ -78,6 +87,16 @@ impl Delivery {
     /// Returns whether the process of the attempt may still run.
     fn lives(&self) -> bool {
         self.host.may_have_process(&self.id, self.request.pid)
+    }
+
+    async fn epoch_ended(&self) {
+        let epoch = self.request.addressee.unwrap_or_default().epoch;
+        loop {
+            sleep(EPOCH_PAUSE).await;
+            if self.host.epoch().0 != epoch {
+                return;
+            }
+        }
     }
 
     async fn await_exit(&self) {
@@ -148,6 +167,7 @@ impl Delivery {
         let answer = logged_in.run(|part| self.log.add(part)).await;
         if matches!(answer, Err(Unanswered::NotNow(_))) {
             self.may_have_acted.store(had_acted, Ordering::Relaxed);
+            self.refusals.fetch_add(1, Ordering::Relaxed);
         }
         Ok(answer?.iter().map(as_text).collect::<Vec<_>>().join("\n\n"))
     }
@@ -159,6 +179,12 @@ impl Delivery {
                 Err(Unanswered::Refused(_)) if self.is_ending() => self.await_exit().await,
                 Err(Unanswered::Refused(why)) => return (End::Failed, why),
                 Err(_) if !self.may_have_acted() => break,
+                Err(Unanswered::NotNow(why))
+                    if self.refusals.load(Ordering::Relaxed) > REFUSALS_MAX =>
+                {
+                    self.halt().await;
+                    return (End::Failed, why);
+                }
                 Err(_) => sleep(PAUSE).await,
             }
         }

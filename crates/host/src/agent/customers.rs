@@ -333,7 +333,8 @@ impl Task {
         self.given.definition() == Some(self.assignment.definition) && !self.is_updating()
     }
 
-    /// Begins to read the agent's record, once HOME is here and a process has the settings of `first`.
+    /// Begins to read the agent's record, once HOME is here and a process has the settings of
+    /// `first`.
     pub(super) fn load_served(&mut self, first: &Assignment) {
         let definition = self.node.context.definition(first);
         let has_trials =

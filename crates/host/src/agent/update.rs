@@ -24,8 +24,8 @@ use crate::{
 /// Time after which a configuration counts as taken although the log says nothing. An owner may
 /// have switched off the messages that say so, while refusals are warnings.
 const SILENCE_MAX: Duration = Duration::from_secs(30);
-/// The same for a runtime that does not define such messages, and for a configuration that the agent
-/// has already. An agent need not answer a file that changes nothing.
+/// The same for a runtime that does not define such messages, and for a configuration that the
+/// agent has already. An agent need not answer a file that changes nothing.
 const SILENCE_WITHOUT_WORDS: Duration = Duration::from_secs(3);
 /// The same after the agent has said that it finishes its present work first. OpenClaw waits for up
 /// to 300 s.

@@ -24,6 +24,8 @@ const ATTEMPT_BYTES_MAX: usize = 4 << 20;
 const ALL_BYTES_MAX: u64 = 256 << 20;
 /// Most bytes that one read returns.
 const READ_BYTES_MAX: u64 = 512 << 10;
+/// Bytes by which an output that is only the reply may differ from the reply.
+const LINE_END_BYTES: usize = 2;
 /// Pause between two cleanups.
 const CLEANUP_PAUSE: Duration = Duration::from_secs(60);
 
@@ -134,7 +136,7 @@ impl TaskLog {
         let words = &words[..words.floor_char_boundary(ATTEMPT_BYTES_MAX)];
         if *bytes == 0 {
             let _ = self.write(file, words).await;
-        } else if is_needed {
+        } else if is_needed && bytes.abs_diff(words.len()) > LINE_END_BYTES {
             let _ = self.write(file, &format!("\n--- answer ---\n{words}")).await;
         }
     }

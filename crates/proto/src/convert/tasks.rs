@@ -68,7 +68,7 @@ pub fn task_reason(reason: TaskReason) -> (Reason, &'static str) {
         R::Interrupted => (Reason::Interrupted, "the agent was moved, stopped or restarted"),
         R::DeadlinePassed => (Reason::DeadlinePassed, "the deadline has passed"),
         R::PredecessorFailed => (Reason::PredecessorFailed, "an earlier task has not succeeded"),
-        R::Cancelled => (Reason::Cancelled, "a caller cancelled the task"),
+        R::Cancelled => (Reason::Cancelled, "somebody cancelled the task"),
         R::ParentFailed => (Reason::ParentFailed, "the delegating task has not succeeded"),
         R::AgentDeleted => (Reason::AgentDeleted, "the agent was deleted"),
         R::Recovered => (Reason::Recovered, "the cluster was recovered; the task may have run"),

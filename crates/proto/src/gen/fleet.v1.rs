@@ -14667,6 +14667,10 @@ pub struct GetTaskLogResponse {
     /// The next bytes, at most 512 KiB. Empty at the end of the log.
     #[prost(bytes = "vec", tag = "1")]
     pub data: ::prost::alloc::vec::Vec<u8>,
+    /// Name of the node that has answered. Each node has its own log, so begin at offset 0 again when
+    /// this name changes. Empty before the first attempt.
+    #[prost(string, tag = "2")]
+    pub node_display_name: ::prost::alloc::string::String,
 }
 impl ::prost::Name for GetTaskLogResponse {
     const NAME: &'static str = "GetTaskLogResponse";

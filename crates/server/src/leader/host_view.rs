@@ -6,6 +6,7 @@
 
 use fleet_core::{
     Agent, Cost, Definition, RULES_OF_LIVE_CHANGES, State,
+    model::TaskReason,
     scheduler::change::{Exit, Hosts, Report},
 };
 use fleet_host::{config_merge, runtimes::Runtimes};
@@ -76,8 +77,11 @@ impl Hosts for HostView<'_> {
             "" => otherwise.to_owned(),
             message => message.to_owned(),
         };
-        // A runner is ready whatever its program does, so only tasks show a bad definition.
-        if self.state.failing_task(agent, fleet_runtime::clock::now()).is_some() {
+        // A runner is ready whatever its program does, so only tasks show a bad definition. A
+        // timeout shows nothing, because the submitter chooses the limit.
+        let has_runner = self.runtimes.get(&agent.spec.runtime).is_some_and(|it| it.turn.is_some());
+        let failing = self.state.failing_task(agent, fleet_runtime::clock::now());
+        if has_runner && failing.is_some_and(|task| task.reason != Some(TaskReason::TimedOut)) {
             return Report::Parked("its tasks keep failing".into());
         }
         match (seen, said.update()) {

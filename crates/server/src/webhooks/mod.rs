@@ -96,7 +96,8 @@ struct Listener {
 }
 
 impl Listener {
-    /// Reads the certificate again, binds the address if that is still to do, and reports the result.
+    /// Reads the certificate again, binds the address if that is still to do, and reports the
+    /// result.
     async fn tend(&mut self) {
         let mut problem = self.certificate.renew(&self.settings);
         if !self.is_bound

@@ -56,10 +56,9 @@ impl Reader {
         let mut out = std::io::stdout();
         loop {
             let request = GetTaskLogRequest { name: task.name.clone(), offset: self.offset };
-            let data = call!(client, TaskServiceClient::get_task_log, request).await?.data;
+            let part = call!(client, TaskServiceClient::get_task_log, request).await?;
+            let fleet_proto::v1::GetTaskLogResponse { data, node_display_name: node } = part;
             // The offset is wrong for the log of another node, to which the call may have gone.
-            let node =
-                members(client, &task.name).await?.pop().unwrap_or_default().node_display_name;
             if !node.is_empty() && node != self.node {
                 eprintln!("task {} goes on at {node}", shortened(&task.name));
                 *self = Self { node, ..Self::default() };

@@ -42,7 +42,7 @@ pub(super) struct Batch<'a, H> {
 /// Reason why agents of a change were left waiting.
 #[derive(Default)]
 pub(super) struct Left {
-    /// True if they wait for another change.
+    /// True if they wait for another change, or for a task.
     pub(super) is_queued: bool,
     /// Description of another reason; empty if there is none.
     pub(super) why: String,
@@ -92,8 +92,8 @@ impl<H: Hosts> Batch<'_, H> {
         }
     }
 
-    /// Returns whether an agent must get an older change first. That change restarts nothing as long
-    /// as its variables or files are hidden, and `change` could uncover them.
+    /// Returns whether an agent must get an older change first. That change restarts nothing as
+    /// long as its variables or files are hidden, and `change` could uncover them.
     fn awaits_older(&self, agent: &Agent, change: &Rollout) -> bool {
         let layered = self.draft.pending(agent).into_iter().filter(|(part, _)| is_layered(part));
         let owners: BTreeSet<u64> = layered.map(|(_, owner)| owner).collect();
@@ -140,6 +140,8 @@ impl<H: Hosts> Batch<'_, H> {
                 continue;
             }
             let Some(rolled) = self.step(position, change, is_untried)? else {
+                // The wait for a task has a limit of its own.
+                left.is_queued |= own_down == 0 && self.state.running_task(&agent.id).is_some();
                 left.why = match self.state.running_task(&agent.id) {
                     Some(task) => format!("agent {} first finishes its task {}", agent.id, task.id),
                     None => format!("agent {} waits until its next node has its HOME", agent.id),
@@ -203,7 +205,9 @@ pub(super) fn waits_for(draft: &FleetDraft<'_>, tally: &Tally, left: &Left) -> S
             format!("agent {} is not ready: {why}", draft.agents[*at].id)
         }
         Some((at, _)) => format!("agent {} must stay ready for its trial", draft.agents[*at].id),
-        None if left.is_queued => "another change of the fleet goes first".into(),
+        None if left.is_queued && left.why.is_empty() => {
+            "another change of the fleet goes first".into()
+        }
         None => left.why.clone(),
     }
 }

@@ -5,8 +5,9 @@
 //! other. A queue usually guesses from a timeout that its worker has died.
 //!
 //! # Choice
-//! An attempt belongs to one process of one generation of an agent. The cluster proves anyway that a
-//! generation has ended, so the same log entry ends the attempt. No timeout starts a second attempt.
+//! An attempt belongs to one process of one generation of an agent. The cluster proves anyway that
+//! a generation has ended, so the same log entry ends the attempt. No timeout starts a second
+//! attempt.
 //!
 //! # Guarantees
 //! - An agent has at most one running task, and a task at most one running attempt.

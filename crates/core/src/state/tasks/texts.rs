@@ -89,6 +89,19 @@ impl State {
         self.tables.texts.get(&key)
     }
 
+    /// Returns how many bytes the result of a task may have without exceeding the limits of texts.
+    ///
+    /// A result that no open task needs is spare at once, and so has no such limit.
+    pub fn room_for_result(&self, task: &Task) -> usize {
+        let index = &self.task_index.texts;
+        if !index.needs.contains_key(&TextKey::Result(task.id)) {
+            return usize::MAX;
+        }
+        let own = index.fleets.get(&task.agent.fleet).map_or(0, |it| it.sizes.needed);
+        let in_cluster = TASK_TEXTS_BYTES_MAX.saturating_sub(index.sizes.needed);
+        FLEET_TASK_TEXTS_BYTES_MAX.saturating_sub(own).min(in_cluster)
+    }
+
     /// Refuses a prompt of `bytes` that would not fit even without the spare texts.
     pub(crate) fn check_text_room(
         &self,

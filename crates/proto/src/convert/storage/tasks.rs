@@ -162,7 +162,8 @@ fn put_schedule_terms(terms: &ScheduleTerms) -> wire::ScheduleTerms {
 }
 
 fn get_schedule_terms(terms: Option<wire::ScheduleTerms>) -> Result<ScheduleTerms> {
-    let wire::ScheduleTerms { recipient, cron, zone, sealed, session, allows_overlap, catch_up_ms } =
+    use wire::ScheduleTerms as Stored;
+    let Stored { recipient, cron, zone, sealed, session, allows_overlap, catch_up_ms } =
         need("terms of a schedule", terms)?;
     let recipient = parse("recipient", &recipient)?;
     Ok(ScheduleTerms { recipient, cron, zone, sealed, session, allows_overlap, catch_up_ms })

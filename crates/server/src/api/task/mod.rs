@@ -233,7 +233,10 @@ impl TaskService for Api {
             let why = format!("node {node_name}, which has the log, does not answer ({why})");
             status(Code::Unavailable, "NODE_UNREACHABLE", why, &[("node", node_name.as_str())])
         })?;
-        Ok(Response::new(v1::GetTaskLogResponse { data: part.into_inner().data }))
+        Ok(Response::new(v1::GetTaskLogResponse {
+            data: part.into_inner().data,
+            node_display_name: node_name.to_string(),
+        }))
     }
 
     async fn cancel_task(

@@ -53,8 +53,8 @@ fn of_fleet(state: &State, fleet: &FleetName) -> Option<Problem> {
         subject = resource::fleet(fleet);
     }
     let action = format!(
-        "`fleet-cluster task get {fleet}/{id}` has the error; the next successful task or change \
-         of the agent ends this problem"
+        "`fleet-cluster task get {fleet}/{id}` has the error; if a change is the cause, \
+         `fleet-cluster change undo {fleet}` takes it back"
     );
     Some(Problem { subject, ..problem("TASKS_FAILING", message, &action) })
 }

@@ -176,9 +176,10 @@ impl Api {
             session =
                 format!("by-{:016x}.{session}", keyed_number(key, usual.submitter.as_bytes()));
         }
+        let content = SubmitTaskRequest { request_id: String::new(), ..request.clone() };
         let or = |stated: u32, usual: u32| if stated == 0 { usual } else { stated };
         Ok(TaskTerms {
-            fingerprint: keyed_number(key, &request.encode_to_vec()),
+            fingerprint: keyed_number(key, &content.encode_to_vec()),
             session,
             even_if_failed,
             at_once: if each { or(at_once, AT_ONCE) } else { 0 },
@@ -206,11 +207,14 @@ impl Api {
             _ => None,
         };
         let owner = if is_confined(caller) { terms.submitter.as_str() } else { "" };
-        let key = match (request.request_id.as_str(), parent) {
-            ("", None) => return TaskId(rand::random()).submission(),
+        let stated = request.request_id.as_str();
+        let key = match parent
+            .filter(|_| stated.is_empty() || stated.starts_with(resource::MADE_UP_KEY))
+        {
             // A retry of the parent changes its deadline, and gets new children.
-            ("", Some(it)) => format!("\0{}\0{}\0{}", it.id, it.deadline.0, terms.fingerprint),
-            (stated, _) => stated.to_owned(),
+            Some(it) => format!("\0{}\0{}\0{}", it.id, it.deadline.0, terms.fingerprint),
+            None if stated.is_empty() => return TaskId(rand::random()).submission(),
+            None => stated.to_owned(),
         };
         let purpose = format!("submission\0{}\0{owner}\0{key}", request.parent);
         TaskId(keyed_number(&self.secrets.agent_token_key, purpose.as_bytes())).submission()

@@ -88,7 +88,9 @@ impl Api {
         let mut shown = convert::task(state, task);
         let now = match task.state {
             TaskState::Waiting => self.waits_for(state, task, budgets),
-            TaskState::Running if task.must_stop(clock::now()) => "is being stopped".to_owned(),
+            TaskState::Running if task.must_stop(clock::now()) => {
+                "is being stopped, and ends when its node confirms that".to_owned()
+            }
             TaskState::Running => "runs".to_owned(),
             _ => return shown,
         };

@@ -192,7 +192,8 @@ impl Copies {
         orders
     }
 
-    /// Returns the nodes that are to keep a copy of an agent's HOME; none if no node could keep one.
+    /// Returns the nodes that are to keep a copy of an agent's HOME; none if no node could keep
+    /// one.
     pub(super) fn keepers(&self, state: &State, agent: &Agent) -> Option<Vec<NodeId>> {
         let home = source(state, agent)?;
         let is_other = |node: &&fleet_core::Node| node.id != home && is_up(state, node.id);

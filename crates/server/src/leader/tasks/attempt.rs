@@ -35,6 +35,8 @@ const LOOK: Duration = Duration::from_millis(200);
 const CALL_MAX: Duration = Duration::from_secs(30);
 /// Longest time for which a reply waits for the copy of its files.
 const COPY_MAX: Duration = Duration::from_secs(30);
+/// Bytes of a result that the cluster stores although the texts of open tasks fill their room.
+const RESULT_BYTES_MIN: usize = 256;
 
 type Client = AttemptServiceClient<Channel>;
 /// The connections to one address.
@@ -67,7 +69,8 @@ impl Drop for Follower {
 }
 
 impl Follower {
-    /// Begins an attempt with `start`, or else takes over the running attempt. Returns after its end.
+    /// Begins an attempt with `start`, or else takes over the running attempt. Returns after its
+    /// end.
     pub(super) async fn run(self, start: Option<StartAttempt>) {
         let is_new = start.is_some();
         if let Some(start) = start
@@ -88,7 +91,7 @@ impl Follower {
                 Some((AttemptEnd::Failed, RunAttemptResponse { text, ..Default::default() }))
             }
         };
-        let Some((mut end, answer)) = ended else { return };
+        let Some((mut end, mut answer)) = ended else { return };
         let mut is_copied = false;
         if end == AttemptEnd::Replied {
             match self.secure(task.id, attempt).await {
@@ -96,6 +99,10 @@ impl Follower {
                 None => end = AttemptEnd::NodeLost,
             }
         }
+        let room =
+            self.leader.raft.read(|state| state.room_for_result(&task)).max(RESULT_BYTES_MIN);
+        answer.is_cut |= answer.text.len() > room;
+        answer.text.truncate(answer.text.floor_char_boundary(room));
         let has_text = matches!(end, AttemptEnd::Replied | AttemptEnd::Failed);
         let sealed = has_text.then(|| seal_text(key, &self.agent.fleet, &answer.text));
         let sealed = sealed.unwrap_or_default();
@@ -158,7 +165,8 @@ impl Follower {
         answer.ok().map(tonic::Response::into_inner)
     }
 
-    /// Returns the end of an attempt with the host's answer; none if the state has ended the attempt.
+    /// Returns the end of an attempt with the host's answer; none if the state has ended the
+    /// attempt.
     async fn poll(
         &self,
         task: &Task,
@@ -196,7 +204,7 @@ impl Follower {
                 Some(Addressee { term: self.term, node_id: attempt.node.0, epoch: epoch.0 });
             let answer = tokio::select! {
                 answer = self.call(attempt.node, request.clone()) => answer,
-                () = self.changed(task.id, attempt, standing) => Some(RunAttemptResponse::default()),
+                () = self.changed(task.id, attempt, standing) => Some(Default::default()),
             };
             request.is_first_call = false;
             let Some(answer) = answer else {
@@ -230,21 +238,26 @@ impl Follower {
 
     /// Returns true once a keeper has the agent's files; false if no node can keep a copy.
     async fn copy(&self, attempt: Attempt) -> bool {
-        loop {
-            let keepers = self
-                .leader
-                .raft
-                .read(|state| self.leader.copies.keepers(state, state.agent(&self.agent)?));
-            let Some(keepers) = keepers else { return false };
-            let mut calls: FuturesUnordered<_> =
-                keepers.into_iter().map(|node| self.secure_on(node, attempt)).collect();
-            while let Some(is_copied) = calls.next().await {
-                if is_copied {
-                    return true;
+        let find = |state: &State| self.leader.copies.keepers(state, state.agent(&self.agent)?);
+        while let Some(keepers) = self.leader.raft.read(find) {
+            let asking = keepers.iter().map(|node| async move {
+                while !self.secure_on(*node, attempt).await {
+                    sleep(RETRY).await;
                 }
+            });
+            let mut calls: FuturesUnordered<_> = asking.collect();
+            // A call to a dead keeper may hang for long after another node has taken its place.
+            let replaced = async {
+                while self.leader.raft.read(find).as_ref() == Some(&keepers) {
+                    sleep(LOOK).await;
+                }
+            };
+            tokio::select! {
+            Some(()) = calls.next() => return true,
+            () = replaced => {}
             }
-            sleep(RETRY).await;
         }
+        false
     }
 
     /// Waits until the files behind a reply are safe, and returns whether another node has them.

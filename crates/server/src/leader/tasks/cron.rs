@@ -11,6 +11,14 @@ use tonic::Status;
 
 /// Longest cron line or name of a zone, in bytes.
 const LINE_BYTES_MAX: usize = 256;
+/// The fields of a line, with their values.
+const FIELDS: [&str; 5] = [
+    "minute from 0 to 59",
+    "hour from 0 to 23",
+    "day from 1 to 31",
+    "month from 1 to 12",
+    "weekday from 0 to 7, or MON to SUN",
+];
 
 /// The times of a schedule.
 pub(crate) struct Times {
@@ -27,6 +35,20 @@ pub(crate) fn invalid_line(line: &str, why: impl std::fmt::Display) -> Status {
     invalid_field("CRON_INVALID", "schedule.cron", line, why)
 }
 
+/// Names the field that makes a line invalid, because the parser's own errors name none.
+fn fault(parser: &CronParser, line: &str) -> Option<String> {
+    let fields: Vec<&str> = line.split_whitespace().collect();
+    if fields.len() != FIELDS.len() {
+        return Some(format!("{} fields instead of {}", fields.len(), FIELDS.len()));
+    }
+    let mut named = fields.iter().zip(FIELDS).enumerate();
+    named.find_map(|(position, (field, name))| {
+        let mut alone = ["*"; FIELDS.len()];
+        alone[position] = field;
+        parser.parse(&alone.join(" ")).is_err().then(|| format!("{field:?} is no {name}"))
+    })
+}
+
 fn timestamp(time: &ZonedDateTime) -> Option<Timestamp> {
     u64::try_from(time.timestamp().as_millisecond()).ok().map(Timestamp)
 }
@@ -39,7 +61,9 @@ impl Times {
         }
         let parser = CronParser::builder().seconds(Seconds::Disallowed).year(Year::Disallowed);
         let parser = parser.fixed_time_rule(FixedTimeRule::NoWildcard).build();
-        let cron = parser.parse(line).map_err(|error| invalid_line(line, error))?;
+        let cron = parser.parse(line).map_err(|error| {
+            invalid_line(line, fault(&parser, line).unwrap_or_else(|| error.to_string()))
+        })?;
         let found = (zone.len() <= LINE_BYTES_MAX).then(|| TimeZone::get(zone).ok()).flatten();
         let zone = found.ok_or_else(|| {
             let why =
@@ -106,6 +130,8 @@ mod tests {
                 "{refusal}"
             );
         }
+        let refusal = Times::parse("0 25 * * *", "UTC").err().unwrap();
+        assert!(refusal.message().contains("\"25\" is no hour"), "{refusal}");
         let refusal = Times::parse("@daily", "Europe/Madird").err().unwrap();
         assert!(refusal.message().starts_with("schedule.zone: \"Europe/Madird\""), "{refusal}");
         assert_eq!(Times::parse("0 0 30 2 *", "UTC").unwrap().after(Timestamp(0)), None);

@@ -55,7 +55,9 @@ fn fire(
     let times = Times::parse(&schedule.terms.cron, &schedule.terms.zone).ok();
     let due = times.as_ref().and_then(|it| it.latest(now)).map_or(first, |it| it.max(first));
     let key = &leader.agent_token_key;
-    let is_in_time = now <= due.plus_ms(schedule.terms.catch_up_ms);
+    // A backup may be older than a time that has fired.
+    let recovered_ms = state.cluster().map_or(0, |it| u64::from(it.recovery.number) * 1_000);
+    let is_in_time = recovered_ms <= due.0 && now <= due.plus_ms(schedule.terms.catch_up_ms);
     let task = || task_of(state, &leader.runtimes, key, schedule, &format!("at {}", due.0));
     Some(FireSchedule {
         schedule: schedule.key(),
