@@ -174,17 +174,22 @@ fn grants_and_routes_name_the_node_of_the_last_release() {
     (1..NODES).for_each(|host| install(&mut cluster, host, &binary(), version));
     cluster.ok(&["fleet", "create", "f"]);
     cluster.create_sleeper("f/a");
+    cluster.ok(&["agent", "create", "f/b", "--runtime", "command", "--", "cat"]);
     let new_commands = [
         "access grant app --role viewer",
         "fleet update f --route main:api=openai,url=http://10.87.0.254:8086",
         "agent update f/a --network local",
+        "fleet update f --caller f",
+        "agent update f/a --description sleeps",
+        "task submit f/b hello",
+        "schedule create f/s f/b --cron @daily hello",
     ];
     for command in new_commands {
         let said = cluster.cli(&command.split(' ').collect::<Vec<_>>());
         assert!(said.code != 0 && said.err.contains("n4"), "{command}: {said:?}");
     }
     assert_nodes_work_together(&cluster, "f/guest");
-    assert!(cluster.ok(&["top"]).contains("1 of 1 agents run"));
+    assert!(cluster.ok(&["top"]).contains("2 of 2 agents run"));
     install(&mut cluster, NODES, &binary(), version);
     for command in new_commands {
         cluster.ok(&command.split(' ').collect::<Vec<_>>());

@@ -565,7 +565,6 @@ fn stored_keys_stay_what_they_are_and_each_kind_has_its_own_letter() {
         "m0000020000/shop/support",
         "ophone",
         "k0000000000000401",
-        "x0000000000000400/prompt",
         "x0000000000000401/result",
         "lshop/digest",
     ];

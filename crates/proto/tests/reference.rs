@@ -137,8 +137,8 @@ fn the_page_of_the_api_lists_every_reason() {
     }
     // The host sets this environment variable for commands.
     in_code.remove("TERM");
-// This is the default time zone of schedules.
-in_code.remove("UTC");
+    // This is the default time zone of schedules.
+    in_code.remove("UTC");
     assert_same("api.md", &in_page, &in_code);
 }
 

@@ -109,8 +109,8 @@ impl Apply for DeleteSchedule {
 
 /// Deals with a time of a schedule, and stores the next time in the same step.
 ///
-/// The command changes nothing if the schedule has changed since the leader read it. So a time fires
-/// once, even if two leaders propose it.
+/// The command changes nothing if the schedule has changed since the leader read it. So a time
+/// fires once, even if two leaders propose it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FireSchedule {
     /// The schedule.

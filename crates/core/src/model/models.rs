@@ -42,7 +42,8 @@ pub struct ModelRoute {
 
 /// The routes, the budget and the callers of a fleet.
 ///
-/// They govern the calls that agents make to the entry of their node, so a change restarts no agent.
+/// They govern the calls that agents make to the entry of their node, so a change restarts no
+/// agent.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Models {
     /// The routes by name.

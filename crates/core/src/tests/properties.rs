@@ -204,6 +204,20 @@ fn any_history_leaves_a_sound_state() {
     let histories = (rules, proptest::collection::vec(step(), 1..160));
     let seen = RefCell::new(Seen::default());
     let run = |(rules, steps): (u32, Vec<Step>)| run_history(rules, &steps, &mut seen.borrow_mut());
+    if let Err(failure) = TestRunner::new(config.clone()).run(&histories, run) {
+        panic!("{failure}");
+    }
+    // Tasks need placed agents, so these histories begin with some.
+    let start = vec![
+        Step::Register { node: 0, ports: 255 },
+        Step::Fleet { name: 0 },
+        Step::Agents { fleet: 0, first: 0, count: 4, order: 0, key: None },
+    ];
+    let task = (0..super::tasks::KINDS, any::<usize>());
+    let mixed = prop_oneof![step(), task.prop_map(|(kind, which)| Step::Task { kind, which })];
+    let histories = proptest::collection::vec(mixed, 1..120);
+    let histories = histories.prop_map(|steps| (RULES, [start.clone(), steps].concat()));
+    let config = ProptestConfig { cases: 40, ..config };
     if let Err(failure) = TestRunner::new(config).run(&histories, run) {
         panic!("{failure}");
     }

@@ -155,8 +155,6 @@ pub(super) fn step() -> impl Strategy<Value = Step> {
         1 => (any::<usize>(), 0_u64..2, 0_u64..100)
             .prop_map(|(agent, run, input)| Step::Usage { agent, run, input }),
         3 => (0_u8..2, 0_u8..3).prop_map(|(name, change)| Step::Notifier { name, change }),
-        14 => (0..super::tasks::KINDS, any::<usize>())
-            .prop_map(|(kind, which)| Step::Task { kind, which }),
     ]
 }
 

@@ -80,8 +80,8 @@ fn fire(state: &State, number: usize, which: usize) -> Option<Operation> {
 /// Returns a command about tasks or schedules for a random history.
 pub(super) fn propose(state: &State, number: usize, kind: u8, which: usize) -> Option<Command> {
     // Few agents of a random history can begin a task, so these agents go first.
-let able = || state.agents().values().filter(|it| state.takes_tasks(it)).map(|it| &it.id);
-let agent = || pick(able(), which).or_else(|| pick(state.agents().keys(), which));
+    let able = || state.agents().values().filter(|it| state.takes_tasks(it)).map(|it| &it.id);
+    let agent = || pick(able(), which).or_else(|| pick(state.agents().keys(), which));
     let task = |wanted: &[TaskState]| {
         pick(state.tasks_before(u64::MAX).filter(|it| wanted.contains(&it.state)), which)
     };
@@ -101,10 +101,10 @@ let agent = || pick(able(), which).or_else(|| pick(state.agents().keys(), which)
             Operation::SubmitTasks(submit)
         }
         3 => start(state, task(&[TaskState::Waiting])?)?,
-4..=6 if task(&[TaskState::Running]).is_none() => {
-start(state, pick(able().flat_map(|agent| state.open_tasks(agent)), which)?)?
-}
-4..=6 => {
+        4..=6 if task(&[TaskState::Running]).is_none() => {
+            start(state, pick(able().flat_map(|agent| state.open_tasks(agent)), which)?)?
+        }
+        4..=6 => {
             use AttemptEnd::*;
             let ends = [Replied, Failed, ProcessGone, NodeLost, Stopped, Undelivered];
             end(task(&[TaskState::Running])?, ends[number % ends.len()])?

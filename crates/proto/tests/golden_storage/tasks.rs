@@ -92,38 +92,41 @@ fn schedule() -> Schedule {
     }
 }
 
-pub fn records() -> [Record; 4] {
-    let text = |key| {
-        Record::TaskText(TaskText {
-            key,
-            fleet: agent().fleet,
-            sealed: [5; 40].into(),
-            released: Timestamp(17),
-        })
-    };
+fn text(key: TextKey) -> Record {
+    Record::TaskText(TaskText {
+        key,
+        fleet: agent().fleet,
+        sealed: [5; 40].into(),
+        released: Timestamp(17),
+    })
+}
+
+pub fn records() -> [Record; 3] {
     [
         Record::Task(Box::new(task())),
-        text(TextKey::Prompt(ID.submission())),
         text(TextKey::Result(ID)),
         Record::Schedule(Box::new(schedule())),
     ]
 }
 
-/// Returns a fleet with callers, and an agent with a description.
+/// Returns a fleet with callers, an agent with a description, and a prompt.
 pub fn changed_records() -> impl Iterator<Item = Record> {
-    super::records().into_iter().filter_map(|mut record| {
-        match &mut record {
-            Record::Fleet(fleet) => fleet.models.callers = vec!["dev".parse().unwrap()],
-            Record::Agent(agent) if agent.inherits.is_some() => {
-                agent.spec = Arc::new(fleet_core::AgentSpec {
-                    description: "Reviews code.".into(),
-                    ..spec()
-                });
+    super::records()
+        .into_iter()
+        .filter_map(|mut record| {
+            match &mut record {
+                Record::Fleet(fleet) => fleet.models.callers = vec!["dev".parse().unwrap()],
+                Record::Agent(agent) if agent.inherits.is_some() => {
+                    agent.spec = Arc::new(fleet_core::AgentSpec {
+                        description: "Reviews code.".into(),
+                        ..spec()
+                    });
+                }
+                _ => return None,
             }
-            _ => return None,
-        }
-        Some(record)
-    })
+            Some(record)
+        })
+        .chain([text(TextKey::Prompt(ID.submission()))])
 }
 
 pub fn operations() -> Vec<Op> {
