@@ -22,6 +22,7 @@ mod reach;
 mod restart;
 mod snapshot;
 mod starts;
+mod tasks;
 mod tls;
 mod workers;
 
@@ -60,10 +61,13 @@ enum What {
     Reach,
     /// Freezes, processor time and age of the copies of large HOMEs and of stopped agents
     Homes,
-    /// Processor time of a real gateway's start, and the time from the death of its node to its answer
+    /// Processor time of a real gateway's start, and the time from the death of its node to its
+    /// answer
     Starts,
     /// Memory, processor time, writes and answers of real gateways that doze and sleep
     Density,
+    /// Delays of a task, submissions a second, and the memory of an idle command-line agent
+    Tasks,
 }
 
 /// Measures the release binary and its alternatives
@@ -134,6 +138,7 @@ fn main() -> Result<()> {
             What::Growth => growth::run()?,
             What::Imbalance => imbalance::run()?,
             What::Restart => restart::run(&binary, args.agents)?,
+            What::Tasks => tasks::run(&binary)?,
             What::Reach => reach::run(&binary)?,
             What::Homes => homes::run(&binary, &args.homes)?,
             What::NodeLost => {
