@@ -6,9 +6,11 @@
 use std::{
     collections::BTreeMap,
     fs::File,
-    path::Path,
+    io,
+    os::unix::fs::MetadataExt,
+    path::{Path, PathBuf},
     sync::{Arc, Mutex},
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use fleet_proto::host::{
@@ -39,6 +41,8 @@ pub struct Attempts {
     host: Host,
     logs: Arc<TaskLogs>,
     slots: Mutex<BTreeMap<AgentId, Slot>>,
+    /// Time at which the latest successful sync of each file system began.
+    synced: Arc<tokio::sync::Mutex<BTreeMap<u64, Instant>>>,
 }
 
 fn parse_agent(name: &str) -> Result<AgentId, Status> {
@@ -52,7 +56,12 @@ fn unavailable(why: impl ToString) -> Status {
 impl Attempts {
     /// Serves the agents of `host`, and keeps their output below `data_dir`.
     pub fn new(host: Host, data_dir: &Path) -> Self {
-        Self { host, logs: TaskLogs::open(data_dir), slots: Mutex::default() }
+        Self {
+            host,
+            logs: TaskLogs::open(data_dir),
+            slots: Mutex::default(),
+            synced: Arc::default(),
+        }
     }
 
     /// Refuses a former leader, and a call that is meant for another node or epoch.
@@ -63,6 +72,24 @@ impl Attempts {
         let checked = spawn_blocking(move || host.check(term, NodeId(node_id), Epoch(epoch)));
         let checked = checked.await.map_err(unavailable)?;
         checked.map_err(|error| Status::failed_precondition(error.to_string()))
+    }
+
+    /// Syncs the file system of a HOME. Calls that wait together share one sync, because many syncs
+    /// at a time would delay the writes on which the node's lease depends.
+    async fn sync(&self, home: PathBuf) -> Result<(), Status> {
+        let asked = Instant::now();
+        let mut synced = self.synced.clone().lock_owned().await;
+        let sync = move || -> io::Result<()> {
+            let home = File::open(home)?;
+            let device = home.metadata()?.dev();
+            if synced.get(&device).is_none_or(|began| *began < asked) {
+                let began = Instant::now();
+                rustix::fs::syncfs(home)?;
+                synced.insert(device, began);
+            }
+            Ok(())
+        };
+        spawn_blocking(sync).await.map_err(unavailable)?.map_err(unavailable)
     }
 
     /// Returns the attempt that a request names, and begins the attempt if it is new.
@@ -134,9 +161,7 @@ impl AttemptService for Attempts {
         } else {
             // Without this step, a node that returns after a power cut would have less than its
             // copy.
-            let home = homes.of(&id).home().to_owned();
-            let sync = move || File::open(home).and_then(|it| Ok(rustix::fs::syncfs(it)?));
-            spawn_blocking(sync).await.map_err(unavailable)?.map_err(unavailable)?;
+            self.sync(homes.of(&id).home().to_owned()).await?;
         }
         Ok(Response::new(SecureHomeResponse {}))
     }
