@@ -40,7 +40,8 @@ fn escape_room() -> (Cluster, Vec<String>) {
     let hosts = Cluster::hosts(1);
     // The address of the hosts' switch stands for a cloud's metadata service.
     hosts.configure(1, &format!("blocked_addresses = [\"{BLOCKED}\"]"));
-    let mut cluster = hosts.form(1, "fast");
+    // The script runs for many seconds, and a short lease may end meanwhile on a busy machine.
+    let mut cluster = hosts.form(1, "default");
     let guard = cluster.guard_pids(1)[0].to_string();
     let rules = Command::new("nsenter").args(["-t", &guard, "--net", "ip", "rule"]).output();
     let rules = String::from_utf8(rules.unwrap().stdout).unwrap();
