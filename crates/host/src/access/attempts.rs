@@ -14,10 +14,10 @@ use std::{
 };
 
 use fleet_proto::host::{
-    Addressee, ReadTaskLogRequest, ReadTaskLogResponse, RunAttemptRequest, RunAttemptResponse,
+    ReadTaskLogRequest, ReadTaskLogResponse, RunAttemptRequest, RunAttemptResponse,
     SecureHomeRequest, SecureHomeResponse, attempt_service_server::AttemptService,
 };
-use fleet_types::{AgentId, Epoch, NodeId, TaskId};
+use fleet_types::{AgentId, TaskId};
 use tokio::{sync::watch, task::spawn_blocking, time::timeout};
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
@@ -62,16 +62,6 @@ impl Attempts {
             slots: Mutex::default(),
             synced: Arc::default(),
         }
-    }
-
-    /// Refuses a former leader, and a call that is meant for another node or epoch.
-    async fn check_leader(&self, addressee: Option<Addressee>) -> Result<(), Status> {
-        let Addressee { term, node_id, epoch } = addressee.unwrap_or_default();
-        let host = self.host.clone();
-        // The host holds its lock while it writes to the disk.
-        let checked = spawn_blocking(move || host.check(term, NodeId(node_id), Epoch(epoch)));
-        let checked = checked.await.map_err(unavailable)?;
-        checked.map_err(|error| Status::failed_precondition(error.to_string()))
     }
 
     /// Syncs the file system of a HOME. Calls that wait together share one sync, because many syncs
@@ -134,7 +124,7 @@ impl AttemptService for Attempts {
         request: Request<RunAttemptRequest>,
     ) -> Result<Response<RunAttemptResponse>, Status> {
         let request = request.into_inner();
-        self.check_leader(request.addressee).await?;
+        self.host.check_leader(request.addressee).await?;
         let must_stop = request.must_stop;
         let mut slot = self.slot(request)?;
         if must_stop {

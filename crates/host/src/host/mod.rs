@@ -32,12 +32,13 @@ use fleet_proto::{
         api::{HOMES, parse_class},
         host::{SECRETS, parse_agent},
     },
-    host::{AssignRequest, Assignment, Nodes},
+    host::{self, AssignRequest, Assignment, Nodes},
     v1::{Member, Role},
 };
 use fleet_types::{AgentClass, AgentId, ClusterId, Epoch, NodeId, NodeName, PortBlock, PortRange};
 use futures::channel::mpsc;
 use tokio::{sync::watch, task::JoinSet, time::Instant};
+use tonic::Status;
 
 use crate::{
     agent::{
@@ -489,6 +490,20 @@ impl Host {
     pub fn check(&self, term: u64, node: NodeId, epoch: Epoch) -> Result<(), AssignError> {
         let state = self.state.lock().expect("no holder panics");
         self.admit(&state, term, node, epoch)
+    }
+
+    /// Does [`Host::check`] for a call of the leader, without blocking the caller's thread.
+    ///
+    /// # Errors
+    /// `FAILED_PRECONDITION` if the caller is rejected.
+    pub async fn check_leader(&self, addressee: Option<host::Addressee>) -> Result<(), Status> {
+        let host::Addressee { term, node_id, epoch } = addressee.unwrap_or_default();
+        let host = self.clone();
+        // The host holds its lock while it writes to the disk.
+        let checked =
+            tokio::task::spawn_blocking(move || host.check(term, NodeId(node_id), Epoch(epoch)));
+        let checked = checked.await.map_err(|error| Status::unavailable(error.to_string()))?;
+        checked.map_err(|error| Status::failed_precondition(error.to_string()))
     }
 
     /// Checks that a message is meant for this node in its current epoch and comes from the latest
