@@ -42,7 +42,9 @@ type Client = AttemptServiceClient<Channel>;
 /// The connections to one address.
 type Pool = Vec<Arc<Channel>>;
 
-/// Connections to hosts. Each open call takes a stream, and a connection has only so many.
+/// Connections to hosts.
+///
+/// A host may need several connections, because each limits the number of its open calls.
 #[derive(Default)]
 pub(super) struct Channels(Mutex<BTreeMap<(NodeId, String), Pool>>);
 
