@@ -42,7 +42,7 @@ fn request(recipient: &str) -> SubmitTaskRequest {
         parent: "fleets/f".into(),
         recipient: recipient.into(),
         text: "x".repeat(200),
-        request_id: format!("{:032x}", rand::random::<u128>()),
+        request_id: fleet_client::request_id(),
         ..SubmitTaskRequest::default()
     }
 }

@@ -7,9 +7,9 @@ use std::{
 };
 
 use anyhow::{Context as _, Result};
+pub use fleet_client::request_id;
 use fleet_client::{Client, Context, ContextError, Link};
 use fleet_proto::v1::{ListNodesRequest, Role, node_service_client::NodeServiceClient};
-use rand::RngCore;
 use tonic::{Response, Status};
 
 use crate::{
@@ -138,13 +138,6 @@ pub async fn silent_nodes(global: &Global) -> Result<Vec<String>> {
     };
     let silent = futures::future::join_all(addresses.into_iter().map(if_silent)).await;
     Ok(silent.into_iter().flatten().collect())
-}
-
-/// Returns a new idempotency key, with which the client can safely repeat a call.
-pub fn request_id() -> String {
-    let mut bytes = [0_u8; 16];
-    rand::rng().fill_bytes(&mut bytes);
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 /// Seconds after which a waiting command first prints its progress.

@@ -29,3 +29,9 @@ pub use identity::{Identity, OwnNode};
 pub use join::{JoinError, check_join, join};
 pub use relay::{Relay, Sender};
 pub use token::{InvalidToken, Token};
+
+/// Returns a new idempotency key, with which a client can safely repeat a call.
+#[must_use]
+pub fn request_id() -> String {
+    const_hex::encode(rand::random::<[u8; 16]>())
+}

@@ -20,9 +20,9 @@ impl Audience {
             // The cluster derives a key from the agent's own task, so that a second attempt at that
             // task finds the tasks that the first attempt has delegated.
             Self::Agent => {
-                format!("{}{}", fleet_proto::resource::MADE_UP_KEY, crate::tasks::new_key())
+                format!("{}{}", fleet_proto::resource::MADE_UP_KEY, fleet_client::request_id())
             }
-            Self::Role(_) => crate::tasks::new_key(),
+            Self::Role(_) => fleet_client::request_id(),
         }
     }
 

@@ -20,11 +20,6 @@ const WAITING_CALL: Duration = Duration::from_secs(20);
 /// Time that an answer may take beyond the wait.
 const ANSWERING: Duration = Duration::from_secs(5);
 
-/// Returns a new idempotency key.
-pub fn new_key() -> String {
-    format!("{:032x}", rand::random::<u128>())
-}
-
 /// Reads the name of an agent or of a group.
 ///
 /// # Errors
@@ -125,7 +120,7 @@ pub async fn wait(client: &Client, name: &str, limit: Duration) -> Result<Task, 
 /// # Errors
 /// When the cluster refuses the call or does not answer.
 pub async fn cancel(client: &Client, name: &str) -> Result<Task, Status> {
-    let request = CancelTaskRequest { name: name.into(), request_id: new_key() };
+    let request = CancelTaskRequest { name: name.into(), request_id: fleet_client::request_id() };
     call!(client.change, TaskServiceClient::cancel_task, request).await?;
     wait(client, name, ANSWERING).await
 }

@@ -218,7 +218,7 @@ fn never_sent(error: &Status) -> bool {
 /// Returns an idempotency key for a request without one.
 fn request_id(stated: String) -> Result<String, Status> {
     resource::parse_request_id(&stated)?;
-    Ok(if stated.is_empty() { const_hex::encode(rand::random::<[u8; 16]>()) } else { stated })
+    Ok(if stated.is_empty() { fleet_client::request_id() } else { stated })
 }
 
 /// Keeps a message of the role caller out of the sessions and replies of others, and from being

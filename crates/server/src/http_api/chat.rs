@@ -5,8 +5,8 @@
 
 use std::time::Duration;
 
-use fleet_client::Client;
-use fleet_mcp::tasks::{self, new_key, parse_group};
+use fleet_client::{Client, request_id};
+use fleet_mcp::tasks::{self, parse_group};
 use fleet_proto::{
     error::reason,
     resource::{lengthened, shortened},
@@ -17,11 +17,12 @@ use http::{StatusCode, request::Parts};
 use hyper::body::Bytes;
 use rand::seq::IteratorRandom;
 use serde_json::{Value, json};
-use sha2::{Digest, Sha256};
+
 use tokio::time::{Instant, sleep, timeout};
 use tonic::{Code, Status};
 
 use super::{Answer, completion::Turn, header, json_response, prompt::Prompt, refusal::Refusal};
+use crate::leader::tasks::claim_to_session;
 
 /// Longest time for which a request waits for an agent that is away.
 const AWAY_MAX: Duration = Duration::from_secs(60);
@@ -70,13 +71,12 @@ async fn members(client: &Client, group: &Group) -> Result<Vec<Recipient>, Refus
     Ok(members)
 }
 
-/// Returns the member for a session by rendezvous hashing, or without a session any ready member.
-///
-/// A change of this hash would take the memory from all sessions.
+/// Returns the member that has a session, or without a session any ready member.
 fn choose<'a>(members: &'a [Recipient], session: Option<&str>) -> Option<&'a Recipient> {
     match session {
         Some(session) => {
-            members.iter().max_by_key(|it| Sha256::digest(format!("{} {session}", it.name)))
+            let own_name = |member: &'a Recipient| member.name.rsplit('/').next().unwrap_or("");
+            members.iter().max_by_key(|it| claim_to_session(own_name(it), session))
         }
         None => {
             let is_any_ready = members.iter().any(|it| it.ready);
@@ -122,9 +122,9 @@ async fn deliver(client: &Client, prompt: &Prompt) -> Result<Turn, Refusal> {
         name: addressee(client, prompt).await?,
         text: prompt.text.clone(),
         // A request with its own history must not see the conversation of another request.
-        session: prompt.session.clone().unwrap_or_else(|| format!("once.{}", new_key())),
+        session: prompt.session.clone().unwrap_or_else(|| format!("once.{}", request_id())),
         to: String::new(),
-        request_id: new_key(),
+        request_id: request_id(),
     };
     let mut may_have_arrived = false;
     loop {
@@ -139,7 +139,7 @@ async fn deliver(client: &Client, prompt: &Prompt) -> Result<Turn, Refusal> {
         }
         if reason(&error).as_deref() == Some("AGENT_NOT_NOW") {
             // The agent has not acted, but may answer the same id with the same refusal.
-            request.request_id = new_key();
+            request.request_id = request_id();
         }
         sleep(PAUSE).await;
         if prompt.session.is_none()
@@ -162,6 +162,19 @@ pub(super) async fn complete(client: &Client, head: &Parts, body: Bytes) -> Answ
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_chat_and_a_task_of_one_session_reach_the_same_member() {
+        let names = (1..=9).map(|number| format!("web-{number}"));
+        let recipient =
+            |name| Recipient { name: format!("fleets/f/agents/{name}"), ..Recipient::default() };
+        let members: Vec<Recipient> = names.clone().map(recipient).collect();
+        for session in ["ada", "order.17", "main"] {
+            let mut of_task = names.clone().map(|name| name.parse().unwrap()).collect();
+            crate::leader::tasks::keep_session(session, &mut of_task);
+            assert_eq!(choose(&members, Some(session)), Some(&recipient(of_task[0].to_string())));
+        }
+    }
 
     #[test]
     fn a_new_member_takes_only_its_share_of_the_sessions() {

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use fleet_mcp::tasks::new_key;
+use fleet_client::request_id;
 use fleet_proto::{
     error::reason,
     v1::{SendMessageResponse, send_message_response::Part},
@@ -64,7 +64,7 @@ impl Turn {
         first: Option<Received>,
         rest: Streaming<SendMessageResponse>,
     ) -> Self {
-        let id = format!("chatcmpl-{}", new_key());
+        let id = format!("chatcmpl-{}", request_id());
         Self { agent, id, created: clock::now().0 / 1_000, first, rest, shown: String::new() }
     }
 

@@ -248,7 +248,7 @@ impl Api {
         let (id, mut agents, after) = self.read_to_commit(find).await??;
         terms.after = after;
         if !request.each {
-            keep_session(key, &terms.session, &mut agents);
+            keep_session(&request.session, &mut agents);
         }
         let sealed = seal_text(key, &fleet, &request.text);
         let bytes = SMALL + sealed.len() + agents.len() * 64 + terms.after.len() * 8;

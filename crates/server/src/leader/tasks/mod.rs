@@ -25,12 +25,12 @@ use fleet_host::runtimes::Runtimes;
 use fleet_proto::v1::agent::State as Seen;
 use fleet_runtime::clock;
 use fleet_types::{AgentId, AgentName, Day, FleetName, Group, Timestamp};
+use sha2::{Digest, Sha256};
 use tokio::task::JoinSet;
 pub(crate) use turns::Turns;
 
 use self::attempt::{Channels, Follower};
 use super::{Leader, Meters};
-use crate::auth::sealing::keyed_number;
 
 /// Pause between two looks while tasks are open, because the hosts' reports change no record.
 const POLL: Duration = Duration::from_millis(100);
@@ -58,13 +58,19 @@ pub(crate) fn members(state: &State, runtimes: &Runtimes, group: &Group) -> Vec<
     agents.map(|agent| agent.id.agent.clone()).collect()
 }
 
-/// Leaves only the member of a group that has the conversation `session`, if a task names one.
+/// Returns the claim of a member of a group to a conversation. The highest claim wins.
 ///
-/// A further member takes over only its share of the conversations.
-pub(crate) fn keep_session(key: &[u8; 32], session: &str, members: &mut Vec<AgentName>) {
-    if !session.is_empty() && members.len() > 1 {
-        let weight = |name: &AgentName| keyed_number(key, format!("{session}\0{name}").as_bytes());
-        *members = members.drain(..).max_by_key(weight).into_iter().collect();
+/// With this rendezvous hashing, a further member takes over only its share of the conversations.
+/// A change of the hash would take the memory from all conversations.
+pub(crate) fn claim_to_session(member: &str, session: &str) -> [u8; 32] {
+    Sha256::digest(format!("{member} {session}")).into()
+}
+
+/// Leaves only the member of a group that has the conversation `session`, if a task names one.
+pub(crate) fn keep_session(session: &str, members: &mut Vec<AgentName>) {
+    if !session.is_empty() {
+        let claim = |name: &AgentName| claim_to_session(name.as_str(), session);
+        *members = members.drain(..).max_by_key(claim).into_iter().collect();
     }
 }
 

@@ -32,7 +32,7 @@ pub(crate) fn task_of(
     let purpose = format!("schedule\0{}/{}\0{occasion}", recipient.fleet, schedule.name);
     let session = schedule.terms.session.clone();
     let mut agents = members(state, runtimes, recipient);
-    super::keep_session(key, &session, &mut agents);
+    super::keep_session(&session, &mut agents);
     SubmitTasks {
         id: TaskId(keyed_number(key, purpose.as_bytes())).submission(),
         fleet: recipient.fleet.clone(),
