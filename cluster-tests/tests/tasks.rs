@@ -219,6 +219,20 @@ fn each_misbehaviour_has_a_clear_end() {
 }
 
 #[test]
+fn the_status_names_a_task_that_waits_for_a_stopped_agent() {
+    let cluster = Cluster::formed(1, "default");
+    create_shell(&cluster, "f/a");
+    cluster.ok(&["agent", "stop", "f/a"]);
+    assert!(!cluster.cli(&["status"]).out.contains("TASKS_WAITING"));
+    let task = submit(&cluster, "f/a", "true", &[]);
+    let status = cluster.cli(&["status"]).out;
+    assert!(status.contains(&format!("{task} of agent f/a waits for an agent that is stopped")));
+    cluster.ok(&["agent", "start", "f/a"]);
+    assert_end(&ended(&cluster, &task), "SUCCEEDED", "UNSPECIFIED", 1);
+    assert!(!cluster.cli(&["status"]).out.contains("TASKS_WAITING"));
+}
+
+#[test]
 fn slow_a_time_fires_once_although_the_leader_dies_at_that_second() {
     let mut cluster = Cluster::formed(3, "fast");
     create_shell(&cluster, "f/a");

@@ -69,6 +69,7 @@ pub const KINDS: &[ProblemKind] = &[
     kind("SECRET_MISSING", Warning, "a secret of {} has no value", "secret list {}"),
     kind("HOME_BEHIND", Warning, "the copy of the HOME of {} is old", "agent get {}"),
     kind("HOME_UNKEPT", Warning, "the HOME of {} has no copy", "agent get {}"),
+    kind("TASKS_WAITING", Warning, "tasks of {} may miss their deadline", "task list {}"),
     kind("SCHEDULE_FAILING", Warning, "the schedule {} submits no tasks", "schedule get {}"),
     kind("BUDGET_LOW", Warning, "{} has nearly spent its budget", "usage"),
     kind("NOTIFIER_FAILING", Warning, "notifications to {} fail", "notify test {}"),
