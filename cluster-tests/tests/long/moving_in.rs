@@ -52,6 +52,14 @@ impl Installation {
         (1..=hosts).for_each(|host| cluster.configure(host, &settings));
         mounted
     }
+
+    /// Forms a cluster of the first of `hosts`, with OpenClaw.
+    ///
+    /// The mount must go before the folder of the cluster, so it comes last in the pair.
+    pub fn on_one_node(hosts: Cluster) -> (Cluster, Self) {
+        let installation = Self::mount(&hosts, 1);
+        (hosts.form(1, "default"), installation)
+    }
 }
 
 impl Drop for Installation {
@@ -62,11 +70,7 @@ impl Drop for Installation {
 
 #[test]
 fn openclaw_moves_in_with_its_job_and_its_notes() {
-    let cluster = Cluster::hosts(1);
-    let installation = Installation::mount(&cluster, 1);
-    let cluster = cluster.form(1, "default");
-    // Values are dropped in reverse order, and the mount must go before the folder of the cluster.
-    let installation = { installation };
+    let (cluster, installation) = Installation::on_one_node(Cluster::hosts(1));
     let home = cluster.shared().join("previous");
     fs::create_dir_all(home.join(".openclaw/workspace")).unwrap();
     fs::write(home.join(".openclaw/openclaw.json"), CONFIG).unwrap();
@@ -95,11 +99,7 @@ fn openclaw_moves_in_with_its_job_and_its_notes() {
 
 #[test]
 fn openclaw_takes_the_examples() {
-    let cluster = Cluster::hosts(1);
-    let installation = Installation::mount(&cluster, 1);
-    let cluster = cluster.form(1, "default");
-    // Values are dropped in reverse order, and the mount must go before the folder of the cluster.
-    let installation = { installation };
+    let (cluster, installation) = Installation::on_one_node(Cluster::hosts(1));
     let program = installation.0.join("openclaw").display().to_string();
     let example = |name: &str| format!("{}/../examples/{name}.yaml", env!("CARGO_MANIFEST_DIR"));
     let text = fs::read_to_string(example("telegram")).unwrap();

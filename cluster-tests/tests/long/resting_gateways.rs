@@ -8,11 +8,8 @@ use super::moving_in::Installation;
 
 #[test]
 fn a_gateway_sleeps_until_its_job_or_a_call_needs_it() {
-    let cluster = Cluster::hosts(1).timers("idle_after_ms = 8000");
-    let installation = Installation::mount(&cluster, 1);
-    let cluster = cluster.form(1, "default");
-    // Values are dropped in reverse order, and the mount must go before the folder of the cluster.
-    let _installation = { installation };
+    let (cluster, _installation) =
+        Installation::on_one_node(Cluster::hosts(1).timers("idle_after_ms = 8000"));
     cluster.ok(&["fleet", "create", "f"]);
     let config = r#"{"agents": {"defaults": {"heartbeat": {"every": "0m"}}}}"#;
     cluster.ok(&[
@@ -61,11 +58,7 @@ fn a_gateway_sleeps_until_its_job_or_a_call_needs_it() {
 
 #[test]
 fn the_agents_of_the_example_share_one_browser_that_counts_against_their_gateway() {
-    let cluster = Cluster::hosts(1);
-    let installation = Installation::mount(&cluster, 1);
-    let cluster = cluster.form(1, "default");
-    // Values are dropped in reverse order, and the mount must go before the folder of the cluster.
-    let _installation = { installation };
+    let (cluster, _installation) = Installation::on_one_node(Cluster::hosts(1));
     assert_eq!(cluster.cli_with(&["secret", "set", "acme/model"], "made-up-key").code, 0);
     cluster.ok(&["apply", concat!(env!("CARGO_MANIFEST_DIR"), "/../examples/browser.yaml")]);
     let memory =
