@@ -35,14 +35,37 @@ const WORKING_PERCENT: u32 = 10;
 /// The same for a dozing agent, which needs time to read back the pages of its timers.
 const ROUSED_PERCENT: u32 = 30;
 
+/// The times that an agent has spent until one moment.
+#[derive(Clone, Copy)]
+struct Sample {
+    at: Instant,
+    /// Time on a processor.
+    used: Duration,
+    /// Time in the queue for a processor.
+    waited: Duration,
+}
+
+impl Sample {
+    /// Returns the share of a core that the agent has asked for since `earlier`, in percent.
+    ///
+    /// Half of the waits count, because a working agent gets little time on a busy node. They at
+    /// most double the agent's time, because the timers of an idle agent wait there, too. Otherwise
+    /// no agent would rest on a busy node, and their probes would keep the node busy.
+    fn percent_since(self, earlier: Self) -> Option<u32> {
+        let used = self.used.saturating_sub(earlier.used);
+        let demand = used + used.min(self.waited.saturating_sub(earlier.waited) / 2);
+        let passed = self.at - earlier.at;
+        u32::try_from((demand.as_micros() * 100).checked_div(passed.as_micros())?).ok()
+    }
+}
+
 /// State of an agent's rest that only its task needs.
 pub(super) struct Idling {
     pub(super) rest: Arc<Rest>,
     /// The next measurement, or the present step of falling asleep or waking.
     pub(super) work: Pending<Step>,
-    /// Time of the last measurement, and the processor time that the agent had asked for until
-    /// then.
-    sampled: Option<(Instant, Duration)>,
+    /// The last measurement.
+    sampled: Option<Sample>,
     /// The woken agent's place among the agents that may wake at the same time.
     turn: Option<Box<Permit>>,
     /// Time of the last attempt to sleep that the agent refused.
@@ -185,16 +208,13 @@ impl Task {
         }
     }
 
-    /// Returns the share of a core that the agent has used or waited for since the last call, in
-    /// percent; none at the first call.
-    ///
-    /// The waits count, because a working agent gets little time on a busy node.
+    /// Returns the share of a core that the agent has asked for since the last call, in percent;
+    /// none at the first call.
     fn demand_percent(&mut self) -> Option<u32> {
         let waited = waited_for_processor(self.child.as_ref().map(Child::pid)?).unwrap_or_default();
-        let demand = Duration::from_micros(self.group.cpu_time_us()?) + waited / 2;
-        let (at, earlier) = self.idling.sampled.replace((Instant::now(), demand))?;
-        let percent = demand.saturating_sub(earlier).as_micros() * 100;
-        u32::try_from(percent.checked_div(at.elapsed().as_micros())?).ok()
+        let used = Duration::from_micros(self.group.cpu_time_us()?);
+        let sample = Sample { at: Instant::now(), used, waited };
+        sample.percent_since(self.idling.sampled.replace(sample)?)
     }
 
     /// Decides from the agent's processor time whether the agent works, dozes or may sleep.
@@ -284,5 +304,22 @@ impl Task {
             talk.resume(&sleep).await;
             Step::Resumed
         });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_busy_node_still_tells_idle_agents_from_working_agents() {
+        let start = Sample { at: Instant::now(), used: Duration::ZERO, waited: Duration::ZERO };
+        let after_ten_seconds = |used_ms, waited_ms| {
+            let [used, waited] = [used_ms, waited_ms].map(Duration::from_millis);
+            let at = start.at + Duration::from_secs(10);
+            Sample { at, used, waited }.percent_since(start).unwrap()
+        };
+        assert!(after_ten_seconds(250, 4_000) < WORKING_PERCENT);
+        assert!(after_ten_seconds(600, 9_000) >= WORKING_PERCENT);
     }
 }
