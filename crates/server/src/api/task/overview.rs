@@ -74,7 +74,9 @@ fn endangered_task<'a>(
     if agent.desired != Desired::Running {
         return Some((task, "waits for an agent that is stopped"));
     }
-    let is_old = task.created.plus_ms(task.terms.lifetime_ms / 2) <= now;
+    // A retry renews the deadline, and not the time of the submission.
+    let is_old = task.created.plus_ms(task.terms.lifetime_ms / 2) <= now
+        && now.plus_ms(task.terms.lifetime_ms / 2) >= task.deadline;
     is_old.then_some((task, "still waits after half of the time until its deadline"))
 }
 
@@ -109,7 +111,12 @@ fn of_schedule(schedule: &Schedule) -> Option<Problem> {
         (message, format!("{run} explains the refusal; mend its cause, or pause the schedule"))
     } else if schedule.skip_reason == Schedule::MISSED && is_recent {
         let message = format!("schedule {fleet}/{name} has missed its latest time");
-        (message, format!("{run} submits the task now"))
+        (
+            message,
+            format!(
+                "{run} submits the task now; the problem ends at the next time, or after a day"
+            ),
+        )
     } else {
         return None;
     };
