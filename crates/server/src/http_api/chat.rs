@@ -17,7 +17,6 @@ use http::{StatusCode, request::Parts};
 use hyper::body::Bytes;
 use rand::seq::IteratorRandom;
 use serde_json::{Value, json};
-
 use tokio::time::{Instant, sleep, timeout};
 use tonic::{Code, Status};
 
@@ -169,7 +168,7 @@ mod tests {
         let recipient =
             |name| Recipient { name: format!("fleets/f/agents/{name}"), ..Recipient::default() };
         let members: Vec<Recipient> = names.clone().map(recipient).collect();
-        for session in ["ada", "order.17", "main"] {
+        for session in ["chat.ada", "chat.order-17", "chat.main"] {
             let mut of_task = names.clone().map(|name| name.parse().unwrap()).collect();
             crate::leader::tasks::keep_session(session, &mut of_task);
             assert_eq!(choose(&members, Some(session)), Some(&recipient(of_task[0].to_string())));
