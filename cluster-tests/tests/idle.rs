@@ -286,7 +286,7 @@ fn slow_all_sleepers_wake_at_once_although_swap_and_budget_run_out() {
 #[test]
 fn slow_dozers_that_all_work_at_once_take_turns_for_the_memory() {
     let _swap = SwapFile::on(3_000);
-    let cluster = forming(1, "default", "swap = 'any'\nmemory_bytes = '400M'\nstarts_at_once = 2");
+    let cluster = forming(1, "default", "swap = 'any'\nmemory_bytes = '400M'");
     cluster.ok(&["placement", "set", "--memory-percent", "400"]);
     let go = cluster.shared().join("go");
     let done = |number: u32| cluster.shared().join(format!("done{number}"));
@@ -321,6 +321,9 @@ fn slow_dozers_that_all_work_at_once_take_turns_for_the_memory() {
         Command::new("sh").args(["-c", &limit]).status().unwrap().success().then_some(())
     });
     fs::write(&go, "").unwrap();
+    until(60, "the problem", || {
+        cluster.cli(&["status"]).out.contains("of them wait for their turn").then_some(())
+    });
     until(240, "the work of all agents", || {
         (0..10).all(|number| done(number).exists()).then_some(())
     });

@@ -220,6 +220,12 @@ impl Freezer {
         Self { group, thawer, frozen: Mutex::new(None) }
     }
 
+    /// Returns the group that this freezer freezes.
+    #[must_use]
+    pub fn group(&self) -> &Group {
+        &self.group
+    }
+
     fn frozen(&self) -> MutexGuard<'_, Option<Frozen>> {
         // A panic of another holder leaves a value that is still right.
         self.frozen.lock().unwrap_or_else(PoisonError::into_inner)

@@ -17,7 +17,7 @@ use crate::{
         sleep::{Sleep, Talk},
     },
     node::{
-        rest::{Phase, Rest, WAKE_BYTES_MAX},
+        rest::{Paging, Phase, Rest, WAKE_BYTES_MAX},
         start_queue::{Permit, Starter},
     },
     runtimes::idle::IdleMode,
@@ -222,7 +222,7 @@ impl Task {
         let Some(percent) = self.demand_percent() else { return };
         let rest = self.idling.rest.clone();
         let least = if rest.phase() == Phase::Dozing { ROUSED_PERCENT } else { WORKING_PERCENT };
-        if percent < ROUSED_PERCENT {
+        if percent < ROUSED_PERCENT && rest.now().paging != Paging::Held {
             self.idling.turn = None;
         }
         if percent >= least {

@@ -52,6 +52,10 @@ impl Task {
             self.stop_probing();
             return;
         };
+        if self.idling.rest.now().paging == Paging::Held {
+            // The time for which the node has kept the agent from answering does not count.
+            self.answered_at = tokio::time::Instant::now();
+        }
         let starting = self.life.state() == State::Starting;
         let probe = &plan.probe;
         // Agents without a probe count as ready, so that one probe is enough.

@@ -9,7 +9,7 @@ use fleet_types::AgentId;
 
 use crate::{
     host::{Host, class_of},
-    node::rest::Phase,
+    node::rest::{Paging, Phase},
 };
 
 impl Host {
@@ -47,6 +47,8 @@ impl Host {
                 Rest::Asleep => memory.agents_asleep += 1,
             }
         }
+        let held = self.shared.rests.all().into_iter().filter(|it| it.now().paging == Paging::Held);
+        memory.agents_waiting = u32::try_from(held.count()).unwrap_or(u32::MAX);
         ReadLoadResponse { agents, memory: Some(memory), ..ReadLoadResponse::default() }
     }
 }

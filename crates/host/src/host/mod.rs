@@ -329,7 +329,6 @@ impl Host {
         let crowd = crate::node::crowding::Crowd {
             memory: self.shared.memory.clone(),
             rests: self.shared.rests.clone(),
-            turns: self.shared.wake_queue.slots(),
         };
         tokio::spawn(crowd.run());
     }

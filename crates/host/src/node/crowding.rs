@@ -1,93 +1,210 @@
-//! Lets only a few resting agents read their memory back at a time while memory is short.
+//! Lets only a few agents work at a time while the node's memory is exhausted.
 //!
 //! Problem: one event may rouse more dozers than the memory holds. Each of them then evicts the
 //! pages that the others have just read, and none finishes its work.
 //!
-//! Choice: the agents that began to read first go on, and the host freezes the others until their
-//! turn. The kernel evicts the pages of frozen agents first, because nothing touches them. An agent
-//! that has its pages reads no more, and so gives its turn away without any signal.
+//! Choice: the agents that began first keep their turn until they are done, and the host freezes
+//! the others for most of the time. Each freeze is short, because a gateway drops the message on
+//! which it works when its channel has stood still for two minutes.
 
 use std::{
+    collections::HashSet,
     sync::Arc,
     time::{Duration, Instant},
 };
 
 use crate::node::{
     memory::Memory,
-    rest::{Paging, Phase, Rest, Rests},
+    rest::{Paging, Rest, Rests, WAKE_BYTES_MAX},
 };
 
-/// Pause between two measurements.
+/// Pause between two rounds.
 const PAUSE: Duration = Duration::from_millis(500);
-/// Pages a second from which on an agent counts as reading its memory back.
-const PAGES_PER_SECOND_MIN: u128 = 200;
-/// Time without such reading after which the next agent gets the turn.
-const TURN_QUIET: Duration = Duration::from_secs(1);
-/// Time without such reading after which an agent loses its place before later agents.
-const PLACE_QUIET: Duration = Duration::from_secs(20);
-/// Time of reading after which an agent goes to the back, so that a leak blocks nobody.
-const TURN_MAX: Duration = Duration::from_secs(60);
+/// Time over which the host measures whether an agent works.
+const WINDOW: Duration = Duration::from_secs(3);
+/// Number of reads from swap in a second with which an agent counts as working.
+const READS_PER_SECOND_MIN: u128 = 200;
+/// Share of a core with which an agent counts as working, in percent.
+const WORKING_PERCENT: u128 = 10;
+/// Number of reads from swap that an agent may make without a turn, so that its timers need none.
+const FREE_READS: u64 = 4_000;
+/// Time for which an agent keeps its place and its pages without work, because it may wait for its
+/// model.
+const PAUSED_MAX: Duration = Duration::from_secs(20);
+/// Time after which a turn no longer counts, so that a long job or a leak blocks nobody.
+const TURN_MAX: Duration = Duration::from_secs(120);
+/// Longest time for which a waiting agent stays frozen.
+const FREEZE_MAX: Duration = Duration::from_secs(12);
+/// Time for which a waiting agent runs between two freezes, so that it keeps its connections.
+const BREAK: Duration = Duration::from_millis(1_500);
 
-/// An agent whose reads from swap the node watches.
-struct Member {
-    rest: Arc<Rest>,
-    pages_read: u64,
-    /// None unless the agent has read its memory back lately.
-    place: Option<Place>,
+/// State of an agent that reads much of its memory back.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Turn {
+    /// The agent runs without a turn, because the memory was not exhausted in the last round.
+    Unneeded,
+    /// The agent has not worked since this time.
+    Paused(Instant),
+    /// The agent waits, and is frozen since this time.
+    Frozen(Instant),
+    /// The agent waits, and has a break since this time.
+    Break(Instant),
+    /// The agent has had its turn since this time.
+    Taken(Instant),
 }
 
-/// The place of an agent among the agents that read their memory back.
-#[derive(Clone, Copy)]
-struct Place {
+/// An agent that reads much of its memory back.
+#[derive(Clone, Copy, Debug)]
+struct Worker {
     since: Instant,
-    /// Time at which the agent last read, or was held.
-    last: Instant,
-    /// Time for which the agent has read.
-    used: Duration,
+    turn: Turn,
+    /// True if a call through the cluster waits for the agent.
+    is_called: bool,
+}
+
+/// The counters of an agent at one moment.
+#[derive(Clone, Copy)]
+struct Counters {
+    at: Instant,
+    pages_read: u64,
+    cpu_time_us: u64,
+}
+
+/// An agent that the node watches.
+struct Member {
+    rest: Arc<Rest>,
+    /// The counters at the beginning of the present window.
+    counters: Counters,
+    /// Number of the agent's reads from swap since its last window without work.
+    pages_read: u64,
+    worker: Option<Worker>,
 }
 
 /// Gives turns to the agents of a node.
 pub(crate) struct Crowd {
     pub(crate) memory: Arc<Memory>,
     pub(crate) rests: Arc<Rests>,
-    /// Most agents that may read at the same time.
-    pub(crate) turns: usize,
 }
 
-fn pages_read(rest: &Rest) -> Option<u64> {
-    rest.memory.as_ref()?.pages_read()
+impl Turn {
+    fn waits(self) -> bool {
+        matches!(self, Self::Frozen(_) | Self::Break(_))
+    }
+}
+
+impl Worker {
+    /// Returns the worker after a window without work; none if the agent is done.
+    fn paused(self, now: Instant) -> Option<Self> {
+        match self.turn {
+            Turn::Paused(at) => (now - at < PAUSED_MAX).then_some(self),
+            _ => Some(Self { turn: Turn::Paused(now), ..self }),
+        }
+    }
+}
+
+/// Gives the free turns to the first workers, and lets the others wait.
+fn give_turns(workers: &mut [&mut Worker], turns: usize, now: Instant) {
+    let is_counted = |turn: Turn| matches!(turn, Turn::Taken(at) if now - at < TURN_MAX);
+    let mut free = turns.saturating_sub(workers.iter().filter(|it| is_counted(it.turn)).count());
+    // A call has a deadline, so it goes before all agents that have not waited for long.
+    workers.sort_by_key(|it| (!it.is_called && now - it.since < TURN_MAX, it.since));
+    // Breaks at the same moment would evict the pages of the agents that have the turns.
+    let head_starts = (0..).map(|number| BREAK * number).take_while(|it| *it < FREEZE_MAX).cycle();
+    for (worker, head_start) in workers.iter_mut().zip(head_starts) {
+        worker.turn = match worker.turn {
+            Turn::Taken(_) | Turn::Paused(_) => continue,
+            _ if free > 0 => {
+                free -= 1;
+                Turn::Taken(now)
+            }
+            Turn::Unneeded => Turn::Frozen(now.checked_sub(head_start).unwrap_or(now)),
+            Turn::Frozen(at) if now - at >= FREEZE_MAX => Turn::Break(now),
+            Turn::Break(at) if now - at >= BREAK => Turn::Frozen(now),
+            unchanged => unchanged,
+        };
+    }
 }
 
 /// Returns whether an agent may rest and runs. An agent that stops must not stay frozen.
 fn is_watched(rest: &Rest) -> bool {
     let now = rest.now();
-    now.floor_bytes.is_some() && !matches!(now.phase, Phase::Asleep | Phase::FallingAsleep)
+    now.floor_bytes.is_some() && now.phase.takes_calls()
+}
+
+impl Counters {
+    fn read(rest: &Rest) -> Option<Self> {
+        let pages_read = rest.memory.as_ref()?.pages_read()?;
+        let cpu_time_us = rest.freezer.as_ref()?.group().cpu_time_us()?;
+        Some(Self { at: Instant::now(), pages_read, cpu_time_us })
+    }
+
+    /// Returns whether the agent has worked since `before`.
+    fn shows_work(self, before: Self) -> bool {
+        let passed = self.at - before.at;
+        let reads = u128::from(self.pages_read.saturating_sub(before.pages_read));
+        let cpu_time_us = u128::from(self.cpu_time_us.saturating_sub(before.cpu_time_us));
+        reads * 1_000 >= READS_PER_SECOND_MIN * passed.as_millis()
+            || cpu_time_us * 100 >= WORKING_PERCENT * passed.as_micros()
+    }
 }
 
 impl Member {
-    /// Updates the agent's place from the pages that it has read in the time `passed`.
-    fn measure(&mut self, now: Instant, passed: Duration) {
-        let before = self.pages_read;
-        self.pages_read = pages_read(&self.rest).unwrap_or(before);
-        let pages = u128::from(self.pages_read.saturating_sub(before));
-        let is_held = self.rest.now().paging == Paging::Held;
-        if is_held || pages * 1_000 > PAGES_PER_SECOND_MIN * passed.as_millis() {
-            let new = Place { since: now, last: now, used: Duration::ZERO };
-            let place = self.place.filter(|it| it.used < TURN_MAX).unwrap_or(new);
-            let used = if is_held { place.used } else { place.used + passed };
-            self.place = Some(Place { last: now, used, ..place });
-        }
-        self.place = self.place.filter(|place| now - place.last < PLACE_QUIET);
+    fn new(rest: Arc<Rest>) -> Option<Self> {
+        Some(Self { counters: Counters::read(&rest)?, rest, pages_read: 0, worker: None })
     }
 
-    /// Freezes or thaws the agent. This blocks.
-    fn set(&self, mut paging: Paging) {
-        let Some(freezer) = &self.rest.freezer else { return };
-        if paging != Paging::Held {
-            freezer.thaw();
-        } else if freezer.hold().is_err() {
-            paging = Paging::Reading;
+    fn waits(&self) -> bool {
+        self.worker.is_some_and(|worker| worker.turn.waits())
+    }
+
+    /// Decides at the end of each window or break whether the agent is a worker. Returns false if
+    /// the agent's group is gone. This blocks.
+    fn measure(&mut self) -> bool {
+        if let Some(worker) = &mut self.worker {
+            worker.is_called = self.rest.now().visits > 0;
         }
+        let turn = self.worker.map(|worker| worker.turn);
+        if matches!(turn, Some(Turn::Frozen(_))) {
+            self.counters.at = Instant::now();
+        }
+        let length = if matches!(turn, Some(Turn::Break(_))) { BREAK } else { WINDOW };
+        if self.counters.at.elapsed() < length {
+            return true;
+        }
+        let Some(after) = Counters::read(&self.rest) else { return false };
+        let before = std::mem::replace(&mut self.counters, after);
+        if !after.shows_work(before) {
+            self.pages_read = 0;
+            self.worker = self.worker.and_then(|worker| worker.paused(after.at));
+            return true;
+        }
+        self.pages_read += after.pages_read.saturating_sub(before.pages_read);
+        match &mut self.worker {
+            Some(Worker { turn: turn @ Turn::Paused(_), .. }) => *turn = Turn::Unneeded,
+            None if self.pages_read >= FREE_READS => {
+                let is_called = self.rest.now().visits > 0;
+                self.worker = Some(Worker { since: after.at, turn: Turn::Unneeded, is_called });
+            }
+            _ => {}
+        }
+        true
+    }
+
+    /// Freezes or thaws the agent as its turn says. This blocks.
+    fn follow_turn(&self) {
+        let turn = self.worker.map(|worker| worker.turn);
+        if let Some(freezer) = &self.rest.freezer {
+            if !matches!(turn, Some(Turn::Frozen(_))) {
+                freezer.thaw();
+            } else if let Err(error) = freezer.hold() {
+                tracing::debug!(%error, "cannot freeze an agent until its turn");
+            }
+        }
+        let paging = match turn {
+            None => Paging::Quiet,
+            Some(turn) if turn.waits() => Paging::Held,
+            Some(_) => Paging::Reading,
+        };
         if self.rest.now().paging != paging {
             self.rest.change(|it| it.paging = paging);
         }
@@ -96,7 +213,8 @@ impl Member {
 
 impl Drop for Member {
     fn drop(&mut self) {
-        self.set(Paging::Quiet);
+        self.worker = None;
+        self.follow_turn();
     }
 }
 
@@ -105,62 +223,115 @@ impl Crowd {
     pub(crate) async fn run(self) {
         let crowd = Arc::new(self);
         let mut members: Vec<Member> = Vec::new();
-        let mut measured = Instant::now();
         loop {
             tokio::time::sleep(PAUSE).await;
-            let passed = std::mem::replace(&mut measured, Instant::now()).elapsed();
             let node = crowd.memory.report();
-            let is_short = node.swap_bytes > 0 && node.available_bytes < node.total_bytes / 8;
+            // The crowd ends with its last waiting agent, because all of them at once would exhaust
+            // the memory again.
+            let is_crowded = members.iter().any(Member::waits);
+            if !is_crowded && (node.swap_bytes == 0 || node.available_bytes >= node.total_bytes / 8)
+            {
+                members.clear();
+                continue;
+            }
+            let is_exhausted = is_crowded || node.available_bytes < node.total_bytes / 16;
+            // The trimmer keeps a quarter of the memory available for agents at work.
+            let room_bytes = node.available_bytes.max(node.total_bytes / 4);
+            let turns = usize::try_from(room_bytes / WAKE_BYTES_MAX).unwrap_or(usize::MAX).max(1);
             let crowd = crowd.clone();
-            if is_short || !members.is_empty() {
-                let round = move || crowd.round(members, is_short, passed);
-                members = tokio::task::spawn_blocking(round).await.unwrap_or_default();
+            let round = move || crowd.round(members, is_exhausted.then_some(turns));
+            members = tokio::task::spawn_blocking(round).await.unwrap_or_default();
+            if !is_crowded && members.iter().any(Member::waits) {
+                tracing::warn!(turns, "more agents work than the memory holds; they take turns");
             }
         }
     }
 
-    /// Gives the turns anew, and returns the agents to watch further. This blocks.
-    fn round(&self, mut members: Vec<Member>, is_short: bool, passed: Duration) -> Vec<Member> {
-        let now = Instant::now();
-        let was_crowded = members.iter().any(|it| it.rest.now().paging == Paging::Held);
+    /// Measures the agents, gives up to `turns` turns, and returns the agents to watch further.
+    /// Without `turns`, all agents run. This blocks.
+    fn round(&self, mut members: Vec<Member>, turns: Option<usize>) -> Vec<Member> {
+        members.retain_mut(|member| is_watched(&member.rest) && member.measure());
+        let known: HashSet<*const Rest> = members.iter().map(|it| Arc::as_ptr(&it.rest)).collect();
+        let mut new = self.rests.all();
+        new.retain(|rest| !known.contains(&Arc::as_ptr(rest)) && is_watched(rest));
+        members.extend(new.into_iter().filter_map(Member::new));
+        if let Some(turns) = turns {
+            let workers = members.iter_mut().filter_map(|member| member.worker.as_mut());
+            give_turns(&mut workers.collect::<Vec<_>>(), turns, Instant::now());
+        }
+        members.iter().for_each(Member::follow_turn);
         members
-            .retain(|it| is_watched(&it.rest) && (is_short || was_crowded || it.place.is_some()));
-        members.iter_mut().for_each(|member| member.measure(now, passed));
-        for rest in self
-            .rests
-            .all()
-            .into_iter()
-            .filter(|rest| (is_short || was_crowded) && is_watched(rest))
-        {
-            if !members.iter().any(|member| Arc::ptr_eq(&member.rest, &rest)) {
-                members.push(Member {
-                    pages_read: pages_read(&rest).unwrap_or(0),
-                    rest,
-                    place: None,
-                });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn workers(count: u64, start: Instant) -> Vec<Worker> {
+        let since = |number| start + Duration::from_millis(number);
+        let worker =
+            |number| Worker { since: since(number), turn: Turn::Unneeded, is_called: false };
+        (0..count).map(worker).collect()
+    }
+
+    /// Gives two turns, and returns for each worker whether it waits.
+    fn round(workers: &mut [Worker], now: Instant) -> Vec<bool> {
+        give_turns(&mut workers.iter_mut().collect::<Vec<_>>(), 2, now);
+        workers.iter().map(|worker| worker.turn.waits()).collect()
+    }
+
+    #[test]
+    fn a_turn_stays_with_its_agent_and_the_next_goes_to_a_called_agent() {
+        let start = Instant::now();
+        let mut workers = workers(5, start);
+        assert_eq!(round(&mut workers, start), [false, false, true, true, true]);
+        workers[4].is_called = true;
+        assert_eq!(round(&mut workers, start), [false, false, true, true, true]);
+        workers.remove(0);
+        assert_eq!(round(&mut workers, start), [false, true, true, false]);
+        assert_eq!(round(&mut workers, start + TURN_MAX), [false; 4], "long jobs block nobody");
+    }
+
+    #[test]
+    fn no_freeze_lasts_long_enough_to_break_a_channel() {
+        let start = Instant::now();
+        let mut workers = workers(3, start);
+        let mut ran_at = start;
+        let mut frozen_rounds = 0;
+        for now in (0..200).map(|number| start + PAUSE * number) {
+            assert_eq!(round(&mut workers, now), [false, false, true]);
+            if matches!(workers[2].turn, Turn::Frozen(_)) {
+                frozen_rounds += 1;
+            } else {
+                ran_at = now;
             }
+            assert!(now - ran_at < Duration::from_secs(15));
         }
-        // The host waits for the answer of a waking agent, so such an agent goes first.
-        members.sort_by_cached_key(|it| {
-            (it.rest.phase() != Phase::Waking, it.place.map(|at| at.since))
-        });
-        let mut readers: usize = 0;
-        for member in &members {
-            let reads = member.place.is_some_and(|place| now - place.last < TURN_QUIET);
-            readers += usize::from(reads);
-            let must_wait = reads && readers > self.turns && (is_short || was_crowded);
-            member.set(match member.place {
-                Some(_) if must_wait && member.rest.phase() != Phase::Waking => Paging::Held,
-                Some(_) => Paging::Reading,
-                None => Paging::Quiet,
-            });
+        assert!(frozen_rounds > 170, "{frozen_rounds}");
+    }
+
+    #[test]
+    fn the_breaks_of_a_burst_do_not_coincide() {
+        let start = Instant::now();
+        let mut workers = workers(18, start);
+        for now in (0..100).map(|number| start + PAUSE * number) {
+            round(&mut workers, now);
+            assert!(workers.iter().filter(|it| matches!(it.turn, Turn::Break(_))).count() <= 2);
         }
-        if is_short && readers > self.turns && !was_crowded {
-            tracing::warn!(
-                agents = readers,
-                "more agents work than the memory holds; they take turns"
-            );
-        }
-        members
+    }
+
+    #[test]
+    fn an_agent_that_waits_for_its_model_frees_its_turn_and_keeps_its_place() {
+        let start = Instant::now();
+        let mut workers = workers(4, start);
+        round(&mut workers, start);
+        workers[0] = workers[0].paused(start).unwrap();
+        assert_eq!(round(&mut workers, start), [false, false, false, true]);
+        assert!(workers[0].paused(start + PAUSED_MAX).is_none());
+
+        workers[0].turn = Turn::Unneeded;
+        workers.remove(1);
+        assert_eq!(round(&mut workers, start), [false, false, true]);
     }
 }

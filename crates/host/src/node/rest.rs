@@ -42,9 +42,9 @@ impl Phase {
 pub(crate) enum Paging {
     /// The agent reads little from swap, or the node has enough memory.
     Quiet,
-    /// The agent reads its memory back, or has done so a moment ago.
+    /// The agent has read much of its memory back, and still works.
     Reading,
-    /// The agent is frozen until other agents have read their memory back.
+    /// The agent is frozen for most of the time, until other agents have done their work.
     Held,
 }
 

@@ -68,8 +68,8 @@ fn want(node: &NodeMemory) -> Want {
 fn claim(agent: &Resting, memory_bytes: u64, want: Want) -> Option<(u8, u64)> {
     let floor_bytes = agent.floor_bytes.filter(|_| agent.visits == 0 && want != Want::Nothing)?;
     let (rank, floor_bytes) = match agent.phase {
-        // A roused dozer counts as dozing until its next measurement, and needs its pages.
-        _ if agent.paging == Paging::Reading => return None,
+        // An agent that works or waits for its turn may still count as dozing, and needs its pages.
+        _ if agent.paging != Paging::Quiet => return None,
         Phase::Asleep if !agent.is_wanted => (2, 0),
         Phase::Dozing => (1, floor_bytes),
         Phase::Awake if want == Want::Much && agent.busy_at.elapsed() >= EARLY_QUIET => {
@@ -137,12 +137,11 @@ impl Trimmer {
         // Dozers always have a little to give, which is not worth a wait.
         let makes_room = next.is_some_and(|((_, excess), ..)| excess > STEPS_MAX * STEP_BYTES);
         self.starts.set_room(Room { bytes, is_firm: makes_room });
-        // While there is swap, the kernel makes room for a wake without killing anybody.
+        // While there is swap, the kernel makes room for single wakes without killing anybody.
         let swap_left = node.swap_bytes.saturating_sub(node.swap_used_bytes + SWAP_RESERVE_BYTES);
-        let is_crowded = rests.iter().any(|rest| rest.now().paging == Paging::Held);
-        let one_at_a_time = Room { bytes: 0, is_firm: bytes + swap_left < WAKE_BYTES_MAX };
-        let usual = Room { bytes: bytes + swap_left, is_firm: true };
-        self.wakes.set_room(if is_crowded { one_at_a_time } else { usual });
+        let is_firm = bytes + swap_left < WAKE_BYTES_MAX;
+        self.wakes
+            .set_room(Room { bytes: if is_firm { bytes + swap_left } else { bytes }, is_firm });
         let Some(((_, excess), rest, charged)) = next else { return false };
         let freed = rest.memory.as_ref().and_then(|group| trim(rest, group, excess));
         if freed.is_none_or(|freed| freed < excess.min(STEP_BYTES) / 4) {

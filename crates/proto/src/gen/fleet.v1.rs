@@ -8154,6 +8154,10 @@ pub struct NodeMemory {
     /// Number of sleeping agents.
     #[prost(uint32, tag = "12")]
     pub agents_asleep: u32,
+    /// Number of agents that wait for their turn to work, because the memory is exhausted. Each is
+    /// also counted as awake or dozing.
+    #[prost(uint32, tag = "13")]
+    pub agents_waiting: u32,
 }
 impl ::prost::Name for NodeMemory {
     const NAME: &'static str = "NodeMemory";
