@@ -3,7 +3,7 @@
 // Usage: node chat-services.mjs HOST PORT CERTIFICATE NODE...
 //
 //   POST /customer     sends the body to the bot, and answers with the bot's reply
-//   POST /customer/ID  the same for another bot than 1000, and a webhook gets only one attempt
+//   POST /customer/ID  the same for another bot than 1000, and a webhook gets another attempt only after 503
 //   POST /outage       Telegram fails until POST /recovery
 //   GET  /dials        answers with the number of WebSockets that WhatsApp clients have opened
 //
@@ -19,6 +19,9 @@ import { setTimeout as sleep } from "node:timers/promises";
 const [host, port, certificate, ...nodes] = process.argv.slice(2);
 const ca = readFileSync(certificate);
 const PATIENCE_MS = 240_000;
+// Many bots on one machine may have to take turns.
+const CROWD_PATIENCE_MS = 600_000;
+
 const CUSTOMER = { id: 4711, is_bot: false, first_name: "Ada" };
 const CHAT = { id: CUSTOMER.id, type: "private", first_name: CUSTOMER.first_name };
 const BOT = { id: 1000, is_bot: true, first_name: "Shop", username: "shop_bot" };
@@ -38,15 +41,15 @@ function message(from, text) {
   return { message_id: lastId, date: Math.floor(Date.now() / 1000), chat: CHAT, from, text };
 }
 
-// Posts an update through one node, and returns whether the bot has accepted the update.
+// Posts an update through one node, and returns the status of the answer; 0 without an answer.
 function deliver({ webhook }, update, node, timeoutMs) {
   const { hostname, port, pathname } = new URL(webhook.url);
   const headers = { "content-type": "application/json", "x-telegram-bot-api-secret-token": webhook.secret_token };
   const signal = AbortSignal.timeout(timeoutMs);
   const options = { host: node, servername: hostname, port, path: pathname, method: "POST", headers, ca, signal };
   return new Promise((resolve) => {
-    const request = post(options, (response) => resolve(response.resume().statusCode === 200));
-    request.on("error", () => resolve(false)).end(JSON.stringify(update));
+    const request = post(options, (response) => resolve(response.resume().statusCode));
+    request.on("error", () => resolve(0)).end(JSON.stringify(update));
   });
 }
 
@@ -57,13 +60,19 @@ async function ask(bot, text, attemptsMax) {
   const seen = received.length;
   const sent = message(CUSTOMER, text);
   const update = { update_id: sent.message_id, message: sent };
-  const end = Date.now() + PATIENCE_MS;
-  const timeoutMs = attemptsMax === 1 ? PATIENCE_MS : 15_000;
+  const end = Date.now() + (attemptsMax === 1 ? CROWD_PATIENCE_MS : PATIENCE_MS);
+  const timeoutMs = attemptsMax === 1 ? CROWD_PATIENCE_MS : 15_000;
   let isDelivered = attemptsMax === 1 && bot.webhook.url === "";
   if (isDelivered) bot.updates.push(update);
   bot.endPoll?.();
-  for (let attempt = 0; Date.now() < end && (isDelivered || attempt < attemptsMax); attempt += 1) {
-    isDelivered ||= bot.webhook.url !== "" && (await deliver(bot, update, nodes[attempt % nodes.length], timeoutMs));
+  let refusals = 0;
+  for (let attempt = 0; Date.now() < end && (isDelivered || refusals < attemptsMax); attempt += 1) {
+    if (!isDelivered && bot.webhook.url !== "") {
+      const status = await deliver(bot, update, nodes[attempt % nodes.length], timeoutMs);
+      isDelivered = status === 200;
+      // With 503, the node asks for another attempt because the agent still waits for its wake.
+      if (status !== 503) refusals += 1;
+    }
     const reply = received.slice(seen).find((it) => it.includes(text) || it.includes("Pairing code"));
     if (reply) return reply;
     await sleep(100);

@@ -1,7 +1,7 @@
 //! Measures real gateways at rest on one node, beside a gateway that is started by hand.
 //!
 //! Half of the gateways doze and poll Telegram. The others sleep behind webhooks. Each gets one
-//! message an hour, and at the end up to twenty get a message at the same moment.
+//! message an hour. After half of the time, up to twenty get a message at the same moment.
 
 use std::{
     path::Path,
@@ -20,7 +20,7 @@ use crate::{
 };
 
 /// Swap for each gateway, in MiB.
-const SWAP_MIB: u32 = 900;
+const SWAP_MIB: u32 = 1_000;
 
 /// Least memory that the kernel enforces, too, in MiB. A start could not succeed in less.
 const ENFORCED_MIB_MIN: u64 = 4_096;
@@ -32,7 +32,11 @@ const SAMPLE_PAUSE: Duration = Duration::from_secs(10);
 const SETTLING_MAX: Duration = Duration::from_secs(300);
 
 /// Most gateways that get a message at the same moment.
-const BURST_MAX: u32 = 20;
+const BURST_MAX: usize = 20;
+
+/// Number of gateways that get a session before the measurement. Each other gateway gets its
+/// session with its message of the hour, and counts in the figures of a gateway from then on.
+const FIRST_SESSIONS: u32 = 4;
 
 /// Size of the benchmark.
 pub(crate) struct Size {
@@ -40,10 +44,17 @@ pub(crate) struct Size {
     /// Memory of all gateways together, in MiB.
     pub(crate) memory_mib: u64,
     pub(crate) minutes: u64,
+    /// True if the gateways keep OpenClaw's heartbeat, which is a turn every 30 minutes.
+    pub(crate) has_heartbeats: bool,
 }
 
 fn sleeps(bot: u32) -> bool {
     bot.is_multiple_of(2)
+}
+
+/// Returns the number of an agent's bot.
+fn bot_of(agent: &Value) -> Option<u32> {
+    agent["name"].as_str()?.rsplit_once("/a")?.1.parse().ok()
 }
 
 /// Reads a number of the API, whose large numbers are texts.
@@ -82,29 +93,30 @@ fn enforce(cluster: &Cluster, mib: u64) -> Result<()> {
     ))
 }
 
-/// Starts the gateways, and gives each a session.
+/// Starts the gateways, and gives the first of them a session.
 fn open(cluster: &Cluster, size: &Size) -> Result<()> {
     // The swap of the benchmark is smaller than the swap that placement would ask for.
     cluster.ok(&["placement", "set", "--memory-percent", "400"]);
-    let mut first: Option<Question> = None;
-    let create = |bot| {
-        gateways::create(
-            cluster,
-            bot,
-            sleeps(bot),
-            &["--idle", if sleeps(bot) { "sleep" } else { "doze" }],
-        )
-    };
-    create(1);
-    for bot in 1..=size.gateways {
-        if bot < size.gateways {
-            create(bot + 1);
-        }
-        await_channel(cluster, bot);
-        first.replace(Question::send(cluster, Some(bot))?).map(Question::answered).transpose()?;
-        eprintln!("{bot} of {} gateways have started", size.gateways);
+    if !size.has_heartbeats {
+        let config = r#"{"agents": {"defaults": {"heartbeat": {"every": "0m"}}}}"#;
+        cluster.ok(&["fleet", "update", "shop", "--config", config]);
     }
-    first.map(Question::answered).transpose()?;
+    let began = Instant::now();
+    for bot in 1..=size.gateways {
+        let idle = if sleeps(bot) { "sleep" } else { "doze" };
+        gateways::create(cluster, bot, sleeps(bot), &["--idle", idle]);
+    }
+    // The node starts the sleepers last.
+    let (sleepers, dozers): (Vec<u32>, Vec<u32>) =
+        (1..=size.gateways).partition(|bot| sleeps(*bot));
+    for (started, bot) in (1..).zip(dozers.into_iter().chain(sleepers)) {
+        await_channel(cluster, bot);
+        if bot <= FIRST_SESSIONS {
+            Question::send(cluster, Some(bot))?.answered()?;
+        }
+        let seconds = began.elapsed().as_secs();
+        eprintln!("{started} of {} gateways have started after {seconds} s", size.gateways);
+    }
     let end = Instant::now() + SETTLING_MAX;
     let rests = |agent: &Value| agent["load"]["rest"] != "REST_UNSPECIFIED";
     while agents(cluster).iter().filter(|it| rests(it)).count() * 10 < size.gateways as usize * 9
@@ -128,6 +140,8 @@ struct Watched {
     /// Bytes a second that the machine has written to swap in each minute.
     written: Vec<f64>,
     answers: Vec<Result<f64>>,
+    /// Times of the answers to the messages that were sent at the same moment.
+    burst: Vec<Result<f64>>,
 }
 
 /// The counters of processor time and of writes at one moment.
@@ -149,10 +163,11 @@ impl Counters {
 }
 
 impl Watched {
-    fn note_minute(&mut self, before: &Counters, after: &Counters) {
+    /// Notes the writes of a minute, and the processor time of the first `dozers` dozers.
+    fn note_minute(&mut self, before: &Counters, after: &Counters, dozers: usize) {
         let seconds = (after.at - before.at).as_secs_f64();
         for (kind, shares) in self.cores.iter_mut().enumerate() {
-            let pairs = before.cpu_seconds[kind].iter().zip(&after.cpu_seconds[kind]);
+            let pairs = before.cpu_seconds[kind].iter().zip(&after.cpu_seconds[kind]).take(dozers);
             shares.extend(pairs.map(|(before, after)| (after - before) / seconds));
         }
         self.written.push((after.written_bytes - before.written_bytes) / seconds);
@@ -162,28 +177,42 @@ impl Watched {
 fn watch(cluster: &Cluster, size: &Size, by_hand: &ByHand) -> Result<Watched> {
     let mut watched = Watched::default();
     let mut questions: Vec<Question> = Vec::new();
+    let mut burst: Vec<Question> = Vec::new();
     let mut counters = Counters::read(cluster, size, by_hand)?;
     let began = Instant::now();
+    eprintln!("the gateways rest; the measurement takes {} minutes", size.minutes);
+
     while began.elapsed().as_secs() < size.minutes * 60 {
-        let due = u32::try_from(began.elapsed().as_secs() * u64::from(size.gateways) / 3_600)?;
+        let due = u32::try_from(began.elapsed().as_secs() * u64::from(size.gateways) / 3_600)? + 1;
+        let sessions = due.max(FIRST_SESSIONS);
         if due as usize > questions.len() {
-            questions.push(Question::send(cluster, Some(due % size.gateways + 1))?);
+            questions.push(Question::send(cluster, Some((due - 1) % size.gateways + 1))?);
         }
-        let loads: Vec<Value> = agents(cluster).iter().map(|agent| agent["load"].clone()).collect();
+        if burst.is_empty() && began.elapsed().as_secs() >= size.minutes * 60 / 2 {
+            // The first gateways have their sessions, and rest again.
+            let bots = (1..=size.gateways).take(BURST_MAX);
+            burst = bots.map(|bot| Question::send(cluster, Some(bot))).collect::<Result<_>>()?;
+            eprintln!("{} gateways have got a message at once", burst.len());
+        }
+        let all = agents(cluster);
+        let memory = |agent: &Value| number(&agent["load"]["memoryBytes"]);
         let bytes = |rest: &'static str| {
-            loads.iter().filter(move |it| it["rest"] == rest).map(|it| number(&it["memoryBytes"]))
+            let resting = all.iter().filter(move |it| it["load"]["rest"] == rest);
+            resting.filter(|it| bot_of(it).is_some_and(|bot| bot <= sessions)).map(memory)
         };
         watched.dozing_bytes.extend(bytes("REST_DOZING"));
         watched.asleep_bytes.extend(bytes("REST_ASLEEP"));
-        watched.all_bytes.push(loads.iter().map(|it| number(&it["memoryBytes"])).sum());
+        watched.all_bytes.push(all.iter().map(memory).sum());
         std::thread::sleep(SAMPLE_PAUSE);
         if counters.at.elapsed() >= Duration::from_secs(60) {
             let next = Counters::read(cluster, size, by_hand)?;
-            watched.note_minute(&counters, &next);
+            watched.note_minute(&counters, &next, sessions.div_ceil(2) as usize);
             counters = next;
         }
     }
     watched.answers = questions.into_iter().map(Question::answered).collect();
+    watched.burst = burst.into_iter().map(Question::answered).collect();
+
     Ok(watched)
 }
 
@@ -203,7 +232,7 @@ fn print_answers(what: &str, answers: Vec<Result<f64>>) -> usize {
     sent - count
 }
 
-/// Asks single gateways, and then many at once. Returns the number of messages without an answer.
+/// Asks single gateways. Returns the number of messages without an answer.
 fn wake(cluster: &Cluster, size: &Size) -> Result<usize> {
     let mut lost = 0;
     for (what, first) in [("first answer after a doze", 1), ("first answer from sleep", 2)] {
@@ -215,14 +244,7 @@ fn wake(cluster: &Cluster, size: &Size) -> Result<usize> {
         };
         lost += print_answers(what, bots.map(ask).collect());
     }
-    let burst =
-        (5..=size.gateways).take(BURST_MAX as usize).map(|bot| Question::send(cluster, Some(bot)));
-    let burst: Vec<Question> = burst.collect::<Result<_>>()?;
-    Ok(lost
-        + print_answers(
-            "answers to messages at once",
-            burst.into_iter().map(Question::answered).collect(),
-        ))
+    Ok(lost)
 }
 
 pub(crate) fn run(binary: &Path, size: &Size) -> Result<()> {
@@ -275,7 +297,9 @@ pub(crate) fn run(binary: &Path, size: &Size) -> Result<()> {
         vec![Question::send(&cluster, Some(BOT_BY_HAND))?.answered()],
     );
     drop(by_hand);
-    let lost = print_answers("answers meanwhile", watched.answers) + wake(&cluster, size)?;
+    let lost = print_answers("answers meanwhile", watched.answers)
+        + print_answers("answers to messages at once", watched.burst)
+        + wake(&cluster, size)?;
     eprintln!("{}", cluster.cli(&["status"]).out);
     let restarted = agents(&cluster).iter().filter(|agent| number(&agent["starts"]) > 1.0).count();
     println!("| gateways that were started again | {restarted} | |");

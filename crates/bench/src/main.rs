@@ -100,6 +100,9 @@ struct Args {
     /// Memory of these gateways, in MiB; the default is so little that the node trims all it can
     #[arg(long, default_value_t = 320)]
     memory_mib: u64,
+    /// Leave the heartbeat of these gateways on, which is a turn every 30 minutes
+    #[arg(long)]
+    heartbeats: bool,
     /// Numbers of workers for leases
     #[arg(long, value_delimiter = ',', default_values_t = [1_000, 2_500, 5_000])]
     workers: Vec<usize>,
@@ -125,10 +128,11 @@ fn main() -> Result<()> {
             What::FalseFences => false_fences::run(&binary, args.minutes.unwrap_or(60))?,
             What::Starts => starts::run(&binary, args.turns)?,
             What::Density => {
-                let Args { gateways, memory_mib, minutes, .. } = args;
+                let Args { gateways, memory_mib, heartbeats: has_heartbeats, .. } = args;
+                let minutes = args.minutes.unwrap_or(10);
                 density::run(
                     &binary,
-                    &density::Size { gateways, memory_mib, minutes: minutes.unwrap_or(10) },
+                    &density::Size { gateways, memory_mib, minutes, has_heartbeats },
                 )?;
             }
             What::Fence => fence::run(&binary, args.agents, 3)?,
