@@ -73,6 +73,7 @@ pub const KINDS: &[ProblemKind] = &[
     kind("SCHEDULE_FAILING", Warning, "the schedule {} submits no tasks", "schedule get {}"),
     kind("BUDGET_LOW", Warning, "{} has nearly spent its budget", "usage"),
     kind("NOTIFIER_FAILING", Warning, "notifications to {} fail", "notify test {}"),
+    kind("NODE_CROWDED", Warning, "agents on {} wait for their turn", "node get {}"),
     kind("NODE_MEMORY_LOW", Warning, "{} has little memory left", "node get {}"),
     kind("SWAP_FULL", Warning, "the swap of {} is nearly full", "node get {}"),
     kind("SWAP_LOST", Warning, "{} has lost swap that its agents need", "node get {}"),

@@ -104,6 +104,8 @@ impl Task {
         let rest = self.idling.rest.clone();
         Box::pin(async move {
             tokio::time::sleep(Duration::from_millis(pause_ms)).await;
+            // A probe would only add to the work of an agent that waits for its turn.
+            rest.until(|it| it.paging != Paging::Held).await;
             let before = pid.and_then(delays);
             let answer = probe::ask(&probe, block).await;
             let after = pid.filter(|_| answer.is_err()).and_then(delays);

@@ -329,6 +329,7 @@ impl Host {
         let crowd = crate::node::crowding::Crowd {
             memory: self.shared.memory.clone(),
             rests: self.shared.rests.clone(),
+            cores: self.shared.wake_queue.slots().max(1),
         };
         tokio::spawn(crowd.run());
     }

@@ -1,7 +1,8 @@
-//! Lets only a few agents work at a time while the node's memory is exhausted.
+//! Lets only as many agents come back from swap at a time as the cores and the memory can serve.
 //!
-//! Problem: one event may rouse more dozers than the memory holds. Each of them then evicts the
-//! pages that the others have just read, and none finishes its work.
+//! Problem: one event may rouse many dozers. With a small share of a core each, they run into their
+//! own time limits and repeat their work. With too little memory, each evicts the pages that the
+//! others have just read. In both cases none finishes.
 //!
 //! Choice: the agents that began first keep their turn until they are done, and the host freezes
 //! the others for most of the time. Each freeze is short, because a gateway drops the message on
@@ -25,9 +26,9 @@ const WINDOW: Duration = Duration::from_secs(3);
 /// Number of reads from swap in a second with which an agent counts as working.
 const READS_PER_SECOND_MIN: u128 = 200;
 /// Share of a core with which an agent counts as working, in percent.
-const WORKING_PERCENT: u128 = 10;
+const WORKING_PERCENT: u128 = 4;
 /// Number of reads from swap that an agent may make without a turn, so that its timers need none.
-const FREE_READS: u64 = 4_000;
+const FREE_READS: u64 = 2_500;
 /// Time for which an agent keeps its place and its pages without work, because it may wait for its
 /// model.
 const PAUSED_MAX: Duration = Duration::from_secs(20);
@@ -41,8 +42,8 @@ const BREAK: Duration = Duration::from_millis(1_500);
 /// State of an agent that reads much of its memory back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Turn {
-    /// The agent runs without a turn, because the memory was not exhausted in the last round.
-    Unneeded,
+    /// The agent has just begun or resumed its work.
+    Wanted,
     /// The agent has not worked since this time.
     Paused(Instant),
     /// The agent waits, and is frozen since this time.
@@ -84,6 +85,8 @@ struct Member {
 pub(crate) struct Crowd {
     pub(crate) memory: Arc<Memory>,
     pub(crate) rests: Arc<Rests>,
+    /// Number of agents that may start at the same time, which stands for the cores.
+    pub(crate) cores: usize,
 }
 
 impl Turn {
@@ -117,7 +120,7 @@ fn give_turns(workers: &mut [&mut Worker], turns: usize, now: Instant) {
                 free -= 1;
                 Turn::Taken(now)
             }
-            Turn::Unneeded => Turn::Frozen(now.checked_sub(head_start).unwrap_or(now)),
+            Turn::Wanted => Turn::Frozen(now.checked_sub(head_start).unwrap_or(now)),
             Turn::Frozen(at) if now - at >= FREEZE_MAX => Turn::Break(now),
             Turn::Break(at) if now - at >= BREAK => Turn::Frozen(now),
             unchanged => unchanged,
@@ -180,10 +183,10 @@ impl Member {
         }
         self.pages_read += after.pages_read.saturating_sub(before.pages_read);
         match &mut self.worker {
-            Some(Worker { turn: turn @ Turn::Paused(_), .. }) => *turn = Turn::Unneeded,
+            Some(Worker { turn: turn @ Turn::Paused(_), .. }) => *turn = Turn::Wanted,
             None if self.pages_read >= FREE_READS => {
                 let is_called = self.rest.now().visits > 0;
-                self.worker = Some(Worker { since: after.at, turn: Turn::Unneeded, is_called });
+                self.worker = Some(Worker { since: after.at, turn: Turn::Wanted, is_called });
             }
             _ => {}
         }
@@ -226,39 +229,35 @@ impl Crowd {
         loop {
             tokio::time::sleep(PAUSE).await;
             let node = crowd.memory.report();
-            // The crowd ends with its last waiting agent, because all of them at once would exhaust
-            // the memory again.
-            let is_crowded = members.iter().any(Member::waits);
-            if !is_crowded && (node.swap_bytes == 0 || node.available_bytes >= node.total_bytes / 8)
-            {
+            if node.swap_bytes == 0 || node.swap_used_bytes == 0 {
                 members.clear();
                 continue;
             }
-            let is_exhausted = is_crowded || node.available_bytes < node.total_bytes / 16;
             // The trimmer keeps a quarter of the memory available for agents at work.
             let room_bytes = node.available_bytes.max(node.total_bytes / 4);
-            let turns = usize::try_from(room_bytes / WAKE_BYTES_MAX).unwrap_or(usize::MAX).max(1);
+            let fitting = usize::try_from(room_bytes / WAKE_BYTES_MAX).unwrap_or(usize::MAX);
+            // An agent waits for the disk during a third of its turn.
+            let turns = fitting.clamp(1, crowd.cores + crowd.cores.div_ceil(2));
+            let was_crowded = members.iter().any(Member::waits);
             let crowd = crowd.clone();
-            let round = move || crowd.round(members, is_exhausted.then_some(turns));
+            let round = move || crowd.round(members, turns);
             members = tokio::task::spawn_blocking(round).await.unwrap_or_default();
-            if !is_crowded && members.iter().any(Member::waits) {
-                tracing::warn!(turns, "more agents work than the memory holds; they take turns");
+            if !was_crowded && members.iter().any(Member::waits) {
+                tracing::info!(turns, "many agents come back from swap; they take turns");
             }
         }
     }
 
     /// Measures the agents, gives up to `turns` turns, and returns the agents to watch further.
-    /// Without `turns`, all agents run. This blocks.
-    fn round(&self, mut members: Vec<Member>, turns: Option<usize>) -> Vec<Member> {
+    /// This blocks.
+    fn round(&self, mut members: Vec<Member>, turns: usize) -> Vec<Member> {
         members.retain_mut(|member| is_watched(&member.rest) && member.measure());
         let known: HashSet<*const Rest> = members.iter().map(|it| Arc::as_ptr(&it.rest)).collect();
         let mut new = self.rests.all();
         new.retain(|rest| !known.contains(&Arc::as_ptr(rest)) && is_watched(rest));
         members.extend(new.into_iter().filter_map(Member::new));
-        if let Some(turns) = turns {
-            let workers = members.iter_mut().filter_map(|member| member.worker.as_mut());
-            give_turns(&mut workers.collect::<Vec<_>>(), turns, Instant::now());
-        }
+        let workers = members.iter_mut().filter_map(|member| member.worker.as_mut());
+        give_turns(&mut workers.collect::<Vec<_>>(), turns, Instant::now());
         members.iter().for_each(Member::follow_turn);
         members
     }
@@ -270,8 +269,7 @@ mod tests {
 
     fn workers(count: u64, start: Instant) -> Vec<Worker> {
         let since = |number| start + Duration::from_millis(number);
-        let worker =
-            |number| Worker { since: since(number), turn: Turn::Unneeded, is_called: false };
+        let worker = |number| Worker { since: since(number), turn: Turn::Wanted, is_called: false };
         (0..count).map(worker).collect()
     }
 
@@ -330,7 +328,7 @@ mod tests {
         assert_eq!(round(&mut workers, start), [false, false, false, true]);
         assert!(workers[0].paused(start + PAUSED_MAX).is_none());
 
-        workers[0].turn = Turn::Unneeded;
+        workers[0].turn = Turn::Wanted;
         workers.remove(1);
         assert_eq!(round(&mut workers, start), [false, false, true]);
     }

@@ -37,10 +37,10 @@ impl Phase {
     }
 }
 
-/// State of an agent on a node whose memory is short.
+/// State of an agent among the agents that come back from swap.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Paging {
-    /// The agent reads little from swap, or the node has enough memory.
+    /// The agent reads little from swap.
     Quiet,
     /// The agent has read much of its memory back, and still works.
     Reading,

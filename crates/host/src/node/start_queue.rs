@@ -164,6 +164,11 @@ impl StartQueue {
         Self { slots, file, state: Mutex::new(state) }
     }
 
+    /// Returns the number of slots.
+    pub(crate) fn slots(&self) -> usize {
+        self.slots
+    }
+
     /// Locks the state of the queue.
     fn state(&self) -> MutexGuard<'_, QueueState> {
         self.state.lock().expect("no holder panics")

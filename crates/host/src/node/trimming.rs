@@ -139,9 +139,13 @@ impl Trimmer {
         self.starts.set_room(Room { bytes, is_firm: makes_room });
         // While there is swap, the kernel makes room for single wakes without killing anybody.
         let swap_left = node.swap_bytes.saturating_sub(node.swap_used_bytes + SWAP_RESERVE_BYTES);
-        let is_firm = bytes + swap_left < WAKE_BYTES_MAX;
-        self.wakes
-            .set_room(Room { bytes: if is_firm { bytes + swap_left } else { bytes }, is_firm });
+        let is_crowded = rests.iter().any(|rest| rest.now().paging == Paging::Held);
+        self.wakes.set_room(match bytes + swap_left {
+            // A sleeper waits more safely than an agent that has begun its work.
+            _ if is_crowded => Room { bytes: 0, is_firm: true },
+            left if left < WAKE_BYTES_MAX => Room { bytes: left, is_firm: true },
+            _ => Room { bytes, is_firm: false },
+        });
         let Some(((_, excess), rest, charged)) = next else { return false };
         let freed = rest.memory.as_ref().and_then(|group| trim(rest, group, excess));
         if freed.is_none_or(|freed| freed < excess.min(STEP_BYTES) / 4) {

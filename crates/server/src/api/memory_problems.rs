@@ -74,11 +74,11 @@ fn of_node(
     });
     let crowded = (memory.agents_waiting > 0).then(|| {
         let message = format!(
-            "more agents work on {name} than its memory holds, so {} of them wait for their turn",
+            "more resting agents have work on {name} than its cores and memory can serve, so {} of them wait for their turn",
             memory.agents_waiting
         );
-        let action = "if this recurs, spread the agents' jobs over time, or raise their `--request-resting-memory`";
-        problem("NODE_MEMORY_LOW", message, action)
+        let action = "answers are late until the queue is empty; if this recurs, spread the agents' jobs over time, or add nodes";
+        problem("NODE_CROWDED", message, action)
     });
     let is_full = memory.swap_used_bytes * 100 > memory.swap_bytes * SWAP_FULL_PERCENT;
     let full = is_full.then(|| {
@@ -101,9 +101,7 @@ fn of_node(
         let action = "give the node fewer agents or more memory; or raise `swap_bytes_per_day` if its disk can bear that";
         problem("SWAP_BUDGET_SPENT", message, action)
     });
-    [crowded.or(low), full, spent, of_counted_swap(state, node, memory, &name)]
-        .into_iter()
-        .flatten()
+    [low, crowded, full, spent, of_counted_swap(state, node, memory, &name)].into_iter().flatten()
 }
 
 /// Returns the problems of all nodes that report their memory.
