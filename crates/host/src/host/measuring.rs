@@ -20,6 +20,8 @@ impl Host {
         let resting = rest.now();
         let rest = match resting.phase {
             Phase::Awake | Phase::Waking => Rest::Unspecified,
+            // On a crowded node, a working agent gets too little time to leave its doze.
+            Phase::Dozing if resting.paging != Paging::Quiet => Rest::Unspecified,
             Phase::Dozing | Phase::FallingAsleep => Rest::Dozing,
             Phase::Asleep => Rest::Asleep,
         };
@@ -47,8 +49,8 @@ impl Host {
                 Rest::Asleep => memory.agents_asleep += 1,
             }
         }
-        let held = self.shared.rests.all().into_iter().filter(|it| it.now().paging == Paging::Held);
-        memory.agents_waiting = u32::try_from(held.count()).unwrap_or(u32::MAX);
+        let waiting = self.shared.rests.all().into_iter().filter(|rest| rest.now().waits());
+        memory.agents_waiting = u32::try_from(waiting.count()).unwrap_or(u32::MAX);
         ReadLoadResponse { agents, memory: Some(memory), ..ReadLoadResponse::default() }
     }
 }

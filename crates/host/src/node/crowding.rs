@@ -34,6 +34,9 @@ const FREE_READS: u64 = 2_500;
 const PAUSED_MAX: Duration = Duration::from_secs(20);
 /// Time after which a turn no longer counts, so that a long job or a leak blocks nobody.
 const TURN_MAX: Duration = Duration::from_secs(120);
+/// Time in turns and pauses after which an agent has its memory back. Without this limit, an agent
+/// that always computes a little would never be trimmed and never sleep again.
+const SERVED_MAX: Duration = Duration::from_secs(300);
 /// Longest time for which a waiting agent stays frozen.
 const FREEZE_MAX: Duration = Duration::from_secs(12);
 /// Time for which a waiting agent runs between two freezes, so that it keeps its connections.
@@ -61,6 +64,8 @@ struct Worker {
     turn: Turn,
     /// True if a call through the cluster waits for the agent.
     is_called: bool,
+    /// Time that the agent has spent in turns and pauses.
+    served: Duration,
 }
 
 /// The counters of an agent at one moment.
@@ -96,6 +101,16 @@ impl Turn {
 }
 
 impl Worker {
+    fn new(since: Instant, is_called: bool) -> Self {
+        Self { since, turn: Turn::Wanted, is_called, served: Duration::ZERO }
+    }
+
+    /// Returns the worker after a window of this length; none if the agent has had enough time.
+    fn aged(self, window: Duration) -> Option<Self> {
+        let served = self.served + if self.turn.waits() { Duration::ZERO } else { window };
+        (served < SERVED_MAX).then_some(Self { served, ..self })
+    }
+
     /// Returns the worker after a window without work; none if the agent is done.
     fn paused(self, now: Instant) -> Option<Self> {
         match self.turn {
@@ -176,6 +191,10 @@ impl Member {
         }
         let Some(after) = Counters::read(&self.rest) else { return false };
         let before = std::mem::replace(&mut self.counters, after);
+        if let Some(worker) = self.worker {
+            self.worker = worker.aged(after.at - before.at);
+            self.pages_read = 0;
+        }
         if !after.shows_work(before) {
             self.pages_read = 0;
             self.worker = self.worker.and_then(|worker| worker.paused(after.at));
@@ -185,8 +204,7 @@ impl Member {
         match &mut self.worker {
             Some(Worker { turn: turn @ Turn::Paused(_), .. }) => *turn = Turn::Wanted,
             None if self.pages_read >= FREE_READS => {
-                let is_called = self.rest.now().visits > 0;
-                self.worker = Some(Worker { since: after.at, turn: Turn::Wanted, is_called });
+                self.worker = Some(Worker::new(after.at, self.rest.now().visits > 0));
             }
             _ => {}
         }
@@ -268,9 +286,7 @@ mod tests {
     use super::*;
 
     fn workers(count: u64, start: Instant) -> Vec<Worker> {
-        let since = |number| start + Duration::from_millis(number);
-        let worker = |number| Worker { since: since(number), turn: Turn::Wanted, is_called: false };
-        (0..count).map(worker).collect()
+        (0..count).map(|number| Worker::new(start + Duration::from_millis(number), false)).collect()
     }
 
     /// Gives two turns, and returns for each worker whether it waits.
@@ -307,6 +323,18 @@ mod tests {
             assert!(now - ran_at < Duration::from_secs(15));
         }
         assert!(frozen_rounds > 170, "{frozen_rounds}");
+    }
+
+    #[test]
+    fn endless_work_ends_a_turn_and_endless_waiting_does_not() {
+        let start = Instant::now();
+        let mut workers = workers(3, start);
+        round(&mut workers, start);
+        let after_an_hour = |worker: Worker| (0..1_200).try_fold(worker, |it, _| it.aged(WINDOW));
+        assert!(workers[0].aged(TURN_MAX).is_some());
+        assert!(after_an_hour(workers[0]).is_none());
+        assert!(after_an_hour(workers[1].paused(start).unwrap()).is_none());
+        assert!(after_an_hour(workers[2]).is_some());
     }
 
     #[test]

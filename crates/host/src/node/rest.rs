@@ -68,6 +68,13 @@ pub(crate) struct Resting {
     pub(crate) paging: Paging,
 }
 
+impl Resting {
+    /// Returns whether the agent has work, and waits for its turn or for its wake.
+    pub(crate) fn waits(&self) -> bool {
+        self.paging == Paging::Held || self.phase == Phase::Asleep && self.is_wanted
+    }
+}
+
 /// The rest of one agent, which its task shares with the node.
 pub(crate) struct Rest {
     /// The group to which the kernel charges the agent's memory; none without the controller.

@@ -8154,8 +8154,8 @@ pub struct NodeMemory {
     /// Number of sleeping agents.
     #[prost(uint32, tag = "12")]
     pub agents_asleep: u32,
-    /// Number of agents that wait for their turn to come back from swap. Each is also counted as awake
-    /// or dozing.
+    /// Number of agents that wait for their turn to come back from swap. Each is also counted as
+    /// awake or asleep.
     #[prost(uint32, tag = "13")]
     pub agents_waiting: u32,
 }
