@@ -80,6 +80,8 @@ fn a_sleeper_wakes_for_calls_and_stays_asleep_over_a_new_daemon() {
     });
     assert!(status.contains("SWAP_UNUSED") && status.contains("nothing is wrong"), "{status}");
     assert!(cluster.ok(&["agent", "get", "f/dozer"]).contains("dozing for"));
+    let list = cluster.ok(&["agent", "list", "-o", "wide"]);
+    assert!(list.lines().any(|row| row.contains("f/dozer") && row.contains("dozing")), "{list}");
 
     let before = beat(&cluster, 1, "f/a");
     cluster.end(1, "KILL");

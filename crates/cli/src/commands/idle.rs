@@ -94,7 +94,7 @@ pub fn memory_table<'a>(nodes: impl Iterator<Item = &'a Node>) -> String {
     if rows.is_empty() {
         return String::new();
     }
-    let titles = ["NODE", "AWAKE", "DOZING", "ASLEEP", "MEMORY", "SWAP", "WRITTEN IN A DAY"];
+    let titles = ["NODE", "AWAKE", "DOZING", "ASLEEP", "MEMORY IN USE", "SWAP", "WRITTEN IN A DAY"];
     format!("\n\n{}", columns(&titles, rows.into_iter()))
 }
 

@@ -38,9 +38,12 @@ pub use self::home::{follow_accepted, replace_home};
 use crate::{
     args::{Global, Wait, pair, unique},
     client::{call, client},
-    commands::events::{self, Latest},
+    commands::{
+        events::{self, Latest},
+        idle::rest_name,
+    },
     lookup::{display_agent, get_agent, get_fleet, list_labelled_agents, parse_agent},
-    output::{age, columns, print, short},
+    output::{age, columns, print, short, size},
 };
 use change::Change;
 use home::{Home, newest_copy};
@@ -190,7 +193,7 @@ fn table(agents: &[v1::Agent], wide: bool) -> String {
     let mut header =
         vec!["AGENT", "STATE", "NODE", "HOME", "PORTS", "GENERATION", "RUNTIME", "AGE"];
     if wide {
-        header.extend(["DESIRED", "PID", "STARTS", "UID", "WHY HERE", "MESSAGE"]);
+        header.extend(["DESIRED", "PID", "STARTS", "UID", "REST", "MEMORY", "WHY HERE", "MESSAGE"]);
     }
     let rows = agents.iter().map(|agent| {
         let placement = agent.placement.clone().unwrap_or_default();
@@ -218,6 +221,8 @@ fn table(agents: &[v1::Agent], wide: bool) -> String {
                 agent.pid.to_string(),
                 agent.starts.to_string(),
                 agent.uid.to_string(),
+                agent.load.map_or("", |load| rest_name(load.rest())).to_owned(),
+                agent.load.map(|load| size(load.memory_bytes)).unwrap_or_default(),
                 placement.evidence,
                 message(agent),
             ]);
