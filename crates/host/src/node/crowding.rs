@@ -32,11 +32,16 @@ const FREE_READS: u64 = 2_500;
 /// Time for which an agent keeps its place and its pages without work, because it may wait for its
 /// model.
 const PAUSED_MAX: Duration = Duration::from_secs(20);
-/// Time after which a turn no longer counts, so that a long job or a leak blocks nobody.
-const TURN_MAX: Duration = Duration::from_secs(120);
-/// Time in turns and pauses after which an agent has its memory back. Without this limit, an agent
-/// that always computes a little would never be trimmed and never sleep again.
-const SERVED_MAX: Duration = Duration::from_secs(300);
+/// Time after which a waiting agent is as urgent as an agent for which a call waits.
+const URGENT_AFTER: Duration = Duration::from_secs(120);
+/// Processor time after which a turn ends, so that a long job or a leak blocks nobody.
+///
+/// A short limit on the clock would end turns just when the cores are full. More agents would then
+/// share the cores, and their turns would take even longer.
+const CPU_TIME_MAX: Duration = Duration::from_secs(60);
+/// Time in turns and pauses after which a turn ends. Without this limit, an agent that always
+/// computes a little would never be trimmed and never sleep again.
+const SERVED_MAX: Duration = Duration::from_secs(600);
 /// Longest time for which a waiting agent stays frozen.
 const FREEZE_MAX: Duration = Duration::from_secs(12);
 /// Time for which a waiting agent runs between two freezes, so that it keeps its connections.
@@ -53,8 +58,8 @@ enum Turn {
     Frozen(Instant),
     /// The agent waits, and has a break since this time.
     Break(Instant),
-    /// The agent has had its turn since this time.
-    Taken(Instant),
+    /// The agent has its turn.
+    Taken,
 }
 
 /// An agent that reads much of its memory back.
@@ -66,6 +71,8 @@ struct Worker {
     is_called: bool,
     /// Time that the agent has spent in turns and pauses.
     served: Duration,
+    /// Processor time that the agent has used in turns and pauses.
+    cpu_time: Duration,
 }
 
 /// The counters of an agent at one moment.
@@ -102,13 +109,23 @@ impl Turn {
 
 impl Worker {
     fn new(since: Instant, is_called: bool) -> Self {
-        Self { since, turn: Turn::Wanted, is_called, served: Duration::ZERO }
+        Self {
+            since,
+            turn: Turn::Wanted,
+            is_called,
+            served: Duration::ZERO,
+            cpu_time: Duration::ZERO,
+        }
     }
 
-    /// Returns the worker after a window of this length; none if the agent has had enough time.
-    fn aged(self, window: Duration) -> Option<Self> {
-        let served = self.served + if self.turn.waits() { Duration::ZERO } else { window };
-        (served < SERVED_MAX).then_some(Self { served, ..self })
+    /// Returns the worker after a window in which it has used `cpu_time`; none if its turn is over.
+    fn aged(self, window: Duration, cpu_time: Duration) -> Option<Self> {
+        if self.turn.waits() {
+            return Some(self);
+        }
+        let aged =
+            Self { served: self.served + window, cpu_time: self.cpu_time + cpu_time, ..self };
+        (aged.served < SERVED_MAX && aged.cpu_time < CPU_TIME_MAX).then_some(aged)
     }
 
     /// Returns the worker after a window without work; none if the agent is done.
@@ -122,18 +139,17 @@ impl Worker {
 
 /// Gives the free turns to the first workers, and lets the others wait.
 fn give_turns(workers: &mut [&mut Worker], turns: usize, now: Instant) {
-    let is_counted = |turn: Turn| matches!(turn, Turn::Taken(at) if now - at < TURN_MAX);
-    let mut free = turns.saturating_sub(workers.iter().filter(|it| is_counted(it.turn)).count());
+    let mut free = turns.saturating_sub(workers.iter().filter(|it| it.turn == Turn::Taken).count());
     // A call has a deadline, so it goes before all agents that have not waited for long.
-    workers.sort_by_key(|it| (!it.is_called && now - it.since < TURN_MAX, it.since));
+    workers.sort_by_key(|it| (!it.is_called && now - it.since < URGENT_AFTER, it.since));
     // Breaks at the same moment would evict the pages of the agents that have the turns.
     let head_starts = (0..).map(|number| BREAK * number).take_while(|it| *it < FREEZE_MAX).cycle();
     for (worker, head_start) in workers.iter_mut().zip(head_starts) {
         worker.turn = match worker.turn {
-            Turn::Taken(_) | Turn::Paused(_) => continue,
+            Turn::Taken | Turn::Paused(_) => continue,
             _ if free > 0 => {
                 free -= 1;
-                Turn::Taken(now)
+                Turn::Taken
             }
             Turn::Wanted => Turn::Frozen(now.checked_sub(head_start).unwrap_or(now)),
             Turn::Frozen(at) if now - at >= FREEZE_MAX => Turn::Break(now),
@@ -192,7 +208,8 @@ impl Member {
         let Some(after) = Counters::read(&self.rest) else { return false };
         let before = std::mem::replace(&mut self.counters, after);
         if let Some(worker) = self.worker {
-            self.worker = worker.aged(after.at - before.at);
+            let cpu_time_us = after.cpu_time_us.saturating_sub(before.cpu_time_us);
+            self.worker = worker.aged(after.at - before.at, Duration::from_micros(cpu_time_us));
             self.pages_read = 0;
         }
         if !after.shows_work(before) {
@@ -304,7 +321,12 @@ mod tests {
         assert_eq!(round(&mut workers, start), [false, false, true, true, true]);
         workers.remove(0);
         assert_eq!(round(&mut workers, start), [false, true, true, false]);
-        assert_eq!(round(&mut workers, start + TURN_MAX), [false; 4], "long jobs block nobody");
+        let later = start + SERVED_MAX / 2;
+        assert_eq!(
+            round(&mut workers, later),
+            [false, true, true, false],
+            "slow turns still count"
+        );
     }
 
     #[test]
@@ -330,8 +352,10 @@ mod tests {
         let start = Instant::now();
         let mut workers = workers(3, start);
         round(&mut workers, start);
-        let after_an_hour = |worker: Worker| (0..1_200).try_fold(worker, |it, _| it.aged(WINDOW));
-        assert!(workers[0].aged(TURN_MAX).is_some());
+        let after_an_hour =
+            |worker: Worker| (0..1_200).try_fold(worker, |it, _| it.aged(WINDOW, Duration::ZERO));
+        assert!(workers[0].aged(SERVED_MAX / 2, CPU_TIME_MAX / 2).is_some());
+        assert!(workers[0].aged(CPU_TIME_MAX, CPU_TIME_MAX).is_none());
         assert!(after_an_hour(workers[0]).is_none());
         assert!(after_an_hour(workers[1].paused(start).unwrap()).is_none());
         assert!(after_an_hour(workers[2]).is_some());

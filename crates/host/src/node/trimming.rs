@@ -37,10 +37,6 @@ const EXHAUSTED_PAUSE: Duration = Duration::from_secs(60);
 /// Time without work after which an agent may be trimmed early, because little memory is left.
 const EARLY_QUIET: Duration = Duration::from_secs(20);
 
-/// Time for which a crowded node wakes no sleeper. Afterwards sleepers wake one at a time, because
-/// a lasting overload would otherwise never serve them.
-const WAKE_DELAY_MAX: Duration = Duration::from_secs(300);
-
 /// Free swap below which the kernel has no room for the memory of other agents, in bytes.
 const SWAP_RESERVE_BYTES: u64 = 64 << 20;
 
@@ -86,20 +82,6 @@ fn claim(agent: &Resting, memory_bytes: u64, want: Want) -> Option<(u8, u64)> {
     (excess > floor_bytes / 3).then_some((rank, excess))
 }
 
-/// Returns the room for wakes on a node on which agents have waited for turns for `crowded_for`.
-fn room_for_wakes(node: &NodeMemory, crowded_for: Option<Duration>) -> Room {
-    let bytes = node.available_bytes;
-    // While there is swap, the kernel makes room for single wakes without killing anybody.
-    let swap_left = node.swap_bytes.saturating_sub(node.swap_used_bytes + SWAP_RESERVE_BYTES);
-    let is_full = bytes + swap_left < WAKE_BYTES_MAX;
-    match crowded_for {
-        // A sleeper waits more safely than an agent that has begun its work.
-        Some(time) => Room { bytes: 0, is_firm: is_full || time < WAKE_DELAY_MAX },
-        None if is_full => Room { bytes: bytes + swap_left, is_firm: true },
-        None => Room { bytes, is_firm: false },
-    }
-}
-
 /// Trims the agents of a node, and tells its queues how much memory is left.
 pub(crate) struct Trimmer {
     pub(crate) memory: Arc<Memory>,
@@ -111,24 +93,17 @@ pub(crate) struct Trimmer {
 /// An agent that had nothing more to give, with the time of the attempt and its memory then.
 type Exhausted = (std::sync::Weak<Rest>, Instant, u64);
 
-/// State that the trimmer keeps from one round to the next.
-#[derive(Default)]
-struct History {
-    exhausted: Vec<Exhausted>,
-    /// Time since which some agent has always waited for its turn.
-    crowded_since: Option<Instant>,
-}
-
 impl Trimmer {
     /// Measures and trims. Never returns.
     pub(crate) async fn run(self) {
         let trimmer = Arc::new(self);
-        let mut history = History::default();
+        let mut exhausted: Vec<Exhausted> = Vec::new();
         loop {
             let trimmer = trimmer.clone();
-            let round = tokio::task::spawn_blocking(move || (trimmer.round(&mut history), history));
+            let round =
+                tokio::task::spawn_blocking(move || (trimmer.round(&mut exhausted), exhausted));
             let has_trimmed: bool;
-            (has_trimmed, history) = round.await.unwrap_or_default();
+            (has_trimmed, exhausted) = round.await.unwrap_or_default();
             if !has_trimmed {
                 tokio::time::sleep(POLL_PAUSE).await;
             }
@@ -137,8 +112,7 @@ impl Trimmer {
 
     /// Measures the node, and trims one agent for some steps. Returns whether there was such an
     /// agent. This blocks.
-    fn round(&self, history: &mut History) -> bool {
-        let History { exhausted, crowded_since } = history;
+    fn round(&self, exhausted: &mut Vec<Exhausted>) -> bool {
         let rests = self.rests.all();
         let resting = rests.iter().filter(|rest| rest.now().floor_bytes.is_some()).count();
         let needs_charges =
@@ -163,9 +137,15 @@ impl Trimmer {
         // Dozers always have a little to give, which is not worth a wait.
         let makes_room = next.is_some_and(|((_, excess), ..)| excess > STEPS_MAX * STEP_BYTES);
         self.starts.set_room(Room { bytes, is_firm: makes_room });
+        // While there is swap, the kernel makes room for single wakes without killing anybody.
+        let swap_left = node.swap_bytes.saturating_sub(node.swap_used_bytes + SWAP_RESERVE_BYTES);
         let is_crowded = rests.iter().any(|rest| rest.now().paging == Paging::Held);
-        *crowded_since = is_crowded.then(|| crowded_since.unwrap_or_else(Instant::now));
-        self.wakes.set_room(room_for_wakes(&node, crowded_since.map(|since| since.elapsed())));
+        self.wakes.set_room(match bytes + swap_left {
+            // A sleeper waits more safely than an agent that has begun its work.
+            _ if is_crowded => Room { bytes: 0, is_firm: true },
+            left if left < WAKE_BYTES_MAX => Room { bytes: left, is_firm: true },
+            _ => Room { bytes, is_firm: false },
+        });
         let Some(((_, excess), rest, charged)) = next else { return false };
         let freed = rest.memory.as_ref().and_then(|group| trim(rest, group, excess));
         if freed.is_none_or(|freed| freed < excess.min(STEP_BYTES) / 4) {
@@ -216,16 +196,6 @@ mod tests {
         assert_eq!(want(&node(99, 0, true)), Want::Much);
         assert_eq!(want(&node(99, 990, false)), Want::Nothing);
         assert_eq!(want(&NodeMemory { swap_bytes: 0, ..node(0, 0, false) }), Want::Nothing);
-    }
-
-    #[test]
-    fn a_lasting_crowd_lets_single_sleepers_wake_while_there_is_swap() {
-        let node = NodeMemory { swap_bytes: 1_000 * MIB, ..NodeMemory::default() };
-        assert!(!room_for_wakes(&node, None).is_firm);
-        assert!(room_for_wakes(&node, Some(WAKE_DELAY_MAX / 2)).is_firm);
-        assert!(!room_for_wakes(&node, Some(WAKE_DELAY_MAX)).is_firm);
-        let full = NodeMemory { swap_used_bytes: 900 * MIB, ..node };
-        assert!(room_for_wakes(&full, Some(WAKE_DELAY_MAX)).is_firm);
     }
 
     #[tokio::test(start_paused = true)]
