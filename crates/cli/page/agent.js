@@ -34,6 +34,7 @@ function tokens(usage) {
 }
 
 function restOf({ load, sleepObstacle }) {
+  if (Number(load?.waitingSeconds) > 0) return `waiting for its turn for ${count(Number(load.waitingSeconds), "second")}`;
   const rest = { REST_DOZING: "dozing", REST_ASLEEP: "asleep" }[load?.rest];
   const obstacle = sleepObstacle ? `; it cannot sleep, because ${sleepObstacle}` : "";
   return rest && `${rest} for ${count(Math.floor(load.restSeconds / 60), "minute")}${obstacle}`;

@@ -31,9 +31,10 @@ pub fn idle_name(idle: Idle) -> &'static str {
     }
 }
 
-/// Returns the name of a state of rest; empty for an agent that is awake.
-pub fn rest_name(rest: Rest) -> &'static str {
-    match rest {
+/// Returns the name of an agent's rest; empty for an agent that is awake and does not wait.
+pub fn rest_name(load: AgentLoad) -> &'static str {
+    match load.rest() {
+        _ if load.waiting_seconds > 0 => "waiting",
         Rest::Unspecified => "",
         Rest::Dozing => "dozing",
         Rest::Asleep => "asleep",
@@ -50,8 +51,12 @@ fn time(seconds: u64) -> String {
 
 /// Returns the rest of an agent in words; empty for an agent that is awake.
 pub fn rest(load: Option<AgentLoad>, sleep_obstacle: &str) -> String {
-    let Some(load) = load.filter(|it| it.rest() != Rest::Unspecified) else { return String::new() };
-    let rest = format!("{} for {}", rest_name(load.rest()), time(load.rest_seconds));
+    let Some(load) = load.filter(|it| !rest_name(*it).is_empty()) else { return String::new() };
+    if load.waiting_seconds > 0 {
+        let waited = time(load.waiting_seconds);
+        return format!("waiting for {waited}; it has work, and its node serves others first");
+    }
+    let rest = format!("{} for {}", rest_name(load), time(load.rest_seconds));
     if sleep_obstacle.is_empty() {
         rest
     } else {

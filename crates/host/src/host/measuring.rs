@@ -32,6 +32,7 @@ impl Host {
             cpu_time_us,
             rest: rest.into(),
             rest_seconds: resting.since.elapsed().as_secs(),
+            waiting_seconds: resting.waits_since.map_or(0, |at| at.elapsed().as_secs() + 1),
             sleep_obstacle: if rest == Rest::Dozing { resting.obstacle } else { String::new() },
         })
     }
@@ -49,7 +50,7 @@ impl Host {
                 Rest::Asleep => memory.agents_asleep += 1,
             }
         }
-        let waiting = self.shared.rests.all().into_iter().filter(|rest| rest.now().waits());
+        let waiting = agents.iter().filter(|agent| agent.waiting_seconds > 0);
         memory.agents_waiting = u32::try_from(waiting.count()).unwrap_or(u32::MAX);
         ReadLoadResponse { agents, memory: Some(memory), ..ReadLoadResponse::default() }
     }

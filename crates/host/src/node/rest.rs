@@ -42,9 +42,9 @@ impl Phase {
 pub(crate) enum Paging {
     /// The agent reads little from swap.
     Quiet,
-    /// The agent has read much of its memory back, and still works.
+    /// The agent has a turn, in which it reads its memory back and works.
     Reading,
-    /// The agent is frozen for most of the time, until other agents have done their work.
+    /// The agent sleeps on or is frozen for most of the time, until others have done their work.
     Held,
 }
 
@@ -66,13 +66,8 @@ pub(crate) struct Resting {
     /// all its memory.
     pub(crate) floor_bytes: Option<u64>,
     pub(crate) paging: Paging,
-}
-
-impl Resting {
-    /// Returns whether the agent has work, and waits for its turn or for its wake.
-    pub(crate) fn waits(&self) -> bool {
-        self.paging == Paging::Held || self.phase == Phase::Asleep && self.is_wanted
-    }
+    /// Time since which the agent has work, and waits for its turn or for its wake.
+    pub(crate) waits_since: Option<Instant>,
 }
 
 /// The rest of one agent, which its task shares with the node.
@@ -100,7 +95,11 @@ impl Rest {
 
     /// Changes the state.
     pub(crate) fn change(&self, change: impl FnOnce(&mut Resting)) {
-        self.state.send_modify(change);
+        self.state.send_modify(|it| {
+            change(it);
+            let waits = it.paging == Paging::Held || it.phase == Phase::Asleep && it.is_wanted;
+            it.waits_since = waits.then(|| it.waits_since.unwrap_or_else(Instant::now));
+        });
     }
 
     /// Begins a phase, unless the agent is in it.
@@ -177,6 +176,7 @@ impl Rests {
             obstacle: String::new(),
             floor_bytes: None,
             paging: Paging::Quiet,
+            waits_since: None,
         });
         let rest = Arc::new(Rest { memory, freezer, state });
         self.0.lock().expect("no holder panics").insert(id.clone(), Arc::downgrade(&rest));

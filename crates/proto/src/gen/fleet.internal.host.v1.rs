@@ -6198,6 +6198,9 @@ pub struct MeasuredAgent {
     /// Reason why the agent does not sleep, in words.
     #[prost(string, tag = "7")]
     pub sleep_obstacle: ::prost::alloc::string::String,
+    /// Time for which the agent has waited for its turn or its wake, in seconds; 0 if it does not.
+    #[prost(uint64, tag = "8")]
+    pub waiting_seconds: u64,
 }
 impl ::prost::Name for MeasuredAgent {
     const NAME: &'static str = "MeasuredAgent";

@@ -3335,6 +3335,10 @@ pub struct AgentLoad {
     /// Time since `rest` last changed, in seconds.
     #[prost(uint64, tag = "6")]
     pub rest_seconds: u64,
+    /// Time for which the agent has had work and has waited for its turn or its wake, in seconds,
+    /// rounded up; 0 if the agent does not wait.
+    #[prost(uint64, tag = "7")]
+    pub waiting_seconds: u64,
 }
 /// Nested message and enum types in `AgentLoad`.
 pub mod agent_load {

@@ -77,7 +77,7 @@ fn of_node(
             "more resting agents have work on {name} than its cores and memory can serve, so {} of them wait for their turn",
             memory.agents_waiting
         );
-        let action = "answers are late until the queue is empty, and restarts only add work; if this recurs, add cores or nodes";
+        let action = "`agent list -o wide` shows who waits; restarts only add work; if this recurs, add cores or nodes";
         problem("NODE_CROWDED", message, action)
     });
     let is_full = memory.swap_used_bytes * 100 > memory.swap_bytes * SWAP_FULL_PERCENT;

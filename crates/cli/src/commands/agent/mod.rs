@@ -221,7 +221,7 @@ fn table(agents: &[v1::Agent], wide: bool) -> String {
                 agent.pid.to_string(),
                 agent.starts.to_string(),
                 agent.uid.to_string(),
-                agent.load.map_or("", |load| rest_name(load.rest())).to_owned(),
+                agent.load.map_or("", rest_name).to_owned(),
                 agent.load.map(|load| size(load.memory_bytes)).unwrap_or_default(),
                 placement.evidence,
                 message(agent),

@@ -47,7 +47,7 @@ fn row(agent: &AgentSummary) -> Value {
         time(agent.ready_time),
         load.memory_bytes,
         load.cpu_millis,
-        crate::commands::idle::rest_name(load.rest()),
+        crate::commands::idle::rest_name(load),
     ])
 }
 

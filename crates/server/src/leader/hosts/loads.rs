@@ -59,6 +59,7 @@ impl Loads {
                     swap_bytes: measured.swap_bytes,
                     rest: measured.rest,
                     rest_seconds: measured.rest_seconds,
+                    waiting_seconds: measured.waiting_seconds,
                 },
             ))
         });
