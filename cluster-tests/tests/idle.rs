@@ -290,6 +290,7 @@ fn slow_dozers_that_all_work_at_once_take_turns_for_the_memory() {
     let _swap = SwapFile::on(3_000);
     let cluster = forming(1, "default", "swap = 'any'\nmemory_bytes = '400M'");
     cluster.ok(&["placement", "set", "--memory-percent", "400"]);
+    create(&cluster, "f/sleeper", 0, &["--idle", "sleep"]);
     let go = cluster.shared().join("go");
     let done = |number: u32| cluster.shared().join(format!("done{number}"));
     for number in 0..10 {
@@ -326,6 +327,10 @@ fn slow_dozers_that_all_work_at_once_take_turns_for_the_memory() {
     until(60, "the problem", || {
         cluster.cli(&["status"]).out.contains("of them wait for their turn").then_some(())
     });
+    assert!(cluster.ok(&["agent", "list", "-o", "wide"]).contains("waiting"));
+    assert_eq!(answer(post(&cluster, "f/sleeper", 2)), "got 2");
+    let finished = (0..10).filter(|number| done(*number).exists()).count();
+    assert!(finished < 7, "the sleeper has waited for {finished} dozers");
     until(240, "the work of all agents", || {
         (0..10).all(|number| done(number).exists()).then_some(())
     });

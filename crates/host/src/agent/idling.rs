@@ -80,8 +80,9 @@ pub(super) enum Step {
     Sample,
     /// The agent has agreed to sleep, or has said why it does not.
     Suspended(Result<Sleep, String>),
-    /// Something needs the sleeping agent, and its turn has come.
-    Due(Sleep, Box<Permit>),
+    /// Something needs the sleeping agent, and its turn has come. A crowded node gives the turn
+    /// without a permit.
+    Due(Sleep, Option<Box<Permit>>),
     /// The agent can take calls again.
     Resumed,
 }
@@ -195,7 +196,7 @@ impl Task {
                 });
             }
             Step::Due(sleep, turn) => {
-                self.idling.turn = Some(turn);
+                self.idling.turn = turn;
                 self.thaw();
                 self.resume(sleep);
             }
@@ -293,7 +294,10 @@ impl Task {
             let memory_bytes = swapped.map_or(0, |it| it.swap_bytes.min(WAKE_BYTES_MAX));
             // Without a uid, agents of one priority wake in the order of their requests.
             let ticket = wakes.join(Starter { priority, memory_bytes, ..Starter::default() });
-            Step::Due(sleep, Box::new(ticket.turn().await))
+            tokio::select! {
+                permit = ticket.turn() => Step::Due(sleep, Some(Box::new(permit))),
+                () = rest.until(|it| it.paging == Paging::Reading) => Step::Due(sleep, None),
+            }
         });
     }
 

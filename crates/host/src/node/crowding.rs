@@ -7,6 +7,7 @@
 //! Choice: the agents that began first keep their turn until they are done, and the host freezes
 //! the others for most of the time. Each freeze is short, because a gateway drops the message on
 //! which it works when its channel has stood still for two minutes.
+//! A sleeper with work stands in the same queue, and sleeps until its turn.
 
 use std::{
     collections::HashSet,
@@ -16,7 +17,8 @@ use std::{
 
 use crate::node::{
     memory::Memory,
-    rest::{Paging, Rest, Rests, WAKE_BYTES_MAX},
+    rest::{Paging, Phase, Rest, Rests, WAKE_BYTES_MAX},
+    trimming::bytes_for_wakes,
 };
 
 /// Pause between two rounds.
@@ -159,10 +161,16 @@ fn give_turns(workers: &mut [&mut Worker], turns: usize, now: Instant) {
     }
 }
 
-/// Returns whether an agent may rest and runs. An agent that stops must not stay frozen.
-fn is_watched(rest: &Rest) -> bool {
+/// Returns whether an agent may rest and could need a turn. An agent that stops must not stay
+/// frozen.
+fn is_watched(rest: &Rest, takes_sleepers: bool) -> bool {
     let now = rest.now();
-    now.floor_bytes.is_some() && now.phase.takes_calls()
+    let may_work = match now.phase {
+        Phase::Awake | Phase::Dozing | Phase::Waking => true,
+        Phase::Asleep => now.is_wanted && takes_sleepers,
+        Phase::FallingAsleep => false,
+    };
+    now.floor_bytes.is_some() && may_work
 }
 
 impl Counters {
@@ -194,11 +202,15 @@ impl Member {
     /// Decides at the end of each window or break whether the agent is a worker. Returns false if
     /// the agent's group is gone. This blocks.
     fn measure(&mut self) -> bool {
+        let resting = self.rest.now();
+        let is_called = resting.visits > 0;
         if let Some(worker) = &mut self.worker {
-            worker.is_called = self.rest.now().visits > 0;
+            worker.is_called = is_called;
+        } else if let Some(since) = resting.waits_since {
+            self.worker = Some(Worker::new(since.into_std(), is_called));
         }
         let turn = self.worker.map(|worker| worker.turn);
-        if matches!(turn, Some(Turn::Frozen(_))) {
+        if matches!(turn, Some(Turn::Frozen(_))) || !resting.phase.takes_calls() {
             self.counters.at = Instant::now();
         }
         let length = if matches!(turn, Some(Turn::Break(_))) { BREAK } else { WINDOW };
@@ -221,7 +233,7 @@ impl Member {
         match &mut self.worker {
             Some(Worker { turn: turn @ Turn::Paused(_), .. }) => *turn = Turn::Wanted,
             None if self.pages_read >= FREE_READS => {
-                self.worker = Some(Worker::new(after.at, self.rest.now().visits > 0));
+                self.worker = Some(Worker::new(after.at, is_called));
             }
             _ => {}
         }
@@ -232,7 +244,8 @@ impl Member {
     fn follow_turn(&self) {
         let turn = self.worker.map(|worker| worker.turn);
         if let Some(freezer) = &self.rest.freezer {
-            if !matches!(turn, Some(Turn::Frozen(_))) {
+            // The end of a hold would also thaw a sleeper, so its own task alone freezes it.
+            if !matches!(turn, Some(Turn::Frozen(_))) || !self.rest.phase().takes_calls() {
                 freezer.thaw();
             } else if let Err(error) = freezer.hold() {
                 tracing::debug!(%error, "cannot freeze an agent until its turn");
@@ -274,8 +287,10 @@ impl Crowd {
             // An agent waits for the disk during a third of its turn.
             let turns = fitting.clamp(1, crowd.cores + crowd.cores.div_ceil(2));
             let was_crowded = members.iter().any(Member::waits);
+            // Without a crowd or without room, the queue of wakes decides about sleepers.
+            let takes_sleepers = was_crowded && bytes_for_wakes(&node) >= WAKE_BYTES_MAX;
             let crowd = crowd.clone();
-            let round = move || crowd.round(members, turns);
+            let round = move || crowd.round(members, turns, takes_sleepers);
             members = tokio::task::spawn_blocking(round).await.unwrap_or_default();
             if !was_crowded && members.iter().any(Member::waits) {
                 tracing::info!(turns, "many agents come back from swap; they take turns");
@@ -285,11 +300,11 @@ impl Crowd {
 
     /// Measures the agents, gives up to `turns` turns, and returns the agents to watch further.
     /// This blocks.
-    fn round(&self, mut members: Vec<Member>, turns: usize) -> Vec<Member> {
-        members.retain_mut(|member| is_watched(&member.rest) && member.measure());
+    fn round(&self, mut members: Vec<Member>, turns: usize, takes_sleepers: bool) -> Vec<Member> {
+        members.retain_mut(|member| is_watched(&member.rest, takes_sleepers) && member.measure());
         let known: HashSet<*const Rest> = members.iter().map(|it| Arc::as_ptr(&it.rest)).collect();
         let mut new = self.rests.all();
-        new.retain(|rest| !known.contains(&Arc::as_ptr(rest)) && is_watched(rest));
+        new.retain(|rest| !known.contains(&Arc::as_ptr(rest)) && is_watched(rest, takes_sleepers));
         members.extend(new.into_iter().filter_map(Member::new));
         let workers = members.iter_mut().filter_map(|member| member.worker.as_mut());
         give_turns(&mut workers.collect::<Vec<_>>(), turns, Instant::now());

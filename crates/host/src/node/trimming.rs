@@ -54,6 +54,11 @@ fn is_swap_full(node: &NodeMemory) -> bool {
     node.swap_used_bytes + SWAP_RESERVE_BYTES >= node.swap_bytes
 }
 
+/// Returns the memory that is available or that the kernel can free by swapping, in bytes.
+pub(super) fn bytes_for_wakes(node: &NodeMemory) -> u64 {
+    node.available_bytes + node.swap_bytes.saturating_sub(node.swap_used_bytes + SWAP_RESERVE_BYTES)
+}
+
 fn want(node: &NodeMemory) -> Want {
     match node.available_bytes {
         _ if is_swap_full(node) => Want::Nothing,
@@ -138,10 +143,9 @@ impl Trimmer {
         let makes_room = next.is_some_and(|((_, excess), ..)| excess > STEPS_MAX * STEP_BYTES);
         self.starts.set_room(Room { bytes, is_firm: makes_room });
         // While there is swap, the kernel makes room for single wakes without killing anybody.
-        let swap_left = node.swap_bytes.saturating_sub(node.swap_used_bytes + SWAP_RESERVE_BYTES);
         let is_crowded = rests.iter().any(|rest| rest.now().paging == Paging::Held);
-        self.wakes.set_room(match bytes + swap_left {
-            // A sleeper waits more safely than an agent that has begun its work.
+        self.wakes.set_room(match bytes_for_wakes(&node) {
+            // The crowd gives the turns then, to sleepers and dozers alike.
             _ if is_crowded => Room { bytes: 0, is_firm: true },
             left if left < WAKE_BYTES_MAX => Room { bytes: left, is_firm: true },
             _ => Room { bytes, is_firm: false },
