@@ -90,6 +90,7 @@ def check_tuning(folder: Path) -> None:
     """Expects the tuning to find its places in OpenClaw, and to change nothing when it is off."""
     package = Path(NODE).parent / "node_modules/openclaw"
     for pattern, text in (
+        ("monitor-polling.runtime-*.mjs", "checkGap > params.thresholdMs * 2"),
         ("server-maintenance-*.mjs", "if (gapMs >= 75e3) {"),
         ("server-worker-placement-startup-*.mjs", "setInterval(sweepActivePlacements,"),
     ):

@@ -75,7 +75,7 @@ pub(crate) fn run(binary: &Path, turns: usize) -> Result<()> {
     for _ in 0..turns {
         rows[0].push(by_hand(&cluster)?);
         rows[1].push(lose_node(&mut cluster, "off")?);
-        rows[2].push(lose_node(&mut cluster, "cache,imports,sweep,wake")?);
+        rows[2].push(lose_node(&mut cluster, "cache,imports,stall,sweep,wake")?);
         eprintln!("{rows:.1?}");
     }
     println!("\nstart and first answer of a gateway with a session; medians of {turns}\n");

@@ -4,6 +4,7 @@
 //
 //   cache    uses the compiled code that `compile.cjs` has stored beside this file
 //   imports  resolves the imports between installed modules with fewer steps
+//   stall    keeps a gateway from aborting its answer after it has waited for its turn on a crowded node
 //   sweep    looks after cloud workers every 30 minutes instead of every minute, unless there are any
 //   wake     keeps a gateway with `idle: sleep` from restarting its channels each time that it wakes
 "use strict";
@@ -77,12 +78,26 @@ function resolve(specifier, context, next) {
   return { ...resolved, shortCircuit: true };
 }
 
+// Replaces a text in the modules of OpenClaw whose names begin with `prefix`.
+function replaceIn(prefix, text, replacement) {
+  const load = (url, context, next) => {
+    const loaded = next(url, context);
+    if (!url.startsWith(`${DIST}${prefix}`)) return loaded;
+    return { ...loaded, source: String(loaded.source).replace(text, replacement) };
+  };
+  modules.registerHooks({ load });
+}
+
 // After a gap of 75 s in its timers, a gateway restarts its channels, and would do that just when the message
 // arrives for which the host has woken it. A sleeping gateway has no connection that the gap could have broken.
-function load(url, context, next) {
-  const loaded = next(url, context);
-  if (!url.startsWith(`${DIST}server-maintenance-`)) return loaded;
-  return { ...loaded, source: String(loaded.source).replace("if (gapMs >= 75e3) {", "if (false) {") };
+function keepChannelsAtWake() {
+  replaceIn("server-maintenance-", "if (gapMs >= 75e3) {", "if (false) {");
+}
+
+// A gateway restarts Telegram and aborts its answers after 2 minutes without a poll, unless its own timers have
+// stood still for 4 minutes. The host's freezes cause gaps between these limits, so a gap of 1 minute counts, too.
+function excuseShortStalls() {
+  replaceIn("monitor-polling.runtime-", "checkGap > params.thresholdMs * 2", "checkGap > params.thresholdMs / 2");
 }
 
 // OpenClaw states the options of its threads, which therefore do not inherit this file.
@@ -126,5 +141,6 @@ try {
 }
 if (PARTS.has("imports")) modules.registerHooks({ resolve });
 if (PARTS.has("sweep") && threads.isMainThread) slowSweep();
-if (PARTS.has("wake") && threads.isMainThread && ENVIRONMENT.FLEET_IDLE === "sleep") modules.registerHooks({ load });
+if (PARTS.has("wake") && threads.isMainThread && ENVIRONMENT.FLEET_IDLE === "sleep") keepChannelsAtWake();
+if (PARTS.has("stall") && threads.isMainThread && ENVIRONMENT.FLEET_IDLE) excuseShortStalls();
 if ((PARTS.has("cache") || PARTS.has("imports")) && threads.isMainThread) preloadInThreads();
