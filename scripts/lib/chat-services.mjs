@@ -19,8 +19,8 @@ import { setTimeout as sleep } from "node:timers/promises";
 const [host, port, certificate, ...nodes] = process.argv.slice(2);
 const ca = readFileSync(certificate);
 const PATIENCE_MS = 240_000;
-// Many bots on one machine may have to take turns.
-const CROWD_PATIENCE_MS = 600_000;
+// Many bots on one machine may have to take turns. Telegram itself retains an update for a day.
+const CROWD_PATIENCE_MS = 1_800_000;
 
 const CUSTOMER = { id: 4711, is_bot: false, first_name: "Ada" };
 const CHAT = { id: CUSTOMER.id, type: "private", first_name: CUSTOMER.first_name };
