@@ -90,6 +90,7 @@ def check_tuning(folder: Path) -> None:
     """Expects the tuning to find its places in OpenClaw, and to change nothing when it is off."""
     package = Path(NODE).parent / "node_modules/openclaw"
     for pattern, text in (
+        ("ingress-drain-*.mjs", "state.stallTimer = setTimeout("),
         ("monitor-polling.runtime-*.mjs", "checkGap > params.thresholdMs * 2"),
         ("server-maintenance-*.mjs", "if (gapMs >= 75e3) {"),
         ("server-worker-placement-startup-*.mjs", "setInterval(sweepActivePlacements,"),
@@ -113,8 +114,29 @@ def check_tuning(folder: Path) -> None:
             sys.exit(f"with the tuning {tuning} and the keys {keys}, the sweep ran: {said}")
 
 
+def check_stall(folder: Path) -> None:
+    """Expects a gateway that may rest to go on with its message after a freeze, and to abort a stuck message."""
+    module = folder / "node_modules/openclaw/dist/ingress-drain-made-up.mjs"
+    module.parent.mkdir(parents=True)
+    module.write_text("""
+    const state = {};
+    state.stallTimer = setTimeout(() => console.log("aborts"), 1001);
+    Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 1100);
+    setTimeout(() => console.log("works"), 1);
+    """)
+    preload = folder / "tuning/preload.cjs"
+    preload.parent.mkdir()
+    preload.write_text((Path(NODE).parent / "tuning/preload.cjs").read_text())
+    for tuning, expected in (("stall", ["works", "aborts"]), ("off", ["aborts", "works"])):
+        environment = {"GATEWAY_TUNING": tuning, "FLEET_IDLE": "doze"}
+        said = subprocess.check_output([NODE, "--require", str(preload), str(module)], env=environment, text=True)
+        if said.split() != expected:
+            sys.exit(f"with the tuning {tuning}, a gateway does this after a freeze: {said.split()}")
+
+
 check_listeners()
 with tempfile.TemporaryDirectory() as folder:
     check_watch(Path(folder))
     check_preflight(Path(folder))
     check_tuning(Path(folder))
+    check_stall(Path(folder))

@@ -4,7 +4,7 @@
 //
 //   cache    uses the compiled code that `compile.cjs` has stored beside this file
 //   imports  resolves the imports between installed modules with fewer steps
-//   stall    keeps a gateway from aborting its answer after it has waited for its turn on a crowded node
+//   stall    keeps a gateway from dropping a message after it has waited for its turn on a crowded node
 //   sweep    looks after cloud workers every 30 minutes instead of every minute, unless there are any
 //   wake     keeps a gateway with `idle: sleep` from restarting its channels each time that it wakes
 "use strict";
@@ -100,6 +100,26 @@ function excuseShortStalls() {
   replaceIn("monitor-polling.runtime-", "checkGap > params.thresholdMs * 2", "checkGap > params.thresholdMs / 2");
 }
 
+// Works like `setTimeout`, but a freeze of any length counts as one step. The text of this function becomes part of a
+// module of OpenClaw, so the function can use nothing else of this file.
+function setTimeoutOfRunningTime(callback, limitMs) {
+  const stepMs = Math.min(limitMs, 1000);
+  let leftMs = limitMs;
+  const timer = setInterval(() => {
+    leftMs -= stepMs;
+    if (leftMs > 0) return;
+    clearInterval(timer);
+    callback();
+  }, stepMs);
+  return timer;
+}
+
+// A gateway aborts a message whose answer has not begun after 5 minutes, and then skips its own second attempt as a
+// duplicate. Time in a freeze must not count, because the message would be lost.
+function keepMessagesThroughFreezes() {
+  replaceIn("ingress-drain-", "state.stallTimer = setTimeout(", `state.stallTimer = (${setTimeoutOfRunningTime})(`);
+}
+
 // OpenClaw states the options of its threads, which therefore do not inherit this file.
 function preloadInThreads() {
   threads.Worker = class Worker extends threads.Worker {
@@ -142,5 +162,8 @@ try {
 if (PARTS.has("imports")) modules.registerHooks({ resolve });
 if (PARTS.has("sweep") && threads.isMainThread) slowSweep();
 if (PARTS.has("wake") && threads.isMainThread && ENVIRONMENT.FLEET_IDLE === "sleep") keepChannelsAtWake();
-if (PARTS.has("stall") && threads.isMainThread && ENVIRONMENT.FLEET_IDLE) excuseShortStalls();
+if (PARTS.has("stall") && threads.isMainThread && ENVIRONMENT.FLEET_IDLE) {
+  excuseShortStalls();
+  keepMessagesThroughFreezes();
+}
 if ((PARTS.has("cache") || PARTS.has("imports")) && threads.isMainThread) preloadInThreads();
