@@ -513,7 +513,9 @@ impl Task {
             Action::AskPermit => {
                 let ticket = self.node.start_queue.join(self.starter());
                 self.queue_position = Some(ticket.place());
-                self.permit_request = Some(Box::pin(ticket.turn()));
+                let group = self.group.clone();
+                let cpu_time = move || group.cpu_time_us().map(Duration::from_micros);
+                self.permit_request = Some(Box::pin(ticket.measured_turn(cpu_time)));
             }
             Action::ReleasePermit => {
                 self.permit_request = None;

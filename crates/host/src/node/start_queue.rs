@@ -30,6 +30,10 @@ const SHORT: Duration = Duration::from_millis(50);
 const OVERDUE_MIN: Duration = Duration::from_secs(30);
 /// A start also keeps its slot for this many times the usual start time of its runtime.
 const OVERDUE: u32 = 4;
+/// Time over which the queue measures whether an overdue start still computes.
+const COMPUTING_WINDOW: Duration = Duration::from_secs(5);
+/// Processor time in that window with which a start counts as computing.
+const COMPUTING_MIN: Duration = Duration::from_millis(250);
 
 /// Position in the queue. Higher priorities come first, then agents that do not sleep, then older
 /// agents, then earlier arrivals.
@@ -247,14 +251,41 @@ impl StartQueue {
     }
 }
 
+/// Waits until a start has taken `limit`, and has either used as much processor time or stopped
+/// computing. `cpu_time` returns a counter of the agent's processor time.
+///
+/// The clock alone would free slots just when the cores are full. Further starts would then share
+/// the cores, until each of them misses its start timeout and begins again.
+async fn until_overdue(limit: Duration, cpu_time: impl Fn() -> Option<Duration>) {
+    let at_start = cpu_time().unwrap_or_default();
+    let used = || cpu_time().unwrap_or_default().saturating_sub(at_start);
+    tokio::time::sleep(limit.saturating_sub(COMPUTING_WINDOW)).await;
+    loop {
+        let before = used();
+        tokio::time::sleep(COMPUTING_WINDOW).await;
+        let after = used();
+        if after >= limit || after.saturating_sub(before) < COMPUTING_MIN {
+            return;
+        }
+    }
+}
+
 impl Ticket {
     /// Returns the agent's position, for [`StartQueue::describe`].
     pub(crate) fn place(&self) -> QueuePosition {
         self.place
     }
 
-    /// Waits until the agent may start.
-    pub(crate) async fn turn(mut self) -> Permit {
+    /// Waits until the agent may go ahead. The clock alone decides when the permit is overdue.
+    pub(crate) async fn turn(self) -> Permit {
+        self.measured_turn(|| None).await
+    }
+
+    /// Waits until the agent may start. `cpu_time` returns a counter of the agent's processor time.
+    pub(crate) async fn measured_turn(
+        mut self,
+        cpu_time: impl Fn() -> Option<Duration> + Send + Sync + 'static,
+    ) -> Permit {
         // The queue keeps the sender until it admits this agent.
         let half_slots = (&mut self.admission).await.expect("the queue outlives its tickets");
         let (queue, runtime) = (self.queue.clone(), core::mem::take(&mut self.runtime));
@@ -263,7 +294,7 @@ impl Ticket {
             let (queue, taken) = (queue.clone(), taken.clone());
             let usual = queue.state().starts.get(&runtime).copied().unwrap_or_default();
             async move {
-                tokio::time::sleep(OVERDUE_MIN.max(usual * OVERDUE)).await;
+                until_overdue(OVERDUE_MIN.max(usual * OVERDUE), cpu_time).await;
                 queue.release(&taken);
             }
         });
@@ -445,6 +476,19 @@ mod tests {
         assert_eq!(queue.state().taken, 2);
         drop(next);
         assert_eq!(queue.state().taken, 0);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_start_that_gets_little_of_a_core_keeps_its_slot() {
+        for (percent_of_a_core, seconds) in [(0, 30), (2, 30), (20, 150), (100, 30)] {
+            let (queue, _dir) = queue(1);
+            let began = tokio::time::Instant::now();
+            let cpu_time =
+                move || Some(Duration::from_secs(7) + began.elapsed() * percent_of_a_core / 100);
+            let _slow = queue.join(agent(9, 0, "openclaw")).measured_turn(cpu_time).await;
+            queue.join(agent(0, 1, "openclaw")).turn().await;
+            assert_eq!(began.elapsed().as_secs(), seconds, "{percent_of_a_core} % of a core");
+        }
     }
 
     #[tokio::test]
