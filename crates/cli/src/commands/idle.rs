@@ -90,16 +90,26 @@ pub fn memory_table<'a>(nodes: impl Iterator<Item = &'a Node>) -> String {
             ],
             why => ["-".into(), format!("- ({why})")],
         };
-        let [awake, dozing, asleep] =
-            [it.agents_awake, it.agents_dozing, it.agents_asleep].map(|count| count.to_string());
+        let [awake, dozing, asleep, waiting] =
+            [it.agents_awake, it.agents_dozing, it.agents_asleep, it.agents_waiting]
+                .map(|count| count.to_string());
         let memory = of(it.total_bytes.saturating_sub(it.available_bytes), it.total_bytes);
-        Some(vec![node.display_name.clone(), awake, dozing, asleep, memory, swap, written])
+        Some(vec![node.display_name.clone(), awake, dozing, asleep, memory, swap, written, waiting])
     });
     let rows: Vec<Vec<String>> = rows.collect();
     if rows.is_empty() {
         return String::new();
     }
-    let titles = ["NODE", "AWAKE", "DOZING", "ASLEEP", "MEMORY IN USE", "SWAP", "WRITTEN IN A DAY"];
+    let titles = [
+        "NODE",
+        "AWAKE",
+        "DOZING",
+        "ASLEEP",
+        "MEMORY IN USE",
+        "SWAP",
+        "WRITTEN IN A DAY",
+        "WAITING",
+    ];
     format!("\n\n{}", columns(&titles, rows.into_iter()))
 }
 

@@ -122,6 +122,7 @@ impl Scrape {
         let written = self.add(CounterVec::new(options, &["node"]).expect("a valid name"));
         let agents =
             self.gauge("fleet_node_agents", "Number of running agents.", &["node", "rest"]);
+        let waiting = gauge("fleet_node_agents_waiting", "Agents that wait for a turn to work.");
         for node in &status.nodes {
             let Some(memory) = &node.memory else { continue };
             let name = node.display_name.as_str();
@@ -133,6 +134,7 @@ impl Scrape {
             agents.with_label_values(&[name, "awake"]).set(memory.agents_awake.into());
             agents.with_label_values(&[name, "dozing"]).set(memory.agents_dozing.into());
             agents.with_label_values(&[name, "asleep"]).set(memory.agents_asleep.into());
+            waiting.with_label_values(&[name]).set(memory.agents_waiting.into());
         }
     }
 
