@@ -3,7 +3,7 @@
 // Usage: node chat-services.mjs HOST PORT CERTIFICATE NODE...
 //
 //   POST /customer     sends the body to the bot, and answers with the bot's reply
-//   POST /customer/ID  the same for another bot than 1000, and a webhook gets another attempt only after 503
+//   POST /customer/ID  the same for another bot than 1000, and a webhook is repeated only after 503 or a late failure
 //   POST /outage       Telegram fails until POST /recovery
 //   GET  /dials        answers with the number of WebSockets that WhatsApp clients have opened
 //
@@ -21,6 +21,8 @@ const ca = readFileSync(certificate);
 const PATIENCE_MS = 240_000;
 // Many bots on one machine may have to take turns. Telegram itself retains an update for a day.
 const CROWD_PATIENCE_MS = 1_800_000;
+// Telegram repeats every webhook that fails. An earlier failure stays final here, so that a faulty wake shows.
+const CROWD_DELAY_MS = 30_000;
 
 const CUSTOMER = { id: 4711, is_bot: false, first_name: "Ada" };
 const CHAT = { id: CUSTOMER.id, type: "private", first_name: CUSTOMER.first_name };
@@ -68,10 +70,12 @@ async function ask(bot, text, attemptsMax) {
   let refusals = 0;
   for (let attempt = 0; Date.now() < end && (isDelivered || refusals < attemptsMax); attempt += 1) {
     if (!isDelivered && bot.webhook.url !== "") {
+      const postedAt = Date.now();
       const status = await deliver(bot, update, nodes[attempt % nodes.length], timeoutMs);
       isDelivered = status === 200;
       // With 503, the node asks for another attempt because the agent still waits for its wake.
-      if (status !== 503) refusals += 1;
+      const hasWaitedInCrowd = status >= 500 && Date.now() - postedAt > CROWD_DELAY_MS;
+      if (status !== 503 && !hasWaitedInCrowd) refusals += 1;
     }
     const reply = received.slice(seen).find((it) => it.includes(text) || it.includes("Pairing code"));
     if (reply) return reply;
