@@ -284,6 +284,8 @@ impl Task {
         let rest = self.idling.rest.clone();
         let wakes = self.node.wake_queue.clone();
         let priority = self.assignment.spec.as_ref().map_or(0, |spec| spec.priority);
+        let group = self.group.clone();
+        let cpu_time = move || group.cpu_time_us().map(Duration::from_micros);
         rest.enter(Phase::Asleep);
         self.idling.begin(async move {
             tokio::select! {
@@ -295,7 +297,7 @@ impl Task {
             // Without a uid, agents of one priority wake in the order of their requests.
             let ticket = wakes.join(Starter { priority, memory_bytes, ..Starter::default() });
             tokio::select! {
-                permit = ticket.turn() => Step::Due(sleep, Some(Box::new(permit))),
+                permit = ticket.measured_turn(cpu_time) => Step::Due(sleep, Some(Box::new(permit))),
                 () = rest.until(|it| it.paging == Paging::Reading) => Step::Due(sleep, None),
             }
         });

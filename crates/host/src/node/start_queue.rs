@@ -276,12 +276,8 @@ impl Ticket {
         self.place
     }
 
-    /// Waits until the agent may go ahead. The clock alone decides when the permit is overdue.
-    pub(crate) async fn turn(self) -> Permit {
-        self.measured_turn(|| None).await
-    }
-
-    /// Waits until the agent may start. `cpu_time` returns a counter of the agent's processor time.
+    /// Waits until the agent may start or wake. `cpu_time` returns a counter of the agent's
+    /// processor time.
     pub(crate) async fn measured_turn(
         mut self,
         cpu_time: impl Fn() -> Option<Duration> + Send + Sync + 'static,
@@ -351,6 +347,13 @@ impl Drop for Permit {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    impl Ticket {
+        /// Waits for the turn of an agent that never computes.
+        async fn turn(self) -> Permit {
+            self.measured_turn(|| None).await
+        }
+    }
 
     fn queue(slots: usize) -> (Arc<StartQueue>, tempfile::TempDir) {
         let dir = tempfile::tempdir().unwrap();
