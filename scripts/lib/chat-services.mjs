@@ -73,8 +73,8 @@ async function ask(bot, text, attemptsMax) {
       const postedAt = Date.now();
       const status = await deliver(bot, update, nodes[attempt % nodes.length], timeoutMs);
       isDelivered = status === 200;
-      // With 503, the node asks for another attempt because the agent still waits for its wake.
       const hasWaitedInCrowd = status >= 500 && Date.now() - postedAt > CROWD_DELAY_MS;
+      // With 503, the node asks for another attempt because the agent still waits for its wake.
       if (status !== 503 && !hasWaitedInCrowd) refusals += 1;
     }
     const reply = received.slice(seen).find((it) => it.includes(text) || it.includes("Pairing code"));
