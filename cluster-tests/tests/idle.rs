@@ -7,7 +7,10 @@ use std::{
 };
 
 use cluster_tests::{Cluster, host_of, until};
+use fleet_client::Context;
 use serde_json::Value;
+
+use crate::{grants::grant, overview::curl};
 
 const AGENT: &str = include_str!("../agents/sleeper.py");
 
@@ -323,9 +326,20 @@ fn slow_dozers_that_all_work_at_once_take_turns_for_the_memory() {
     until(60, "the limit", || {
         Command::new("sh").args(["-c", &limit]).status().unwrap().success().then_some(())
     });
+    let viewer = Context::load(&grant(&cluster, "prometheus", &["--role", "viewer"])).unwrap();
+    let header = format!("authorization: Bearer {}", viewer.token);
     fs::write(&go, "").unwrap();
-    until(60, "the problem", || {
-        cluster.cli(&["status"]).out.contains("of them wait for their turn").then_some(())
+    let status = until(60, "the problem", || {
+        let status = cluster.cli(&["status"]).out;
+        status.contains("of them wait for their turn").then_some(status)
+    });
+    let row = status.lines().skip_while(|line| !line.contains("WRITTEN IN A DAY")).nth(1).unwrap();
+    let waiting = row.split_whitespace().last().unwrap();
+    assert!(status.contains(&format!("so {waiting} of them wait")), "{status}");
+    until(10, "the metric of waiting agents", || {
+        let metrics = curl(&cluster, &["-k", "-H", &header, "https://10.87.0.1:7400/metrics"]);
+        let line = metrics.lines().find(|line| line.starts_with("fleet_node_agents_waiting{"))?;
+        (!line.ends_with(" 0")).then_some(())
     });
     assert!(cluster.ok(&["agent", "list", "-o", "wide"]).contains("waiting"));
     assert_eq!(answer(post(&cluster, "f/sleeper", 2)), "got 2");
