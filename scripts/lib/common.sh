@@ -1,6 +1,11 @@
 # Shared by the scripts: where things are, and installing what is missing.
 
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
+# `scripts/lib/share-build` links this file into the build folder that the checkouts of a machine share.
+if [ -z "${CARGO_TARGET_DIR:-}" ] && [ -e "$root/.cargo/shared.toml" ]; then
+  CARGO_TARGET_DIR=$(dirname "$(dirname "$(readlink "$root/.cargo/shared.toml")")")
+  export CARGO_TARGET_DIR
+fi
 # An older OpenClaw may need an older Node.js: NODE_VERSION=22.23.3 scripts/install --openclaw 2026.2.1
 node_version=${NODE_VERSION:-24.21.0}
 npm_version=11.21.3
