@@ -1,6 +1,9 @@
 //! Voters: changes by an operator, and automatic replacement of lost voters.
 
-use std::fs;
+use std::{
+    fs, thread,
+    time::{Duration, Instant},
+};
 
 use cluster_tests::{Cluster, until};
 use serde_json::{Value, json};
@@ -159,4 +162,36 @@ fn a_stop_that_failed_without_a_majority_is_not_executed_later() {
         stop_behind_a_waiting_command(&cluster, &format!("round{round}"))
     });
     assert!(has_waited, "no leader took a command after the cut");
+}
+
+/// The daemon executes its program again for each role, and the signal comes before or after that.
+#[test]
+fn sigterm_during_a_change_of_role_ends_the_daemon_in_order() {
+    let cluster = Cluster::hosts(2);
+    cluster.configure(2, "on_shutdown = 'stop'");
+    let mut cluster = cluster.form(2, "default");
+    cluster.point_at(&[1]);
+    for (command, is_after_exec) in [("demote", false), ("promote", true)] {
+        let pid = cluster.daemon_pid(2);
+        // The kernel gives each program other addresses.
+        let addresses = || fs::read(format!("/proc/{pid}/auxv")).unwrap_or_default();
+        let old_addresses = addresses();
+        let logged = cluster.log(2).len();
+        let operator = cluster.operator();
+        let change = thread::spawn(move || operator.run(&["node", command, "n2"], ""));
+        let end = Instant::now() + Duration::from_secs(60);
+        // The pauses of `until` are longer than the restart.
+        while addresses() == old_addresses
+            && (is_after_exec || !cluster.log(2)[logged..].contains("role changed"))
+        {
+            assert!(Instant::now() < end, "{command} changed no role");
+            thread::sleep(Duration::from_millis(1));
+        }
+        assert_eq!(cluster.end(2, "TERM"), Some(0), "{command}");
+        assert!(cluster.log(2)[logged..].contains("hands the HOMEs"), "{command}");
+        let logged = cluster.log(2).len();
+        cluster.start(2);
+        until(30, "n2", || cluster.log(2)[logged..].contains("this node is ready").then_some(()));
+        assert_eq!(change.join().unwrap().code, 0, "{command}");
+    }
 }

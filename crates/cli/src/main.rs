@@ -75,8 +75,11 @@ fn main() -> ExitCode {
     end_quietly_without_reader();
     let args = Args::read();
     #[cfg(feature = "server")]
-    if matches!(args.command, Command::Machine(commands::machine::Machine::Run(_))) {
+    if let Command::Machine(commands::machine::Machine::Run(run)) = &args.command {
         fleet_runtime::priority::raise();
+        if !run.check_config && !run.print_config {
+            fleet_runtime::stop_signal::hold();
+        }
     }
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()

@@ -5,6 +5,7 @@ pub mod clock;
 mod config;
 pub mod journal;
 pub mod priority;
+pub mod stop_signal;
 pub mod telemetry;
 mod timers;
 pub mod watchdog;

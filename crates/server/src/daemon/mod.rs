@@ -49,7 +49,7 @@ use fleet_proto::{
     },
     host::{NodeAddresses, RegisterRequest},
 };
-use fleet_runtime::{Config, OnShutdown, journal, telemetry, watchdog::Watchdog};
+use fleet_runtime::{Config, OnShutdown, journal, stop_signal, telemetry, watchdog::Watchdog};
 use fleet_types::{AgentClass, Epoch, HostPort, LeaseTiming};
 use sd_notify::NotifyState;
 use tokio::{
@@ -73,8 +73,10 @@ const HANDOVER_TIMEOUT: Duration = Duration::from_secs(2);
 /// Longest time to wait for Raft to shut down.
 const RAFT_STOP_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Time in which a signal that has arrived reaches the task that waits for signals.
-const SIGNAL_DELAY: Duration = Duration::from_millis(20);
+/// Longest time for which a daemon goes on starting after a request to stop.
+///
+/// A daemon can hand its agents over only after it has adopted them and has registered.
+const START_GRACE: Duration = Duration::from_secs(3);
 
 /// The reason why a daemon ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -101,9 +103,8 @@ struct Daemon {
     identity: Identity,
     timing: LeaseTiming,
     stop: CancellationToken,
-    /// Cancelled once somebody has asked this process to end. The request may come while the daemon
-    /// is about to start again.
-    told: CancellationToken,
+    /// Cancelled once the start is complete, and the daemon can end in an orderly way.
+    started: CancellationToken,
     /// Why this node cannot be called at the address that it advertises; none while it can be
     /// called.
     unreached: watch::Sender<Option<String>>,
@@ -113,6 +114,8 @@ struct Daemon {
 }
 
 /// Runs the node in the configured data directory until the daemon has to stop.
+///
+/// The process must have called [`stop_signal::hold`].
 ///
 /// # Errors
 /// When the node cannot start, or has to stop because its storage failed.
@@ -133,12 +136,24 @@ pub async fn run(config: Config, version: &'static str) -> Result<Ended> {
     let timing = LeaseTiming::of(me.profile);
     let stop = CancellationToken::new();
     let unreached = watch::Sender::new(None);
-    let told = CancellationToken::new();
+    let started = CancellationToken::new();
     let ready = watch::Sender::new(false);
     journal::name_nodes([(me.node, me.name.clone())]);
-    Daemon { config, version, data, me, identity, timing, stop, told, unreached, ready, watchdog }
-        .run()
-        .await
+    Daemon {
+        config,
+        version,
+        data,
+        me,
+        identity,
+        timing,
+        stop,
+        started,
+        unreached,
+        ready,
+        watchdog,
+    }
+    .run()
+    .await
 }
 
 /// Returns the IP address that the node's listeners bind.
@@ -175,6 +190,7 @@ impl Daemon {
         };
         let ended = tokio::select! {
             ended = self.serve(voter.as_ref(), &leases, runtimes) => ended,
+            abandoned = self.abandon_slow_start() => abandoned.map(|()| Ended::Stopped),
             () = removed => {
                 tracing::error!("the cluster goes on without this node, which does not vote again");
                 self.data.note_removed().map(|()| Ended::Removed).map_err(Into::into)
@@ -190,11 +206,16 @@ impl Daemon {
         {
             tracing::warn!("Raft did not stop in time");
         }
-        if ended.as_ref().is_ok_and(|ended| *ended != Ended::Stopped) {
-            fleet_process::end_on_signals();
-            tokio::time::sleep(SIGNAL_DELAY).await;
+        ended
+    }
+
+    /// Returns if the start is still incomplete some time after a request to stop.
+    async fn abandon_slow_start(&self) -> Result<()> {
+        stop_signal::requested()?.await;
+        if tokio::time::timeout(START_GRACE, self.started.cancelled()).await.is_ok() {
+            std::future::pending::<()>().await;
         }
-        if self.told.is_cancelled() { ended.map(|_| Ended::Stopped) } else { ended }
+        Ok(())
     }
 
     async fn serve(
@@ -417,17 +438,13 @@ impl Daemon {
         voter: Option<&VoterServices>,
         mut ready: watch::Receiver<bool>,
     ) -> Result<()> {
-        use tokio::signal::unix::{SignalKind, signal};
-        let (mut terminate, mut interrupt) =
-            (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
-        let told = self.told.clone();
-        tokio::spawn(async move {
-            tokio::select! {
-                _ = terminate.recv() => {}
-                _ = interrupt.recv() => {}
-            }
-            told.cancel();
-        });
+        let requested = stop_signal::requested()?;
+        let mut registered: watch::Receiver<bool> = ready.clone();
+        let told = async {
+            let _ = tokio::time::timeout(START_GRACE, registered.wait_for(|ready| *ready)).await;
+            requested.await;
+        };
+        self.started.cancel();
         let failed = async {
             match voter {
                 Some(voter) => voter.raft.failed().await,
@@ -451,7 +468,7 @@ impl Daemon {
             std::future::pending::<()>().await
         };
         tokio::select! {
-            () = self.told.cancelled() => Ok(()),
+            () = told => Ok(()),
             () = self.stop.cancelled() => bail!("a listener failed"),
             why = &mut failed => bail!("node {} must stop: raft storage failed: {why}", self.me.node),
             () = announce => Ok(()),
