@@ -179,7 +179,8 @@ mod tests {
     fn dependencies(options: &[&str]) -> String {
         let mut cargo = Command::new(env!("CARGO"));
         cargo.args(["tree", "--offline", "--locked", "--edges=no-dev", "--prefix=none"]);
-        let tree = cargo.args(options).current_dir(env!("CARGO_MANIFEST_DIR")).output().unwrap();
+        let package = std::env::var("CARGO_MANIFEST_DIR").unwrap();
+        let tree = cargo.args(options).current_dir(package).output().unwrap();
         assert!(tree.status.success(), "{}", String::from_utf8_lossy(&tree.stderr));
         String::from_utf8(tree.stdout).unwrap()
     }

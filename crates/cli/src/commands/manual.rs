@@ -141,7 +141,7 @@ mod tests {
 
     #[test]
     fn the_committed_reference_describes_this_program() {
-        let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/cli.md");
+        let page = std::env::var("CARGO_MANIFEST_DIR").unwrap() + "/../../docs/reference/cli.md";
         let committed = fs::read_to_string(page).unwrap_or_default();
         assert!(
             committed == markdown(Args::command()),

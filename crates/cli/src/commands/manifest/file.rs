@@ -624,7 +624,7 @@ fleets:
 
     #[test]
     fn the_examples_are_manifests() {
-        let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/../../examples");
+        let folder = std::env::var("CARGO_MANIFEST_DIR").unwrap() + "/../../examples";
         let paths = std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
         let manifests = paths.filter(|path| path.extension().is_some_and(|it| it == "yaml"));
         let mut count = 0;
