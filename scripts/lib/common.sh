@@ -1,11 +1,8 @@
 # Shared by the scripts: where things are, and installing what is missing.
 
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
-# `scripts/lib/share-build` links this file into the build folder that the checkouts of a machine share.
-if [ -z "${CARGO_TARGET_DIR:-}" ] && [ -e "$root/.cargo/shared.toml" ]; then
-  CARGO_TARGET_DIR=$(dirname "$(dirname "$(readlink "$root/.cargo/shared.toml")")")
-  export CARGO_TARGET_DIR
-fi
+# The folder in which all checkouts of this machine build and test, see `in-build-tree`.
+build_home=$(realpath -m "${FLEET_BUILD_DIR:-${XDG_CACHE_HOME:-${HOME:-/root}/.cache}/fleet-cluster}")
 # An older OpenClaw may need an older Node.js: NODE_VERSION=22.23.3 scripts/install --openclaw 2026.2.1
 node_version=${NODE_VERSION:-24.21.0}
 npm_version=11.21.3
@@ -86,23 +83,31 @@ build_programs() {
   built=${CARGO_TARGET_DIR:-$root/target}/$profile
 }
 
-# Installs Node.js, npm, OpenClaw and its plugins into a folder of their own, never globally:
-# install_openclaw FOLDER [VERSION [PLUGIN...]].
-#
-# An existing installation gets the parts that it lacks, and its gateways may run meanwhile.
+# Installs the OpenClaw of the tests or of the quickstart: install_openclaw FOLDER.
 install_openclaw() {
-  local into=$1 version=${2:-$openclaw_version} plugin
-  [ -f "$into/openclaw-$version" ] || install_gateway "$into" "$version"
-  [ -e "$into/npm" ] || install_npm "$into"
-  for plugin in "${openclaw_plugins[@]}" "${@:3}"; do
-    [ -d "$into/node_modules/openclaw/dist/extensions/$plugin" ] || install_plugin "$into" "$version" "$plugin"
-  done
-  [[ " ${openclaw_tuned_versions[*]} " != *" $version "* ]] || install_tuning "$into"
+  install_current openclaw "$1" "$openclaw_version"
+  # An edit of the tuning needs no new installation.
+  install_tuning "$1" "$openclaw_version"
 }
 
-# Adds or replaces the files that make gateways start sooner. `tuning/build-cache` completes them on each node.
+# Adds npm, plugins and tuning where an OpenClaw lacks them: complete_openclaw FOLDER VERSION SUMS [PLUGIN...].
+#
+# The file SUMS fixes the downloads. No package is replaced, so gateways may run from the folder meanwhile.
+complete_openclaw() {
+  local into=$1 version=$2 locked_sums=$3 plugin
+  [ -e "$into/npm" ] || install_npm "$into"
+  for plugin in "${openclaw_plugins[@]}" "${@:4}"; do
+    [ -d "$into/node_modules/openclaw/dist/extensions/$plugin" ] || install_plugin "$into" "$version" "$plugin"
+  done
+  install_tuning "$into" "$version"
+}
+
+# Adds or replaces the files that make gateways start sooner: install_tuning FOLDER VERSION.
+#
+# `tuning/build-cache` completes the files on each node.
 install_tuning() {
   local file place
+  [[ " ${openclaw_tuned_versions[*]} " == *" $2 "* ]] || return 0
   for file in "$root"/packaging/runtimes/openclaw/tuning/*; do
     place=$1/tuning/${file##*/}
     cmp -s "$file" "$place" || { install -D -m 755 "$file" "$place.new" && mv -T "$place.new" "$place"; }
@@ -111,7 +116,6 @@ install_tuning() {
 
 # Compares a download with its sum in the file `locked_sums`, or adds the sum there: check_sum PACKAGE FILE.
 check_sum() {
-  [ -n "${locked_sums:-}" ] || return 0
   local sum locked
   sum=$(sha256sum <"$2" | cut -d ' ' -f 1)
   locked=$(awk -v package="$1" '$2 == package { print $1 }' "$locked_sums")
@@ -168,42 +172,6 @@ of OpenClaw: check the name, and choose a version from \`npm view @openclaw/$nam
   mv -T "$unpacked" "$into/node_modules/openclaw/dist/extensions/$name"
 }
 
-# Installs Node.js and OpenClaw without plugins: install_gateway FOLDER VERSION.
-install_gateway() {
-  local into=$1 openclaw_version=$2
-  need npm npm
-  local machine
-  case $(uname -m) in
-    x86_64) machine=x64 ;;
-    aarch64) machine=arm64 ;;
-    *) die "no Node.js $node_version for $(uname -m)" ;;
-  esac
-  say "installing Node.js $node_version and OpenClaw $openclaw_version into $into"
-  mkdir -p "$into"
-  echo '{"private": true}' >"$into/package.json"
-  (cd "$into" && npm install --ignore-scripts --no-audit --no-fund --loglevel=error \
-    "node-linux-$machine@$node_version" "openclaw@$openclaw_version" >&2) ||
-    die "npm did not install OpenClaw"
-  finish_gateway "$into" "$openclaw_version" "$machine"
-}
-
-# Makes the packages that npm has installed runnable: finish_gateway FOLDER VERSION MACHINE.
-finish_gateway() {
-  local into=$1 openclaw_version=$2 machine=$3
-  ln -sfn "node_modules/node-linux-$machine/bin/node" "$into/node"
-  # Agents have this folder in their PATH.
-  cat >"$into/openclaw" <<'SH'
-#!/bin/sh
-here=$(dirname "$(readlink -f "$0")")
-exec "$here/node" "$here/node_modules/openclaw/openclaw.mjs" "$@"
-SH
-  chmod +x "$into/openclaw"
-  # Its first run finishes the installation, which agents' own users may not.
-  HOME=$(mktemp -d) "$into/node" "$into/node_modules/openclaw/openclaw.mjs" --version >/dev/null ||
-    die "OpenClaw does not run"
-  touch "$into/openclaw-$openclaw_version"
-}
-
 # The runtimes with a command-line program. Each has its recipe and its locks in packaging/runtimes.
 command_line_runtimes=(claude-code gemini-cli qwen-code kilo)
 runtimes_of_tests=${CARGO_TARGET_DIR:-$root/target}/runtimes
@@ -213,13 +181,38 @@ newest_lock() {
   basename -a "$root/packaging/runtimes/$1"/[0-9]* | sort -V | tail -n 1
 }
 
+npm_options=(--ignore-scripts --no-audit --no-fund --loglevel=error)
+
+# Makes a lock agree with its package.json, and keeps the entries that agree already: resolve_lock NAME VERSION.
+resolve_lock() {
+  local lock=$root/packaging/runtimes/$1/$2
+  # Without addresses, the lock works with every mirror of the registry.
+  (cd "$lock" && npm install --package-lock-only --omit-lockfile-registry-resolved "${npm_options[@]}" >&2) ||
+    die "npm could not resolve $1 $2: choose a version that your registry has"
+  # `npm ci` refuses a lock that names an optional part which the registry lacks, such as a clipboard for Windows.
+  node --eval '
+    const fs = require("node:fs");
+    const lock = JSON.parse(fs.readFileSync(process.argv[1], "utf8"));
+    const paths = Object.keys(lock.packages).filter((path) => path);
+    paths.filter((path) => !lock.packages[path].version).forEach((path) => delete lock.packages[path]);
+    const has = (name) => paths.some((path) => lock.packages[path] && path.endsWith("node_modules/" + name));
+    for (const path of paths) {
+      const optional = lock.packages[path]?.optionalDependencies ?? {};
+      Object.keys(optional).filter((name) => !has(name)).forEach((name) => delete optional[name]);
+    }
+    fs.writeFileSync(process.argv[1], JSON.stringify(lock, null, 2) + "\n");
+  ' "$lock/package-lock.json"
+}
+
+# Succeeds if a folder has exactly the packages of the lock from which it was built: equals_lock FOLDER.
+equals_lock() { node "$root/packaging/runtimes/check-lock.cjs" "$1" "$1/package-lock.json"; }
+
 # Installs the packages of a lock, and runs none of their code: install_locked NAME FOLDER VERSION LINK PROGRAM.
 #
 # LINK becomes a link to PROGRAM, in whose path MACHINE stands for npm's name of the processor. A version
 # without a lock gets one, with the packages of the newest lock.
 install_locked() {
   local name=$1 into=$2 version=$3 lock=$root/packaging/runtimes/$1/$3 newest program
-  local options=(--ignore-scripts --no-audit --no-fund --loglevel=error)
   need npm npm
   if [ ! -d "$lock" ]; then
     newest=$(newest_lock "$name")
@@ -228,40 +221,80 @@ install_locked() {
   fi
   if [ ! -f "$lock/package-lock.json" ]; then
     say "$name $version has no lock yet: resolving its packages"
-    (cd "$lock" && npm install --package-lock-only --omit-lockfile-registry-resolved "${options[@]}" >&2) ||
-      die "npm could not resolve $name $version: choose a version that your registry has"
-    # `npm ci` refuses a lock that names an optional part which the registry lacks, such as a clipboard for Windows.
-    node --eval '
-      const fs = require("node:fs");
-      const lock = JSON.parse(fs.readFileSync(process.argv[1], "utf8"));
-      const paths = Object.keys(lock.packages).filter((path) => path);
-      paths.filter((path) => !lock.packages[path].version).forEach((path) => delete lock.packages[path]);
-      const has = (name) => paths.some((path) => lock.packages[path] && path.endsWith("node_modules/" + name));
-      for (const path of paths) {
-        const optional = lock.packages[path]?.optionalDependencies ?? {};
-        Object.keys(optional).filter((name) => !has(name)).forEach((name) => delete optional[name]);
-      }
-      fs.writeFileSync(process.argv[1], JSON.stringify(lock, null, 2) + "\n");
-    ' "$lock/package-lock.json"
+    resolve_lock "$name" "$version"
   fi
   say "installing $name $version from its lock"
   mkdir -p "$into"
-  cp "$lock/package.json" "$lock/package-lock.json" "$into/"
-  (cd "$into" && npm ci "${options[@]}" >&2) ||
+  cp "$lock/package.json" "$into/"
+  # npm would skip optional packages that need a newer Node.js than this machine's, although a runtime brings its own.
+  node --eval '
+    const lock = require(process.argv[1]);
+    Object.values(lock.packages).forEach((about) => delete about.engines);
+    console.log(JSON.stringify(lock));
+  ' "$lock/package-lock.json" >"$into/package-lock.json"
+  (cd "$into" && npm ci "${npm_options[@]}" >&2) ||
     die "npm did not install $name $version: choose a version that your registry has"
+  cp "$lock/package-lock.json" "$into/"
   program=${5/MACHINE/$(node --print process.arch)}
   [ -f "$into/$program" ] || die "$name $version lacks $program: choose another version"
   chmod +x "$into/$program"
   ln -sfn "$program" "$into/$4"
 }
 
+# Succeeds if a process runs a program to which a folder links, by whichever mount: runs_from FOLDER.
+runs_from() {
+  local link program
+  for link in "$1"/*; do
+    [ -L "$link" ] || continue
+    for program in /proc/[0-9]*/exe; do [ ! "$program" -ef "$link" ] || return 0; done
+  done
+  return 1
+}
+
+# Builds a runtime into a folder, unless the folder follows from the current lock: install_current NAME FOLDER VERSION.
+#
+# Only the tests and the quickstart use this function, because it replaces an outdated installation.
+install_current() (
+  set -e
+  umask 022
+  name=$1 into=$2 version=$3
+  recipe=$root/packaging/runtimes/$name
+  need npm npm
+  mkdir -p "$into"
+  # Several checkouts may share the folder.
+  exec 9<"$into"
+  flock 9
+  inputs=$({
+    cat "$recipe/build"
+    [ ! -d "$recipe/$version" ] || (LC_ALL=C && cat "$recipe/$version"/*)
+    [ "$name" != openclaw ] || echo "$version $node_version $npm_version ${openclaw_plugins[*]}"
+  } | sha256sum)
+  if [ "$(cat "$into/built-from" 2>/dev/null)" = "$inputs" ] && equals_lock "$into"; then exit 0; fi
+  ! runs_from "$into" || die "$into does not follow from the current lock, and programs run from there: \
+end them first, for example with scripts/quickstart down"
+
+  . "$root/scripts/lib/runtimes.sh"
+  # The user nobody builds, and may be unable to reach the folder.
+  work=$(mktemp -d /var/tmp/fleet-runtime.XXXXXX)
+  trap 'rm -rf "$work"' EXIT
+  build_runtime "$work" "$name" "$version"
+  chown -R -h "$(id -u):$(id -g)" "$work"
+  # The folder itself stays, because the quickstart mounts the folder and keeps the runner there.
+  find "$into/" -maxdepth 1 -type f \( -name built-from -o -name "$name-[0-9]*" -empty \) -delete
+  rm -rf "$into/tuning"
+  for part in "$work"/built/*; do
+    rm -rf "${into:?}/${part##*/}"
+    mv "$part" "$into/"
+  done
+  echo "$inputs" >"$into/built-from"
+)
+
 # Installs command-line runtimes into the build folder: install_runtimes_of_tests NAME...
 install_runtimes_of_tests() {
-  local name version into
+  local name version
   for name in "$@"; do
     version=$(newest_lock "$name")
-    into=$runtimes_of_tests/$name-$version
-    [ -f "$into/$name-$version" ] || (umask 022 && "$root/packaging/runtimes/$name/build" "$into" "$version")
+    install_current "$name" "$runtimes_of_tests/$name-$version" "$version"
   done
 }
 

@@ -1,5 +1,5 @@
 # shellcheck shell=bash disable=SC2154
-# Builds the runtimes of packaging/runtimes, for scripts/install and scripts/package.
+# Builds the runtimes of packaging/runtimes, for scripts/install, scripts/package, the quickstart and the tests.
 
 # Reads `--openclaw [VERSION]`, `--plugin NAME` and `--runtime NAME [VERSION]`, and leaves all other arguments in `others`.
 #
@@ -66,6 +66,8 @@ build_runtime() {
   cp "$root/scripts/lib/common.sh" "$work/scripts/lib/"
   cp -r "$root/packaging/runtimes/$name" "$work/packaging/runtimes/"
   echo "registry=$(npm config get registry)" >"$work/.npmrc"
-  without_root "$work" "$work/packaging/runtimes/$name/build" "$work/built" "${@:3}"
+  without_root "$work" "$work/packaging/runtimes/$name/build" "$work/built" "${@:3}" ||
+    die "$name $3 was not built; the reason stands above"
+  equals_lock "$work/built" || die "the packages of $name $3 differ from its lock: check your npm registry"
   without_root "$work" chmod -R a+rX,go-w,ug-s "$work/built"
 }
