@@ -15,6 +15,14 @@ fn git(args: &[&str]) -> Option<String> {
 
 fn main() {
     let number = env!("CARGO_PKG_VERSION");
+    // A build that checkouts share must not watch the files of git, or each commit would compile.
+    if let Some(commit) = option_env!("FLEET_CODE_COMMIT")
+        && std::env::var("PROFILE").is_ok_and(|profile| profile == "debug")
+    {
+        println!("cargo::rustc-env=FLEET_VERSION={number}+{commit}");
+        println!("cargo::rerun-if-changed=build.rs");
+        return;
+    }
     let commit = git(&["rev-parse", "--short=7", "HEAD"]);
     let version = commit.map_or_else(|| number.to_owned(), |commit| format!("{number}+{commit}"));
     println!("cargo::rustc-env=FLEET_VERSION={version}");

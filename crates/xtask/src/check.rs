@@ -1,17 +1,14 @@
-//! Implements `cargo xtask check`, `fix`, `chaos` and `bench`.
+//! Implements `cargo xtask check`, `doc`, `fix` and `bench`.
 
-use std::{env, path::Path, process::Command, time::Instant};
+use std::{env, ffi::OsStr, path::Path, process::Command, time::Instant};
 
 use anyhow::{Result, bail};
 
 use crate::{dependencies, folders, gen_proto, test, tidy};
 
-/// Runs cargo with further environment variables, and prints how long cargo took.
-pub fn cargo(root: &Path, args: &[&str], variables: &[(&str, &str)]) -> Result<()> {
-    let started = Instant::now();
-    println!("── cargo {}", args.join(" "));
-    let mut command = Command::new(env!("CARGO"));
-    command.args(args).envs(variables.iter().copied()).current_dir(root);
+/// Returns a command without the variables that `cargo run` has set.
+pub fn command(program: impl AsRef<OsStr>) -> Command {
+    let mut command: Command = Command::new(program);
     // `cargo run` describes xtask in environment variables. The build script of `ring` runs again
     // when these variables change, and then most crates are compiled again.
     for (name, _) in env::vars_os() {
@@ -20,6 +17,15 @@ pub fn cargo(root: &Path, args: &[&str], variables: &[(&str, &str)]) -> Result<(
             command.env_remove(&name);
         }
     }
+    command
+}
+
+/// Runs cargo with further environment variables, and prints how long cargo took.
+pub fn cargo(root: &Path, args: &[&str], variables: &[(&str, &str)]) -> Result<()> {
+    let started = Instant::now();
+    println!("── cargo {}", args.join(" "));
+    let mut command = command(env!("CARGO"));
+    command.args(args).envs(variables.iter().copied()).current_dir(root);
     if !command.status()?.success() {
         bail!("cargo {} failed", args.join(" "));
     }
@@ -44,21 +50,6 @@ const OURS: [&str; 10] = [
     "fleet-runner",
 ];
 
-/// Builds the programs that the cluster tests run.
-pub fn tested_binaries(root: &Path) -> Result<()> {
-    let packages = [&OURS[..], &["-p", "cluster-tests"]].concat();
-    let features = ["-p", "fleet-mutants", "-p", "fleet-sim", "--features", PLANTED];
-    cargo(root, &[&["build"], &packages[..], &features[..]].concat(), &[])
-}
-
-/// Runs real clusters under random faults.
-pub fn chaos(root: &Path, args: &[String]) -> Result<()> {
-    tested_binaries(root)?;
-    let run = ["run", "-q", "-p", "cluster-tests", "--bin", "chaos", "--"];
-    let args: Vec<&str> = run.into_iter().chain(args.iter().map(String::as_str)).collect();
-    cargo(root, &args, &[])
-}
-
 /// The tests of a check: all tests without a cluster, and the cluster tests that compare
 /// transcripts with the manual.
 const TESTS_OF_A_CHECK: &str = "not package(cluster-tests) | test(/^tutorial::/) \
@@ -67,7 +58,7 @@ const TESTS_OF_A_CHECK: &str = "not package(cluster-tests) | test(/^tutorial::/)
     | test(a_new_machine_continues_from_a_backup_and_the_worker_comes_back)";
 
 /// Runs all linters, and the quick tests unless `no_tests` is set.
-pub fn run(root: &Path, no_tests: bool) -> Result<()> {
+pub fn run(root: &Path, no_tests: bool, no_scripts: bool) -> Result<()> {
     println!("── tidy");
     tidy::check(root)?;
     println!("── dependency table");
@@ -76,19 +67,22 @@ pub fn run(root: &Path, no_tests: bool) -> Result<()> {
     folders::check(root)?;
     println!("── generated code");
     gen_proto::check(root)?;
-    println!("── scripts/lint");
-    if !Command::new(root.join("scripts/lint")).status()?.success() {
+    if !no_scripts && !Command::new(root.join("scripts/lint")).status()?.success() {
         bail!("scripts/lint failed");
     }
     cargo(root, &["fmt", "--all", "--check"], &[])?;
     cargo(root, &["clippy", "--workspace", "--all-targets", "--", "-D", "warnings"], &[])?;
-    let warnings = [("RUSTDOCFLAGS", "-D warnings -A rustdoc::private_intra_doc_links")];
-    cargo(root, &["doc", "--workspace", "--no-deps", "--document-private-items"], &warnings)?;
     if !no_tests {
         test::nextest(root, &["--filterset", TESTS_OF_A_CHECK])?;
     }
     println!("all is well");
     Ok(())
+}
+
+/// Runs rustdoc as a linter. A check leaves rustdoc out, because rustdoc compiles every crate again.
+pub fn doc(root: &Path) -> Result<()> {
+    let warnings = [("RUSTDOCFLAGS", "-D warnings -A rustdoc::private_intra_doc_links")];
+    cargo(root, &["doc", "--workspace", "--no-deps", "--document-private-items"], &warnings)
 }
 
 /// Builds the release binaries and measures them. The program that creates the load is a release

@@ -1,6 +1,13 @@
 //! Implements `cargo xtask test`.
 
-use std::{env, num::NonZero, path::Path, thread};
+use std::{
+    env,
+    num::NonZero,
+    os::unix::process::CommandExt,
+    path::{Path, PathBuf},
+    process::Command,
+    thread,
+};
 
 use anyhow::{Context, Result};
 use clap::Parser;
@@ -16,6 +23,9 @@ pub struct Args {
     /// Run the tests that are too slow for every run, instead of the others.
     #[arg(long)]
     long: bool,
+    /// Run only the examples in comments.
+    #[arg(long, conflicts_with_all = ["long", "filter"])]
+    doc: bool,
     /// Parts of test names, like `failover::`, and further arguments of `cargo nextest run`.
     #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
     filter: Vec<String>,
@@ -28,19 +38,32 @@ pub fn run(root: &Path, args: &Args) -> Result<()> {
     if args.long {
         chosen.extend(["--profile", "long"]);
     }
-    nextest(root, &chosen)?;
+    if !args.doc {
+        nextest(root, &chosen)?;
+    }
     if chosen.is_empty() {
         cargo(root, &["test", "--workspace", "--doc", "--features", PLANTED], &[])?;
     }
     Ok(())
 }
 
-/// Builds the programs, and runs nextest with the arguments `chosen`.
-pub fn nextest(root: &Path, chosen: &[&str]) -> Result<()> {
+/// Builds the programs and the tests. Returns the folder of the programs.
+pub fn build(root: &Path) -> Result<PathBuf> {
     // The programs get the same features as the tests, so that each crate is compiled once.
     cargo(root, &["build", "--workspace", "--bins", "--tests", "--features", PLANTED], &[])?;
-    let own = env::current_exe()?;
-    let programs = own.parent().and_then(Path::to_str).context("no folder of the programs")?;
+    Ok(env::current_exe()?.parent().context("no folder of the programs")?.to_owned())
+}
+
+/// Replaces this process by a program of the tests' build.
+pub fn run_program(root: &Path, program: &str, args: &[String]) -> Result<()> {
+    let path: PathBuf = build(root)?.join(program);
+    Err(Command::new(&path).args(args).exec()).with_context(|| path.display().to_string())
+}
+
+/// Builds the programs, and runs nextest with the arguments `chosen`.
+pub fn nextest(root: &Path, chosen: &[&str]) -> Result<()> {
+    let programs: PathBuf = build(root)?;
+    let programs: &str = programs.to_str().context("the build folder's name is not UTF-8")?;
     let cores = thread::available_parallelism().map_or(1, NonZero::get);
     let threads = env::var("NEXTEST_TEST_THREADS");
     let threads = threads.unwrap_or_else(|_| (cores * SLOTS_PER_CORE).to_string());

@@ -1,4 +1,5 @@
 //! Implements `cargo xtask sim`.
+#![allow(clippy::print_stdout, reason = "the program reports on standard output")]
 
 use std::time::{Duration, Instant};
 
@@ -9,12 +10,16 @@ use fleet_sim::{
     lease::{self, AgentClass, Outcome},
 };
 
-/// Arguments of `cargo xtask sim`.
+/// Runs simulated worlds.
 #[derive(Parser)]
-pub struct Args {
+#[command(bin_name = "cargo xtask sim")]
+struct Args {
     /// Run only the world with this seed. A failed world is repeated exactly.
     #[arg(long)]
     seed: Option<u64>,
+    /// Begin with this seed instead of a random one.
+    #[arg(long, conflicts_with = "seed")]
+    first_seed: Option<u64>,
     /// Run fresh worlds for this many seconds.
     #[arg(long, default_value_t = 10)]
     seconds: u64,
@@ -32,12 +37,13 @@ pub struct Args {
 }
 
 /// Runs simulated worlds until one breaks a promise or the time is over.
-pub fn run(args: &Args) -> Result<()> {
+fn main() -> Result<()> {
+    let args: Args = Args::parse();
+    let mut seed: u64 = args.seed.or(args.first_seed).unwrap_or_else(rand::random);
     if let Some(count) = args.leases {
-        return leases(args.seed.unwrap_or_else(rand::random), count);
+        return leases(seed, count);
     }
     let end = Instant::now() + Duration::from_secs(args.seconds);
-    let mut seed = args.seed.unwrap_or_else(rand::random);
     let (mut worlds, mut fences, mut entries) = (0_u64, 0, 0);
     loop {
         let options = Options { seed, steps: args.steps, machines: args.machines, mistake: None };
