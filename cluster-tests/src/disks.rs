@@ -3,12 +3,26 @@
 //! Each disk is a file system in an image. A power cut loses the page cache of that file system,
 //! which the death of all processes does not.
 
-use std::{fs, path::PathBuf, process::Command};
+use std::{
+    env, fs,
+    path::{Path, PathBuf},
+    process::Command,
+};
 
 use crate::{Cluster, sh, until};
 
 /// The directories of a host that lie on disks.
 const FOLDERS: [&str; 2] = ["data", "fleets"];
+
+/// Gives a cluster a file system of its own, in memory, if other clusters run beside the cluster.
+///
+/// On a shared disk, each sync waits for the writes of all tests, and a slow sync ends leases.
+/// Slow tests, chaos and benchmarks run alone, and stay on the machine's disk.
+pub(crate) fn isolate(folder: &Path) {
+    if env::var("NEXTEST_PROFILE").is_ok_and(|profile| profile != "long") {
+        sh(&format!("mount -t tmpfs -o size=64G,mode=755 tmpfs {}", folder.display()));
+    }
+}
 
 /// A disk on which all writes hang, until this value is dropped.
 pub struct Frozen(PathBuf);

@@ -17,6 +17,8 @@ mod disks;
 mod environment;
 mod keeper;
 mod leftovers;
+mod logs;
+mod observer;
 mod operator;
 pub mod oracle;
 mod programs;
@@ -29,7 +31,7 @@ use std::{
     os::unix::fs::{PermissionsExt, symlink},
     path::{Path, PathBuf},
     process::{Child, Command, Output, Stdio},
-    sync::atomic::{AtomicU32, Ordering},
+    sync::atomic::{AtomicBool, AtomicU32, Ordering},
     thread,
     time::{Duration, Instant},
 };
@@ -38,10 +40,12 @@ pub use disks::Frozen;
 pub use keeper::{Keeper, cgroup_root};
 use nix::{
     sched::{CloneFlags, setns},
-    unistd::geteuid,
+    sys::signal::{Signal, kill},
+    unistd::{Pid, geteuid},
 };
+use observer::Observer;
 pub use operator::Operator;
-pub use programs::{binary, release, use_binary};
+pub use programs::{binary, checkout, read_checkout, release, use_binary};
 use serde_json::Value;
 use tempfile::TempDir;
 use tokio::runtime;
@@ -50,6 +54,12 @@ static CLUSTERS: AtomicU32 = AtomicU32::new(0);
 
 /// Timer for tests of changes: each changed agent is tried for 3 s instead of 10 s.
 pub const SHORT_TRIAL: &str = "change_trial_ms = 3000";
+
+/// Profile for tests that wait for no fence and for no election.
+///
+/// Leases last 30 s and elections begin after 3 s, so that a busy machine causes neither. Only
+/// test builds have these times, and the cluster reports the profile `default`.
+pub const CALM: &str = "calm";
 
 /// Result of a command.
 #[derive(Debug)]
@@ -97,10 +107,10 @@ pub fn until_deadline<T>(seconds: u64, what: &str, mut look: impl FnMut() -> Opt
             return found;
         }
         assert!(Instant::now() < end, "{what} did not happen within {seconds} s");
-        // Most looks run the command line. Pause for longer than the look took, so that polling
+        // Some looks run the command line. Pause for longer than the look took, so that polling
         // leaves the processor to the daemons.
-        std::thread::sleep(pause.max((began.elapsed() * 4).min(Duration::from_millis(250))));
-        pause = (pause * 2).min(Duration::from_millis(50));
+        std::thread::sleep(pause.max((began.elapsed() * 8).min(Duration::from_millis(300))));
+        pause = (pause * 2).min(Duration::from_millis(100));
     }
 }
 
@@ -130,6 +140,9 @@ pub struct Cluster {
     cables: Option<cable::Quality>,
     /// Lines of every host's configuration that set timers.
     timers: String,
+    /// True if the cluster has the profile [`CALM`].
+    is_calm: AtomicBool,
+    observer: Observer,
 }
 
 impl Cluster {
@@ -154,8 +167,20 @@ impl Cluster {
              ip -n {switch} link add br0 type bridge && ip -n {switch} link set br0 up && \
              ip -n {switch} addr add 10.87.0.254/24 dev br0"
         ));
+        disks::isolate(dir.path());
         let timers = String::new();
-        let mut cluster = Self { hosts: Vec::new(), prefix, dir, mutant: None, cables, timers };
+        let observer = Observer::new(&switch, dir.path().join("context.json"));
+        let is_calm = AtomicBool::new(false);
+        let mut cluster = Self {
+            hosts: Vec::new(),
+            prefix,
+            dir,
+            mutant: None,
+            cables,
+            timers,
+            is_calm,
+            observer,
+        };
         for number in 1..=count {
             cluster.add_host(number);
         }
@@ -200,6 +225,8 @@ impl Cluster {
 
     /// Creates the cluster on the first host, without starting the daemon.
     pub fn init(&self, profile: &str) -> Said {
+        self.is_calm.store(profile == CALM, Ordering::Relaxed);
+        let profile = if profile == CALM { "default" } else { profile };
         let context = self.context();
         let context = context.to_str().unwrap();
         self.on(
@@ -408,6 +435,7 @@ impl Cluster {
             .arg(format!("--net=/run/netns/{}", host.netns))
             .args(["unshare", "--mount", "--propagation", "private", "sh", "-c", script, "-"])
             .arg(&host.dir)
+            .envs(self.is_calm.load(Ordering::Relaxed).then_some(("FLEET_CALM", "1")))
             .envs(self.mutant.map(|mutant| ("FLEET_MUTANT", mutant)));
         command
     }
@@ -497,19 +525,11 @@ impl Cluster {
         self.host(number).daemon.as_ref().unwrap().id()
     }
 
-    fn log_path(&self, number: u32) -> PathBuf {
-        self.dir.path().join(format!("h{number}.log"))
-    }
-
-    /// Returns the log of a host's daemon.
-    pub fn log(&self, number: u32) -> String {
-        fs::read_to_string(self.log_path(number)).unwrap_or_default()
-    }
-
     /// Ends a host's daemon with a signal and returns its exit code.
     pub fn end(&mut self, number: u32, signal: &str) -> Option<i32> {
         let mut daemon = self.host(number).daemon.take().unwrap();
-        sh(&format!("kill -{signal} {}", daemon.id()));
+        let pid = Pid::from_raw(daemon.id().cast_signed());
+        kill(pid, format!("SIG{signal}").parse::<Signal>().unwrap()).unwrap();
         daemon.wait().unwrap().code()
     }
 
@@ -541,6 +561,7 @@ impl Cluster {
     /// Cuts a host's cable. The other hosts get no notice.
     pub fn cut(&self, number: u32) {
         sh(&format!("ip -n {}s link set p{number} down", self.prefix));
+        self.observer.disconnect();
     }
 
     /// Repairs a host's cable.
@@ -646,58 +667,9 @@ impl Cluster {
         command.stdin(Stdio::null()).stdout(Stdio::null()).spawn().unwrap()
     }
 
-    /// Waits until `count` nodes are active. Also waits until all of them vote, or three of them if
-    /// there are more.
-    pub fn wait_active(&self, count: u32) {
-        until(60, &format!("{count} active nodes"), || {
-            let said = self.cli(&["node", "list", "-o", "json", "--connect-timeout", "1"]);
-            let active = said.out.matches("STATE_ACTIVE").count();
-            let votes = said.out.matches("\"votes\": true").count();
-            (active >= count as usize && votes >= count.min(3) as usize).then_some(())
-        });
-    }
-
     /// Creates an agent that does nothing, and waits until it runs.
     pub fn create_sleeper(&self, name: &str) {
         self.ok(&["agent", "create", name, "--runtime", "exec", "--", "/bin/sleep", "infinity"]);
-    }
-
-    /// Returns an agent as JSON.
-    pub fn agent(&self, name: &str) -> Value {
-        self.json(&["agent", "get", name])["agent"].clone()
-    }
-
-    /// Waits until an agent is ready at a generation. Returns the number of its host.
-    pub fn wait_ready(&self, name: &str, generation: u64, seconds: u64) -> u32 {
-        until(seconds, &format!("{name} ready at generation {generation}"), || {
-            let said = self.cli(&["agent", "get", name, "-o", "json", "--connect-timeout", "2"]);
-            let agent: Value = serde_json::from_str(&said.out).ok()?;
-            let agent = &agent["agent"];
-            let ready = agent["state"] == "STATE_READY";
-            (ready && agent["generation"].as_str() == Some(&generation.to_string()))
-                .then(|| host_of(agent))
-        })
-    }
-
-    /// Waits until an agent is ready, at any generation. Returns the number of its host.
-    pub fn wait_ready_anywhere(&self, name: &str, seconds: u64) -> u32 {
-        until(seconds, &format!("{name} ready"), || {
-            let agent = self.agent(name);
-            (agent["state"] == "STATE_READY").then(|| host_of(&agent))
-        })
-    }
-
-    /// Returns the number of the host that leads.
-    pub fn leader(&self) -> u32 {
-        // A busy machine may hold an election at any time.
-        until(30, "a leader", || {
-            let status = self.cli(&["status", "-o", "json"]);
-            let status: Value = serde_json::from_str(&status.out).ok()?;
-            let leader = &status["status"]["leader"];
-            let nodes = status["status"]["nodes"].as_array()?;
-            let node = nodes.iter().find(|node| node["name"] == *leader)?;
-            node["displayName"].as_str().map(number_of)
-        })
     }
 }
 
@@ -749,14 +721,7 @@ pub fn exclusive(shared: &Path, name: &str) -> String {
 impl Drop for Cluster {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            for host in &self.hosts {
-                println!("--- log of host {}", host.number);
-                let log = self.log(host.number);
-                let lines: Vec<&str> = log.lines().collect();
-                for line in lines.iter().rev().take(40).rev() {
-                    println!("{line}");
-                }
-            }
+            self.report_logs();
         }
         leftovers::kill_processes(&self.prefix);
         for host in &mut self.hosts {

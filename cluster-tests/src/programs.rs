@@ -37,9 +37,19 @@ pub fn binary() -> PathBuf {
     Path::new(&folder).join("fleet-cluster")
 }
 
+/// Returns the path of a file of this checkout, given relative to its root.
+pub fn checkout(path: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).with_file_name(path)
+}
+
+/// Returns the text of a file of this checkout. An edit of such a file compiles nothing.
+pub fn read_checkout(path: &str) -> String {
+    fs::read_to_string(checkout(path)).unwrap()
+}
+
 /// Returns the `fleet-cluster` of a released commit, and builds the release if necessary.
 pub fn release(commit: &str) -> PathBuf {
-    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scripts/lib/build-release");
+    let script = checkout("scripts/lib/build-release");
     let built = Command::new(script).arg(commit).stderr(Stdio::inherit()).output().unwrap();
     assert!(built.status.success(), "the release {commit} was not built");
     Path::new(String::from_utf8(built.stdout).unwrap().trim()).join("fleet-cluster")

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use cluster_tests::{Cluster, binary, host_of, until};
+use cluster_tests::{CALM, Cluster, binary, host_of, until};
 
 /// Agent that answers every line with the same line, on its first port.
 const ECHO: &str = "
@@ -148,7 +148,7 @@ fn a_connection_outlives_the_leader_that_it_does_not_need() {
 
 #[test]
 fn a_command_runs_beside_an_agent_on_another_node() {
-    let cluster = Cluster::formed(2, "fast");
+    let cluster = Cluster::formed(2, CALM);
     cluster.ok(&["fleet", "create", "f"]);
     create(&cluster, "f/a", &["/bin/sleep", "infinity"]);
     cluster.point_at(&[3 - host_of(&cluster.agent("f/a"))]);
@@ -192,7 +192,7 @@ fn agents_take_messages_and_offer_tools_as_their_runtime_defines() {
     for number in 1..=2 {
         cluster.configure(number, &format!("runtime_dirs = [{runtimes:?}]\n"));
     }
-    cluster = cluster.form(2, "fast");
+    cluster = cluster.form(2, CALM);
     cluster.ok(&["fleet", "create", "f"]);
     cluster.ok(&["agent", "create", "f/t", "--runtime", "talker"]);
     cluster.point_at(&[3 - host_of(&cluster.agent("f/t"))]);

@@ -3,7 +3,7 @@
 
 use std::{fs, process::Command};
 
-use cluster_tests::{Cluster, exclusive, host_of, oracle, until};
+use cluster_tests::{CALM, Cluster, exclusive, host_of, oracle, until};
 
 /// Creates a one-node cluster whose agent writes a numbered line every 50 ms. Returns the cluster
 /// and the agent's pid.
@@ -12,7 +12,10 @@ fn node() -> (Cluster, u64) {
 }
 
 fn in_cluster(hosts: Cluster) -> (Cluster, u64) {
-    let cluster = hosts.form(1, "default");
+    with_writer(hosts.form(1, CALM))
+}
+
+fn with_writer(cluster: Cluster) -> (Cluster, u64) {
     cluster.ok(&["fleet", "create", "f"]);
     let script = "i=0; while :; do i=$((i+1)); echo line $i; sleep 0.05; done";
     cluster.ok(&["agent", "create", "f/a", "--runtime", "exec", "--", "/bin/sh", "-c", script]);
@@ -120,7 +123,7 @@ fn agents_may_drain_for_longer_than_a_lease_lasts() {
 
 #[test]
 fn an_agent_goes_on_draining_when_its_daemon_restarts() {
-    let mut cluster = Cluster::formed(1, "default");
+    let mut cluster = Cluster::formed(1, CALM);
     cluster.ok(&["fleet", "create", "f"]);
     let drained = cluster.shared().join("drained");
     let wait = "for n in 1 2 3 4 5 6 7 8 9 10; do sleep 1; done";
@@ -129,8 +132,8 @@ fn an_agent_goes_on_draining_when_its_daemon_restarts() {
     cluster.ok(&["agent", "create", "f/a", "--runtime", "exec", "--", "/bin/sh", "-c", &script]);
     cluster.ok(&["agent", "stop", "f/a", "--no-wait"]);
     let stops = |cluster: &Cluster| {
-        let said = cluster.cli(&["agent", "get", "f/a", "-o", "json", "--connect-timeout", "2"]);
-        said.out.contains("STATE_STOPPING").then_some(())
+        let agent = cluster.agent("f/a").to_string();
+        agent.contains("STATE_STOPPING").then_some(())
     };
     // The second new daemon hears nothing about the agent, because the leader does not know that
     // the agent still runs.
@@ -144,7 +147,7 @@ fn an_agent_goes_on_draining_when_its_daemon_restarts() {
 
 #[test]
 fn the_next_daemon_learns_an_agents_exit_code() {
-    let mut cluster = Cluster::formed(1, "default");
+    let mut cluster = Cluster::formed(1, CALM);
     cluster.ok(&["fleet", "create", "f"]);
     let end = cluster.shared().join("end");
     let script = format!("until [ -e {} ]; do sleep 0.05; done; exit 7", end.display());
@@ -154,8 +157,8 @@ fn the_next_daemon_learns_an_agents_exit_code() {
     until(5, "the agent's end", || (!cluster.populated(1)).then_some(()));
     cluster.start(1);
     until(10, "the exit code", || {
-        let said = cluster.cli(&["agent", "get", "f/a", "-o", "json", "--connect-timeout", "2"]);
-        said.out.contains("exit code 7").then_some(())
+        let agent = cluster.agent("f/a").to_string();
+        agent.contains("exit code 7").then_some(())
     });
 }
 
@@ -236,7 +239,7 @@ fn agents_end_in_time_although_daemon_and_guard_are_paused() {
 
 #[test]
 fn a_guard_is_replaced_without_touching_agents() {
-    let (mut cluster, pid) = node();
+    let (mut cluster, pid) = with_writer(Cluster::formed(1, "default"));
     for _ in 0..2 {
         let before = cluster.lease_deadline(1).unwrap();
         cluster.signal_guards(1, "HUP");
@@ -413,7 +416,7 @@ fn an_agents_pid_is_not_reused_after_its_guard_ended() {
 
 #[test]
 fn a_second_daemon_does_not_start() {
-    let mut cluster = Cluster::formed(1, "default");
+    let mut cluster = Cluster::formed(1, CALM);
     cluster.add_hosts(2);
     assert_eq!(cluster.join(2, &cluster.token(&["--role", "worker"])).code, 0);
     cluster.start(2);

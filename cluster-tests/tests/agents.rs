@@ -8,10 +8,10 @@ use std::{
     thread,
 };
 
-use cluster_tests::{Cluster, host_of, until};
+use cluster_tests::{CALM, Cluster, host_of, until};
 
 fn cluster() -> Cluster {
-    let cluster = Cluster::formed(1, "fast");
+    let cluster = Cluster::formed(1, CALM);
     cluster.ok(&["fleet", "create", "f"]);
     cluster
 }
@@ -121,7 +121,7 @@ fn an_agent_is_ended_by_the_signals_a_shell_expects() {
 fn a_queued_agent_reports_its_place_in_the_start_queue() {
     let cluster = Cluster::hosts(1);
     cluster.configure(1, "starts_at_once = 1\n");
-    let cluster = cluster.form(1, "fast");
+    let cluster = cluster.form(1, CALM);
     cluster.ok(&["fleet", "create", "f"]);
     // This agent never gets ready, so it occupies the only start slot for a while.
     let silent = r#"{"probe": {"kind": "tcp"}}"#;
@@ -244,7 +244,7 @@ fn the_kernel_reserves_the_ports_of_agents() {
 
 #[test]
 fn a_stopped_agent_is_moved_and_starts_there() {
-    let cluster = Cluster::formed(2, "fast");
+    let cluster = Cluster::formed(2, CALM);
     cluster.ok(&["fleet", "create", "f"]);
     let create = ["agent", "create", "f/a", "--runtime", "exec", "--allow-overcommit", "--"];
     cluster.ok(&[&create[..], &["/bin/sleep", "infinity"]].concat());

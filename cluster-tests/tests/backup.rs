@@ -7,14 +7,14 @@ use std::{
     process::Command,
 };
 
-use cluster_tests::Cluster;
+use cluster_tests::{CALM, Cluster};
 
 /// The value of a secret, which must not be in a backup.
 const VALUE: &str = "sk-never-in-plain-text";
 
 /// Returns a cluster with an agent and a secret, and its recovery code.
 fn cluster() -> (Cluster, String) {
-    let cluster = Cluster::formed(1, "fast");
+    let cluster = Cluster::formed(1, CALM);
     let set = cluster.cli_with(&["secret", "set", "f/openai"], VALUE);
     assert_eq!(set.code, 0, "{set:?}");
     cluster.ok(&["fleet", "create", "f", "--secret", "openai"]);
@@ -64,7 +64,7 @@ fn a_backup_is_private_and_opens_with_its_code_only() {
         let said = check(file, code);
         assert!(said.code == 1 && said.err.contains(why), "{why}: {said:?}");
     };
-    let other = Cluster::formed(1, "fast").on(1, &["backup", "code"], "").out;
+    let other = Cluster::formed(1, CALM).on(1, &["backup", "code"], "").out;
     refused(&file, &other, "the code of another cluster");
     refused(&file, &code.replace(&code[..1], "U"), "no 'U'");
     let half = changed(folder.path(), &bytes[..bytes.len() / 2]);

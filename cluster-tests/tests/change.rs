@@ -1,6 +1,6 @@
 //! Tests changes of agents that run, from the command line to the processes.
 
-use cluster_tests::{Cluster, SHORT_TRIAL, Said, until};
+use cluster_tests::{CALM, Cluster, SHORT_TRIAL, Said, until};
 
 /// Returns a manifest of four agents that run `command`.
 fn manifest(command: &str) -> String {
@@ -17,7 +17,7 @@ fn pids(cluster: &Cluster) -> Vec<u64> {
 
 #[test]
 fn a_manifest_changes_agents_one_after_the_other() {
-    let cluster = Cluster::hosts(1).timers(SHORT_TRIAL).form(1, "fast");
+    let cluster = Cluster::hosts(1).timers(SHORT_TRIAL).form(1, CALM);
     let run = |verb: &[&str], text: &str| cluster.cli_with(&[verb, &["-f", "-"]].concat(), text);
     let first = manifest("/bin/sleep, infinity");
     assert_eq!(run(&["apply"], &first).code, 0);
@@ -49,7 +49,7 @@ fn a_manifest_changes_agents_one_after_the_other() {
 
 #[test]
 fn a_good_definition_reaches_every_agent_once() {
-    let cluster = Cluster::hosts(3).timers(SHORT_TRIAL).form(3, "fast");
+    let cluster = Cluster::hosts(3).timers(SHORT_TRIAL).form(3, CALM);
     let apply = |word: &str| {
         let command = format!("sh, -c, 'echo {word}; exec sleep infinity'");
         let applied = cluster.cli_with(&["apply", "-f", "-"], &manifest(&command));
@@ -69,7 +69,7 @@ fn a_good_definition_reaches_every_agent_once() {
 
 #[test]
 fn an_agent_changes_only_in_what_is_typed() {
-    let cluster = Cluster::hosts(1).timers(SHORT_TRIAL).form(1, "fast");
+    let cluster = Cluster::hosts(1).timers(SHORT_TRIAL).form(1, CALM);
     cluster.ok(&["fleet", "create", "f"]);
     let create = ["agent", "create", "f/a", "--runtime", "exec", "-e", "A=1", "-e", "B=2", "--"];
     cluster.ok(&[&create[..], &["/bin/sleep", "infinity"]].concat());
@@ -101,7 +101,7 @@ fn typed(cluster: &Cluster, line: &str) -> Said {
 
 #[test]
 fn a_stopped_change_stays_stopped_until_somebody_means_it() {
-    let cluster = Cluster::hosts(1).timers("change_trial_ms = 300").form(1, "fast");
+    let cluster = Cluster::hosts(1).timers("change_trial_ms = 300").form(1, CALM);
     let file = |value: u8| {
         manifest("/bin/sleep, infinity")
             .replace("count", &format!("environment: {{V: {value}}}, count"))
@@ -147,7 +147,7 @@ fn a_stopped_change_stays_stopped_until_somebody_means_it() {
 
 #[test]
 fn a_new_key_passes_a_failed_edit() {
-    let cluster = Cluster::hosts(1).timers("change_trial_ms = 1000").form(1, "fast");
+    let cluster = Cluster::hosts(1).timers("change_trial_ms = 1000").form(1, CALM);
     let set = |value: &str| cluster.cli_with(&["secret", "set", "f/k"], value);
     let held =
         |agent: &str| cluster.ok(&["agent", "exec", agent, "--", "sh", "-c", "cat $FLEET_SECRETS"]);
@@ -178,7 +178,7 @@ fn a_new_key_passes_a_failed_edit() {
 #[test]
 fn apply_succeeds_only_if_the_agents_work() {
     let timers = "change_trial_ms = 300, change_stall_ms = 500, change_give_up_ms = 6000";
-    let cluster = Cluster::hosts(1).timers(timers).form(1, "fast");
+    let cluster = Cluster::hosts(1).timers(timers).form(1, CALM);
     let apply =
         |text: &str, options: &[&str]| cluster.cli_with(&[&["apply", "-"], options].concat(), text);
     let good = manifest("/bin/sleep, infinity");
@@ -215,7 +215,7 @@ fn apply_succeeds_only_if_the_agents_work() {
 
 #[test]
 fn a_command_that_ends_soon_after_its_start_does_not_count_as_working() {
-    let cluster = Cluster::formed(1, "fast");
+    let cluster = Cluster::formed(1, CALM);
     cluster.ok(&["fleet", "create", "g"]);
     let user = cluster.operator().with_first_trial();
     let script = "sleep 0.7; exit 3";
@@ -231,7 +231,7 @@ fn a_command_that_ends_soon_after_its_start_does_not_count_as_working() {
 
 #[test]
 fn missing_secrets_and_wrong_variables_are_named() {
-    let cluster = Cluster::hosts(1).timers("change_trial_ms = 200").form(1, "fast");
+    let cluster = Cluster::hosts(1).timers("change_trial_ms = 200").form(1, CALM);
     let variables =
         |letter: char| (0..60).map(|n| format!(" --env {letter}{n}=1")).collect::<String>();
     assert_eq!(typed(&cluster, "fleet create f").code, 0);

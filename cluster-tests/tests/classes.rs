@@ -2,7 +2,7 @@
 
 use std::{fs, path::Path};
 
-use cluster_tests::{Cluster, host_of, oracle, until};
+use cluster_tests::{CALM, Cluster, host_of, oracle, until};
 
 const CLASSES: [&str; 3] = ["strict", "sticky", "pinned"];
 
@@ -94,7 +94,7 @@ fn sticky_and_pinned_agents_live_through_a_cut_and_leave_a_dead_machine() {
 /// same name must not inherit them.
 #[test]
 fn a_new_agent_with_an_old_name_inherits_nothing() {
-    let cluster = Cluster::formed(3, "fast");
+    let cluster = Cluster::formed(3, CALM);
     cluster.ok(&["fleet", "create", "f"]);
     for other in ["n2", "n3"] {
         cluster.ok(&["node", "cordon", other]);
@@ -166,7 +166,7 @@ fn a_guard_that_ends_takes_only_its_own_class_along() {
 #[test]
 fn a_node_that_may_end_agents_late_gets_no_strict_agents() {
     let mut cluster = Cluster::hosts(2);
-    assert_eq!(cluster.init("fast").code, 0);
+    assert_eq!(cluster.init(CALM).code, 0);
     cluster.guards_without_priority(1);
     cluster.start(1);
     cluster.wait_active(1);

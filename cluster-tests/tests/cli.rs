@@ -2,7 +2,7 @@
 
 use std::{fs, os::unix::fs::PermissionsExt};
 
-use cluster_tests::{Cluster, binary};
+use cluster_tests::{CALM, Cluster, binary};
 
 const SLEEPS: [&str; 3] = ["--", "sleep", "infinity"];
 
@@ -12,10 +12,12 @@ fn create(name: &str) -> [&str; 5] {
 
 #[test]
 fn the_program_and_its_node_name_the_commit() {
-    let cluster = Cluster::formed(1, "fast");
+    let cluster = Cluster::formed(1, CALM);
     let mut git = std::process::Command::new("git");
     let commit = git.args(["rev-parse", "--short=7", "HEAD"]).output().unwrap().stdout;
     let commit = String::from_utf8(commit).unwrap();
+    // A shared build names the last commit that changed code.
+    let commit = std::env::var("FLEET_CODE_COMMIT").unwrap_or(commit);
     let version = format!("{}+{}", env!("CARGO_PKG_VERSION"), commit.trim());
     for asked in ["version", "--version"] {
         assert_eq!(cluster.ok(&[asked]), format!("fleet-cluster {version}\n"));
@@ -25,7 +27,7 @@ fn the_program_and_its_node_name_the_commit() {
 
 #[test]
 fn one_command_takes_several_agents_and_reports_each() {
-    let cluster = Cluster::formed(1, "fast");
+    let cluster = Cluster::formed(1, CALM);
     cluster.ok(&["fleet", "create", "f"]);
     for name in ["f/a", "f/b", "f/c"] {
         cluster.ok(&[&create(name)[..], &SLEEPS].concat());
@@ -44,7 +46,7 @@ fn one_command_takes_several_agents_and_reports_each() {
 
 #[test]
 fn a_command_that_keeps_ending_is_reported_at_once() {
-    let cluster = Cluster::formed(1, "fast");
+    let cluster = Cluster::formed(1, CALM);
     cluster.ok(&["fleet", "create", "f"]);
     let ends = ["--timeout", "4s", "--", "sh", "-c", "echo no model is set; exit 3"];
     let said = cluster.cli(&[&create("f/a")[..], &ends].concat());
@@ -62,7 +64,7 @@ fn a_command_that_keeps_ending_is_reported_at_once() {
 
 #[test]
 fn messages_send_people_the_right_way() {
-    let cluster = Cluster::formed(1, "fast");
+    let cluster = Cluster::formed(1, CALM);
     cluster.ok(&["fleet", "create", "f"]);
     let fleet_only = cluster.cli(&["agent", "get", "f"]);
     assert!(fleet_only.err.contains("write FLEET/AGENT, like demo/a1"), "{fleet_only:?}");
@@ -101,7 +103,7 @@ fn messages_send_people_the_right_way() {
 
 #[test]
 fn a_followed_log_ends_silently_with_its_reader() {
-    let cluster = Cluster::formed(1, "fast");
+    let cluster = Cluster::formed(1, CALM);
     cluster.ok(&["fleet", "create", "f"]);
     let writes = ["--", "sh", "-c", "while echo line; do sleep 0.1; done"];
     cluster.ok(&[&create("f/a")[..], &writes].concat());

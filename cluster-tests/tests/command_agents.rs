@@ -2,14 +2,14 @@
 
 use std::{fs, thread};
 
-use cluster_tests::{Cluster, until};
+use cluster_tests::{CALM, Cluster, until};
 
 /// Runs the message as a script.
 const CREATE: [&str; 7] = ["agent", "create", "f/a", "--runtime", "command", "--", "sh"];
 
 #[test]
 fn a_command_answers_messages_in_sessions() {
-    let cluster = Cluster::formed(1, "fast");
+    let cluster = Cluster::formed(1, CALM);
     cluster.ok(&["fleet", "create", "f"]);
     cluster.ok(&CREATE);
     let count = r#"echo >>"$FLEET_SESSION"; wc -l <"$FLEET_SESSION""#;
@@ -37,7 +37,7 @@ fn a_command_answers_messages_in_sessions() {
 
 #[test]
 fn a_restart_of_the_daemon_starts_no_second_command() {
-    let mut cluster = Cluster::formed(1, "default");
+    let mut cluster = Cluster::formed(1, CALM);
     cluster.ok(&["fleet", "create", "f"]);
     cluster.ok(&CREATE);
     let (runs, go) = (cluster.shared().join("runs"), cluster.shared().join("go"));

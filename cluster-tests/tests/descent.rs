@@ -2,13 +2,13 @@
 
 use std::{fs, path::Path, process::Command};
 
-use cluster_tests::{Cluster, binary, host_of, until};
+use cluster_tests::{CALM, Cluster, binary, host_of, until};
 
 /// Script that adds a line to a file in HOME at each start.
 const DIARY: &str = "echo started >> diary; exec sleep infinity";
 
-fn cluster() -> Cluster {
-    let cluster = Cluster::formed(3, "fast");
+fn cluster(profile: &str) -> Cluster {
+    let cluster = Cluster::formed(3, profile);
     cluster.ok(&["placement", "set", "--rebalance", "false"]);
     cluster.ok(&["fleet", "create", "f"]);
     cluster
@@ -69,7 +69,7 @@ pub(crate) fn power_on(cluster: &mut Cluster, host: u32) {
 
 #[test]
 fn a_node_that_returns_with_an_empty_disk_empties_no_copy() {
-    let mut cluster = cluster();
+    let mut cluster = cluster("fast");
     ["n2", "n3"].iter().for_each(|node| drop(cluster.ok(&["node", "cordon", node])));
     create(&cluster, "f/follow", &[]);
     create(&cluster, "f/exact", &["--home", "exact"]);
@@ -101,7 +101,7 @@ fn a_node_that_returns_with_an_empty_disk_empties_no_copy() {
 
 #[test]
 fn a_copy_is_saved_before_an_imported_home_replaces_it_and_a_cut_import_changes_nothing() {
-    let cluster = cluster();
+    let cluster = cluster(CALM);
     create(&cluster, "f/a", &[]);
     let (_, keeper) = remember(&cluster, "f/a", "before");
     let archive = cluster.shared().join("a.tar");
@@ -134,7 +134,7 @@ fn a_copy_is_saved_before_an_imported_home_replaces_it_and_a_cut_import_changes_
 
 #[test]
 fn slow_a_name_that_is_created_again_finds_its_copy_or_waits() {
-    let mut cluster = cluster();
+    let mut cluster = cluster("fast");
     ["n1", "n2"].iter().for_each(|node| drop(cluster.ok(&["node", "cordon", node])));
     for (agent, options) in [("f/follow", &[][..]), ("f/exact", &["--home", "exact"])] {
         create(&cluster, agent, options);
@@ -160,7 +160,7 @@ fn slow_a_name_that_is_created_again_finds_its_copy_or_waits() {
 
 #[test]
 fn slow_a_rebuilt_cluster_inherits_the_newest_home_and_never_returns_to_it() {
-    let mut old = cluster();
+    let mut old = cluster("fast");
     create(&old, "f/a", &[]);
     for to in ["n2", "n3"] {
         old.ok(&["agent", "move", "f/a", to]);
@@ -221,7 +221,7 @@ fn the_stated_loss_covers_what_an_agent_wrote_after_its_node_was_cut_off() {
 
 #[test]
 fn slow_the_length_of_an_outage_is_no_lost_work() {
-    let mut cluster = cluster();
+    let mut cluster = cluster("fast");
     create(&cluster, "f/a", &[]);
     let (host, keeper) = remember(&cluster, "f/a", "kept");
     (1..=3).for_each(|host| cluster.power_off(host));
@@ -253,7 +253,7 @@ fn slow_the_length_of_an_outage_is_no_lost_work() {
 
 #[test]
 fn a_purge_reaches_a_node_that_returns_later_and_spares_the_next_agent() {
-    let mut cluster = cluster();
+    let mut cluster = cluster("fast");
     create(&cluster, "f/a", &[]);
     let (host, keeper) = remember(&cluster, "f/a", "customer-one");
     cluster.power_off(keeper);
@@ -288,7 +288,7 @@ fn earlier_states(cluster: &Cluster, host: u32) -> Vec<String> {
 
 #[test]
 fn earlier_states_follow_the_copy_and_a_removal_names_those_that_would_be_lost() {
-    let cluster = Cluster::hosts(3).timers("home_copy_pause_ms = 300").form(3, "fast");
+    let cluster = Cluster::hosts(3).timers("home_copy_pause_ms = 300").form(3, CALM);
     cluster.ok(&["placement", "set", "--rebalance", "false"]);
     cluster.ok(&["fleet", "create", "f"]);
     create(&cluster, "f/a", &[]);
@@ -342,7 +342,7 @@ fn a_power_cut_of_all_nodes_loses_nothing_that_a_copy_had() {
 
 #[test]
 fn a_deleted_agent_keeps_its_last_changes_when_its_node_is_drained_and_lost() {
-    let mut cluster = cluster();
+    let mut cluster = cluster("fast");
     create(&cluster, "f/a", &[]);
     let (host, _) = remember(&cluster, "f/a", "old");
     cluster.ok(&["agent", "exec", "f/a", "--", "sh", "-c", "echo last > memory"]);

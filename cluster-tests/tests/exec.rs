@@ -8,7 +8,7 @@ use std::{
     process::{Child, Command},
 };
 
-use cluster_tests::{Cluster, Said, binary, host_of, until};
+use cluster_tests::{CALM, Cluster, Said, binary, host_of, until};
 use fleet_process::Group;
 
 /// Script that leaves three processes behind: in the background, in a session of its own, and
@@ -98,7 +98,7 @@ fn exec(cluster: &Cluster, options: &[&str], script: &str, input: &str) -> Said 
 
 #[test]
 fn descendants_end_with_their_command() {
-    let cluster = Cluster::formed(1, "fast");
+    let cluster = Cluster::formed(1, CALM);
     let group = cluster.agent_group(with_agent(&cluster), "f.a");
     let other = spawn_exec(&cluster, &["f/a", "--", "sleep", "8001"]);
     await_process(&group, "sleep 8001");
@@ -124,7 +124,7 @@ fn descendants_end_with_their_command() {
 
 #[test]
 fn a_fork_bomb_ends_with_its_command() {
-    let cluster = Cluster::formed(1, "fast");
+    let cluster = Cluster::formed(1, CALM);
     cluster.ok(&["fleet", "create", "f"]);
     let create = ["agent", "create", "f/a", "--runtime", "exec", "--processes", "60"];
     cluster.ok(&[&create[..], &["--", "/bin/sleep", "infinity"]].concat());
@@ -139,7 +139,7 @@ fn a_fork_bomb_ends_with_its_command() {
 
 #[test]
 fn descendants_end_when_the_caller_leaves() {
-    let cluster = Cluster::formed(2, "fast");
+    let cluster = Cluster::formed(2, CALM);
     let host = with_agent(&cluster);
     let group = cluster.agent_group(host, "f.a");
     for entry in [host, 3 - host] {
@@ -176,7 +176,7 @@ fn await_blocked_input(caller: &Child) {
 #[test]
 fn descendants_end_when_the_daemon_dies() {
     // The lease of this profile outlasts the daemon's absence.
-    let mut cluster = Cluster::formed(1, "default");
+    let mut cluster = Cluster::formed(1, CALM);
     let group = cluster.agent_group(with_agent(&cluster), "f.a");
     let daemon = cluster.daemon_pid(1).to_string();
     let said = std::thread::scope(|scope| {
@@ -230,7 +230,7 @@ fn descendants_freeze_and_end_with_their_agent_and_its_lease() {
 
 #[test]
 fn an_agent_moves_with_the_files_of_a_running_command() {
-    let cluster = Cluster::formed(2, "fast");
+    let cluster = Cluster::formed(2, CALM);
     let host = with_agent(&cluster);
     let script = "echo kept >note; exec sleep 7006";
     let mut caller = spawn_exec(&cluster, &["f/a", "--", "sh", "-c", script]);
@@ -243,7 +243,7 @@ fn an_agent_moves_with_the_files_of_a_running_command() {
 
 #[test]
 fn descendants_count_against_the_memory_of_their_agent() {
-    let cluster = Cluster::formed(1, "fast");
+    let cluster = Cluster::formed(1, CALM);
     cluster.ok(&["fleet", "create", "f"]);
     let create = ["agent", "create", "f/a", "--runtime", "exec", "--memory", "64M"];
     cluster.ok(&[&create[..], &["--", "/bin/sleep", "infinity"]].concat());
@@ -256,7 +256,7 @@ fn descendants_count_against_the_memory_of_their_agent() {
 
 #[test]
 fn scripts_can_use_the_streams_of_a_command() {
-    let cluster = Cluster::formed(1, "fast");
+    let cluster = Cluster::formed(1, CALM);
     with_agent(&cluster);
     let by_name = "echo out >/dev/stdout; echo err >/dev/stderr; cat /dev/stdin";
     for options in [&[][..], &["-i"]] {
@@ -288,7 +288,7 @@ fn scripts_can_use_the_streams_of_a_command() {
 
 #[test]
 fn commands_run_with_the_programs_below_tmp() {
-    let mut cluster = Cluster::formed(1, "fast");
+    let mut cluster = Cluster::formed(1, CALM);
     let programs = tempfile::tempdir_in("/tmp").unwrap();
     for name in ["fleet-cluster", "fleet-launch"] {
         fs::copy(binary().with_file_name(name), programs.path().join(name)).unwrap();

@@ -1,10 +1,10 @@
 //! Explanations of placement decisions.
 
-use cluster_tests::{Cluster, until};
+use cluster_tests::{CALM, Cluster, until};
 
 #[test]
 fn explain_gives_a_reason_for_every_node_and_plan_loss_a_target_for_every_agent() {
-    let cluster = Cluster::formed(2, "fast");
+    let cluster = Cluster::formed(2, CALM);
     cluster.ok(&["fleet", "create", "f"]);
     cluster.ok(&["node", "cordon", "n1"]);
     let create = |name: &str, class: &str, ports: &str| {
@@ -53,7 +53,7 @@ fn explain_gives_a_reason_for_every_node_and_plan_loss_a_target_for_every_agent(
 fn an_agent_runs_only_on_nodes_with_the_labels_it_requests() {
     let mut cluster = Cluster::hosts(2);
     cluster.configure(2, "[labels]\nrack = \"r2\"\n");
-    assert_eq!(cluster.init("fast").code, 0);
+    assert_eq!(cluster.init(CALM).code, 0);
     cluster.start(1);
     cluster.wait_active(1);
     cluster.ok(&["fleet", "create", "f"]);

@@ -2,7 +2,7 @@
 
 use std::{fs, os::unix::fs::PermissionsExt, path::Path};
 
-use cluster_tests::{Cluster, Said, host_of};
+use cluster_tests::{CALM, Cluster, Said, host_of};
 
 const MANIFEST: &str = "
 fleets:
@@ -47,7 +47,7 @@ fn bytes_below(directory: &Path) -> u64 {
 
 #[test]
 fn files_are_planned_rolled_out_undone_and_exported() {
-    let cluster = Cluster::hosts(1).timers("change_trial_ms = 200").form(1, "fast");
+    let cluster = Cluster::hosts(1).timers("change_trial_ms = 200").form(1, CALM);
     let script = cluster.shared().join("skills/greet/run.sh");
     fs::create_dir_all(script.parent().unwrap()).unwrap();
     fs::write(&script, "#!/bin/sh\necho hello\n").unwrap();
@@ -109,7 +109,7 @@ fn files_are_planned_rolled_out_undone_and_exported() {
 
 #[test]
 fn an_agent_has_its_files_and_only_its_secrets_on_every_node() {
-    let cluster = Cluster::hosts(2).timers("change_trial_ms = 200").form(2, "fast");
+    let cluster = Cluster::hosts(2).timers("change_trial_ms = 200").form(2, CALM);
     let set = |name: &str, value: &str| {
         let said = cluster.cli_with(&["secret", "set", name], value);
         assert_eq!(said.code, 0, "{said:?}");
@@ -148,7 +148,7 @@ fn an_agent_has_its_files_and_only_its_secrets_on_every_node() {
 
 #[test]
 fn a_further_variable_of_a_fleet_does_not_carry_out_a_stopped_change() {
-    let cluster = Cluster::hosts(1).timers("change_trial_ms = 200").form(1, "fast");
+    let cluster = Cluster::hosts(1).timers("change_trial_ms = 200").form(1, CALM);
     let manifest = |variables: &str| {
         let agents = "{w: {runtime: exec, count: 2, command: [sleep, infinity]}}";
         format!("fleets: {{f: {{environment: {{{variables}}}, agents: {agents}}}}}")
@@ -170,7 +170,7 @@ fn a_further_variable_of_a_fleet_does_not_carry_out_a_stopped_change() {
 
 #[test]
 fn an_agent_works_as_before_after_an_undo_or_the_command_says_why_not() {
-    let cluster = Cluster::hosts(1).timers("change_trial_ms = 60000").form(1, "fast");
+    let cluster = Cluster::hosts(1).timers("change_trial_ms = 60000").form(1, CALM);
     let manifest = |files: &str| {
         let script = "[ -e SPOIL ] && echo >>BAD; [ -e BAD ] && exit 3; exec sleep infinity";
         let agent = format!("{{runtime: exec, command: [sh, -c, {script:?}], files: {{{files}}}}}");

@@ -6,7 +6,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use cluster_tests::{Cluster, host_of, until};
+use cluster_tests::{CALM, Cluster, host_of, until};
 
 /// Agent that counts up, in two databases and a file of its HOME in turn. At every instant
 /// `a >= s >= b >= a - 1` holds, so a copy that mixes two instants shows.
@@ -158,7 +158,7 @@ fn slow_an_agent_waits_rather_than_forget_what_it_did() {
 
 #[test]
 fn a_home_that_went_on_elsewhere_is_set_aside_and_comes_back_on_request() {
-    let cluster = Cluster::formed(2, "fast");
+    let cluster = Cluster::formed(2, CALM);
     cluster.ok(&["failover", "always"]);
     let (node, _) = with_diary(&cluster, &[]);
     cluster.ok(&["node", "cordon", &format!("n{node}")]);
@@ -192,7 +192,7 @@ fn in_copy(cluster: &Cluster, keeper: u32, path: &str) -> Option<String> {
 /// Creates the agent `f/a` in a cluster of two nodes that copy often. Returns the cluster, the
 /// agent's node and the other node.
 fn copying_often(command: &[&str]) -> (Cluster, u32, u32) {
-    let cluster = Cluster::hosts(2).timers("home_copy_pause_ms = 300").form(2, "fast");
+    let cluster = Cluster::hosts(2).timers("home_copy_pause_ms = 300").form(2, CALM);
     cluster.ok(&["placement", "set", "--rebalance", "false"]);
     cluster.ok(&["fleet", "create", "f"]);
     cluster.ok(&[&["agent", "create", "f/a", "--runtime", "exec", "--"][..], command].concat());

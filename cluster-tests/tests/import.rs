@@ -7,7 +7,7 @@ use std::{
     process::{Command, Stdio},
 };
 
-use cluster_tests::Cluster;
+use cluster_tests::{CALM, Cluster};
 use serde_json::{Value, json};
 
 const RUNTIME: &str = r#"
@@ -38,7 +38,7 @@ fn a_folder_and_an_archive_become_agents() {
     fs::create_dir(shared.join("runtimes")).unwrap();
     fs::write(shared.join("runtimes/claw.toml"), RUNTIME).unwrap();
     cluster.configure(1, &format!("runtime_dirs = [{:?}]\n", shared.join("runtimes")));
-    let cluster = cluster.form(1, "fast");
+    let cluster = cluster.form(1, CALM);
     let config = "{port: 1, work: '/home/node/.claw/work', team: {x: {}, y: {}}, // old\n\
                   models: {mine: {apiKey: 'sk-12345678'}}}";
     for (path, content) in [

@@ -2,7 +2,7 @@
 
 use std::{fs, process::Command};
 
-use cluster_tests::{Cluster, binary, until};
+use cluster_tests::{CALM, Cluster, binary, until};
 use serde_json::Value;
 
 /// Runs a command in a terminal, and pastes the file `$1` after its question.
@@ -26,7 +26,7 @@ sys.exit(os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1]))
 
 #[test]
 fn secrets_arrive_exactly() {
-    let cluster = Cluster::formed(1, "fast");
+    let cluster = Cluster::formed(1, CALM);
     let key = "-----BEGIN KEY-----\nYWJj\n-----END KEY-----\n";
     let said = cluster.cli_with(&["secret", "set", "f/piped"], key);
     assert!(said.code == 0 && said.err.contains("43 bytes in 3 lines"), "{said:?}");
@@ -64,7 +64,7 @@ fn secrets_arrive_exactly() {
 
 #[test]
 fn a_million_agents_are_refused_with_little_memory_and_time() {
-    let cluster = Cluster::formed(1, "fast");
+    let cluster = Cluster::formed(1, CALM);
     let agents: Vec<String> = (0..101).map(|number| format!("a{number}x: *a")).collect();
     let agents = agents.join(", ");
     let text =
@@ -86,7 +86,7 @@ fn a_million_agents_are_refused_with_little_memory_and_time() {
 
 #[test]
 fn logs_and_lists_are_filtered() {
-    let cluster = Cluster::formed(1, "fast");
+    let cluster = Cluster::formed(1, CALM);
     cluster.ok(&["fleet", "create", "f"]);
     cluster.create_sleeper("f/other");
     let go = cluster.shared().join("go");

@@ -4,14 +4,13 @@
 
 use std::{collections::BTreeMap, fs, path::Path, process::Command};
 
-use cluster_tests::{Cluster, until};
+use cluster_tests::{CALM, Cluster, until};
 use nix::unistd::dup;
 
 use crate::exec::{await_process, kill, spawn_exec};
 
 const BLOCKED: &str = "10.87.0.254";
 const ESCAPE: &str = include_str!("../agents/escape.py");
-const SECURITY: &str = include_str!("../../SECURITY.md");
 
 /// Lines of `/proc/PID/status` that describe rights or inherited settings.
 const STATUS: [&str; 18] = [
@@ -41,7 +40,7 @@ fn escape_room() -> (Cluster, Vec<String>) {
     // The address of the hosts' switch stands for a cloud's metadata service.
     hosts.configure(1, &format!("blocked_addresses = [\"{BLOCKED}\"]"));
     // The script runs for many seconds, and a short lease may end meanwhile on a busy machine.
-    let mut cluster = hosts.form(1, "default");
+    let mut cluster = hosts.form(1, CALM);
     let guard = cluster.guard_pids(1)[0].to_string();
     let rules = Command::new("nsenter").args(["-t", &guard, "--net", "ip", "rule"]).output();
     let rules = String::from_utf8(rules.unwrap().stdout).unwrap();
@@ -70,7 +69,8 @@ fn assert_all_refused(log: &str) {
     assert!(log.contains("done ['own']"), "{log}");
     let attempts = log.lines().filter(|line| line.contains(": refused (")).count();
     let stated = format!("in {attempts} ways");
-    assert!(SECURITY.contains(&stated), "SECURITY.md does not say {stated:?}: {log}");
+    let security = cluster_tests::read_checkout("SECURITY.md");
+    assert!(security.contains(&stated), "SECURITY.md does not say {stated:?}: {log}");
 }
 
 #[test]
@@ -144,7 +144,7 @@ fn rights(process: &Path) -> BTreeMap<String, String> {
 fn a_command_has_exactly_the_rights_of_its_agent() {
     // The guards and the daemon inherit this descriptor, as they may from a script.
     let _inheritable = dup(std::io::stderr()).unwrap();
-    let mut cluster = Cluster::formed(1, "fast");
+    let mut cluster = Cluster::formed(1, CALM);
     // Give the daemon other settings than the guards have, as its service does.
     let daemon = cluster.daemon_pid(1).to_string();
     fs::write(format!("/proc/{daemon}/oom_score_adj"), "7").unwrap();
@@ -187,7 +187,7 @@ fn a_command_has_exactly_the_rights_of_its_agent() {
 
 #[test]
 fn a_mount_with_a_dead_server_does_not_block_agents() {
-    let mut cluster = Cluster::formed(1, "fast");
+    let mut cluster = Cluster::formed(1, CALM);
     cluster.ok(&["fleet", "create", "f"]);
     let guard = cluster.guard_pids(1)[0];
     let there = |script: &str| {
@@ -208,7 +208,7 @@ fn a_mount_with_a_dead_server_does_not_block_agents() {
 
 #[test]
 fn agents_do_not_keep_an_unmounted_disk_busy() {
-    let mut cluster = Cluster::formed(1, "fast");
+    let mut cluster = Cluster::formed(1, CALM);
     cluster.ok(&["fleet", "create", "f"]);
     let guard = cluster.guard_pids(1)[0];
     let there = |command: &str| {

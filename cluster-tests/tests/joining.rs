@@ -3,7 +3,7 @@
 
 use std::fs;
 
-use cluster_tests::{Cluster, Said, until};
+use cluster_tests::{CALM, Cluster, Said, until};
 use fleet_client::{Context, Identity, connect_node};
 use fleet_proto::{
     error::reason,
@@ -91,7 +91,7 @@ fn init_refuses_invalid_addresses() {
 
 #[test]
 fn a_refused_join_spends_nothing() {
-    let mut cluster = Cluster::formed(1, "fast");
+    let mut cluster = Cluster::formed(1, CALM);
     cluster.add_hosts(2);
     let token = cluster.token(&[]);
     for (target, advertise, code, says) in [
@@ -124,7 +124,7 @@ fn a_refused_join_spends_nothing() {
 
 #[test]
 fn a_lone_node_goes_on_at_another_address() {
-    let mut cluster = Cluster::formed(1, "fast");
+    let mut cluster = Cluster::formed(1, CALM);
     cluster.ok(&["fleet", "create", "f"]);
     cluster.end(1, "TERM");
     let said = cluster.cli(&["status", "--connect-timeout", "1"]);

@@ -2,10 +2,10 @@
 
 use std::fs;
 
-use cluster_tests::{Cluster, until};
+use cluster_tests::{CALM, Cluster, until};
 
 fn cluster() -> Cluster {
-    with_neighbour(Cluster::formed(1, "fast"))
+    with_neighbour(Cluster::formed(1, CALM))
 }
 
 fn with_neighbour(cluster: Cluster) -> Cluster {
@@ -111,7 +111,7 @@ fn a_flooded_log_keeps_its_latest_lines() {
     const LOG_BYTES_MAX: u64 = 1 << 20;
     let cluster = Cluster::hosts(1);
     cluster.configure(1, &format!("log_bytes_max = {LOG_BYTES_MAX}\n"));
-    let cluster = cluster.form(1, "fast");
+    let cluster = cluster.form(1, CALM);
     cluster.ok(&["fleet", "create", "f"]);
     create(&cluster, &[], &["/usr/bin/yes", "a flood"]);
     let older = cluster.folder(1, "data").join("logs/f/a.log.1");
@@ -229,7 +229,7 @@ fn no_file_can_grow_far_beyond_the_limit_of_its_home() {
 fn an_agent_that_fills_the_shared_disk_is_parked_before_the_disk_is_full() {
     let cluster = Cluster::hosts(1);
     cluster.own_disk(1, "fleets");
-    let cluster = with_neighbour(cluster.form(1, "fast"));
+    let cluster = with_neighbour(cluster.form(1, CALM));
     let fill = "import os, time\nhome, n = os.path.expanduser('~'), 0\nwhile True:\n  \
                 held = os.statvfs(home)\n  open(f'{home}/{n}', 'wb').write(bytes(1 << 20))\n  \
                 n += 1\n  if held.f_bavail * held.f_frsize < 40 << 20: time.sleep(0.3)";

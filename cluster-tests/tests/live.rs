@@ -2,7 +2,7 @@
 
 use std::{fs, path::PathBuf, time::SystemTime};
 
-use cluster_tests::{Cluster, SHORT_TRIAL, until};
+use cluster_tests::{CALM, Cluster, SHORT_TRIAL, until};
 use serde_json::Value;
 
 /// A runtime whose agents read their configuration again whenever it changes, and log what they
@@ -36,7 +36,7 @@ fn with_readers(agents: usize) -> Cluster {
     fs::create_dir_all(&runtimes).expect("a folder of ours");
     fs::write(runtimes.join("reader.toml"), RUNTIME).expect("a file of ours");
     cluster.configure(1, &format!("runtime_dirs = [{runtimes:?}]\n"));
-    let cluster = cluster.form(1, "fast");
+    let cluster = cluster.form(1, CALM);
     assert_eq!(apply(&cluster, agents, "first").0, 0);
     cluster
 }
@@ -57,8 +57,7 @@ fn manifest(agents: usize, model: &str) -> String {
 /// Returns the pid and the number of starts of each agent, once the leader knows them.
 fn processes(cluster: &Cluster) -> Vec<(Value, Value)> {
     until(10, "a process of each agent", || {
-        let list = cluster.json(&["agent", "list", "f"]);
-        let agents = list["agents"].as_array().expect("a list");
+        let agents = cluster.agents()?;
         let processes = agents.iter().map(|agent| (agent["pid"].clone(), agent["starts"].clone()));
         let processes: Vec<(Value, Value)> = processes.collect();
         processes.iter().all(|(pid, _)| *pid != 0).then_some(processes)

@@ -8,7 +8,7 @@ use std::{
     process::{Command, Stdio},
 };
 
-use cluster_tests::{Cluster, Said, binary, until};
+use cluster_tests::{CALM, Cluster, Said, binary, until};
 use serde_json::Value;
 
 /// Asserts the exit code of a command, and that its output has all `parts`.
@@ -141,7 +141,7 @@ int clock_gettime(clockid_t clock, struct timespec *time) {
 #[test]
 fn wrong_clocks_are_named() {
     const YEAR: i64 = 365 * 86_400;
-    let mut cluster = Cluster::hosts(2).timers("port_check_pause_ms = 200").form(1, "fast");
+    let mut cluster = Cluster::hosts(2).timers("port_check_pause_ms = 200").form(1, CALM);
     let (source, library) = (cluster.shared().join("clock.c"), cluster.shared().join("clock.so"));
     fs::write(&source, SHIFTED_CLOCK).unwrap();
     let mut compile = Command::new("cc");
@@ -220,7 +220,7 @@ fn a_node_reports_its_agents_and_its_log_but_no_secret() {
                 command = [\"/bin/false\", \"in-a-command\"]\n\
                 [probe]\nkind = \"none\"\n[policy]\ncrashes_max = 1\n";
     fs::write(runtimes.join("once.toml"), once).unwrap();
-    let mut cluster = cluster.form(1, "default");
+    let mut cluster = cluster.form(1, CALM);
     assert_eq!(cluster.cli_with(&["secret", "set", "f/key"], "in-a-secret").code, 0);
     cluster.ok(&["fleet", "create", "f", "--secret", "key"]);
     cluster.create_sleeper("f/old");
@@ -245,7 +245,7 @@ fn a_node_reports_its_agents_and_its_log_but_no_secret() {
 
 #[test]
 fn a_daemon_whose_program_was_replaced_is_not_ready() {
-    let mut cluster = Cluster::formed(1, "fast");
+    let mut cluster = Cluster::formed(1, CALM);
     cluster.end(1, "TERM");
     let (folder, built) = (cluster.shared().join("bin"), binary());
     fs::create_dir(&folder).unwrap();

@@ -4,7 +4,7 @@
 use std::fs;
 
 use cluster_tests::{
-    Cluster, SHORT_TRIAL, Said,
+    CALM, Cluster, SHORT_TRIAL, Said,
     api::{SLEEP, connect, create},
     transcript,
 };
@@ -58,7 +58,7 @@ fn the_manual_shows_how_a_manifest_changes_agents() {
 
 #[test]
 fn nothing_is_made_when_one_thing_is_refused() {
-    let cluster = Cluster::formed(1, "fast");
+    let cluster = Cluster::formed(1, CALM);
     let good = format!("  good:\n    agents:\n      a: {SLEEPS}\n");
     let wrong = [
         // Each manifest comes with the names that the error must contain.
@@ -111,7 +111,7 @@ fn nothing_is_made_when_one_thing_is_refused() {
 
 #[test]
 fn several_manifests_and_a_directory_are_one() {
-    let cluster = Cluster::formed(1, "fast");
+    let cluster = Cluster::formed(1, CALM);
     let dir = cluster.shared().join("manifests");
     fs::create_dir_all(&dir).unwrap();
     let write = |name: &str, fleet: &str| {
@@ -138,7 +138,7 @@ fn several_manifests_and_a_directory_are_one() {
 
 #[test]
 fn many_agents_are_deleted_when_it_is_meant() {
-    let cluster = Cluster::formed(1, "fast");
+    let cluster = Cluster::formed(1, CALM);
     let agents: String = (0..60).map(|n| format!("      a{n}: {SLEEPS}\n")).collect();
     let manifest = format!("fleets:\n  f:\n    agents:\n{agents}  empty:\n    agents: {{}}\n");
     let delete = |more: &[&str], text: &str| {
@@ -170,7 +170,7 @@ fn many_agents_are_deleted_when_it_is_meant() {
 
 #[test]
 fn a_change_between_rehearsal_and_making_leaves_nothing_half_made() {
-    let cluster = Cluster::formed(1, "fast");
+    let cluster = Cluster::formed(1, CALM);
     cluster.ok(&["fleet", "create", "there"]);
     let path = cluster.context();
     cluster.beside(async move {

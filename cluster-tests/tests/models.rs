@@ -2,7 +2,7 @@
 
 use std::{fs, path::PathBuf, process::Child, thread};
 
-use cluster_tests::{Cluster, SHORT_TRIAL, Said, host_of, until};
+use cluster_tests::{CALM, Cluster, SHORT_TRIAL, Said, host_of, until};
 use serde_json::{Value, json};
 
 use crate::secrets::{on_disks, with_worker};
@@ -122,7 +122,7 @@ fn wait_problem(cluster: &Cluster, reason: &str) {
 
 #[test]
 fn all_formats_pass_with_a_key_that_no_agent_can_read() {
-    let (cluster, provider) = with_routes(2, "fast");
+    let (cluster, provider) = with_routes(2, CALM);
     assert!(cluster.ok(&["usage"]).contains("f/a"));
     for (path, streamed) in [
         (CHAT, CHAT),
@@ -171,7 +171,7 @@ fn all_formats_pass_with_a_key_that_no_agent_can_read() {
 
 #[test]
 fn a_bad_provider_leaks_no_key_and_fakes_no_success() {
-    let (cluster, provider) = with_routes(1, "fast");
+    let (cluster, provider) = with_routes(1, CALM);
     let ask = |model: &str, stream: bool| {
         let said = call(&cluster, "f/a", CHAT, model, stream);
         assert!(!said.out.contains(&KEY[..12]), "{said:?}");
@@ -285,7 +285,7 @@ fn a_route_follows_its_agent_to_another_node() {
 
 #[test]
 fn status_names_a_route_whose_provider_is_down_until_a_call_succeeds() {
-    let (cluster, provider) = with_routes(1, "default");
+    let (cluster, provider) = with_routes(1, CALM);
     let ask = || call(&cluster, "f/a", "main/chat/completions", "good", false);
     drop(provider);
     (0..3).for_each(|_| assert_answer(&ask(), 502, "does not answer"));

@@ -1,6 +1,6 @@
 //! The setting `network` limits the addresses that an agent and its commands can reach.
 
-use cluster_tests::{Cluster, until};
+use cluster_tests::{CALM, Cluster, until};
 
 use crate::models::{assert_answer, call, shell, with_routes};
 
@@ -48,7 +48,7 @@ fn assert_ways(cluster: &Cluster, port: &str, expected: &str) {
 
 #[test]
 fn an_agent_reaches_only_its_network() {
-    let (mut cluster, _provider) = with_routes(1, "default");
+    let (mut cluster, _provider) = with_routes(1, CALM);
     cluster.add_network(PUBLIC);
     let port = shell(&cluster, "f/a", "printf $PORT_BASE").out;
     let script = r#"python3 -c "$0" "$1" >/tmp/ways; exec sleep infinity"#;

@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use cluster_tests::{Cluster, binary, host_of, until};
+use cluster_tests::{CALM, Cluster, binary, host_of, until};
 
 use crate::exec::kill;
 
@@ -80,7 +80,7 @@ fn fill(mut upload: &TcpStream) {
 
 #[test]
 fn paused_downloads_and_uploads_block_no_new_request() {
-    let cluster = Cluster::formed(2, "default");
+    let cluster = Cluster::formed(2, CALM);
     let shrink = ["-c", SMALL_BUFFERS];
     let on_hosts = [1, 2].map(|host| cluster.spawn_on(host, "sh", &shrink));
     for mut shell in on_hosts.into_iter().chain([cluster.spawn_at_switch("sh", &shrink)]) {

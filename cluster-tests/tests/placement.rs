@@ -1,6 +1,6 @@
 //! Placement and moves of agents, and the explanations for both.
 
-use cluster_tests::{Cluster, host_of, until};
+use cluster_tests::{CALM, Cluster, host_of, until};
 use serde_json::Value;
 
 const SLEEPS: [&str; 3] = ["--", "/bin/sleep", "infinity"];
@@ -27,7 +27,7 @@ fn agents_that_could_not_survive_a_loss_are_refused_and_room_is_shown() {
     let mut cluster = Cluster::hosts(2);
     cluster.configure(1, "port_first = 20032\nport_last = 20159\n");
     cluster.configure(2, "port_first = 20032\nport_last = 20159\n");
-    cluster = cluster.form(2, "fast");
+    cluster = cluster.form(2, CALM);
     cluster.ok(&["fleet", "create", "f"]);
     let half = ["--ports", "64", "--no-wait"];
     for name in ["f/a", "f/b"] {
@@ -111,7 +111,7 @@ fn a_loss_must_leave_a_large_enough_port_block_for_every_agent() {
     for node in 1..=3 {
         cluster.configure(node, "port_first = 20032\nport_last = 20095\n");
     }
-    cluster = cluster.form(3, "fast");
+    cluster = cluster.form(3, CALM);
     cluster.ok(&["fleet", "create", "f"]);
     assert_eq!(create(&cluster, "f/a", &["--ports", "64", "--no-wait"]).code, 0);
     assert_eq!(create(&cluster, "f/b", &["--ports", "16", "--no-wait"]).code, 0);
@@ -155,8 +155,7 @@ fn agents_move_by_hand_by_drain_and_for_balance() {
         cluster.ok(&["node", "uncordon", node]);
     }
     until(30, "every agent ready", || {
-        let agents = cluster.json(&["agent", "list"]);
-        let agents = agents["agents"].as_array().unwrap().clone();
+        let agents = cluster.agents()?;
         agents.iter().all(|agent| agent["state"] == "STATE_READY").then_some(())
     });
 
@@ -167,9 +166,7 @@ fn agents_move_by_hand_by_drain_and_for_balance() {
     let begun = cluster.json(&["rebalance", "--moves", "100"]);
     assert_eq!(begun["moves"], plan["moves"], "the rebalance follows the plan");
     until(30, "two agents a node", || {
-        let nodes = cluster.json(&["node", "list"]);
-        let nodes = nodes["nodes"].as_array().unwrap().clone();
-        nodes.iter().all(|node| node["agents"] == 2).then_some(())
+        cluster.nodes()?.iter().all(|node| node.agents == 2).then_some(())
     });
     let nothing = cluster.json(&["rebalance", "--dry-run"]);
     assert_eq!(nothing["moves"], Value::Array(Vec::new()), "{nothing}");
@@ -186,8 +183,7 @@ fn a_node_that_takes_agents_again_gets_its_share_by_itself() {
     }
     cluster.ok(&["node", "uncordon", "n3"]);
     until(60, "two agents a node", || {
-        let nodes = cluster.json(&["node", "list"])["nodes"].as_array().cloned()?;
-        nodes.iter().all(|node| node["agents"] == 2).then_some(())
+        cluster.nodes()?.iter().all(|node| node.agents == 2).then_some(())
     });
     let events = cluster.ok(&["events", "--fleet", "f"]);
     assert_eq!(events.matches("another node has more room").count(), 2, "{events}");
@@ -197,7 +193,7 @@ fn a_node_that_takes_agents_again_gets_its_share_by_itself() {
 fn an_agent_gets_other_ports_when_its_ports_are_taken() {
     let mut cluster = Cluster::hosts(1);
     cluster.configure(1, "port_first = 20000\nport_last = 20063\n");
-    cluster = cluster.form(1, "fast");
+    cluster = cluster.form(1, CALM);
     cluster.ok(&["fleet", "create", "f"]);
     let hold = "import socket, time; s = socket.socket(); s.bind(('0.0.0.0', 20005)); s.listen(); time.sleep(600)";
     let mut foreign = cluster.spawn_on(1, "python3", &["-c", hold]);
@@ -237,7 +233,7 @@ fn an_agent_gets_other_ports_when_its_ports_are_taken() {
 
 #[test]
 fn a_manifest_is_planned_and_applied() {
-    let cluster = Cluster::formed(1, "fast");
+    let cluster = Cluster::formed(1, CALM);
     let manifest = "
 fleets:
   shop:
@@ -300,7 +296,7 @@ fleets:
 
 #[test]
 fn a_manifest_larger_than_a_call_is_applied() {
-    let cluster = Cluster::formed(1, "fast");
+    let cluster = Cluster::formed(1, CALM);
     let run = |verb: &str, text: &str| cluster.cli_with(&[verb, "-f", "-"], text);
     let large = "x".repeat(4_000);
     let variables: String = (0..60).map(|n| format!("V{n}: {large}, ")).collect();

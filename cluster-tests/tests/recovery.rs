@@ -128,7 +128,7 @@ fn two_of_three_voters_are_lost_and_the_third_continues() {
     cluster.start(left);
     // Agents whose HOME and copy were both on the lost machines wait for them.
     until(60, "the agents with a HOME", || {
-        let said = cluster.cli(&["agent", "list", "-o", "json", "--connect-timeout", "2"]).out;
+        let said = Value::from(cluster.agents()?).to_string();
         let waiting = said.matches("its HOME is on a node that is down").count();
         (said.matches("STATE_READY").count() + waiting == agents.len()).then_some(())
     });
@@ -265,12 +265,12 @@ fn a_new_machine_continues_from_a_backup_and_the_worker_comes_back() {
         agents.iter().map(|agent| host_of(&cluster.agent(agent)) == 4).collect();
     assert!(on_worker.contains(&true) && on_worker.contains(&false), "{on_worker:?}");
     until(30, "copies on the worker", || {
-        let agents = cluster.json(&["agent", "list"])["agents"].clone();
+        let agents = cluster.agents()?;
         let is_kept = |agent: &Value| {
             let copies = agent["homeCopies"].as_array().cloned().unwrap_or_default();
             host_of(agent) == 4 || copies.iter().any(|copy| copy["nodeDisplayName"] == "n4")
         };
-        agents.as_array()?.iter().all(is_kept).then_some(())
+        agents.iter().all(is_kept).then_some(())
     });
     let code = cluster.on(1, &["backup", "code"], "").out.trim().to_owned();
     let file = cluster.shared().join("shop.backup");

@@ -9,7 +9,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use cluster_tests::{Cluster, SHORT_TRIAL, until};
+use cluster_tests::{CALM, Cluster, SHORT_TRIAL, until};
 
 /// Number of agents.
 const AGENTS: usize = 4;
@@ -80,7 +80,7 @@ fn most_down(cluster: &Cluster, act: impl FnOnce()) -> usize {
 
 #[test]
 fn few_agents_are_down_at_once_and_a_bad_command_hits_one() {
-    let cluster = Cluster::hosts(1).timers(SHORT_TRIAL).form(1, "fast");
+    let cluster = Cluster::hosts(1).timers(SHORT_TRIAL).form(1, CALM);
     assert_eq!(apply(&cluster, &manifest(&cluster, "first"), "0").0, 0);
     until(60, "all agents", || records(&cluster).iter().all(|it| it == "first").then_some(()));
 

@@ -2,7 +2,7 @@
 
 use std::{fs, process::Command};
 
-use cluster_tests::{Cluster, until};
+use cluster_tests::{CALM, Cluster, until};
 use serde_json::Value;
 
 /// Directory of the runtime definition, below the host's directory.
@@ -29,7 +29,7 @@ fn host(command: &str, more: &str) -> Cluster {
 }
 
 fn with_agent(host: Cluster) -> Cluster {
-    let cluster = host.form(1, "fast");
+    let cluster = host.form(1, CALM);
     cluster.ok(&["fleet", "create", "f"]);
     cluster.ok(&["agent", "create", "f/a", "--runtime", "custom", "--no-wait"]);
     cluster
@@ -59,9 +59,8 @@ fn a_parked_agent_stays_parked_when_the_daemon_restarts() {
     let starts = || fs::read(&starts).map_or(0, |text| text.len());
     let parked = |cluster: &Cluster| {
         until(20, "parked", || {
-            let said =
-                cluster.cli(&["agent", "get", "f/a", "-o", "json", "--connect-timeout", "2"]);
-            let parked = said.out.contains("exit code 78; parked: restart the agent");
+            let agent = cluster.agent("f/a").to_string();
+            let parked = agent.contains("exit code 78; parked: restart the agent");
             parked.then_some((starts(), repairs(cluster)))
         })
     };
@@ -188,8 +187,8 @@ fn an_agent_that_hears_of_another_copy_is_reported_with_both_placements() {
     cluster.end(1, "KILL");
     cluster.start(1);
     until(20, "what it said before the daemon came back", || {
-        let said = cluster.cli(&["agent", "get", "f/a", "-o", "json", "--connect-timeout", "2"]);
-        said.out.contains("a session elsewhere").then_some(())
+        let agent = cluster.agent("f/a").to_string();
+        agent.contains("a session elsewhere").then_some(())
     });
     assert_eq!(messages(&cluster, "AGENT_RUNS_TWICE").len(), 2);
 

@@ -5,7 +5,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use cluster_tests::{Cluster, SHORT_TRIAL, api::connect, binary, until};
+use cluster_tests::{CALM, Cluster, SHORT_TRIAL, api::connect, binary, until};
 use fleet_proto::{
     error::{metadata, reason},
     v1::{SetSecretRequest, secret_service_client::SecretServiceClient},
@@ -88,7 +88,7 @@ fn wait_seen(cluster: &Cluster, value: &str) {
 
 /// Forms a cluster of a voter and a worker. Agents go to the worker.
 pub fn with_worker() -> Cluster {
-    let mut cluster = Cluster::hosts(1).timers(SHORT_TRIAL).form(1, "fast");
+    let mut cluster = Cluster::hosts(1).timers(SHORT_TRIAL).form(1, CALM);
     cluster.add_hosts(2);
     let token = cluster.token(&["--role", "worker"]);
     assert_eq!(cluster.join(2, &token).code, 0);

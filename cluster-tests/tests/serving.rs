@@ -2,7 +2,7 @@
 
 use std::{fs, path::PathBuf};
 
-use cluster_tests::{Cluster, SHORT_TRIAL, host_of, until, until_deadline};
+use cluster_tests::{CALM, Cluster, SHORT_TRIAL, host_of, until, until_deadline};
 use serde_json::{Value, json};
 
 use crate::access::WEBSOCKET_SERVER;
@@ -95,7 +95,7 @@ fn with_bot(nodes: u32) -> Cluster {
     for node in 1..=nodes {
         cluster.configure(node, &format!("runtime_dirs = [{:?}]\n", shared.join("runtimes")));
     }
-    let cluster = cluster.form(nodes, "fast");
+    let cluster = cluster.form(nodes, CALM);
     assert_eq!(apply(&cluster, "model: small, channels: {chat: good}").0, 0);
     shows(&cluster, "chat connected");
     cluster

@@ -49,7 +49,7 @@ fn only_reads(command: &str) -> bool {
 
 #[test]
 fn the_tutorial_shows_what_its_commands_print() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/tutorial.md");
+    let path = cluster_tests::checkout("docs/tutorial.md");
     let page = fs::read_to_string(&path).unwrap();
     let writes = writes();
     let mut cluster = Cluster::formed(3, "default");

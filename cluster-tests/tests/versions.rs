@@ -7,7 +7,7 @@ use std::{
     process::Command,
 };
 
-use cluster_tests::{Cluster, SHORT_TRIAL, until};
+use cluster_tests::{CALM, Cluster, SHORT_TRIAL, until};
 use serde_json::Value;
 
 /// Definition of a runtime whose versions lie in directories of their own.
@@ -93,7 +93,7 @@ fn wait_memory(cluster: &Cluster, agent: &str, expected: &str) {
 fn an_agent_keeps_its_version_until_its_owner_changes_it() {
     let cluster = hosts(1);
     install(&cluster, 1, "1.0");
-    let cluster = cluster.form(1, "fast");
+    let cluster = cluster.form(1, CALM);
     cluster.ok(&["fleet", "create", "f"]);
     cluster.ok(&["agent", "create", "f/a", "--runtime", "fake"]);
     assert_eq!(
@@ -161,7 +161,7 @@ fn only_nodes_with_its_version_can_run_an_agent() {
         install(&cluster, host, "1.0");
     }
     install(&cluster, 1, "2.0");
-    let cluster = cluster.form(3, "fast");
+    let cluster = cluster.form(3, CALM);
     cluster.ok(&["fleet", "create", "f"]);
     cluster.ok(&["agent", "create", "f/a", "--runtime", "fake"]);
     assert_eq!(version(&cluster.agent("f/a")), "1.0", "only one of three nodes has the newer one");

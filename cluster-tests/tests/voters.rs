@@ -6,18 +6,16 @@ use std::{
 };
 
 use cluster_tests::{Cluster, until};
+use fleet_proto::v1::node::State;
 use serde_json::{Value, json};
 
 /// Returns the names of the nodes that vote, and how many of them are up.
 fn voters(cluster: &Cluster) -> Option<(Vec<String>, usize)> {
-    let said = cluster.cli(&["node", "list", "-o", "json", "--connect-timeout", "2"]);
-    let nodes: Value = serde_json::from_str(&said.out).ok()?;
+    let mut voters = cluster.nodes()?;
     // `votes` is Raft's view: a demoted voter counts until Raft has removed it.
-    let voters = nodes["nodes"].as_array()?.iter().filter(|node| node["votes"] == true);
-    let voters: Vec<&Value> = voters.collect();
-    let up = voters.iter().filter(|node| node["state"] == "STATE_ACTIVE").count();
-    let name = |node: &&Value| node["displayName"].as_str().unwrap_or_default().to_owned();
-    Some((voters.iter().map(name).collect(), up))
+    voters.retain(|node| node.votes);
+    let up = voters.iter().filter(|node| node.state() == State::Active).count();
+    Some((voters.into_iter().map(|node| node.display_name).collect(), up))
 }
 
 fn wait_voters(cluster: &Cluster, seconds: u64, wanted: &[&str]) {

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, fs, os::unix::fs::PermissionsExt, path::PathBuf};
 
-use cluster_tests::{Cluster, host_of, until};
+use cluster_tests::{CALM, Cluster, host_of, until};
 
 /// Agent that records each request in the directory `$1`, and refuses those to `/in/secret`.
 const AGENT: &str = r#"
@@ -60,7 +60,7 @@ open(sys.argv[4], 'w').write(f'{answer.status} {headers} {answer.read()}')
 "#;
 
 /// Creates a cluster whose first node receives webhooks, and an agent with public paths.
-fn with_agent(hosts: u32) -> (Cluster, PathBuf) {
+fn with_agent(hosts: u32, profile: &str) -> (Cluster, PathBuf) {
     let cluster = Cluster::hosts(hosts).timers("certificate_pause_ms = 100");
     let shared = cluster.shared();
     let made =
@@ -70,7 +70,7 @@ fn with_agent(hosts: u32) -> (Cluster, PathBuf) {
     fs::write(&key, made.signing_key.serialize_pem()).expect("a file of ours");
     let entry = format!("address = \"0.0.0.0:8443\"\ncertificate = {certificate:?}\nkey = {key:?}");
     cluster.configure(1, &format!("[webhooks]\n{entry}\n"));
-    let cluster = cluster.form(hosts, "fast");
+    let cluster = cluster.form(hosts, profile);
     let seen = shared.join("hooks");
     fs::create_dir(&seen).expect("a file of ours");
     fs::set_permissions(&seen, PermissionsExt::from_mode(0o777)).expect("a file of ours");
@@ -85,7 +85,7 @@ fn with_agent(hosts: u32) -> (Cluster, PathBuf) {
 
 #[test]
 fn every_webhook_arrives_while_the_agent_moves_and_loses_its_node() {
-    let (mut cluster, seen) = with_agent(3);
+    let (mut cluster, seen) = with_agent(3, "fast");
     let (sent, end) = (cluster.shared().join("sent"), cluster.shared().join("end"));
     let files = [sent.to_str().unwrap(), end.to_str().unwrap()];
     let caller = ["-c", CALLER, "127.0.0.1:8443/a/f/hook/in/updates?a=b%20c", files[0], files[1]];
@@ -152,7 +152,7 @@ with open(sys.argv[2], 'w') as file: json.dump(collections.Counter(statuses), fi
 /// webhooks. Asserts that the caller is never told that there is no such agent, and returns the
 /// number of answers with each status.
 pub fn move_a_slow_agent(moves: usize, stop_seconds: u32, requests: u32) -> BTreeMap<String, u32> {
-    let (cluster, _) = with_agent(2);
+    let (cluster, _) = with_agent(2, CALM);
     let server = format!(
         "trap 'sleep {stop_seconds}; exit' TERM; python3 -m http.server -b 127.0.0.1 $PORT_BASE & wait"
     );
@@ -215,7 +215,7 @@ fn an_agent_that_moves_is_not_called_stopped() {
 
 #[test]
 fn strangers_learn_nothing_about_agents() {
-    let (cluster, _) = with_agent(1);
+    let (cluster, _) = with_agent(1, CALM);
     let ask = |path: &str, length: &str| {
         let answer = cluster.shared().join("answer");
         let args = ["-c", ONE, "127.0.0.1:8443", path, length, answer.to_str().unwrap()];
@@ -258,7 +258,7 @@ sys.exit(to.getresponse().status != 200)
 
 #[test]
 fn the_entry_survives_idle_callers_and_reports_its_certificate() {
-    let (mut cluster, _) = with_agent(1);
+    let (mut cluster, _) = with_agent(1, CALM);
     assert!(cluster.spawn_on(1, "python3", &["-c", IDLE]).wait().unwrap().success());
 
     let shared = cluster.shared();

@@ -69,7 +69,7 @@ fn the_example_of_litellm_fails_over_and_moves() {
     // Values are dropped in reverse order, and the mounts must go before the folder of the cluster.
     let (_installation, litellm) = { (installation, litellm) };
     let provider = Provider::start(&cluster);
-    let example = include_str!("../../../examples/litellm.yaml")
+    let example = cluster_tests::read_checkout("examples/litellm.yaml")
         .replace("https://models.example.com", URL)
         .replace("https://spare.example.com", URL)
         .replace("openai/large", "openai/busy")

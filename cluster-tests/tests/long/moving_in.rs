@@ -101,7 +101,9 @@ fn openclaw_moves_in_with_its_job_and_its_notes() {
 fn openclaw_takes_the_examples() {
     let (cluster, installation) = Installation::on_one_node(Cluster::hosts(1));
     let program = installation.0.join("openclaw").display().to_string();
-    let example = |name: &str| format!("{}/../examples/{name}.yaml", env!("CARGO_MANIFEST_DIR"));
+    let example = |name: &str| {
+        cluster_tests::checkout(&format!("examples/{name}.yaml")).display().to_string()
+    };
     let text = fs::read_to_string(example("telegram")).unwrap();
     let manifest: Value = serde_yaml_ng::from_str(&text).unwrap();
     let mut config = manifest["fleets"]["support"]["config"].clone();

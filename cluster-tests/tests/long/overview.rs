@@ -92,7 +92,7 @@ fn top_is_driven_by_keys_and_survives_the_leader() {
 
 /// Returns the code of the guide's block in a language, with the words of its examples replaced.
 fn of_guide(language: &str, folder: &Path) -> String {
-    let guide = include_str!("../../../docs/guides/monitoring.md");
+    let guide = cluster_tests::read_checkout("docs/guides/monitoring.md");
     let (_, rest) = guide.split_once("\n## Prometheus\n").unwrap();
     let block =
         rest.split(&format!("```{language}\n")).nth(1).unwrap().split("```").next().unwrap();
@@ -101,8 +101,8 @@ fn of_guide(language: &str, folder: &Path) -> String {
 
 /// Returns the queries of the dashboard.
 fn panel_queries() -> Vec<String> {
-    let dashboard = include_str!("../../../examples/monitoring/dashboard.json");
-    let dashboard: Value = serde_json::from_str(dashboard).unwrap();
+    let dashboard = cluster_tests::read_checkout("examples/monitoring/dashboard.json");
+    let dashboard: Value = serde_json::from_str(&dashboard).unwrap();
     let targets = dashboard["panels"]
         .as_array()
         .unwrap()
@@ -116,7 +116,7 @@ fn prometheus_scrapes_the_cluster_as_the_guide_says() {
     let (mut cluster, _provider) = crate::models::with_routes(3, "default");
     crate::models::call(&cluster, "f/a", "main/chat/completions", "m", false);
     let folder = cluster.shared();
-    let examples = Path::new(env!("CARGO_MANIFEST_DIR")).join("../examples/monitoring");
+    let examples = cluster_tests::checkout("examples/monitoring");
     let mut steps = cluster.command_at_switch("sh");
     let path =
         format!("{}:{}", binary().parent().unwrap().display(), std::env::var("PATH").unwrap());

@@ -130,7 +130,7 @@ fn the_example_of_a_review_survives_the_loss_of_a_node() {
     let mut workshop = Workshop::new(3, true);
     let cluster = &mut workshop.cluster;
     cluster.ok(&["placement", "set", "--rebalance", "false"]);
-    let mut example = include_str!("../../../examples/review.yaml").to_owned();
+    let mut example = cluster_tests::read_checkout("examples/review.yaml");
     for provider in ["anthropic", "gemini", "openai"] {
         example = example.replace(&format!("https://{provider}.example.com"), URL);
         assert_eq!(cluster.cli_with(&["secret", "set", &format!("dev/{provider}")], KEY).code, 0);

@@ -60,7 +60,7 @@ fn a_gateway_sleeps_until_its_job_or_a_call_needs_it() {
 fn the_agents_of_the_example_share_one_browser_that_counts_against_their_gateway() {
     let (cluster, _installation) = Installation::on_one_node(Cluster::hosts(1));
     assert_eq!(cluster.cli_with(&["secret", "set", "acme/model"], "made-up-key").code, 0);
-    cluster.ok(&["apply", concat!(env!("CARGO_MANIFEST_DIR"), "/../examples/browser.yaml")]);
+    cluster.ok(&["apply", cluster_tests::checkout("examples/browser.yaml").to_str().unwrap()]);
     let memory =
         || cluster.agent("acme/office")["load"]["memoryBytes"].as_str()?.parse::<u64>().ok();
     let before = until(20, "a measurement", memory);

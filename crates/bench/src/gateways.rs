@@ -25,7 +25,7 @@ pub(crate) const BOT_BY_HAND: u32 = 9_999;
 const START_SECONDS_MAX: u64 = 600;
 
 fn script(name: &str) -> String {
-    format!("{}/../../scripts/lib/{name}", env!("CARGO_MANIFEST_DIR"))
+    cluster_tests::checkout("scripts/lib").join(name).display().to_string()
 }
 
 /// Runs a shell command that must succeed.

@@ -72,6 +72,13 @@ pub fn planted(mutant: Mutant) -> bool {
     cfg!(feature = "planted") && std::env::var("FLEET_MUTANT").is_ok_and(|it| it == mutant.name())
 }
 
+/// Returns whether a test asks for long leases and slow elections, with `FLEET_CALM`.
+///
+/// Like a fault, this switch exists only in test builds, because all nodes must have equal leases.
+pub fn is_calm() -> bool {
+    cfg!(feature = "planted") && std::env::var_os("FLEET_CALM").is_some()
+}
+
 /// Panics, with [`Mutant::Panics`], if there is a file `panic` in `directory`. Removes the file, so
 /// that the next daemon does not panic.
 pub fn panic_if_asked(directory: &Path) {

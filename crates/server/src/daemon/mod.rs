@@ -133,7 +133,7 @@ pub async fn run(config: Config, version: &'static str) -> Result<Ended> {
     }
     identity.own =
         Some(OwnNode { node: me.node, ip: reachability::local_address(listen_ip(&me)?) });
-    let timing = LeaseTiming::of(me.profile);
+    let timing = crate::lease::timing(me.profile);
     let stop = CancellationToken::new();
     let unreached = watch::Sender::new(None);
     let started = CancellationToken::new();

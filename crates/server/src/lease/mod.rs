@@ -11,3 +11,19 @@
 pub(crate) mod machines;
 pub(crate) mod service;
 pub(crate) mod table;
+
+use fleet_types::{LeaseProfile, LeaseTiming};
+
+/// Returns the timing with which this daemon runs a cluster of `profile`.
+pub fn timing(profile: LeaseProfile) -> LeaseTiming {
+    if !fleet_mutants::is_calm() {
+        return LeaseTiming::of(profile);
+    }
+    LeaseTiming {
+        heartbeat_ms: 400,
+        election_min_ms: 3_000,
+        election_max_ms: 4_000,
+        lease_ms: 30_000,
+        ..LeaseTiming::of(profile)
+    }
+}
