@@ -12,7 +12,7 @@ use std::{
 };
 
 use cluster_tests::{
-    Cluster, host_of,
+    Cluster, exclusive, host_of,
     oracle::{Overlap, overlaps, runs},
     until,
 };
@@ -27,6 +27,7 @@ const LEASE_MS: u64 = 3_000;
 /// Creates the agent `f/a1` on `host`, one of `count` hosts. The agent records when it executes.
 fn place(cluster: &Cluster, count: u32, host: u32) {
     place_command(cluster, count, host, &cluster.stamping());
+    await_run(cluster, 1);
 }
 
 /// Creates the agent `f/a1` with `command` on `host`, one of `count` hosts.
@@ -41,21 +42,37 @@ fn place_command(cluster: &Cluster, count: u32, host: u32, command: &[impl AsRef
     others.iter().for_each(|name| drop(cluster.ok(&["node", "uncordon", name])));
 }
 
-/// Waits until `f/a1` is ready on another host. Returns all overlaps between its copies.
-fn verdict(cluster: &Cluster) -> Vec<Overlap> {
+/// Returns all overlaps between the copies of `f/a1`, whose first copy runs on `host`.
+///
+/// The verdict is final once the second copy has executed, and the first copy has ended or has
+/// executed later.
+fn verdict(cluster: &Cluster, host: u32) -> Vec<Overlap> {
     cluster.wait_ready("f/a1", 2, 30);
-    overlaps(&runs(&cluster.stamps()))
+    await_run(cluster, 2);
+    until(30, "the end of the first copy, or both at once", || {
+        let has_ended = !cluster.populated(host);
+        let found = overlaps(&runs(&cluster.stamps()));
+        (has_ended || !found.is_empty()).then_some(found)
+    })
+}
+
+fn await_run(cluster: &Cluster, generation: u64) {
+    until(10, &format!("a stamp of generation {generation}"), || {
+        runs(&cluster.stamps()).into_iter().find(|run| run.generation == generation)
+    });
 }
 
 /// Cuts off a node, which keeps running its agent, and turns off the leader at the same moment.
 fn leader_and_node_are_lost_together(mutant: Option<&'static str>) -> Vec<Overlap> {
-    let mut cluster = cluster(4, mutant);
+    // A leader that does not wait shows only if the second copy starts before the first lease ends.
+    // This profile leaves seconds for that start.
+    let mut cluster = Cluster::hosts(4).plant(mutant).form(4, "default");
     place(&cluster, 4, 4);
     let leader = cluster.leader();
     cluster.point_at(&(1..=3).filter(|n| *n != leader).collect::<Vec<_>>());
     cluster.cut(4);
     cluster.power_off(leader);
-    verdict(&cluster)
+    verdict(&cluster, 4)
 }
 
 /// Cuts off the leader together with another node. The old leader still hears that node, but must
@@ -67,31 +84,30 @@ fn node_is_cut_off_with_the_leader(mutant: Option<&'static str>) -> Vec<Overlap>
     let rest: Vec<u32> = (1..=3).filter(|n| *n != leader).collect();
     cluster.point_at(&rest);
     rest.iter().for_each(|n| [leader, 4].iter().for_each(|cut| cluster.part(*cut, *n)));
-    verdict(&cluster)
+    verdict(&cluster, 4)
 }
 
-/// Pauses every process that could end the agent, and every process that could start a new guard.
-fn node_is_paused(mutant: Option<&'static str>) -> Vec<Overlap> {
-    let mut cluster = cluster(3, mutant);
-    place(&cluster, 3, 3);
+/// Pauses every process of host 3 that could end the agent or start a new guard.
+fn pause_third_node(cluster: &mut Cluster) {
     cluster.point_at(&[1, 2]);
     cluster.signal_keepers(3, "STOP");
     cluster.signal(3, "STOP");
     cluster.signal_guards(3, "STOP");
-    let overlaps = verdict(&cluster);
-    cluster.signal_keepers(3, "CONT");
-    overlaps
+}
+
+fn node_is_paused(mutant: Option<&'static str>) -> Vec<Overlap> {
+    let mut cluster = cluster(3, mutant);
+    place(&cluster, 3, 3);
+    pause_third_node(&mut cluster);
+    verdict(&cluster, 3)
 }
 
 fn assert_none(overlaps: &[Overlap]) {
     assert!(overlaps.is_empty(), "{}", overlaps[0]);
 }
 
-/// Plays a scenario with a mistake up to three times, because a mistake shows only if the second
-/// copy starts within a second or so, and a busy machine may be slower.
 #[allow(clippy::print_stderr, reason = "a test says what it noticed")]
-fn assert_caught(scenario: impl Fn() -> Vec<Overlap>) {
-    let overlaps = (0..3).map(|_| scenario()).find(|found| !found.is_empty()).unwrap_or_default();
+fn assert_caught(overlaps: &[Overlap]) {
     let overlap = overlaps.first().expect("the mistake was not noticed, or never planted");
     eprintln!("noticed: {overlap}");
 }
@@ -103,7 +119,7 @@ fn losing_leader_and_node_together_leads_to_no_second_copy() {
 
 #[test]
 fn mutant_new_leader_does_not_wait_is_noticed() {
-    assert_caught(|| leader_and_node_are_lost_together(Some("new-leader-does-not-wait")));
+    assert_caught(&leader_and_node_are_lost_together(Some("new-leader-does-not-wait")));
 }
 
 #[test]
@@ -113,12 +129,12 @@ fn a_deposed_leader_keeps_no_second_copy_alive() {
 
 #[test]
 fn mutant_grants_without_quorum_is_noticed() {
-    assert_caught(|| node_is_cut_off_with_the_leader(Some("grants-without-quorum")));
+    assert_caught(&node_is_cut_off_with_the_leader(Some("grants-without-quorum")));
 }
 
 #[test]
 fn mutant_round_before_receipt_is_noticed() {
-    assert_caught(|| node_is_cut_off_with_the_leader(Some("round-before-receipt")));
+    assert_caught(&node_is_cut_off_with_the_leader(Some("round-before-receipt")));
 }
 
 #[test]
@@ -128,7 +144,21 @@ fn a_paused_node_runs_no_second_copy() {
 
 #[test]
 fn mutant_no_pid_namespace_is_noticed() {
-    assert_caught(|| node_is_paused(Some("no-pid-namespace")));
+    assert_caught(&node_is_paused(Some("no-pid-namespace")));
+}
+
+/// Other tests take an empty file `overlap` as the proof that no second copy ran.
+#[test]
+fn the_lock_of_exclusive_agents_notices_a_second_copy() {
+    let mut cluster = cluster(3, Some("no-pid-namespace"));
+    place_command(&cluster, 3, 3, &["/bin/sh", "-c", &exclusive(&cluster.shared(), "a1")]);
+    until(10, "the lock", || cluster.shared().join("a1.lock").exists().then_some(()));
+    let overlap = cluster.shared().join("overlap");
+    assert!(!overlap.exists());
+    pause_third_node(&mut cluster);
+    until(30, "the second copy's note", || {
+        fs::read_to_string(&overlap).ok().filter(|noted| noted.starts_with("a1\n"))
+    });
 }
 
 /// Agent that sends its generation to the receiver, a hundred times a second.
@@ -282,15 +312,11 @@ fn guard_is_due_on_a_busy_core(mutant: Option<&'static str>) -> Vec<Overlap> {
     run("renice", &["-n", "-20", "-p", &agent]);
     let hogs = Hogs::start(CORE);
     cluster.signal(3, "STOP");
-    cluster.wait_ready("f/a1", 2, 30);
-    let first = Path::new("/proc").join(agent);
-    let found = || overlaps(&runs(&cluster.stamps()));
-    until(30, "the end of the first copy, or both at once", || {
-        (!first.exists() || !found().is_empty()).then_some(())
-    });
+    let found = verdict(&cluster, 3);
     drop(hogs);
+    let first = Path::new("/proc").join(agent);
     until(30, "the end of the first copy", || (!first.exists()).then_some(()));
-    found()
+    found
 }
 
 #[test]
@@ -300,5 +326,5 @@ fn the_guard_never_waits_for_the_processor() {
 
 #[test]
 fn mutant_no_realtime_priority_is_noticed() {
-    assert_caught(|| guard_is_due_on_a_busy_core(Some("no-realtime-priority")));
+    assert_caught(&guard_is_due_on_a_busy_core(Some("no-realtime-priority")));
 }
