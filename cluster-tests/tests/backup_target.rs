@@ -4,7 +4,7 @@
 
 use std::{fs, path::Path, process::Command};
 
-use cluster_tests::{Cluster, Said, until};
+use cluster_tests::{CALM, Cluster, Said, until};
 
 /// Timer with which copies are soon newer than the start of a backup.
 pub const QUICK_COPIES: &str = "home_copy_pause_ms = 500";
@@ -97,8 +97,8 @@ fn assert_refusals(cluster: &Cluster, folder: &str) {
 }
 
 #[test]
-fn slow_a_folder_brings_back_one_agent_and_then_the_whole_cluster() {
-    let mut cluster = Cluster::hosts(3).timers(QUICK_COPIES).form(3, "default");
+fn a_folder_brings_back_one_agent_and_then_the_whole_cluster() {
+    let mut cluster = Cluster::hosts(3).timers(QUICK_COPIES).form(3, CALM);
     cluster.ok(&["placement", "set", "--rebalance", "false"]);
     cluster.ok(&["fleet", "create", "f"]);
     for agent in ["f/running", "f/stopped", "f/deleted", "f/purged"] {

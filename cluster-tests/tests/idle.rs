@@ -6,7 +6,7 @@ use std::{
     process::{Child, Command, Stdio},
 };
 
-use cluster_tests::{Cluster, host_of, until};
+use cluster_tests::{CALM, Cluster, host_of, until};
 use fleet_client::Context;
 use serde_json::Value;
 
@@ -71,7 +71,7 @@ fn beat(cluster: &Cluster, host: u32, name: &str) -> String {
 
 #[test]
 fn a_sleeper_wakes_for_calls_and_stays_asleep_over_a_new_daemon() {
-    let mut cluster = forming(1, "default", "swap = 'off'");
+    let mut cluster = forming(1, CALM, "swap = 'off'");
     create(&cluster, "f/a", 0, &["--idle", "Sleep"]);
     create(&cluster, "f/dozer", 0, &["--idle", "doze"]);
     create(&cluster, "f/plain", 0, &[]);
@@ -152,7 +152,7 @@ fn a_copy_wakes_no_sleeper_and_a_fence_ends_it() {
 
 #[test]
 fn gateways_get_small_blocks_and_the_requests_of_their_rest() {
-    let cluster = forming(1, "default", "");
+    let cluster = forming(1, CALM, "");
     let create = |name: &str, options: &[&str]| {
         let create = ["agent", "create", name, "--runtime", "openclaw", "--no-wait"];
         cluster.cli(&[&create[..], options].concat())
@@ -228,9 +228,9 @@ fn await_problem(cluster: &Cluster, reason: &str) {
 }
 
 #[test]
-fn slow_memory_goes_to_swap_only_as_far_as_it_is_wanted_and_allowed() {
+fn memory_goes_to_swap_only_as_far_as_it_is_wanted_and_allowed() {
     let _swap = SwapFile::on(2_048);
-    let mut cluster = forming(1, "default", "swap = 'encrypted'\nmemory_bytes = '600M'");
+    let mut cluster = forming(1, CALM, "swap = 'encrypted'\nmemory_bytes = '600M'");
     let config = cluster.folder(1, "etc").join("config.toml");
     create(&cluster, "f/stays", 150, &[]);
     create(

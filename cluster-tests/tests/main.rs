@@ -41,6 +41,7 @@ mod mass_failure;
 mod models;
 mod network;
 mod notifications;
+mod openclaw;
 mod overview;
 mod paused;
 mod placement;
@@ -54,15 +55,16 @@ mod stored_data;
 mod task_commands;
 mod tasks;
 mod tutorial;
+mod upgrade;
 mod versions;
 mod voters;
 mod webhooks;
 
-use std::{fs, path::Path};
+use std::fs;
 
 #[test]
 fn every_file_of_tests_is_compiled() {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests");
+    let folder = cluster_tests::checkout("cluster-tests/tests");
     for entry in fs::read_dir(folder).unwrap() {
         let path = entry.unwrap().path();
         let name = path.file_stem().unwrap().to_str().unwrap();
