@@ -5,8 +5,12 @@
 //! [`join()`] is the first call of a machine that has only a join [`Token`]. A [`Context`] is the
 //! file from which the command line reads the addresses and the identity. With a [`Relay`], a node
 //! makes calls for an agent or for the holder of a grant.
+//!
+//! Several crates of the daemon share [`outbound`], which connects to servers outside the cluster,
+//! [`addresses`] and [`sessions`].
 #![forbid(unsafe_code)]
 
+pub mod addresses;
 mod api;
 mod certificate_errors;
 mod channel;
@@ -14,8 +18,10 @@ mod context;
 mod grant;
 pub mod identity;
 mod join;
+pub mod outbound;
 pub mod private_file;
 mod relay;
+pub mod sessions;
 mod token;
 
 pub use api::Client;

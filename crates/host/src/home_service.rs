@@ -14,7 +14,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use fleet_home::{Abilities, Index, Round, Source};
+use fleet_home::{Abilities, Index, Round, Source, permission::Permission};
 use fleet_process::Freezer;
 use fleet_proto::{
     convert::host::parse_agent,
@@ -34,7 +34,6 @@ use crate::{
     homes::{
         copying::{BASE_UNKNOWN, HOME_NOT_READ},
         pacing::Pacing,
-        permission::Permission,
         served::Served,
         serving::{Remembered, Rest},
     },

@@ -159,6 +159,11 @@ pub fn reason(status: &Status) -> Option<String> {
     status.get_details_error_info().map(|info| info.reason)
 }
 
+/// Returns the error with which calls report that the backup target cannot be used.
+pub fn target_failed(why: impl ToString) -> Status {
+    status(Code::FailedPrecondition, "BACKUP_TARGET_FAILED", why.to_string(), &[])
+}
+
 #[cfg(test)]
 mod tests {
     use tonic_types::pb;

@@ -13,6 +13,7 @@ pub mod error;
 pub mod inspect;
 pub mod json;
 pub mod mask;
+pub mod node_report;
 pub mod problems;
 pub mod resource;
 

@@ -55,6 +55,7 @@ const TABLE: &[(&str, &[&str])] = &[
             "fleet-client",
             "fleet-raft",
             "fleet-guard",
+            "fleet-home",
             "fleet-host",
             "fleet-mutants",
             "fleet-mcp",

@@ -11,12 +11,12 @@ use std::{
 use fleet_home::{HomeLabel, Homes, StoreError};
 use fleet_proto::{
     convert::{api::HOMES, host::parse_agent},
+    error::target_failed,
     host::{DownloadHomeRequest, DownloadHomeResponse, Point},
 };
 use fleet_types::{AgentId, ClusterId};
 use tonic::Status;
 
-use super::target_failed;
 use crate::{
     homes::backup_files::download,
     host::Host,

@@ -17,7 +17,7 @@ use std::{collections::BTreeSet, fs, os::unix::fs::MetadataExt, path::Path, time
 
 use fleet_proto::{
     convert::{api::HOMES, host::parse_agent},
-    error::status,
+    error::target_failed,
     host::{
         BackUpHomesRequest, BackUpHomesResponse, BackedUpHome, CheckRepositoryRequest,
         CheckRepositoryResponse, Point, WantedHome,
@@ -25,7 +25,7 @@ use fleet_proto::{
 };
 use fleet_types::AgentId;
 use tokio::runtime::Handle;
-use tonic::{Code, Status};
+use tonic::Status;
 
 pub(crate) use self::download::download_home;
 pub use self::download::{SavedHome, download_copies};
@@ -40,11 +40,6 @@ use crate::{
 /// Time after which restic reads all files again. Otherwise a backup could lack a change for ever
 /// that altered neither the size nor the time of its file.
 const READ_ALL_PAUSE: Duration = Duration::from_secs(24 * 3_600);
-
-/// Returns the error with which calls report that the target cannot be used.
-pub fn target_failed(why: impl ToString) -> Status {
-    status(Code::FailedPrecondition, "BACKUP_TARGET_FAILED", why.to_string(), &[])
-}
 
 /// Opens the repository, as each backup will.
 pub(crate) async fn check(

@@ -6,7 +6,6 @@ use std::{
     time::{Duration, Instant},
 };
 
-use fleet_home::SourceError;
 use fleet_proto::{
     convert::host::{agent_key, parse_agent},
     error::reason,
@@ -37,11 +36,6 @@ const POINTS_PAUSE: Duration = Duration::from_secs(600);
 const FETCHING_MAX: Duration = Duration::from_secs(2);
 /// Pause after an earlier state could not be fetched.
 const FETCHING_RETRY: Duration = Duration::from_secs(15);
-
-/// Returns whether the problem of a copy ends when its agent stops.
-pub fn is_failing_until_stop(problem: &str) -> bool {
-    SourceError::ends_with_stop(problem)
-}
 
 /// A copy that this node keeps.
 struct Kept {

@@ -7,8 +7,7 @@
 //! Read `table.rs` first: it knows the HOMEs and copies on this node. `copying.rs` fetches changes
 //! from another node, `keeping.rs` does so every few seconds, and `arrival.rs` does it once before
 //! an agent starts. `versions.rs` saves a HOME before a newer version of the runtime uses it.
-//! `serving.rs` answers other nodes with the state that `served.rs` chooses, and `permission.rs`
-//! says who may read. `last_synced.rs` tells when the copies were last current, and `starts.rs`
+//! `serving.rs` answers other nodes with the state that `served.rs` chooses, and `starts.rs` tells
 //! which HOMEs the node should have. `pacing.rs` limits freezes and pauses, `turns.rs` the number
 //! of rounds at once, and `resting.rs` spares the rounds of stopped agents. `purging.rs` erases the
 //! files of purged agents. `histories.rs` fetches the earlier states that other nodes have.
@@ -19,9 +18,7 @@ pub(crate) mod backup_files;
 pub(crate) mod copying;
 mod histories;
 pub(crate) mod keeping;
-mod last_synced;
 pub(crate) mod pacing;
-pub mod permission;
 mod purging;
 mod resting;
 pub(crate) mod served;
@@ -30,7 +27,3 @@ mod starts;
 pub(crate) mod table;
 mod turns;
 mod versions;
-
-pub use fleet_home::{is_same_state, retained};
-pub use keeping::is_failing_until_stop;
-pub use last_synced::last_synced;

@@ -1,15 +1,9 @@
 //! Restricts the network traffic of agents: killed agents send nothing, and no agent reaches the
 //! metadata service of a cloud.
 
-use std::{
-    fs, io,
-    net::{IpAddr, Ipv4Addr, Ipv6Addr},
-    path::Path,
-    process::Command,
-    sync::OnceLock,
-    time::Duration,
-};
+use std::{fs, io, net::IpAddr, path::Path, process::Command, sync::OnceLock, time::Duration};
 
+use fleet_client::addresses::{blocked_addresses, set_blocked};
 use fleet_mutants::{Mutant, planted};
 use fleet_process::{EgressLease, Group, agent_uids};
 use fleet_types::limits::AGENT_UIDS;
@@ -19,19 +13,6 @@ use fleet_types::limits::AGENT_UIDS;
 const ORPHAN_RETRIES: &str = "/proc/sys/net/ipv4/tcp_orphan_retries";
 /// This file exists if the kernel supports IPv6.
 const IPV6: &str = "/proc/net/if_inet6";
-/// Addresses at which clouds give a machine's credentials to any program on the machine: most
-/// clouds, Alibaba, Amazon and Google. Some also answer DNS queries there.
-/// <https://docs.aws.amazon.com/AWSEC2/latest/UserGuide/instancedata-data-retrieval.html>
-/// <https://www.alibabacloud.com/help/en/ecs/user-guide/view-instance-metadata>
-/// <https://cloud.google.com/compute/docs/metadata/querying-metadata>
-const METADATA: [IpAddr; 4] = [
-    IpAddr::V4(Ipv4Addr::new(169, 254, 169, 254)),
-    IpAddr::V4(Ipv4Addr::new(100, 100, 100, 200)),
-    IpAddr::V6(Ipv6Addr::new(0xfd00, 0xec2, 0, 0, 0, 0, 0, 0x254)),
-    IpAddr::V6(Ipv6Addr::new(0xfd20, 0xce, 0, 0, 0, 0, 0, 0x254)),
-];
-/// Further addresses that the operator has blocked. The daemon sets them once, in [`restrict`].
-static BLOCKED_BY_OPERATOR: OnceLock<Vec<IpAddr>> = OnceLock::new();
 /// Protocol number of TCP, because a small system may lack the file with protocol names.
 const TCP: &str = "6";
 /// Blocked ports: all of TCP except 53 (DNS). Port 65535 is missing because the kernel accepts no
@@ -52,7 +33,7 @@ const CHECK_PAUSE: Duration = Duration::from_secs(60);
 /// of them is enough. `leased` says whether the first one works, which covers strict agents only.
 /// Agents cannot reach the `blocked` addresses either.
 pub fn restrict(leased: &Result<(), String>, blocked: &[IpAddr]) -> Vec<String> {
-    BLOCKED_BY_OPERATOR.get_or_init(|| blocked.to_vec());
+    set_blocked(blocked);
     let loud = silence_orphans().err().map(|orphans| {
         let (whose, why) = match leased {
             Ok(()) => ("killed sticky agents'", orphans),
@@ -61,11 +42,6 @@ pub fn restrict(leased: &Result<(), String>, blocked: &[IpAddr]) -> Vec<String> 
         format!("{whose} connections may send for some time: {why}")
     });
     loud.into_iter().chain(refuse_metadata()).collect()
-}
-
-/// Returns the addresses that no agent may reach: metadata services, and those of the operator.
-pub fn blocked_addresses() -> impl Iterator<Item = IpAddr> {
-    METADATA.into_iter().chain(BLOCKED_BY_OPERATOR.get().into_iter().flatten().copied())
 }
 
 /// Adds the rules of [`restrict`] again whenever they are missing. Never returns.

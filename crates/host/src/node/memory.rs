@@ -3,7 +3,10 @@
 use std::sync::{Mutex, MutexGuard};
 
 use fleet_process::{MachineMemory, SwapAreas};
-use fleet_proto::v1::NodeMemory;
+use fleet_proto::{
+    node_report::{NOT_ENCRYPTED, placeable},
+    v1::NodeMemory,
+};
 use fleet_runtime::SwapUse;
 use tokio::time::Instant;
 
@@ -11,9 +14,6 @@ use crate::node::swap_budget::SwapBudget;
 
 /// Bytes that each agent that may rest adds to the default budget of a day.
 const BUDGET_BYTES_OF_AGENT: u64 = 5 << 30;
-
-/// End of the reason why a node does not use the swap that it has.
-pub const NOT_ENCRYPTED: &str = "is not encrypted";
 
 /// The node's settings for memory and swap.
 #[derive(Clone, Copy, Debug)]
@@ -49,13 +49,6 @@ impl MemorySettings {
     pub fn share_of(&self, total_bytes: u64) -> u64 {
         if self.bytes == 0 { total_bytes } else { self.bytes.min(total_bytes) }
     }
-}
-
-/// Returns the memory of agents that placement may put into swap of this size, in bytes.
-///
-/// Only half counts, because a page that an agent has read back keeps its place in swap.
-pub fn placeable(swap_bytes: u64) -> u64 {
-    swap_bytes / 2
 }
 
 struct Measured {

@@ -1,8 +1,10 @@
 //! Finds the problems with the memory and the swap of nodes and agents.
 
 use fleet_core::{Agent, Node, State, model::Idle};
-use fleet_host::memory::{NOT_ENCRYPTED, placeable};
-use fleet_proto::v1::{NodeMemory, Problem};
+use fleet_proto::{
+    node_report::{NOT_ENCRYPTED, placeable},
+    v1::{NodeMemory, Problem},
+};
 use fleet_types::{limits::RESTING_REQUESTS_MAX, units::rounded_size as size};
 
 use super::problems::{about_node, problem};

@@ -11,10 +11,10 @@ use fleet_core::{
 use fleet_proto::{
     convert::api::pending,
     host::Observation,
+    node_report::{LOW_DISK, WEBHOOK_CERTIFICATE_ENDS, WEBHOOKS_DOWN},
     resource,
     v1::{Problem, agent::State as AgentState, channel_status::State as ChannelState},
 };
-
 use fleet_types::{AgentId, FleetName, NodeId, NotifierName, SecretName, Timestamp};
 
 use super::{remedies::remedy, usage::Budget};
@@ -22,7 +22,6 @@ use crate::{
     auth::caller::Caller,
     leader::{Meters, Observed, copies::Lagging, links::Findings},
     lease::machines::Instability,
-    membership::node_session::{LOW_DISK, WEBHOOK_CERTIFICATE_ENDS, WEBHOOKS_DOWN},
     network::ports,
 };
 

@@ -56,7 +56,7 @@ mod tests {
     fn each_lack_has_its_remedy() {
         let table = [
             ("no Landlock, or one older than version 6 (Linux 6.12)", "6.12 or newer"),
-            (crate::membership::node_session::LOW_DISK, "remove files that nobody needs"),
+            (fleet_proto::node_report::LOW_DISK, "remove files that nobody needs"),
             (
                 "guard: memory is not locked: EPERM, not spared when memory runs out: EPERM",
                 "RESOURCE",

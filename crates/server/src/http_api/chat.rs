@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use fleet_client::{Client, request_id};
+use fleet_client::{Client, request_id, sessions::claim_to_session};
 use fleet_mcp::tasks::{self, parse_group};
 use fleet_proto::{
     error::reason,
@@ -21,7 +21,6 @@ use tokio::time::{Instant, sleep, timeout};
 use tonic::{Code, Status};
 
 use super::{Answer, completion::Turn, header, json_response, prompt::Prompt, refusal::Refusal};
-use crate::leader::tasks::claim_to_session;
 
 /// Longest time for which a request waits for an agent that is away.
 const AWAY_MAX: Duration = Duration::from_secs(60);
@@ -170,7 +169,7 @@ mod tests {
         let members: Vec<Recipient> = names.clone().map(recipient).collect();
         for session in ["chat.ada", "chat.order-17", "chat.main"] {
             let mut of_task = names.clone().map(|name| name.parse().unwrap()).collect();
-            crate::leader::tasks::keep_session(session, &mut of_task);
+            fleet_client::sessions::keep_session(session, &mut of_task);
             assert_eq!(choose(&members, Some(session)), Some(&recipient(of_task[0].to_string())));
         }
     }

@@ -13,6 +13,7 @@ use fleet_host::{
 use fleet_proto::{
     error::{metadata, reason},
     host::{RegisterRequest, registration_service_client::RegistrationServiceClient},
+    node_report::LOW_DISK,
 };
 use fleet_types::{Epoch, NodeId};
 use tokio::sync::{mpsc, watch};
@@ -31,12 +32,6 @@ const REFUSED_MAX: Duration = Duration::from_secs(5);
 /// Advice for a node that was removed from its cluster.
 const REMOVED: &str = "this node was removed from its cluster: stop its daemon; to use the machine \
                        again, remove the data directory and join";
-/// Entry in the node's list of things that it lacks, for as long as the disk is nearly full.
-pub(crate) const LOW_DISK: &str =
-    "little is left on the disk of HOMEs: an agent that goes on filling it is parked";
-/// Beginnings of the entries in that list for an entry for webhooks that does not work, or will not.
-pub(crate) const WEBHOOKS_DOWN: &str = "no webhooks are received";
-pub(crate) const WEBHOOK_CERTIFICATE_ENDS: &str = "the certificate for webhooks ends";
 /// Longest time to wait for the answer of one member.
 const PATIENCE: Duration = Duration::from_secs(5);
 

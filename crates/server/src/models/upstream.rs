@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use fleet_client::outbound;
 use fleet_types::{AgentId, limits::WAKE_SECONDS_MAX};
 use futures::{FutureExt, future::BoxFuture};
 use http::{Request, Response, Uri};
@@ -14,10 +15,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tonic::Code;
 
 use super::{Body, Error};
-use crate::{
-    access::{Agents, Connection},
-    network::outbound,
-};
+use crate::access::{Agents, Connection};
 
 /// End of the host names under which the pool knows agents. No real host has such a name.
 const AGENT_DOMAIN: &str = ".agent.invalid";

@@ -3,12 +3,13 @@
 use std::{
     collections::HashMap,
     io,
-    net::{IpAddr, Ipv4Addr, Ipv6Addr},
+    net::IpAddr,
     pin::Pin,
     sync::{Arc, Mutex},
     task::{Context, Poll},
 };
 
+use fleet_client::addresses::machine;
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
     net::TcpStream,
@@ -38,18 +39,6 @@ pub(crate) struct Slot {
 pub(crate) struct LimitedConnection {
     stream: TcpStream,
     _slot: Slot,
-}
-
-/// Returns the address under which the slots of a machine are counted.
-///
-/// All loopback addresses count as one machine. So do the IPv6 addresses of a /64 network, because
-/// a single machine may use all of them.
-pub(crate) fn machine(address: IpAddr) -> IpAddr {
-    match address.to_canonical() {
-        own if own.is_loopback() => Ipv4Addr::LOCALHOST.into(),
-        IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),
-        other => other,
-    }
 }
 
 impl Slots {

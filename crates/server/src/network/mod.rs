@@ -6,7 +6,6 @@
 //! - `connection_limits.rs` keeps a single machine from taking all connections.
 //! - `deadline.rs` answers a call before its caller gives up.
 //! - `outcome.rs` says when a call without a leader may have taken effect.
-//! - `outbound.rs` connects to servers outside the cluster.
 //! - `unread.rs` reads the rest of a request that was answered early.
 //! - `reachability.rs` finds out whether nodes can be called.
 //! - `ports.rs` tries single ports, also from other nodes.
@@ -17,7 +16,6 @@ pub(crate) mod connection_limits;
 pub(crate) mod deadline;
 pub(crate) mod forwarding;
 pub(crate) mod methods;
-pub(crate) mod outbound;
 pub(crate) mod outcome;
 pub(crate) mod ports;
 pub(crate) mod reachability;

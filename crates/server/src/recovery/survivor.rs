@@ -8,7 +8,7 @@ use std::{
 };
 
 use fleet_core::{Circumstances, LEAP, recovered};
-use fleet_host::homes::last_synced;
+use fleet_home::last_synced;
 use fleet_proto::convert::api::{HOMES, voter};
 use fleet_raft::Saved;
 use fleet_runtime::clock;

@@ -19,9 +19,8 @@ use std::{
     sync::{Arc, Mutex, MutexGuard},
 };
 
+use fleet_client::addresses::machine;
 use tokio_util::sync::CancellationToken;
-
-use crate::network::connection_limits::machine;
 
 /// Most connections of callers.
 const CONNECTIONS_MAX: usize = 2_048;

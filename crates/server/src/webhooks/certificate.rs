@@ -6,6 +6,7 @@ use std::{
 };
 
 use anyhow::{Context, Result, ensure};
+use fleet_proto::node_report::{WEBHOOK_CERTIFICATE_ENDS, WEBHOOKS_DOWN};
 use fleet_runtime::{Webhooks, clock};
 use tokio_rustls::{
     TlsAcceptor,
@@ -17,8 +18,6 @@ use tokio_rustls::{
         sign::CertifiedKey,
     },
 };
-
-use crate::membership::node_session::{WEBHOOK_CERTIFICATE_ENDS, WEBHOOKS_DOWN};
 
 const DAY_S: i64 = 24 * 3_600;
 /// Time before the end of a certificate from which on `status` warns, in seconds. A certificate for

@@ -27,6 +27,7 @@ use std::{
 };
 
 use anyhow::{Context, Result};
+use fleet_proto::node_report::WEBHOOKS_DOWN;
 use fleet_runtime::Webhooks;
 use hyper::{server::conn::http1, service::service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -44,7 +45,7 @@ use self::{
     certificate::Certificate,
     entry::Entry,
 };
-use crate::{access::Agents, http_api::HttpApi, membership::node_session::WEBHOOKS_DOWN};
+use crate::{access::Agents, http_api::HttpApi};
 
 /// Longest time for a caller to open a connection, and then to send the headers of a request.
 const OPENING_MAX: Duration = Duration::from_secs(10);

@@ -3,10 +3,10 @@
 use std::cmp::Reverse;
 
 use fleet_core::{Agent, Rejection, State, scheduler::pending::waits_for_home};
-use fleet_host::{backup::target_failed, restic::in_background};
+use fleet_host::restic::in_background;
 use fleet_proto::{
     convert::{api::timestamp, host::agent_key},
-    error::{from_rejection, status},
+    error::{from_rejection, status, target_failed},
     host::{DownloadHomeRequest, Repository},
     resource,
     v1::{

@@ -5,10 +5,10 @@ use fleet_core::{
     commands::SetBackupTarget,
     model::{BackupRun, BackupTarget, Retention},
 };
-use fleet_host::{backup::target_failed, restic::in_background};
+use fleet_host::restic::in_background;
 use fleet_proto::{
     convert::api::timestamp,
-    error::{invalid_field, status},
+    error::{invalid_field, status, target_failed},
     host::{CheckRepositoryRequest, Repository},
     resource,
     v1::{self, BackupCredentials, SetBackupTargetRequest, SetBackupTargetResponse},

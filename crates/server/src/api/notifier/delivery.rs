@@ -9,6 +9,7 @@ use std::{
     time::Duration,
 };
 
+use fleet_client::outbound;
 use fleet_core::{State, model::Notifier};
 use fleet_proto::v1::{NotifierTarget, notifier::Kind};
 use fleet_runtime::clock;
@@ -24,7 +25,7 @@ use sha2::Sha256;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::message::Message;
-use crate::{auth::sealing::open_target, network::outbound};
+use crate::auth::sealing::open_target;
 
 type Error = Box<dyn std::error::Error + Send + Sync>;
 

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use fleet_client::sessions::keep_session;
 use fleet_core::{
     Operation, Outcome, Rejection, State, TaskRejection, commands::SubmitTasks, model::TaskTerms,
 };
@@ -28,7 +29,7 @@ use crate::{
         caller::Caller,
         sealing::{keyed_number, seal_text},
     },
-    leader::tasks::{keep_session, members, takes_messages},
+    leader::tasks::{members, takes_messages},
     proposer::SMALL,
 };
 

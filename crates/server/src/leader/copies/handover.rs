@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use fleet_core::{Agent, LostHome, ReportHomesLost, Schedulable, State, model::Home};
-use fleet_host::homes::permission::Permission;
+use fleet_home::permission::Permission;
 use fleet_proto::{
     convert::host::{agent_key, parse_agent},
     host::KeptCopy,

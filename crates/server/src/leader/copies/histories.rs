@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use fleet_core::{Agent, NodeStatus, Schedulable, State};
-use fleet_host::homes::{is_same_state, retained};
+use fleet_home::{is_same_state, retained};
 use fleet_proto::{
     convert::host::parse_agent,
     host::{EarlierStates, Histories, Point},

@@ -9,15 +9,15 @@ use fleet_core::{
     Agent, HomeMode, Lifecycle, Node, NodeStatus, Schedulable, State,
     scheduler::failover::new_keepers,
 };
-use fleet_host::homes::permission::{self, Permission};
+use fleet_home::permission::{self, Permission};
 use fleet_proto::{
     convert::host::{agent_key, parse_agent},
     host::{HomeSource, KeptCopy},
+    node_report::LOW_DISK,
 };
 use fleet_types::{AgentId, Generation, NodeId};
 
 use super::{Inner, REPORT_MAX, WISH_MAX};
-use crate::membership::node_session::LOW_DISK;
 
 pub(super) fn is_up(state: &State, node: NodeId) -> bool {
     state.nodes().get(&node).is_some_and(|node| node.status == NodeStatus::Active)

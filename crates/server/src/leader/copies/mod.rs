@@ -24,7 +24,7 @@ use fleet_core::{
     Agent, HomeMode, NodeStatus, RULES_OF_HOME_COPIES, State,
     scheduler::homes::{Homes, KnownHome},
 };
-use fleet_host::homes::is_failing_until_stop;
+use fleet_home::SourceError;
 use fleet_proto::{
     convert::host::{agent_key, parse_agent},
     host::{AgentKey, HomeReport, KeptCopy},
@@ -82,7 +82,7 @@ impl Found {
         let is_recent = self.age_ms <= READY_MS
             || self.report.problem.is_empty() && Duration::from_millis(self.age_ms) <= waited;
         let is_current = self.report.generation == generation.0 && is_recent;
-        let is_too_busy = waited >= BUSY_MAX && is_failing_until_stop(&self.report.problem);
+        let is_too_busy = waited >= BUSY_MAX && SourceError::ends_with_stop(&self.report.problem);
         self.report.is_copy && (is_current || is_too_busy)
     }
 }

@@ -22,7 +22,8 @@ use fleet_core::{
     Agent, Desired, Fleet, InstalledRuntimes, Key, Lifecycle, RULES_OF_HOME_COPIES, Record, Role,
     State,
 };
-use fleet_host::{config_merge, homes::permission};
+use fleet_home::permission;
+use fleet_host::config_merge;
 use fleet_proto::{
     convert::{
         api::{self as convert, port_block},

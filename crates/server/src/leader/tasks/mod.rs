@@ -25,7 +25,6 @@ use fleet_host::runtimes::Runtimes;
 use fleet_proto::v1::agent::State as Seen;
 use fleet_runtime::clock;
 use fleet_types::{AgentId, AgentName, Day, FleetName, Group, Timestamp};
-use sha2::{Digest, Sha256};
 use tokio::task::JoinSet;
 pub(crate) use turns::Turns;
 
@@ -56,22 +55,6 @@ pub(crate) fn members(state: &State, runtimes: &Runtimes, group: &Group) -> Vec<
             && takes_messages(runtimes, agent)
     });
     agents.map(|agent| agent.id.agent.clone()).collect()
-}
-
-/// Returns the claim of a member of a group to a conversation. The highest claim wins.
-///
-/// With this rendezvous hashing, a further member takes over only its share of the conversations.
-/// A change of the hash would take the memory from all conversations.
-pub(crate) fn claim_to_session(member: &str, session: &str) -> [u8; 32] {
-    Sha256::digest(format!("{member} {session}")).into()
-}
-
-/// Leaves only the member of a group that has the conversation `session`, if a task names one.
-pub(crate) fn keep_session(session: &str, members: &mut Vec<AgentName>) {
-    if !session.is_empty() {
-        let claim = |name: &AgentName| claim_to_session(name.as_str(), session);
-        *members = members.drain(..).max_by_key(claim).into_iter().collect();
-    }
 }
 
 /// The tokens of today, read once for each fleet with a budget.

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use fleet_client::sessions::keep_session;
 use fleet_core::{
     Operation, State,
     commands::{FireSchedule, SubmitTasks, SweepTasks},
@@ -32,7 +33,7 @@ pub(crate) fn task_of(
     let purpose = format!("schedule\0{}/{}\0{occasion}", recipient.fleet, schedule.name);
     let session = schedule.terms.session.clone();
     let mut agents = members(state, runtimes, recipient);
-    super::keep_session(&session, &mut agents);
+    keep_session(&session, &mut agents);
     SubmitTasks {
         id: TaskId(keyed_number(key, purpose.as_bytes())).submission(),
         fleet: recipient.fleet.clone(),

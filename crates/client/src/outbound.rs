@@ -10,7 +10,6 @@ use std::{
     time::Duration,
 };
 
-use fleet_host::egress::blocked_addresses;
 use futures::{StreamExt, stream::FuturesUnordered};
 use http::Uri;
 use tokio::{
@@ -23,6 +22,8 @@ use tokio_rustls::{
     rustls::{ClientConfig, RootCertStore, pki_types::ServerName},
 };
 use tokio_util::either::Either;
+
+use crate::addresses::blocked_addresses;
 
 type Error = Box<dyn std::error::Error + Send + Sync>;
 
@@ -67,7 +68,7 @@ async fn connect_tcp(host: &str, port: u16) -> Result<TcpStream, Error> {
 }
 
 /// Connects to the host of an `http` or `https` address.
-pub(crate) async fn connect(uri: &Uri) -> Result<Either<TcpStream, TlsStream<TcpStream>>, Error> {
+pub async fn connect(uri: &Uri) -> Result<Either<TcpStream, TlsStream<TcpStream>>, Error> {
     let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);
     let is_encrypted = uri.scheme_str() == Some("https");
     let stream =

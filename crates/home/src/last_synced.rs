@@ -2,8 +2,9 @@
 
 use std::{path::Path, time::SystemTime};
 
-use fleet_home::Homes;
 use fleet_types::{AgentId, Timestamp};
+
+use crate::Homes;
 
 /// Returns the latest time at which the copy of any of these agents was equal to its HOME.
 ///

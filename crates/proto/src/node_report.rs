@@ -1,0 +1,19 @@
+//! Texts and figures in the reports of a node that the leader must recognise.
+
+/// Entry in the node's list of things that it lacks, for as long as the disk is nearly full.
+pub const LOW_DISK: &str =
+    "little is left on the disk of HOMEs: an agent that goes on filling it is parked";
+/// Beginning of the entry in that list while the listener for webhooks does not work.
+pub const WEBHOOKS_DOWN: &str = "no webhooks are received";
+/// Beginning of the entry in that list while the certificate for webhooks is about to expire.
+pub const WEBHOOK_CERTIFICATE_ENDS: &str = "the certificate for webhooks ends";
+
+/// End of the reason why a node does not use the swap that it has.
+pub const NOT_ENCRYPTED: &str = "is not encrypted";
+
+/// Returns the memory of agents that placement may put into swap of this size, in bytes.
+///
+/// Only half counts, because a page that an agent has read back keeps its place in swap.
+pub fn placeable(swap_bytes: u64) -> u64 {
+    swap_bytes / 2
+}
