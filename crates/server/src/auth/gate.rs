@@ -22,7 +22,6 @@ use std::{
 
 use fleet_client::GrantToken;
 use fleet_core::{Rejection, State, model::Provider};
-use fleet_host::Host;
 use fleet_proto::{
     error::from_rejection,
     resource,
@@ -46,6 +45,7 @@ use super::{
     caller::Caller,
     grants,
     leader_link::LeaderLink,
+    membership::Membership,
     messages,
     pki::{self, Holder},
     rights::Rights,
@@ -104,7 +104,7 @@ pub struct Gate {
     /// Knows the nodes and the grants; none on a worker.
     pub(super) raft: Option<Node>,
     /// Knows what the leader last reported to this node.
-    host: Option<Host>,
+    host: Option<Arc<dyn Membership>>,
 }
 
 fn unavailable(reason: &str, message: &str) -> Status {
@@ -210,7 +210,7 @@ impl Gate {
 
     /// Checks callers against the state of `raft`, or on a worker against what `host` has heard.
     #[must_use]
-    pub fn with_nodes_of(self, raft: Option<Node>, host: Host) -> Self {
+    pub fn with_nodes_of(self, raft: Option<Node>, host: Arc<dyn Membership>) -> Self {
         Self { raft, host: Some(host), ..self }
     }
 
@@ -231,7 +231,7 @@ impl Gate {
     /// Returns whether the cluster refuses the certificates of operators.
     pub(super) fn have_certificates_ended(&self) -> bool {
         let is_in_state = |raft: &Node| raft.read(State::certificates_ended).is_some();
-        self.host.as_ref().is_some_and(|host| *host.certificates_ended().borrow())
+        self.host.as_ref().is_some_and(|host| host.are_certificates_ended())
             || self.raft.as_ref().is_some_and(is_in_state)
     }
 

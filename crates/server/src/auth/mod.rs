@@ -8,6 +8,7 @@
 //! - `serving.rs` answers such a caller: it checks the fleets, writes the audit and hides values.
 //! - `messages.rs` reads and changes the messages of a call, and `revocable.rs` ends its streams.
 //! - `leader_link.rs` asks the leader on behalf of the gate.
+//! - `membership.rs` gives a worker the facts that a voter reads from its state.
 //! - `pki.rs` issues certificates, and `secrets.rs` derives tokens. `recovery_code.rs` encrypts the
 //!   keys in backups.
 //!
@@ -18,6 +19,7 @@ pub(crate) mod caller;
 pub(crate) mod gate;
 mod grants;
 pub(crate) mod leader_link;
+pub(crate) mod membership;
 mod messages;
 pub mod pki;
 pub mod recovery_code;

@@ -40,7 +40,10 @@ use crate::{
     auth::{gate::Gate, leader_link::LeaderLink},
     http_api::HttpApi,
     lease::{service as lease_service, table::Leases},
-    membership::registration::{self, VoterContext},
+    membership::{
+        registration::{self, VoterContext},
+        reported::reported_to,
+    },
     models::Entry,
     network::{
         connection_limits::{LimitedConnection, SlotLimits, Slots},
@@ -198,7 +201,7 @@ impl Daemon {
             voter: context,
             identity: self.identity.clone(),
             members: host.members(),
-            host: host.clone(),
+            host: reported_to(host),
             recovery: self.me.recovery,
         };
         peer.add_service(RegistrationServiceServer::new(register));
@@ -215,7 +218,7 @@ impl Daemon {
         let address = self.address(&self.me.address.peer)?;
         let listener = on.spawn(bind("peer", address)).await??;
         let gate =
-            Gate::for_nodes(self.me.cluster.clone()).with_nodes_of(raft.clone(), host.clone());
+            Gate::for_nodes(self.me.cluster.clone()).with_nodes_of(raft.clone(), reported_to(host));
         self.spawn(on, listener, false, gate, peer);
         Ok(())
     }
@@ -246,7 +249,13 @@ impl Daemon {
         }
         let listener = bind("API", self.address(&self.me.address.api)?).await?;
         let gate = Gate::for_api(self.me.cluster.clone(), forwarder, leader);
-        self.spawn(&Handle::current(), listener, true, gate.with_nodes_of(raft, host.clone()), api);
+        self.spawn(
+            &Handle::current(),
+            listener,
+            true,
+            gate.with_nodes_of(raft, reported_to(host)),
+            api,
+        );
         Ok(())
     }
 

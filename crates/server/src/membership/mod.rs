@@ -8,4 +8,5 @@
 pub(crate) mod certificate;
 pub(crate) mod node_session;
 pub(crate) mod registration;
+pub(crate) mod reported;
 pub(crate) mod role_change;

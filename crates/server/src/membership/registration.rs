@@ -7,7 +7,6 @@ use fleet_core::{
     NodeAddress, NodeReport, NodeStatus, Operation, Outcome, RULES_OF_VERSIONS, RegisterNode, Role,
     SetNodeAddress, check_register, older_versions, rules::RULES_OF_GRANTS, rules::RULES_OF_IDLING,
 };
-use fleet_host::Host;
 use fleet_proto::{
     convert::api::{parse_installed, parse_labels},
     error::{invalid_field, reason, status},
@@ -26,7 +25,7 @@ use tokio::sync::watch;
 use tonic::{Code, Request, Response, Status};
 
 use crate::{
-    auth::pki::Authority,
+    auth::{membership::Membership, pki::Authority},
     data_dir::VoterSecrets,
     lease::{machines::Machine, table::Leases},
     network::reachability,
@@ -56,7 +55,7 @@ pub struct Service {
     /// The voters, as the leader last reported them to this node.
     pub members: watch::Receiver<Vec<Member>>,
     /// The host of this node, which keeps that list.
-    pub host: Host,
+    pub host: Arc<dyn Membership>,
     /// Number of the last recovery that this node knows.
     pub recovery: u32,
 }
