@@ -35,6 +35,7 @@
 mod access;
 mod api;
 pub mod auth;
+mod backend;
 pub mod backup;
 mod daemon;
 pub mod data_dir;

@@ -63,6 +63,7 @@ const ORDER: &[(&str, &[&str])] = &[
             "membership",
             "leader",
             "api",
+            "backend",
             "access",
             "http_api",
             "models",

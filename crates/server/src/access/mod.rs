@@ -16,7 +16,6 @@
 mod open;
 mod route;
 
-pub(crate) use open::Connection;
 pub use route::Routes;
 
 use std::{sync::Arc, time::Duration};

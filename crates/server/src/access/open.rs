@@ -1,15 +1,19 @@
-//! Opens connections to agents for other parts of this daemon.
+//! Serves the HTTP listeners of this daemon: opens connections to agents, and asks the host.
 
 use fleet_proto::{
+    host::Addressee,
     resource,
     v1::{
-        ConnectionStart, OpenConnectionRequest, access_service_client::AccessServiceClient,
+        ConnectionStart, Member, OpenConnectionRequest, access_service_client::AccessServiceClient,
         open_connection_request, open_connection_response,
     },
 };
 use fleet_types::AgentId;
 use futures::{FutureExt, StreamExt, future::ready, stream};
-use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, duplex, split};
+use tokio::{
+    io::{AsyncWriteExt, duplex, split},
+    sync::watch,
+};
 use tokio_util::io::ReaderStream;
 use tonic::{
     Status,
@@ -18,27 +22,17 @@ use tonic::{
 };
 
 use super::{Agents, Answering, forwarded};
-use crate::auth::gate::ROUTE_HEADER;
+use crate::{
+    auth::gate::ROUTE_HEADER,
+    backend::{Backend, Connection, KeyHolder},
+};
 
 /// Most bytes in one message between two nodes.
 const PART_BYTES: usize = 64 * 1024;
 
-/// A connection to an agent.
-pub(crate) trait Connection: AsyncRead + AsyncWrite + Send + Unpin {}
-
-impl<T: AsyncRead + AsyncWrite + Send + Unpin> Connection for T {}
-
-impl Agents {
-    /// Connects to the port of an agent that answers requests from outside the cluster for `path`.
-    ///
-    /// # Errors
-    /// If there is no such agent, if `path` is not public, or if the agent cannot be
-    /// reached now. No byte has reached the agent then.
-    pub(crate) async fn open_public(
-        &self,
-        id: &AgentId,
-        path: &str,
-    ) -> Result<Box<dyn Connection>, Status> {
+#[tonic::async_trait]
+impl Backend for Agents {
+    async fn open_public(&self, id: &AgentId, path: &str) -> Result<Box<dyn Connection>, Status> {
         let name = resource::agent(id);
         let start = &ConnectionStart { name, port_offset: 0, public_path: path.to_owned() };
         let open = |id: AgentId, answering| {
@@ -55,14 +49,9 @@ impl Agents {
         self.reach(&start.name, &MetadataMap::new(), open).await
     }
 
-    /// Connects to the first port of the agent behind a model route.
-    ///
     /// A worker connects through a voter, because only a voter can tell whether the worker has an
     /// agent with such a route.
-    ///
-    /// # Errors
-    /// If there is no such agent, or if the agent cannot be reached now.
-    pub(crate) async fn open_route(&self, id: &AgentId) -> Result<Box<dyn Connection>, Status> {
+    async fn open_route(&self, id: &AgentId) -> Result<Box<dyn Connection>, Status> {
         let start = &ConnectionStart { name: resource::agent(id), ..ConnectionStart::default() };
         let open = |id: AgentId, answering| {
             let opened = async move {
@@ -81,6 +70,19 @@ impl Agents {
             opened.boxed()
         };
         self.reach(&start.name, &MetadataMap::new(), open).await
+    }
+
+    fn holder_of(&self, key: &str) -> Option<KeyHolder> {
+        let holder: fleet_host::KeyHolder = self.host.holder_of(key)?;
+        Some(KeyHolder { id: holder.id.clone(), lease_ended: holder.lease_ended().boxed() })
+    }
+
+    fn members(&self) -> watch::Receiver<Vec<Member>> {
+        self.host.members()
+    }
+
+    async fn check_leader(&self, addressee: Option<Addressee>) -> Result<(), Status> {
+        self.host.check_leader(addressee).await
     }
 }
 

@@ -38,6 +38,7 @@ use crate::{
     access::{self, Agents},
     api,
     auth::{gate::Gate, leader_link::LeaderLink},
+    backend::Backend,
     http_api::HttpApi,
     lease::{service as lease_service, table::Leases},
     membership::{
@@ -152,12 +153,13 @@ impl Daemon {
         voter: Option<&VoterServices>,
         host: &Host,
         leases: &Arc<Leases>,
-    ) -> Result<(Agents, Arc<Entry>)> {
+    ) -> Result<(Arc<dyn Backend>, Arc<Entry>)> {
         let raft = voter.map(|voter| voter.raft.clone());
         let (members, identity) = (host.members(), self.identity.clone());
         let routes = Arc::new(access::Routes::new(self.me.node, raft.clone(), members, identity));
         let agents = Agents::new(host.clone(), routes);
-        let entry = Arc::new(Entry::new(host.clone(), agents.clone(), self.data.path()));
+        let backend: Arc<dyn Backend> = Arc::new(agents.clone());
+        let entry = Arc::new(Entry::new(backend.clone(), self.data.path()));
         let machine = self.machine_service(host, raft.clone());
         let mut peer = RoutesBuilder::default();
         peer.add_service(machine.clone());
@@ -173,7 +175,7 @@ impl Daemon {
         let service = lease_service::Service::new(raft, leases, self.timing, identity);
         let address = self.address(&self.me.address.lease)?;
         self.listen_for_leases(address, service)?;
-        Ok((agents, entry))
+        Ok((backend, entry))
     }
 
     /// Adds the services for consensus and for the host to `peer`, and serves them all.
@@ -281,15 +283,14 @@ impl Daemon {
     /// Returns a view of the entry's problem. The node's agents run nevertheless.
     pub(super) async fn receive_webhooks(
         &self,
-        agents: Agents,
-        host: &Host,
+        backend: Arc<dyn Backend>,
     ) -> tokio::sync::watch::Receiver<Option<String>> {
         let Some(settings) = self.config.webhooks.clone() else {
             return tokio::sync::watch::channel(None).1;
         };
         let pause = std::time::Duration::from_millis(self.config.timers.certificate_pause_ms);
-        let api = HttpApi::new(host.clone(), self.identity.clone());
-        webhooks::receive(settings, agents, api, pause, self.stop.clone()).await
+        let api = HttpApi::new(backend.clone(), self.identity.clone());
+        webhooks::receive(settings, backend, api, pause, self.stop.clone()).await
     }
 
     fn spawn(

@@ -220,11 +220,11 @@ impl Daemon {
         groups.thaw();
         let host = self.host(runtimes, &groups, &guards).await?;
 
-        let (reached, entry) = self.listen(voter, &host, leases).await?;
-        let webhooks = self.receive_webhooks(reached, &host).await;
+        let (backend, entry) = self.listen(voter, &host, leases).await?;
+        let webhooks = self.receive_webhooks(backend.clone()).await;
         self.watch_own_address();
         let degraded = self.prepare_network(&host, &leased, range);
-        let api = HttpApi::new(host.clone(), self.identity.clone());
+        let api = HttpApi::new(backend, self.identity.clone());
         models::listen(&entry, api, self.entry_port()?, &self.stop);
         let about = self.about(&host, degraded)?;
         if let Some(voter) = voter {

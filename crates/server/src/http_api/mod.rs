@@ -163,7 +163,7 @@ impl HttpApi {
         let sender = self.admit_agent(&holder.id);
         tokio::select! {
             response = answer(sender, head, body) => response,
-            () = holder.lease_ended() => {
+            () = holder.lease_ended => {
                 close.cancel();
                 Refusal::unavailable("the lease of the agent has ended").into_response()
             }

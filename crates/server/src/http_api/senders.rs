@@ -7,7 +7,6 @@ use std::{
 };
 
 use fleet_client::{Client, GrantToken, Identity, InvalidGrantToken, Relay, Sender};
-use fleet_host::{Host, KeyHolder};
 use fleet_mcp::Audience;
 use fleet_proto::v1::{GetCallerRequest, Member, grant_service_client::GrantServiceClient};
 use fleet_types::AgentId;
@@ -15,6 +14,7 @@ use http::{StatusCode, header::AUTHORIZATION, request::Parts};
 use tonic::Code;
 
 use super::refusal::Refusal;
+use crate::backend::{Backend, KeyHolder};
 
 /// Time for which a call tries the voters, which outlasts the election of a leader.
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -31,7 +31,7 @@ type Open = Arc<Mutex<BTreeMap<String, usize>>>;
 
 /// The routes of one listener.
 pub(crate) struct HttpApi {
-    host: Host,
+    backend: Arc<dyn Backend>,
     identity: Identity,
     /// The connections, and the voters for which they were opened.
     relay: Mutex<Option<(Vec<Member>, Relay)>>,
@@ -71,12 +71,12 @@ fn unknown(why: impl Into<String>) -> Refusal {
 
 impl HttpApi {
     /// Creates the routes for one listener, with connections of their own to the voters.
-    pub(crate) fn new(host: Host, identity: Identity) -> Self {
-        Self { host, identity, relay: Mutex::default(), open: Open::default() }
+    pub(crate) fn new(backend: Arc<dyn Backend>, identity: Identity) -> Self {
+        Self { backend, identity, relay: Mutex::default(), open: Open::default() }
     }
 
     fn client(&self, sender: Sender<'_>) -> Result<Client, Refusal> {
-        let members = self.host.members();
+        let members = self.backend.members();
         let voters = members.borrow();
         let mut known = self.relay.lock().expect("no holder panics");
         if known.as_ref().is_none_or(|(before, _)| *before != *voters) {
@@ -101,7 +101,7 @@ impl HttpApi {
 
     /// Returns the agent whose key a request shows.
     pub(super) fn holder(&self, head: &Parts) -> Result<KeyHolder, Refusal> {
-        bearer(head).and_then(|key| self.host.holder_of(key)).ok_or_else(|| {
+        bearer(head).and_then(|key| self.backend.holder_of(key)).ok_or_else(|| {
             let why = "the request lacks the key of an agent of this node: send \
                        `Authorization: Bearer $FLEET_KEY`";
             Refusal::new(StatusCode::UNAUTHORIZED, "NOT_ALLOWED", why)

@@ -12,7 +12,6 @@ use std::{
     time::Duration,
 };
 
-use fleet_host::Host;
 use fleet_proto::{
     host::{Allowance, FleetRoutes, SetRoutesRequest},
     v1::ModelRoute,
@@ -34,7 +33,7 @@ use super::{
     formats::{self, Call},
     upstream::{Upstream, base_of},
 };
-use crate::access::Agents;
+use crate::backend::Backend;
 
 /// Longest time for which a call waits for its route, which the leader sends every second.
 const ROUTE_WAIT: Duration = Duration::from_secs(5);
@@ -44,7 +43,7 @@ const DISCARDING_MAX: Duration = Duration::from_secs(5);
 
 /// The entry of this node.
 pub(crate) struct Entry {
-    pub(super) host: Host,
+    pub(super) backend: Arc<dyn Backend>,
     /// The routes and budgets that the leader sent last; none before its first message.
     pub(super) routes: watch::Sender<Option<Arc<SetRoutesRequest>>>,
     pub(super) counters: Arc<Counters>,
@@ -140,14 +139,14 @@ fn request_for(
 
 impl Entry {
     /// Creates the entry, which keeps its counters in the directory `data`.
-    pub(crate) fn new(host: Host, agents: Agents, data: &Path) -> Self {
+    pub(crate) fn new(backend: Arc<dyn Backend>, data: &Path) -> Self {
         Self {
-            host,
+            backend: backend.clone(),
             routes: watch::Sender::new(None),
             counters: Arc::new(Counters::open(data.join("usage"))),
             problem: Mutex::default(),
             failures: Arc::default(),
-            upstream: Upstream::new(agents),
+            upstream: Upstream::new(backend),
             open_calls: Arc::default(),
         }
     }
@@ -163,7 +162,7 @@ impl Entry {
     /// Finds the agent that calls, and counts its call as open.
     fn open(&self, head: &Parts, close: &CancellationToken) -> Result<OpenCall, Refusal> {
         let holder =
-            formats::shown_keys(&head.headers, &head.uri).find_map(|it| self.host.holder_of(it));
+            formats::shown_keys(&head.headers, &head.uri).find_map(|it| self.backend.holder_of(it));
         let Some(holder) = holder else {
             let why =
                 "the call lacks the key of an agent of this node: use $FLEET_KEY as the API key";
@@ -180,7 +179,7 @@ impl Entry {
         *open += 1;
         let close = close.clone();
         let watcher = tokio::spawn(async move {
-            holder.lease_ended().await;
+            holder.lease_ended.await;
             close.cancel();
         });
         Ok(OpenCall {

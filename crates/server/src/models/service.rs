@@ -18,7 +18,7 @@ impl ModelEntryService for Entry {
         request: Request<SetRoutesRequest>,
     ) -> Result<Response<SetRoutesResponse>, Status> {
         let request = request.into_inner();
-        self.host.check_leader(request.addressee).await?;
+        self.backend.check_leader(request.addressee).await?;
         self.routes.send_replace(Some(Arc::new(request)));
         Ok(Response::new(SetRoutesResponse {}))
     }
@@ -28,7 +28,7 @@ impl ModelEntryService for Entry {
         request: Request<ReadCountersRequest>,
     ) -> Result<Response<ReadCountersResponse>, Status> {
         let ReadCountersRequest { addressee, run, version, now_ms } = request.into_inner();
-        self.host.check_leader(addressee).await?;
+        self.backend.check_leader(addressee).await?;
         self.counters.follow_clock(Timestamp(now_ms));
         let problem = self.problem.lock().expect("no holder panics").clone();
         Ok(Response::new(ReadCountersResponse {

@@ -1,6 +1,6 @@
 //! Connects to providers, and keeps the connections for later calls.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use fleet_client::outbound;
 use fleet_types::{AgentId, limits::WAKE_SECONDS_MAX};
@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tonic::Code;
 
 use super::{Body, Error};
-use crate::access::{Agents, Connection};
+use crate::backend::{Backend, Connection};
 
 /// End of the host names under which the pool knows agents. No real host has such a name.
 const AGENT_DOMAIN: &str = ".agent.invalid";
@@ -40,14 +40,14 @@ pub(super) fn base_of(agent: &AgentId) -> String {
     format!("http://{}.{}{AGENT_DOMAIN}", agent.agent, agent.fleet)
 }
 
-async fn connect_agent(agents: &Agents, uri: &Uri) -> Result<Box<dyn Connection>, Error> {
+async fn connect_agent(backend: &dyn Backend, uri: &Uri) -> Result<Box<dyn Connection>, Error> {
     let names = uri.host().and_then(|host| host.strip_suffix(AGENT_DOMAIN)?.split_once('.'));
     let (agent, fleet) = names.ok_or("the address names no agent")?;
     let id = AgentId { fleet: fleet.parse()?, agent: agent.parse()? };
     // End a little earlier than the whole attempt, so that the caller learns the agent's reason.
     let end = Instant::now() + CONNECTING_MAX / 3 * 2;
     loop {
-        match agents.open_route(&id).await {
+        match backend.open_route(&id).await {
             Err(refusal) if refusal.code() == Code::Unavailable && Instant::now() < end => {
                 sleep(PAUSE).await
             }
@@ -58,7 +58,7 @@ async fn connect_agent(agents: &Agents, uri: &Uri) -> Result<Box<dyn Connection>
 
 /// Opens connections to agents if it has a way to them, and otherwise to addresses.
 #[derive(Clone)]
-struct Connector(Option<Agents>);
+struct Connector(Option<Arc<dyn Backend>>);
 
 impl tower::Service<Uri> for Connector {
     type Response = TokioIo<Box<dyn Connection>>;
@@ -70,10 +70,10 @@ impl tower::Service<Uri> for Connector {
     }
 
     fn call(&mut self, uri: Uri) -> Self::Future {
-        let agents = self.0.clone();
+        let backend = self.0.clone();
         let connecting = async move {
-            match &agents {
-                Some(agents) => connect_agent(agents, &uri).await,
+            match &backend {
+                Some(backend) => connect_agent(backend.as_ref(), &uri).await,
                 None => Ok(Box::new(outbound::connect(&uri).await?) as Box<dyn Connection>),
             }
         };
@@ -93,7 +93,7 @@ pub(super) struct Upstream {
 }
 
 impl Upstream {
-    pub(super) fn new(agents: Agents) -> Self {
+    pub(super) fn new(backend: Arc<dyn Backend>) -> Self {
         let mut builder = Client::builder(TokioExecutor::new());
         builder
             .pool_timer(TokioTimer::new())
@@ -101,7 +101,7 @@ impl Upstream {
             .pool_max_idle_per_host(32);
         Self {
             to_urls: builder.build(Connector(None)),
-            to_agents: builder.build(Connector(Some(agents))),
+            to_agents: builder.build(Connector(Some(backend))),
         }
     }
 

@@ -37,7 +37,7 @@ use super::{
     headers::clean,
 };
 use crate::{
-    access::{Agents, Connection},
+    backend::{Backend, Connection},
     http_api::{self, HttpApi},
 };
 
@@ -72,7 +72,7 @@ type Body = UnsyncBoxBody<Bytes, Error>;
 
 /// Passes requests on to agents.
 pub(super) struct Entry {
-    agents: Agents,
+    backend: Arc<dyn Backend>,
     /// The routes for the holders of grants; none unless the configuration opens them.
     api: Option<HttpApi>,
     waiting: Mutex<BTreeMap<AgentId, usize>>,
@@ -132,8 +132,8 @@ fn is_too_long(error: &(dyn std::error::Error + 'static)) -> bool {
 
 impl Entry {
     /// Passes requests on to `agents`.
-    pub(super) fn new(agents: Agents, api: Option<HttpApi>) -> Self {
-        Self { agents, api, waiting: Mutex::default() }
+    pub(super) fn new(backend: Arc<dyn Backend>, api: Option<HttpApi>) -> Self {
+        Self { backend, api, waiting: Mutex::default() }
     }
 
     /// Lets a request wait for its agent, unless too many wait already.
@@ -217,7 +217,7 @@ impl Entry {
         let mut place = None;
         loop {
             // The agent's node may have lost its power a moment ago.
-            let refusal = match timeout(OPENING_MAX, self.agents.open_public(id, path)).await {
+            let refusal = match timeout(OPENING_MAX, self.backend.open_public(id, path)).await {
                 Ok(Ok(connection)) => return Ok(connection),
                 Ok(Err(refusal)) => refusal,
                 Err(_) => Status::unavailable("the agent's node does not answer"),

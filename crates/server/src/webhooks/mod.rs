@@ -45,7 +45,7 @@ use self::{
     certificate::Certificate,
     entry::Entry,
 };
-use crate::{access::Agents, http_api::HttpApi};
+use crate::{backend::Backend, http_api::HttpApi};
 
 /// Longest time for a caller to open a connection, and then to send the headers of a request.
 const OPENING_MAX: Duration = Duration::from_secs(10);
@@ -61,13 +61,13 @@ const LOG_PAUSE: Duration = Duration::from_secs(60);
 /// The entry keeps trying while its certificate or its address cannot be used.
 pub(crate) async fn receive(
     settings: Webhooks,
-    agents: Agents,
+    backend: Arc<dyn Backend>,
     api: HttpApi,
     pause: Duration,
     stop: CancellationToken,
 ) -> watch::Receiver<Option<String>> {
     let (problem, view) = watch::channel(None);
-    let answering = Arc::new(Entry::new(agents, settings.api.then_some(api)));
+    let answering = Arc::new(Entry::new(backend, settings.api.then_some(api)));
     let mut entry = Listener {
         settings,
         answering,

@@ -1,0 +1,53 @@
+//! Everything that the HTTP listeners need from their node.
+
+use fleet_proto::{host::Addressee, v1::Member};
+use fleet_types::AgentId;
+use futures::future::BoxFuture;
+use tokio::{
+    io::{AsyncRead, AsyncWrite},
+    sync::watch,
+};
+use tonic::Status;
+
+/// A connection to an agent.
+pub trait Connection: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Connection for T {}
+
+/// An agent of this node that has shown its key.
+pub struct KeyHolder {
+    /// Name of the agent.
+    pub id: AgentId,
+    /// Completes when the agent's lease has ended. The agent stays awake while this future exists.
+    pub lease_ended: BoxFuture<'static, ()>,
+}
+
+/// The node behind the listeners.
+#[tonic::async_trait]
+pub trait Backend: Send + Sync {
+    /// Connects to the port of an agent that answers requests from outside the cluster for `path`.
+    ///
+    /// # Errors
+    /// If there is no such agent, if `path` is not public, or if the agent cannot be
+    /// reached now. No byte has reached the agent then.
+    async fn open_public(&self, id: &AgentId, path: &str) -> Result<Box<dyn Connection>, Status>;
+
+    /// Connects to the first port of the agent behind a model route.
+    ///
+    /// # Errors
+    /// If there is no such agent, or if the agent cannot be reached now.
+    async fn open_route(&self, id: &AgentId) -> Result<Box<dyn Connection>, Status>;
+
+    /// Returns the agent of this node that has a key; none if there is no such agent, or if the
+    /// agent has no lease.
+    fn holder_of(&self, key: &str) -> Option<KeyHolder>;
+
+    /// Returns the voters, according to the leader's last message.
+    fn members(&self) -> watch::Receiver<Vec<Member>>;
+
+    /// Checks that a call comes from the current leader, and is meant for this node and epoch.
+    ///
+    /// # Errors
+    /// `FAILED_PRECONDITION` if the caller is rejected.
+    async fn check_leader(&self, addressee: Option<Addressee>) -> Result<(), Status>;
+}
