@@ -12,7 +12,7 @@ import tomllib
 from pathlib import Path
 
 NODE = sys.argv[1]
-DEFINITION = tomllib.loads(Path("crates/host/runtimes/openclaw.toml").read_text())
+DEFINITION = tomllib.loads(Path("crates/definition/runtimes/openclaw.toml").read_text())
 
 
 def check_listeners() -> None:

@@ -9,12 +9,10 @@
 //!
 //! A file may import only from its own folder and from folders that stand before it in this list:
 //!
-//! - [`restic`]: runs the program that writes backups.
-//! - [`runtimes`]: how agents are configured, started and probed.
 //! - `node`: what all agents of the node share, such as disks and the queue for starts.
 //! - [`lease`]: the right to run agents.
 //! - `assignments`: the agents that the leader wants here.
-//! - [`homes`]: copies of HOMEs, and the HOME with which an agent arrives here.
+//! - `homes`: copies of HOMEs, and the HOME with which an agent arrives here.
 //! - `agent`: the task that runs one agent.
 //! - `host`: the coordinator of all tasks.
 //! - `access`: connections, messages and commands from elsewhere.
@@ -50,12 +48,10 @@ mod agent;
 mod assignments;
 pub mod backup;
 pub mod home_service;
-pub mod homes;
+mod homes;
 mod host;
 pub mod lease;
 mod node;
-pub mod restic;
-pub mod runtimes;
 pub mod service;
 
 pub use access::{Answers, Attempts, Connection, KeyHolder, Logs, Running};
@@ -64,4 +60,3 @@ pub use assignments::freshness::AssignError;
 pub use host::{Host, HostOptions, readiness::Readiness};
 pub use lease::{egress, guard, renewal};
 pub use node::{disk, log_cleanup::cut_logs, memory, reserved_ports};
-pub use runtimes::{config_merge, own_place};

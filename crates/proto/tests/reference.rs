@@ -19,11 +19,11 @@ const PUBLIC_ERRORS: &[&str] = &[
     "crates/host/src/backup",
     "crates/host/src/host/points.rs",
     "crates/server/src/access",
-    "crates/server/src/api",
-    "crates/server/src/auth",
-    "crates/server/src/network",
-    "crates/server/src/leader/tasks/cron.rs",
-    "crates/server/src/proposer.rs",
+    "crates/api/src",
+    "crates/control/src/auth",
+    "crates/control/src/network",
+    "crates/control/src/leader/tasks/cron.rs",
+    "crates/control/src/proposer.rs",
 ];
 /// Reasons in [`PUBLIC_ERRORS`] that only commands of the cluster itself can get.
 const INTERNAL_REASONS: &[&str] = &["CLUSTER_EXISTS", "NOT_STOPPING", "STALE_GENERATION"];
@@ -34,18 +34,18 @@ const OTHER_CODES: &[&str] = &[
     TASK_PROBLEMS,
     "crates/core/src/model/schedule.rs",
     "crates/proto/src/problems.rs",
-    "crates/server/src/api/notifier/news.rs",
-    "crates/server/src/api/notifier/telling.rs",
-    "crates/server/src/api/notifier/message.rs",
-    "crates/server/src/api/remedies.rs",
-    "crates/server/src/api/agent/explain.rs",
+    "crates/api/src/status/notifier/news.rs",
+    "crates/api/src/status/notifier/telling.rs",
+    "crates/api/src/status/notifier/message.rs",
+    "crates/api/src/status/remedies.rs",
+    "crates/api/src/agent/explain.rs",
 ];
 /// The file that finds the problems of a cluster.
-const PROBLEMS: &str = "crates/server/src/api/problems.rs";
+const PROBLEMS: &str = "crates/api/src/status/problems.rs";
 /// The file that finds the problems about memory and swap.
-const MEMORY_PROBLEMS: &str = "crates/server/src/api/memory_problems.rs";
+const MEMORY_PROBLEMS: &str = "crates/api/src/status/memory_problems.rs";
 /// The file that finds the problems about tasks and schedules.
-const TASK_PROBLEMS: &str = "crates/server/src/api/task/overview.rs";
+const TASK_PROBLEMS: &str = "crates/api/src/task/overview.rs";
 /// The file that names the events. Its other codes are reasons of errors.
 const EVENTS: &str = "crates/proto/src/convert/placement.rs";
 /// The part of [`EVENTS`] about events begins with this text.

@@ -36,8 +36,8 @@ const ORDER: &[(&str, &[&str])] = &[
     (
         "host",
         &[
-            "restic",
-            "runtimes",
+            
+            
             "node",
             "lease",
             "assignments",
@@ -50,28 +50,9 @@ const ORDER: &[(&str, &[&str])] = &[
             "service",
         ],
     ),
-    (
-        "server",
-        &[
-            "proposer",
-            "network",
-            "auth",
-            "data_dir",
-            "backup",
-            "recovery",
-            "lease",
-            "membership",
-            "leader",
-            "api",
-            "backend",
-            "access",
-            "http_api",
-            "models",
-            "webhooks",
-            "daemon",
-            "doctor",
-        ],
-    ),
+("control", &["proposer", "network", "auth", "data_dir", "backup", "recovery", "lease", "registration", "leader", "test_records"]),
+("ingress", &["backend", "http_api", "models", "webhooks"]),
+("server", &["membership", "access", "daemon", "doctor"]),
     (
         "cli",
         &[

@@ -4,15 +4,14 @@ mod cluster;
 
 use std::time::Duration;
 
+pub use cluster::Cluster;
 use fleet_client::{Client, Context, Identity};
-use fleet_server::auth::pki::{self, Authority};
+use fleet_control::auth::pki::{self, Authority};
 use fleet_types::NodeId;
 use tonic::{
     service::RoutesBuilder,
     transport::{Server, server::TcpIncoming},
 };
-
-pub use cluster::Cluster;
 
 /// Serves what `add` adds on a port of this machine, and returns a client for it.
 pub fn serve(add: impl FnOnce(&mut RoutesBuilder)) -> Client {

@@ -5,11 +5,9 @@ use std::path::Path;
 
 use anyhow::Result;
 use fleet_client::{Context, JoinError};
+use fleet_control::data_dir::{DataDir, DataDirError};
 use fleet_runtime::Config;
-use fleet_server::{
-    data_dir::{DataDir, DataDirError},
-    setup::{self, SetupError},
-};
+use fleet_server::setup::{self, SetupError};
 
 use crate::args::CONFIG;
 

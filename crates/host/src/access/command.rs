@@ -2,6 +2,7 @@
 
 use std::{io, time::Duration};
 
+use fleet_definition::{channels::DEFAULT_ACCOUNT, launch_plan::overlay};
 use fleet_process::{
     AgentProcess, BesideAgent, Input, LaunchSpec, LeaseCheck, Output, TerminalSize,
 };
@@ -23,7 +24,6 @@ use crate::{
     agent::start_key::StartKey,
     host::{Host, class_of},
     node::rest::Visit,
-    runtimes::{channels::DEFAULT_ACCOUNT, launch_plan::overlay},
 };
 
 /// Parts of the output that wait for the network.

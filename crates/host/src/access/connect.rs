@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use fleet_definition::{config_merge, definition::PublicPath, launch_plan::block};
 use fleet_proto::{
     error::invalid_field,
     v1::{
@@ -22,12 +23,7 @@ use tokio_util::io::{InspectReader, ReaderStream};
 use tonic::{Code, Status, Streaming};
 
 use super::{Answers, WAKE_WAIT, public, refused};
-use crate::{
-    agent::probe::no_connection,
-    host::Host,
-    node::rest::Visit,
-    runtimes::{config_merge, definition::PublicPath, launch_plan::block},
-};
+use crate::{agent::probe::no_connection, host::Host, node::rest::Visit};
 
 /// Most bytes in one message.
 const PART_BYTES: usize = 64 * 1024;

@@ -2,6 +2,10 @@
 
 use std::future::Future;
 
+use fleet_definition::{
+    conversation::{Conversation, Exchange},
+    template::Variables,
+};
 use fleet_proto::{
     error::invalid_field,
     v1::{
@@ -20,10 +24,6 @@ use crate::{
     agent::exchange::{LoggedIn, Unanswered, as_text},
     host::Host,
     node::rest::Visit,
-    runtimes::{
-        conversation::{Conversation, Exchange},
-        template::Variables,
-    },
 };
 
 /// Longest text or list of arguments that a caller may send, in bytes.

@@ -8,6 +8,7 @@ use std::{
     time::Duration,
 };
 
+use fleet_definition::template::Variables;
 use fleet_proto::{
     host::{RunAttemptRequest, RunAttemptResponse, run_attempt_response::End},
     v1::agent::State,
@@ -21,7 +22,6 @@ use crate::{
     agent::exchange::{LoggedIn, Unanswered, as_text},
     host::Host,
     node::task_logs::TaskLog,
-    runtimes::template::Variables,
 };
 
 /// Pause before the host asks an agent again, or looks at its process again.

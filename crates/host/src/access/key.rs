@@ -1,5 +1,6 @@
 //! Finds the agent that calls the entry of this node.
 
+use fleet_definition::models::{KEY_PREFIX, entry_key};
 use fleet_proto::convert::host::parse_agent;
 use fleet_types::AgentId;
 use sha2::{Digest, Sha256};
@@ -8,7 +9,6 @@ use crate::{
     host::{Host, class_of},
     lease::guard::Guard,
     node::rest::Visit,
-    runtimes::models::{KEY_PREFIX, entry_key},
 };
 
 /// An agent of this node that has shown its key.

@@ -23,19 +23,15 @@ use std::{path::Path, pin::Pin, sync::Arc, time::Duration};
 pub use attempts::Attempts;
 pub use command::Running;
 pub use connect::Connection;
-pub use key::KeyHolder;
-pub use logs::Logs;
-
+use fleet_definition::{definition::Definition, template::Variables};
 use fleet_proto::{convert::api::home, error::status, host::Assignment};
 use fleet_types::AgentId;
 use futures::Stream;
+pub use key::KeyHolder;
+pub use logs::Logs;
 use tonic::{Code, Status};
 
-use crate::{
-    host::Host,
-    node::rest::Visit,
-    runtimes::{definition::Definition, template::Variables},
-};
+use crate::{host::Host, node::rest::Visit};
 
 /// The answers of a call, as they arrive.
 pub type Answers<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;

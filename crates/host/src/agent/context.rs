@@ -10,6 +10,10 @@ use std::{
     time::Duration,
 };
 
+use fleet_definition::{
+    launch_plan::{NodeContext, Refusal},
+    versions::Installed,
+};
 use fleet_home::Skip;
 use fleet_process::{Group, Launcher, Limiter, LogFile, Thawer};
 use fleet_proto::host::{Assignment, Observation};
@@ -23,10 +27,6 @@ use crate::{
         crash_history::CrashHistories, file_sets::FileSets, home_usage::DiskGrowth,
         log_watch::PollSchedule, memory::Memory, rest::Rests, secret_files::SecretFiles,
         start_queue::StartQueue,
-    },
-    runtimes::{
-        launch_plan::{NodeContext, Refusal},
-        versions::Installed,
     },
 };
 

@@ -14,6 +14,14 @@ use std::{
     time::Duration,
 };
 
+use fleet_definition::{
+    channels::{Channels, one_line},
+    conversation::Conversation,
+    definition::Probe,
+    directives::{Directives, TestMessage},
+    launch_plan::{block, overlay},
+    template::Variables,
+};
 use fleet_proto::{
     convert::api::home,
     host::{Assignment, observation::Update},
@@ -24,21 +32,11 @@ use fleet_types::{PortBlock, limits::QUOTE_CHARS_MAX};
 use serde_json::Value;
 use tokio::time::Instant;
 
-use crate::{
-    agent::{
-        Pending, Task,
-        exchange::{LoggedIn, Unanswered, as_text},
-        probe,
-        served::{Served, settings_of},
-    },
-    runtimes::{
-        channels::{Channels, one_line},
-        conversation::Conversation,
-        definition::Probe,
-        directives::{Directives, TestMessage},
-        launch_plan::{block, overlay},
-        template::Variables,
-    },
+use crate::agent::{
+    Pending, Task,
+    exchange::{LoggedIn, Unanswered, as_text},
+    probe,
+    served::{Served, settings_of},
 };
 
 /// Pause between two probes during a trial, or while a channel connects.

@@ -6,12 +6,10 @@
 
 use std::time::Duration;
 
+use fleet_definition::own_settings::{Fault, Seen, Stamps};
 use fleet_supervision::State;
 
-use crate::{
-    agent::{Pending, Task},
-    runtimes::own_settings::{Fault, Seen, Stamps},
-};
+use crate::agent::{Pending, Task};
 
 /// Pause between two looks at the file.
 const LOOK_PAUSE: Duration = Duration::from_secs(2);

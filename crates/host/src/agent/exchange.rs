@@ -2,18 +2,16 @@
 
 use std::{future::Future, time::Duration};
 
+use fleet_definition::{
+    conversation::{Conversation, Exchange},
+    definition::Step,
+    template::Variables,
+};
 use futures::SinkExt;
 use serde_json::Value;
 use tokio_tungstenite::tungstenite::Message;
 
-use crate::{
-    agent::probe::{Socket, open, receive},
-    runtimes::{
-        conversation::{Conversation, Exchange},
-        definition::Step,
-        template::Variables,
-    },
-};
+use crate::agent::probe::{Socket, open, receive};
 
 /// Longest time in which an agent must have accepted a login.
 const LOGIN_MAX: Duration = Duration::from_secs(20);

@@ -5,6 +5,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use fleet_definition::idle::IdleMode;
 use fleet_process::Child;
 use fleet_proto::v1::channel_status::State as ChannelState;
 use fleet_supervision::State;
@@ -20,7 +21,6 @@ use crate::{
         rest::{Paging, Phase, Rest, WAKE_BYTES_MAX},
         start_queue::{Permit, Starter},
     },
-    runtimes::idle::IdleMode,
 };
 
 /// Longest pause between two measurements of an agent's processor time.

@@ -17,7 +17,7 @@
 //! - `idling.rs` lets an idle agent doze, sleep and wake, with `sleep.rs`.
 //! - `status.rs` reports the result.
 //!
-//! `context.rs` holds what the tasks share. This folder may import `runtimes`, `node`, `lease` and
+//! `context.rs` holds what the tasks share. This folder may import `node`, `lease` and
 //! `assignments`, but not `host`.
 
 pub(crate) mod context;
@@ -39,6 +39,11 @@ mod update;
 
 use std::{fs::File, future::Future, pin::Pin, sync::Arc, time::Duration};
 
+use fleet_definition::{
+    definition::PolicyTable,
+    idle::IdleMode,
+    launch_plan::{Plan, Refusal},
+};
 use fleet_process::{Child, Group, LogFile};
 use fleet_proto::host::{Assignment, Restarted};
 use fleet_runtime::clock::{self, boot_ms};
@@ -65,11 +70,6 @@ use crate::{
         home_usage::HomeSize,
         log_watch::LogWatch,
         start_queue::{Permit, QueuePosition, Starter},
-    },
-    runtimes::{
-        definition::PolicyTable,
-        idle::IdleMode,
-        launch_plan::{Plan, Refusal},
     },
 };
 

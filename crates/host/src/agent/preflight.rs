@@ -2,6 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use fleet_definition::launch_plan::{Preflight, Refusal};
 use fleet_home::VERSION_FILE;
 use fleet_process::{Group, LaunchSpec, LogFile};
 use fleet_supervision::Fault;
@@ -10,7 +11,6 @@ use crate::{
     agent::{context::ClassContext, start::kill_until_empty, start_key::StartKey},
     homes::table::NodeHomes,
     node::log_watch::last_words,
-    runtimes::launch_plan::{Preflight, Refusal},
 };
 
 /// Runs the check with the limits and the confinement of the agent, and leaves an empty control

@@ -2,6 +2,10 @@
 
 use std::{io, time::Duration};
 
+use fleet_definition::{
+    conversation::contains,
+    definition::{Probe, ProbeKind, Step},
+};
 use fleet_types::{PortBlock, limits};
 use futures::{SinkExt, StreamExt};
 use serde_json::Value;
@@ -12,11 +16,6 @@ use tokio::{
 use tokio_tungstenite::{
     MaybeTlsStream, WebSocketStream, connect_async_with_config,
     tungstenite::{self, Message, protocol::WebSocketConfig},
-};
-
-use crate::runtimes::{
-    conversation::contains,
-    definition::{Probe, ProbeKind, Step},
 };
 
 /// Longest HTTP response that is read, in bytes.
@@ -167,10 +166,10 @@ pub(crate) async fn receive(socket: &mut Socket) -> Result<Value, String> {
 mod tests {
     use std::collections::BTreeMap;
 
+    use fleet_definition::template::Variables;
     use serde_json::json;
 
     use super::*;
-    use crate::runtimes::template::Variables;
 
     #[test]
     fn a_message_matches_if_it_contains_the_expected_part() {
@@ -241,7 +240,7 @@ mod tests {
 
     #[tokio::test]
     async fn an_openclaw_gateway_is_ready_after_login_and_health_check() {
-        let runtimes = crate::runtimes::Runtimes::load(&[], &BTreeMap::new()).unwrap();
+        let runtimes = fleet_definition::Runtimes::load(&[], &BTreeMap::new()).unwrap();
         let probe = &runtimes.get(&"openclaw".parse().unwrap()).unwrap().probe;
         let mut short = probe.clone();
         short.timeout_ms = 300;

@@ -2,6 +2,11 @@
 
 use std::{future::Future, pin::Pin, time::Duration};
 
+use fleet_definition::{
+    definition::{Probe, ProbeKind},
+    idle::IdleMode,
+    launch_plan::block,
+};
 use fleet_supervision::{Event, State};
 use serde_json::Value;
 
@@ -10,11 +15,6 @@ use crate::{
     node::{
         home_usage::{self, HomeSize},
         rest::{Paging, Phase},
-    },
-    runtimes::{
-        definition::{Probe, ProbeKind},
-        idle::IdleMode,
-        launch_plan::block,
     },
 };
 

@@ -2,15 +2,13 @@
 
 use std::{process::ExitStatus, sync::Arc, time::Duration};
 
+use fleet_definition::launch_plan::{Plan, Refusal, block};
 use fleet_process::{Child, LAUNCH_HINDERED, read_from, signal_or_code};
 use fleet_runtime::clock::boot_ms;
 use fleet_supervision::{Event, Exit, State};
 use tokio::time::Instant;
 
-use crate::{
-    agent::{Task, YOUNG_MAX, start::Launched, start_key::StartKey, update::Given},
-    runtimes::launch_plan::{Plan, Refusal, block},
-};
+use crate::agent::{Task, YOUNG_MAX, start::Launched, start_key::StartKey, update::Given};
 
 /// Number of SIGKILL.
 const KILL: i32 = 9;

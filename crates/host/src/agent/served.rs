@@ -5,11 +5,12 @@
 
 use std::{collections::BTreeSet, path::Path};
 
+use fleet_definition::launch_plan::overlay;
 use fleet_proto::{convert::files::digest, host::Assignment};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use crate::{node::home_files, runtimes::launch_plan::overlay};
+use crate::node::home_files;
 
 /// Name of the record in HOME.
 const RECORD: &str = ".fleet-served.json";

@@ -2,18 +2,16 @@
 
 use std::{path::Path, sync::Arc, time::Duration};
 
+use fleet_definition::{channels::one_line, conversation::Exchange, idle::IdleTable};
 use fleet_proto::{convert::api::home, host::Assignment};
 use fleet_runtime::clock;
 use fleet_types::{AgentId, limits::QUOTE_CHARS_MAX};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::{
-    agent::{
-        context::NodeState,
-        exchange::{LoggedIn, Unanswered, as_text},
-    },
-    runtimes::{channels::one_line, conversation::Exchange, idle::IdleTable},
+use crate::agent::{
+    context::NodeState,
+    exchange::{LoggedIn, Unanswered, as_text},
 };
 
 /// Time before its next job at which an agent wakes, in milliseconds.

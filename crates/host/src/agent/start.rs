@@ -2,6 +2,10 @@
 
 use std::{io::ErrorKind::NotFound, path::PathBuf, sync::Arc, time::Duration};
 
+use fleet_definition::{
+    idle::IdleMode,
+    launch_plan::{Plan, Prepared, Refusal, block},
+};
 use fleet_process::{
     Child, Group, GroupError, LaunchSpec, LeaseCheck, LogFile, holders, signal_or_code,
 };
@@ -19,10 +23,6 @@ use crate::{
     },
     lease::{egress::keep_from_metadata, network},
     node::{home_files, log_watch::last_words},
-    runtimes::{
-        idle::IdleMode,
-        launch_plan::{Plan, Prepared, Refusal, block},
-    },
 };
 
 /// Longest preparation of an agent's HOME. A change of owner takes one second for 190,000 files

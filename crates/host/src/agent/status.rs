@@ -1,5 +1,6 @@
 //! Reports the state of an agent to the leader, in words that its owner understands.
 
+use fleet_definition::versions::NONE;
 use fleet_process::{Child, LAUNCH_FAILED};
 use fleet_proto::{
     host::{Observation, observation::Update},
@@ -8,7 +9,7 @@ use fleet_proto::{
 use fleet_runtime::clock::boot_ms;
 use fleet_supervision::{HINDERED, State};
 
-use crate::{agent::Task, node::log_watch::last_words, runtimes::versions::NONE};
+use crate::{agent::Task, node::log_watch::last_words};
 
 /// Report the progress of draining in steps of this many milliseconds, because each report goes to
 /// all watchers.

@@ -5,6 +5,10 @@
 
 use std::{sync::Arc, time::Duration};
 
+use fleet_definition::{
+    directives,
+    launch_plan::{Plan, block, overlay},
+};
 use fleet_proto::host::{Assignment, observation::Update};
 use fleet_supervision::State;
 use tokio::time::Instant;
@@ -15,10 +19,6 @@ use crate::{
         start::{Start, write_files},
     },
     node::log_watch::{line_with, words_in},
-    runtimes::{
-        directives,
-        launch_plan::{Plan, block, overlay},
-    },
 };
 
 /// Time after which a configuration counts as taken although the log says nothing. An owner may

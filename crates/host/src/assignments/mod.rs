@@ -1,7 +1,7 @@
 //! The agents that the leader has assigned to this node.
 //!
 //! Read this file first; then `freshness.rs`, which rejects outdated messages, and `ledger.rs`,
-//! which keeps the assignments on disk. This folder may import `runtimes`, `node` and `lease`.
+//! which keeps the assignments on disk. This folder may import `node` and `lease`.
 
 pub(crate) mod freshness;
 pub(crate) mod ledger;

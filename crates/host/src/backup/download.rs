@@ -14,16 +14,13 @@ use fleet_proto::{
     error::target_failed,
     host::{DownloadHomeRequest, DownloadHomeResponse, Point},
 };
+use fleet_restic::{
+    Restic, ResticError, fresh_directory, in_background, remove_directory, work_directory,
+};
 use fleet_types::{AgentId, ClusterId};
 use tonic::Status;
 
-use crate::{
-    homes::backup_files::download,
-    host::Host,
-    restic::{
-        Restic, ResticError, fresh_directory, in_background, remove_directory, work_directory,
-    },
-};
+use crate::{homes::backup_files::download, host::Host};
 
 /// Most HOMEs that a call of restic names. For more, restic restores the whole snapshot, because it
 /// compares each file with each name.

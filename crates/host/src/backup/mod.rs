@@ -23,6 +23,9 @@ use fleet_proto::{
         CheckRepositoryResponse, Point, WantedHome,
     },
 };
+use fleet_restic::{
+    Restic, ResticError, fresh_directory, in_background, remove_directory, work_directory,
+};
 use fleet_types::AgentId;
 use tokio::runtime::Handle;
 use tonic::Status;
@@ -32,9 +35,6 @@ pub use self::download::{SavedHome, download_copies};
 use crate::{
     homes::backup_files::{Indexes, mirrors, stage},
     host::Host,
-    restic::{
-        Restic, ResticError, fresh_directory, in_background, remove_directory, work_directory,
-    },
 };
 
 /// Time after which restic reads all files again. Otherwise a backup could lack a change for ever

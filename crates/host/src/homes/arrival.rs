@@ -10,6 +10,7 @@
 
 use std::time::{Duration, Instant, SystemTime};
 
+use fleet_definition::launch_plan::Refusal;
 use fleet_home::{HomeLabel, StoreError};
 use fleet_proto::{
     error::reason,
@@ -22,12 +23,9 @@ use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 use tonic::Code;
 
-use crate::{
-    homes::{
-        copying::{CopyError, HOME_MISSING, Remote},
-        table::NodeHomes,
-    },
-    runtimes::launch_plan::Refusal,
+use crate::homes::{
+    copying::{CopyError, HOME_MISSING, Remote},
+    table::NodeHomes,
 };
 
 /// Pause before the previous node is asked again whether the agent has stopped there.

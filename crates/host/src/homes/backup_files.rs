@@ -12,9 +12,8 @@ use std::{
 };
 
 use fleet_home::{Homes, Index, StoreError};
+use fleet_restic::{remove_directory, work_directory};
 use fleet_types::AgentId;
-
-use crate::restic::{remove_directory, work_directory};
 
 /// The state of each mirror after its last update: its `base` and its files.
 pub(crate) type Indexes = BTreeMap<AgentId, (u64, Index)>;

@@ -1,11 +1,12 @@
 //! Prepares the HOME of an agent whose version of the runtime changes.
 
+use fleet_definition::launch_plan::Refusal;
 use fleet_home::{HomeLabel, Skip, StoreError};
 use fleet_proto::host::Assignment;
 use fleet_supervision::Fault;
 use fleet_types::{AgentId, ExactVersion};
 
-use crate::{homes::table::NodeHomes, runtimes::launch_plan::Refusal};
+use crate::homes::table::NodeHomes;
 
 impl NodeHomes {
     /// Makes sure that a version of the runtime can use the agent's HOME. This blocks.

@@ -26,6 +26,10 @@ use std::{
 };
 
 use fleet_client::Identity;
+use fleet_definition::{
+    launch_plan::{NodeContext, disown},
+    registry::Runtimes,
+};
 use fleet_process::{Child, Group, LogFile, Thawer, note_agent_uid};
 use fleet_proto::{
     convert::{
@@ -65,10 +69,6 @@ use crate::{
         secret_files::SecretFiles,
         start_queue::StartQueue,
         trimming::Trimmer,
-    },
-    runtimes::{
-        launch_plan::{NodeContext, disown},
-        registry::Runtimes,
     },
 };
 

@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
+use fleet_definition::Runtimes;
 use fleet_proto::{host::InstalledChannels, v1::InstalledRuntime};
 use tokio::sync::watch;
 
-use crate::{host::Host, runtimes::Runtimes};
+use crate::host::Host;
 
 /// Pause between two searches for installed versions.
 const POLL_PAUSE: Duration = Duration::from_secs(10);

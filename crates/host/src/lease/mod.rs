@@ -5,7 +5,7 @@
 //!
 //! Read `renewal.rs` first, which keeps the lease alive. `guard.rs` talks to the process that kills
 //! the agents when the lease ends. `egress.rs` keeps data of killed agents from leaving the node.
-//! This folder may import `runtimes` and `node`.
+//! This folder may import `node`.
 
 pub mod egress;
 pub mod guard;

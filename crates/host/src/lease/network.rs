@@ -7,10 +7,9 @@ use std::{
 };
 
 use fleet_client::addresses::blocked_addresses;
+use fleet_definition::launch_plan::{NodeContext, block};
 use fleet_process::{AddressRule, Group, lift_network_limits, limit_network, own_addresses};
 use fleet_proto::{host::Assignment, v1::agent_spec::Network};
-
-use crate::runtimes::launch_plan::{NodeContext, block};
 
 /// Networks of IPv4 that are not part of the internet, with the lengths of their prefixes.
 /// <https://www.iana.org/assignments/iana-ipv4-special-registry>

@@ -2,7 +2,7 @@
 //! time.
 //!
 //! Each file has one job. Read `start_queue.rs` first, which decides when an agent
-//! may start. This folder may import `runtimes`.
+//! may start. This folder imports no other folder.
 //!
 //! - `disk.rs` tells whether the disks accept writes, and `home_usage.rs` how fast HOMEs grow.
 //! - `port_watcher.rs` finds free ports, and `reserved_ports.rs` keeps the kernel from using them.

@@ -6,12 +6,11 @@
 
 use std::{collections::BTreeMap, io, time::Duration};
 
+use fleet_definition::launch_plan::port_block;
 use fleet_process::unused;
 use fleet_proto::{host::AssignRequest, v1};
 use fleet_types::PortBlock;
 use tokio::sync::watch;
-
-use crate::runtimes::launch_plan::port_block;
 
 /// Pause between polls while there are quarantined ports.
 const POLL_PAUSE: Duration = Duration::from_secs(1);

@@ -1,6 +1,6 @@
 //! `fleet.v1.AccessService`: reaches agents from any node.
 //!
-//! Unlike the services in `api`, every node answers these calls:
+//! Unlike the services in [`fleet_api`], every node answers these calls:
 //!
 //! 1. Find the agent's node, see `route.rs`.
 //! 2. If the agent is here, let the host of this node answer.
@@ -11,15 +11,17 @@
 //!
 //! `open.rs` does the same for the daemon itself, which passes on webhooks and calls to models.
 //!
-//! This folder may import `proposer`, `network` and `auth`.
+//! This folder imports no other folder.
 
 mod open;
 mod route;
 
-pub use route::Routes;
-
 use std::{sync::Arc, time::Duration};
 
+use fleet_control::auth::{
+    caller::Caller,
+    gate::{HOPS_HEADER, hops},
+};
 use fleet_core::model::GrantRole;
 use fleet_host::{Answers, Host, Logs};
 use fleet_proto::{
@@ -37,6 +39,7 @@ use fleet_proto::{
 };
 use fleet_types::{AgentId, NodeId, limits};
 use futures::{FutureExt, Stream, StreamExt, future::BoxFuture, stream};
+pub use route::Routes;
 use sha2::{Digest, Sha256};
 use tokio::{runtime::Handle, sync::oneshot};
 use tonic::{
@@ -45,10 +48,6 @@ use tonic::{
 };
 
 use self::route::{Place, RouteAnswers, with_known_reason};
-use crate::auth::{
-    caller::Caller,
-    gate::{HOPS_HEADER, hops},
-};
 
 /// Attempts to reach an agent that moves.
 const ATTEMPTS: usize = 20;

@@ -1,5 +1,7 @@
 //! Serves the HTTP listeners of this daemon: opens connections to agents, and asks the host.
 
+use fleet_control::auth::gate::ROUTE_HEADER;
+use fleet_ingress::{Backend, Connection, KeyHolder};
 use fleet_proto::{
     host::Addressee,
     resource,
@@ -22,10 +24,6 @@ use tonic::{
 };
 
 use super::{Agents, Answering, forwarded};
-use crate::{
-    auth::gate::ROUTE_HEADER,
-    backend::{Backend, Connection, KeyHolder},
-};
 
 /// Most bytes in one message between two nodes.
 const PART_BYTES: usize = 64 * 1024;

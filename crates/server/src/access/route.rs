@@ -14,6 +14,7 @@ use std::{
 };
 
 use fleet_client::{Identity, connect_for_one_call, connect_to_agents};
+use fleet_control::proposer::not_leader;
 use fleet_core::{Desired, Lifecycle, Rejection, State};
 use fleet_proto::{
     convert::host::{agent_key, parse_agent},
@@ -29,8 +30,6 @@ use fleet_types::{AgentId, NodeId};
 use tokio::sync::watch;
 use tokio_util::sync::DropGuard;
 use tonic::{Code, Request, Response, Status, transport::Channel};
-
-use crate::proposer::not_leader;
 
 /// Connections to each node. Every open connection to an agent occupies one of the limited number
 /// of streams of a connection.

@@ -5,10 +5,9 @@ use std::{
     net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket},
 };
 
+use fleet_control::network::reachability::resolve;
 use fleet_types::HostPort;
 use nix::{ifaddrs::getifaddrs, net::if_::InterfaceFlags};
-
-use crate::network::reachability::resolve;
 
 /// This machine has no address for other machines, or several.
 #[derive(Debug, thiserror::Error)]

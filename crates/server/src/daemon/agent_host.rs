@@ -6,9 +6,9 @@ use std::{
 };
 
 use anyhow::{Context, Result, anyhow, bail};
+use fleet_definition::Runtimes;
 use fleet_host::{
     ClassContext, Host, HostOptions, disk::DiskProbe, guard::Guard, memory::MemorySettings,
-    runtimes::Runtimes,
 };
 use fleet_process::Launcher;
 use fleet_proto::convert::api::HOMES;

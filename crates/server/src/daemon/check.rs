@@ -3,12 +3,11 @@
 use std::path::Path;
 
 use anyhow::{Context, Result, bail, ensure};
-use fleet_host::runtimes::Runtimes;
+use fleet_control::data_dir::{DataDir, DataDirError};
+use fleet_definition::Runtimes;
 use fleet_process::Group;
 use fleet_runtime::Config;
 use fleet_types::AgentClass;
-
-use crate::data_dir::{DataDir, DataDirError};
 
 /// Checks all that a start of the daemon reads: its settings, the directories that they name, the
 /// runtime definitions and the certificate for webhooks.
@@ -27,7 +26,7 @@ pub(crate) fn check_surroundings(config: &Config) -> Result<()> {
     if DataDir::new(&config.data_dir).load().is_ok() {
         check_guards(&config.guard_dir, &usual.guard_dir)?;
     }
-    config.webhooks.iter().try_for_each(crate::webhooks::check).context("[webhooks]")
+    config.webhooks.iter().try_for_each(fleet_ingress::webhooks::check).context("[webhooks]")
 }
 
 /// Checks the settings with which no daemon could ever start.

@@ -9,9 +9,19 @@ use std::{
 
 use anyhow::{Context, Result};
 use fleet_client::{Identity, STREAMS_MAX};
+use fleet_control::{
+    auth::{gate::Gate, leader_link::LeaderLink},
+    lease::{service as lease_service, table::Leases},
+    network::{
+        connection_limits::{LimitedConnection, SlotLimits, Slots},
+        forwarding::Forwarder,
+    },
+    registration::{self, VoterContext},
+};
 use fleet_host::{
     Attempts, Host, Readiness, home_service::HomeService, service::Service as HostService,
 };
+use fleet_ingress::{Backend, http_api::HttpApi, models::Entry, webhooks};
 use fleet_proto::{
     home::home_copy_service_server::HomeCopyServiceServer,
     host::{
@@ -36,21 +46,7 @@ use tonic::{
 use super::{Daemon, listen_ip, machine, reflection, voter::VoterServices};
 use crate::{
     access::{self, Agents},
-    api,
-    auth::{gate::Gate, leader_link::LeaderLink},
-    backend::Backend,
-    http_api::HttpApi,
-    lease::{service as lease_service, table::Leases},
-    membership::{
-        registration::{self, VoterContext},
-        reported::reported_to,
-    },
-    models::Entry,
-    network::{
-        connection_limits::{LimitedConnection, SlotLimits, Slots},
-        forwarding::Forwarder,
-    },
-    webhooks,
+    membership::reported::reported_to,
 };
 
 /// Most connections of clients that need no certificate, agents among them. Each connection takes
@@ -246,7 +242,7 @@ impl Daemon {
         let of_voter = voter.map(|voter| (voter.raft.clone(), voter.proposer.clone()));
         let leader = Arc::new(LeaderLink::new(forwarder.clone(), of_voter));
         if let Some(voter) = voter {
-            api::add_services(&mut api, &voter.api);
+            fleet_api::add_services(&mut api, &voter.api);
             api.add_service(LeaderServiceServer::from_arc(leader.clone()));
         }
         let listener = bind("API", self.address(&self.me.address.api)?).await?;

@@ -1,5 +1,6 @@
 //! `MachineService`, which tries ports, measures the load, and says whether this daemon is ready.
 
+use fleet_control::network::ports::{ADDRESSES_MAX, try_ports};
 use fleet_host::Readiness;
 use fleet_proto::{
     convert::api::{HOMES, count},
@@ -14,8 +15,6 @@ use fleet_types::NodeName;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
-
-use crate::network::ports::{ADDRESSES_MAX, try_ports};
 
 /// Most awaited agents that an answer names.
 const NAMED_MAX: usize = 5;

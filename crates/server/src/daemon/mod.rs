@@ -37,10 +37,14 @@ use std::{net::IpAddr, path::Path, sync::Arc, time::Duration};
 
 use anyhow::{Context, Result, bail};
 use fleet_client::{Identity, OwnNode};
-use fleet_host::{
-    Host, cut_logs, egress, guard::Guard, renewal::Renewal, reserved_ports::reserve,
-    runtimes::Runtimes,
+use fleet_control::{
+    data_dir::{DataDir, NodeFile, lock},
+    lease::table::Leases,
+    network::reachability,
 };
+use fleet_definition::Runtimes;
+use fleet_host::{Host, cut_logs, egress, guard::Guard, renewal::Renewal, reserved_ports::reserve};
+use fleet_ingress::{http_api::HttpApi, models};
 use fleet_process::{capacity, disk_bytes, lacking};
 use fleet_proto::{
     convert::{
@@ -59,14 +63,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use self::{groups::AgentGroups, voter::VoterServices};
-use crate::{
-    data_dir::{DataDir, NodeFile, lock},
-    http_api::HttpApi,
-    lease::table::Leases,
-    membership::{certificate::Renewer, node_session::Session, role_change},
-    models,
-    network::reachability,
-};
+use crate::membership::{certificate::Renewer, node_session::Session, role_change};
 
 /// Longest time to hand leadership over on a clean stop.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(2);

@@ -6,6 +6,16 @@
 use std::{collections::BTreeMap, fs};
 
 use fleet_client::{Context, Identity};
+use fleet_control::{
+    auth::pki::{self, Authority},
+    backup::{
+        Backup,
+        catalog::Catalog,
+        repository::{Restic, ResticError},
+    },
+    data_dir::{DataDir, DataDirError, NodeFile, VoterSecrets},
+    recovery::{OtherVoter, answering, nodes_of, voters_of},
+};
 use fleet_core::{
     AcceptHome, Agent, Circumstances, Command, HomeMode, NewVoter, Operation, State, apply,
     recovered,
@@ -16,16 +26,6 @@ use fleet_runtime::clock;
 use fleet_types::{ClusterId, NodeId, Revision, Timestamp};
 
 use super::setup::{self, Place, SetupError, random_hex};
-use crate::{
-    auth::pki::{self, Authority},
-    backup::{
-        Backup,
-        catalog::Catalog,
-        repository::{Restic, ResticError},
-    },
-    data_dir::{DataDir, DataDirError, NodeFile, VoterSecrets},
-    recovery::{OtherVoter, answering, nodes_of, voters_of},
-};
 
 /// A backup whose keys are open, with the identity of the new voter.
 pub struct Restore {

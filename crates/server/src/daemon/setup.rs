@@ -3,6 +3,14 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use fleet_client::{Context, Identity, JoinError, Token, join};
+use fleet_control::{
+    auth::{
+        pki::{self, Authority, PkiError},
+        recovery_code::RecoveryCode,
+    },
+    data_dir::{DataDir, DataDirError, NodeFile, VoterSecrets, lock},
+    network::{ports::address_at, reachability},
+};
 use fleet_core::NodeAddress;
 use fleet_proto::{
     convert::api::voter,
@@ -11,15 +19,6 @@ use fleet_proto::{
 use fleet_raft::OpenError;
 use fleet_types::{ClusterId, Host, HostPort, InvalidAddress, LeaseProfile, NodeId, NodeName};
 use rand::RngCore;
-
-use crate::{
-    auth::{
-        pki::{self, Authority, PkiError},
-        recovery_code::RecoveryCode,
-    },
-    data_dir::{DataDir, DataDirError, NodeFile, VoterSecrets, lock},
-    network::{ports::address_at, reachability},
-};
 
 /// The number of the first node of a cluster. Later numbers are log indexes, which are larger.
 pub const FIRST_NODE: NodeId = NodeId(1);

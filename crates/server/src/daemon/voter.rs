@@ -6,19 +6,20 @@ use std::{
 };
 
 use anyhow::{Result, bail};
+use fleet_api::{Api, shutdown::FinishedNodes};
 use fleet_client::connect_node;
-use fleet_core::{InitCluster, Operation};
-use fleet_host::{disk::previous_daemon, runtimes::Runtimes};
-use fleet_raft::{LogLimits, Node, RaftConfig};
-use fleet_types::NodeId;
-
-use super::Daemon;
-use crate::{
-    api::{Api, shutdown::FinishedNodes},
+use fleet_control::{
     leader::{Copies, Leader, Meters, Observed, links::Links},
     lease::table::Leases,
     proposer::Proposer,
 };
+use fleet_core::{InitCluster, Operation};
+use fleet_definition::Runtimes;
+use fleet_host::disk::previous_daemon;
+use fleet_raft::{LogLimits, Node, RaftConfig};
+use fleet_types::NodeId;
+
+use super::Daemon;
 
 /// Raft and everything that depends on it; voters only.
 pub(super) struct VoterServices {
@@ -112,7 +113,7 @@ impl Daemon {
             board: Default::default(),
             deliveries: Default::default(),
         });
-        crate::api::start_watching(&api, self.config.timers);
+        fleet_api::start_watching(&api, self.config.timers);
         Ok(VoterServices { raft, proposer, api })
     }
 

@@ -2,20 +2,17 @@
 
 use std::{fs, path::Path, process::Stdio, time::Duration};
 
+use fleet_api::remedy;
+use fleet_control::{auth::pki::VALID, network::ports::in_words};
+use fleet_definition::Runtimes;
 use fleet_guard::{Delegation, Status};
-use fleet_host::runtimes::Runtimes;
 use fleet_process::{Group, disk_room, disk_use, is_in_memory, lacking, missing_controllers};
 use fleet_proto::convert::api::{HOMES, timestamp};
 use fleet_runtime::{Config, clock};
 use fleet_types::AgentClass;
 
 use super::{Finding, or_ok};
-use crate::{
-    api::remedies::remedy,
-    auth::pki::VALID,
-    daemon::check::{check_start, check_surroundings},
-    network::ports::in_words,
-};
+use crate::daemon::check::{check_start, check_surroundings};
 
 /// Programs that must be in the folder of `fleet-cluster`.
 const PROGRAMS: [&str; 4] = ["fleet-guard", "fleet-init", "fleet-launch", "fleet-runner"];

@@ -6,6 +6,13 @@ use std::{
 };
 
 use fleet_client::{JoinError, Token, check_join};
+use fleet_control::{
+    data_dir::{DataDir, DataDirError, NodeFile},
+    network::{
+        ports::{self, Blocked, CLOCK_TOLERANCE_MS, Reaction, address_at, in_words, try_ports},
+        reachability::{is_own, resolve},
+    },
+};
 use fleet_core::NodeAddress;
 use fleet_proto::{
     error::reason,
@@ -16,14 +23,7 @@ use fleet_types::{HostPort, NodeId, Timestamp};
 use futures::future::{FutureExt, join_all, select_ok};
 
 use super::{Finding, Verdict, machine::SET_CLOCK, or_ok};
-use crate::{
-    data_dir::{DataDir, DataDirError, NodeFile},
-    network::{
-        ports::{self, Blocked, CLOCK_TOLERANCE_MS, Reaction, address_at, in_words, try_ports},
-        reachability::{is_own, resolve},
-    },
-    setup::{Place, SetupError},
-};
+use crate::setup::{Place, SetupError};
 
 const CHECK: &str = "ports";
 const OPEN_PORT: &str = "allow TCP to that port in the firewalls of both machines and between them";

@@ -3,16 +3,16 @@
 use std::time::Duration;
 
 use fleet_client::{Identity, OwnNode, cause, connect_node};
+use fleet_control::{
+    data_dir::{DataDir, DataDirError, NodeFile},
+    network::reachability::local_address,
+};
 use fleet_proto::host::{
     GetReadinessRequest, GetReadinessResponse, machine_service_client::MachineServiceClient,
 };
 use tonic::{Code, Status};
 
 use super::Finding;
-use crate::{
-    data_dir::{DataDir, DataDirError, NodeFile},
-    network::reachability::local_address,
-};
 
 /// Longest time to wait for the daemon's answer.
 const PATIENCE: Duration = Duration::from_secs(3);

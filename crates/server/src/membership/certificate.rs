@@ -7,6 +7,7 @@
 use std::time::Duration;
 
 use fleet_client::{Identity, cause, connect_node};
+use fleet_control::{auth::pki, data_dir::DataDir};
 use fleet_proto::{
     host::{RenewCertificateRequest, registration_service_client::RegistrationServiceClient},
     v1::Member,
@@ -14,8 +15,6 @@ use fleet_proto::{
 use fleet_runtime::clock;
 use fleet_types::NodeId;
 use tokio::sync::watch;
-
-use crate::{auth::pki, data_dir::DataDir};
 
 /// A certificate is renewed after this share of its life: a twelfth, so a month of a year.
 const RENEWALS_PER_LIFE: u64 = 12;

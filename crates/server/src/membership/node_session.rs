@@ -4,6 +4,10 @@
 use std::time::Duration;
 
 use fleet_client::{Identity, connect_node};
+use fleet_control::{
+    network::reachability::Search,
+    registration::{DEGRADED_BYTES_MAX, DEGRADED_MAX, RECOVERED},
+};
 use fleet_host::{
     Host,
     disk::DiskProbe,
@@ -18,9 +22,6 @@ use fleet_proto::{
 use fleet_types::{Epoch, NodeId};
 use tokio::sync::{mpsc, watch};
 use tonic::{Code, Status};
-
-use super::registration::{DEGRADED_BYTES_MAX, DEGRADED_MAX, RECOVERED};
-use crate::network::reachability::Search;
 
 /// Pauses between rounds over the members. The pause starts at `RETRY_MIN` and doubles up to
 /// `RETRY_MAX`.

@@ -2,11 +2,10 @@
 
 use std::sync::Arc;
 
+use fleet_control::auth::membership::Membership;
 use fleet_host::Host;
 use fleet_proto::v1::Member;
 use fleet_types::NodeId;
-
-use crate::auth::membership::Membership;
 
 struct Reported(Host);
 

@@ -6,14 +6,13 @@
 use std::time::Duration;
 
 use fleet_client::{Identity, connect_node};
+use fleet_control::data_dir::{NodeFile, VoterSecrets};
 use fleet_host::Host;
 use fleet_proto::{
     host::{TakeOfficeRequest, registration_service_client::RegistrationServiceClient},
     v1::Role,
 };
 use fleet_types::NodeId;
-
-use crate::data_dir::{NodeFile, VoterSecrets};
 
 /// Pause before a failed step is tried again.
 const RETRY: Duration = Duration::from_secs(1);

@@ -9,11 +9,11 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, bail};
+use fleet_control::backup::Backup;
 use fleet_proto::v1::{
     ConfirmBackupRequest, CreateBackupRequest, CreateBackupResponse,
     backup_service_client::BackupServiceClient,
 };
-use fleet_server::backup::Backup;
 use futures::{Stream, TryStreamExt};
 use tonic::Status;
 

@@ -9,10 +9,9 @@ use std::{
 use anyhow::Result;
 use clap::Subcommand;
 use fleet_client::Context;
+use fleet_control::{auth::recovery_code::RecoveryCode, backup, data_dir::DataDir};
 use fleet_runtime::Config;
-use fleet_server::{
-    auth::recovery_code::RecoveryCode, backup, data_dir::DataDir, setup::recovery_code,
-};
+use fleet_server::setup::recovery_code;
 use prost_types::Timestamp;
 use serde_json::json;
 

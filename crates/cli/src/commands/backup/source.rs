@@ -3,8 +3,7 @@
 use std::io::{IsTerminal, stdin};
 
 use anyhow::{Context as _, Result, bail, ensure};
-use fleet_proto::{convert::api::timestamp, host::Repository, v1};
-use fleet_server::{
+use fleet_control::{
     auth::recovery_code::RecoveryCode,
     backup::{
         Backup,
@@ -12,6 +11,7 @@ use fleet_server::{
         repository::{Listing, Restic, ResticError, Stored, fetch_state, short_id, work_directory},
     },
 };
+use fleet_proto::{convert::api::timestamp, host::Repository, v1};
 
 use super::{Credentials, stored::table};
 use crate::{commands::secret::ask, output::number_of};

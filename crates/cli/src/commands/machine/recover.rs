@@ -8,8 +8,8 @@ use std::{
 
 use anyhow::{Result, ensure};
 use clap::Parser;
+use fleet_control::recovery::{OtherVoter, Survivor};
 use fleet_runtime::clock;
-use fleet_server::recovery::{OtherVoter, Survivor};
 use prost_types::Timestamp;
 
 use crate::{

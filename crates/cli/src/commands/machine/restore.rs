@@ -8,7 +8,8 @@ use std::{
 use anyhow::{Context as _, Result, bail, ensure};
 use clap::Parser;
 use fleet_client::Context;
-use fleet_server::{backup::Backup, data_dir::DataDir, restore, setup::Place};
+use fleet_control::{backup::Backup, data_dir::DataDir};
+use fleet_server::{restore, setup::Place};
 use prost_types::Timestamp;
 
 use crate::{

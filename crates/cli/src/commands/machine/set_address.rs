@@ -8,11 +8,9 @@ use std::{
 
 use anyhow::{Context, Result, ensure};
 use clap::Parser;
+use fleet_control::data_dir::DataDir;
 use fleet_runtime::Config;
-use fleet_server::{
-    data_dir::DataDir,
-    setup::{self, Place},
-};
+use fleet_server::setup::{self, Place};
 
 use crate::{
     args::{CONFIG, ip},

@@ -11,10 +11,10 @@ use std::{
 use anyhow::{Context, Result, bail};
 use clap::Parser;
 use fleet_client::{JoinError, Token};
+use fleet_control::data_dir::DataDir;
 use fleet_runtime::Config;
 use fleet_server::{
     advertise::own_address,
-    data_dir::DataDir,
     doctor::{self, OwnPorts},
     setup::{self, Place, SetupError},
 };

@@ -13,10 +13,10 @@ use std::{
 use anyhow::{Result, bail, ensure};
 use clap::Parser;
 use fleet_client::Token;
+use fleet_control::data_dir::{DataDir, DataDirError};
 use fleet_runtime::Config;
 use fleet_server::{
     advertise::own_address,
-    data_dir::{DataDir, DataDirError},
     doctor::{self, Finding, OwnPorts, Verdict},
     setup::{self, Place},
 };

@@ -1,0 +1,158 @@
+//! `fleet.v1.BackupService`.
+//!
+//! `target.rs` checks and sets the target, and `stored.rs` reads the backups there.
+
+mod stored;
+mod target;
+
+use std::{
+    fs::File,
+    io::{Cursor, Read},
+};
+
+use fleet_control::backup::{Subject, head};
+use fleet_core::{
+    NoteBackup, Operation,
+    commands::{RequestBackup, SetBackupTarget},
+};
+use fleet_proto::{
+    error::{invalid_field, status},
+    v1::{
+        ClearBackupTargetRequest, ClearBackupTargetResponse, ConfirmBackupRequest,
+        ConfirmBackupResponse, CreateBackupRequest, CreateBackupResponse, GetBackupStatusRequest,
+        GetBackupStatusResponse, ListBackupsRequest, ListBackupsResponse,
+        RestoreHomeFromBackupRequest, RestoreHomeFromBackupResponse, SetBackupTargetRequest,
+        SetBackupTargetResponse, StartBackupRequest, StartBackupResponse,
+        backup_service_server::BackupService,
+    },
+};
+use fleet_runtime::clock;
+use fleet_types::Timestamp;
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::{Code, Request, Response, Status};
+
+pub(super) use self::target::show;
+use self::target::ticket;
+use super::Api;
+
+/// Size of a piece of a backup, in bytes.
+const PIECE_BYTES: u64 = 256 << 10;
+/// Pieces that wait for a slow caller.
+const PIECES_WAITING: usize = 4;
+
+type Pieces = mpsc::Sender<Result<CreateBackupResponse, Status>>;
+
+fn failed(error: std::io::Error) -> Status {
+    let message = format!("the leader cannot copy its state: {error}");
+    status(Code::Unavailable, "BACKUP_FAILED", message, &[])
+}
+
+/// Sends the backup in pieces. Ends early if the caller hangs up.
+fn send(head: Vec<u8>, state: File, pieces: &Pieces) {
+    let mut backup = Cursor::new(head).chain(state);
+    loop {
+        let mut data = Vec::new();
+        let piece = match backup.by_ref().take(PIECE_BYTES).read_to_end(&mut data) {
+            Ok(0) => return,
+            Ok(_) => Ok(CreateBackupResponse { data }),
+            Err(error) => Err(failed(error)),
+        };
+        let is_last = piece.is_err();
+        if pieces.blocking_send(piece).is_err() || is_last {
+            return;
+        }
+    }
+}
+
+#[tonic::async_trait]
+impl BackupService for Api {
+    async fn set_backup_target(
+        &self,
+        request: Request<SetBackupTargetRequest>,
+    ) -> Result<Response<SetBackupTargetResponse>, Status> {
+        Ok(Response::new(self.set_target(request.into_inner()).await?))
+    }
+
+    async fn clear_backup_target(
+        &self,
+        request: Request<ClearBackupTargetRequest>,
+    ) -> Result<Response<ClearBackupTargetResponse>, Status> {
+        let request = request.into_inner();
+        let operation = Operation::SetBackupTarget(SetBackupTarget { target: None });
+        self.change(&request.request_id, &request, operation).await?;
+        Ok(Response::new(ClearBackupTargetResponse {}))
+    }
+
+    async fn get_backup_status(
+        &self,
+        _: Request<GetBackupStatusRequest>,
+    ) -> Result<Response<GetBackupStatusResponse>, Status> {
+        Ok(Response::new(GetBackupStatusResponse { status: Some(self.read(show).await?) }))
+    }
+
+    async fn start_backup(
+        &self,
+        request: Request<StartBackupRequest>,
+    ) -> Result<Response<StartBackupResponse>, Status> {
+        let request = request.into_inner();
+        self.repository().await?;
+        let operation = Operation::RequestBackup(RequestBackup);
+        let outcome = self.change(&request.request_id, &request, operation).await?;
+        Ok(Response::new(StartBackupResponse { ticket: ticket(outcome) }))
+    }
+
+    async fn list_backups(
+        &self,
+        _: Request<ListBackupsRequest>,
+    ) -> Result<Response<ListBackupsResponse>, Status> {
+        Ok(Response::new(self.list_stored().await?))
+    }
+
+    async fn restore_home_from_backup(
+        &self,
+        request: Request<RestoreHomeFromBackupRequest>,
+    ) -> Result<Response<RestoreHomeFromBackupResponse>, Status> {
+        Ok(Response::new(self.restore_stored(request.into_inner()).await?))
+    }
+
+    type CreateBackupStream = ReceiverStream<Result<CreateBackupResponse, Status>>;
+
+    async fn create_backup(
+        &self,
+        _: Request<CreateBackupRequest>,
+    ) -> Result<Response<Self::CreateBackupStream>, Status> {
+        self.linearize().await?;
+        let taken = clock::now();
+        let mut state = self.raft.copy_state().await.map_err(failed)?;
+        let (cluster, secrets) = (self.identity.cluster.clone(), self.secrets.clone());
+        let (ca_pem, rules) = (self.identity.ca_pem.clone(), self.raft.rules());
+        let (sender, pieces) = mpsc::channel(PIECES_WAITING);
+        tokio::task::spawn_blocking(move || {
+            let (cluster, ca_pem, secrets) = (&cluster, ca_pem.as_str(), &secrets);
+            let subject = Subject { cluster, ca_pem, secrets, rules, taken };
+            match head(&subject, &mut state) {
+                Ok(head) => send(head, state, &sender),
+                // A caller that hung up does not want the answer.
+                Err(error) => drop(sender.blocking_send(Err(failed(error)))),
+            }
+        });
+        Ok(Response::new(ReceiverStream::new(pieces)))
+    }
+
+    async fn confirm_backup(
+        &self,
+        request: Request<ConfirmBackupRequest>,
+    ) -> Result<Response<ConfirmBackupResponse>, Status> {
+        let request = request.into_inner();
+        let taken = request.create_time.and_then(|at| u64::try_from(at.seconds).ok());
+        let taken = taken.filter(|seconds| *seconds > 0).ok_or_else(|| {
+            let value = request.create_time.map_or_else(String::new, |at| at.to_string());
+            invalid_field("BACKUP_TIME_INVALID", "create_time", &value, "is no time after 1970")
+        })?;
+        let taken = Timestamp(taken.saturating_mul(1_000));
+        let operation = Operation::NoteBackup(NoteBackup { taken });
+        self.change(&request.request_id, &request, operation).await?;
+        Ok(Response::new(ConfirmBackupResponse {}))
+    }
+}

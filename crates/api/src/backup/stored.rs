@@ -1,0 +1,134 @@
+//! Lists the backups at the target, and restores the HOME of one agent from there.
+
+use std::cmp::Reverse;
+
+use fleet_control::{
+    backup::{
+        catalog::Entry,
+        repository::{self, Listing, Restic, ResticError, Stored, short_id},
+    },
+    leader::backups::UpNode,
+};
+use fleet_core::{Agent, Rejection, State, scheduler::pending::waits_for_home};
+use fleet_proto::{
+    convert::{api::timestamp, host::agent_key},
+    error::{from_rejection, status, target_failed},
+    host::{DownloadHomeRequest, Repository},
+    resource,
+    v1::{
+        self, HomeState, ListBackupsResponse, RestoreHomeFromBackupRequest,
+        RestoreHomeFromBackupResponse,
+    },
+};
+use fleet_restic::in_background;
+use fleet_types::{AgentId, Timestamp};
+use tonic::{Code, Status};
+
+use crate::Api;
+
+async fn with_restic<T: Send + 'static>(
+    repository: &Repository,
+    act: impl FnOnce(&Restic) -> Result<T, ResticError> + Send + 'static,
+) -> Result<T, Status> {
+    let repository = repository.clone();
+    let done = in_background(|cancelled| act(&Restic::new(repository, cancelled)?)).await;
+    done.map_err(|error| target_failed(format!("on the leader, {error}")))
+}
+
+/// Lists the snapshots. A target that is down fails the first call within a minute.
+fn list(restic: &Restic) -> Result<Listing, ResticError> {
+    restic.id()?;
+    Listing::read(restic)
+}
+
+fn not_found(why: String) -> Status {
+    let message = format!("{why}; `fleet-cluster backup list` shows all backups");
+    status(Code::NotFound, "BACKUP_NOT_FOUND", message, &[])
+}
+
+impl Api {
+    pub(super) async fn list_stored(&self) -> Result<ListBackupsResponse, Status> {
+        let mut backups = with_restic(&self.repository().await?, list).await?.backups();
+        backups.sort_by_key(|backup| Reverse(backup.time));
+        let show = |backup: Stored| v1::Backup {
+            id: short_id(&backup.snapshot),
+            create_time: Some(timestamp(backup.time)),
+            cluster_id: backup.cluster,
+            homes: backup.homes,
+            failed_homes: backup.failed,
+        };
+        Ok(ListBackupsResponse { backups: backups.into_iter().map(show).collect() })
+    }
+
+    /// Returns the id of a backup, and the HOME of an agent in it.
+    async fn find_home(
+        &self,
+        repository: &Repository,
+        id: &str,
+        agent: &AgentId,
+    ) -> Result<(String, Entry), Status> {
+        let listing = with_restic(repository, list).await?;
+        let backup = match id {
+            "" => listing.backups_of(&self.identity.cluster).into_iter().next(),
+            id => listing.backup(id),
+        };
+        let backup = backup.ok_or_else(|| match id {
+            "" => not_found("the target has no backup of this cluster".into()),
+            id => not_found(format!("backup_id: the target has no backup {id:?}")),
+        })?;
+        let id = short_id(&backup.snapshot);
+        let read = move |restic: &Restic| repository::catalog(restic, &backup);
+        let entry = with_restic(repository, read).await?.homes.remove(&agent.to_string());
+        let entry =
+            entry.ok_or_else(|| not_found(format!("backup {id} has no HOME of {agent}")))?;
+        Ok((id, entry))
+    }
+
+    /// Returns an agent, and the node that gets its HOME.
+    fn destination(&self, state: &State, id: &AgentId) -> Result<(Agent, UpNode), Status> {
+        let unknown = || from_rejection(&Rejection::AgentUnknown(id.clone()));
+        let agent = state.agent(id).ok_or_else(unknown)?;
+        let is_eligible = |node: &UpNode| match &agent.placement {
+            Some(placement) => placement.node == node.id,
+            // The agent's next node fetches the HOME from any node.
+            None => waits_for_home(agent),
+        };
+        let node = UpNode::all(&self.identity, state).into_iter().find(is_eligible);
+        let node = node.ok_or_else(|| {
+            let why = format!("agent {id} has no node that is up; see `fleet-cluster agent get`");
+            status(Code::FailedPrecondition, "AGENT_NOT_PLACED", why, &[])
+        })?;
+        Ok((agent.clone(), node))
+    }
+
+    pub(super) async fn restore_stored(
+        &self,
+        request: RestoreHomeFromBackupRequest,
+    ) -> Result<RestoreHomeFromBackupResponse, Status> {
+        let id = resource::parse_agent("name", &request.name)?;
+        let repository = self.repository().await?;
+        let (backup_id, entry) = self.find_home(&repository, &request.backup_id, &id).await?;
+        let (agent, mut node) = self.read(|state| self.destination(state, &id)).await??;
+        let home_time = Some(timestamp(Timestamp(entry.time_ms)));
+        if request.validate_only {
+            return Ok(RestoreHomeFromBackupResponse { backup_id, home_time, replaced: None });
+        }
+        let download = DownloadHomeRequest {
+            repository: Some(repository),
+            snapshot: entry.snapshot,
+            agent: Some(agent_key(&id)),
+            uid: agent.uid,
+            // The leader takes a state of generation 0 for an incomplete one.
+            generation: agent.generation.0.max(1),
+        };
+        let state = node.client.download_home(download).await?.into_inner().replaced;
+        self.copies.call(node.id);
+        let replaced = (!state.is_empty()).then(|| HomeState {
+            node: format!("nodes/{}", node.id),
+            node_display_name: node.name,
+            state,
+            ..HomeState::default()
+        });
+        Ok(RestoreHomeFromBackupResponse { backup_id, home_time, replaced })
+    }
+}

@@ -1,0 +1,229 @@
+//! Checks, sets and shows the target of the backups.
+
+use fleet_control::{
+    auth::{
+        recovery_code::RecoveryCode,
+        sealing::{Sealed, hide_credentials, open_repository, seal_credentials},
+    },
+    backup::repository::{Location, Restic, ResticError, open_or_create},
+    leader::backups::{NODES_AT_ONCE, UpNode},
+};
+use fleet_core::{
+    Operation, Outcome, State,
+    commands::SetBackupTarget,
+    model::{BackupRun, BackupTarget, Retention},
+};
+use fleet_proto::{
+    convert::api::timestamp,
+    error::{invalid_field, status, target_failed},
+    host::{CheckRepositoryRequest, Repository},
+    resource,
+    v1::{self, BackupCredentials, SetBackupTargetRequest, SetBackupTargetResponse},
+};
+use fleet_restic::in_background;
+use fleet_types::{
+    Timestamp,
+    limits::{BACKUP_CREDENTIALS_BYTES_MAX, BACKUP_INTERVALS_S, BACKUPS_KEPT_MAX},
+};
+use futures::{StreamExt, stream};
+use prost::Message;
+use tonic::{Code, Status};
+
+use crate::Api;
+
+/// Time between two backups if the caller names none, in seconds.
+const INTERVAL_S_DEFAULT: u32 = 3_600;
+
+/// Returns the ticket for the backup that a command has asked for.
+pub(super) fn ticket(outcome: Outcome) -> u64 {
+    match outcome {
+        Outcome::Done(revision) | Outcome::Repeated(revision) => revision.0,
+        Outcome::NodeAdmitted { .. } | Outcome::NodeRegistered { .. } => 0,
+    }
+}
+
+fn show_run(run: &BackupRun) -> v1::BackupRun {
+    v1::BackupRun {
+        ticket: run.ticket.0,
+        start_time: Some(timestamp(run.began)),
+        end_time: Some(timestamp(run.ended)),
+        backup_id: run.id.clone(),
+        homes: run.homes,
+        complete: run.is_complete,
+        problem: run.problem.clone(),
+    }
+}
+
+/// Returns the target and the latest results.
+pub(crate) fn show(state: &State) -> v1::BackupStatus {
+    let Some(backups) = state.backups() else { return v1::BackupStatus::default() };
+    let Retention { last, hourly, daily, weekly } = backups.target.retention;
+    v1::BackupStatus {
+        target: backups.is_on.then(|| v1::BackupTarget {
+            location: backups.target.location.clone(),
+            interval_seconds: backups.target.interval_s,
+            retention: Some(v1::BackupRetention { last, hourly, daily, weekly }),
+        }),
+        last_run: backups.last.as_ref().map(show_run),
+        complete_time: (backups.complete > Timestamp(0)).then(|| timestamp(backups.complete)),
+    }
+}
+
+fn invalid(field: &str, value: impl ToString, why: impl std::fmt::Display) -> Status {
+    invalid_field("BACKUP_TARGET_INVALID", field, &value.to_string(), why)
+}
+
+/// Returns a target without credentials.
+fn parse(target: v1::BackupTarget) -> Result<(Location, BackupTarget), Status> {
+    // The error lacks the value, because a location that is not valid may have a password.
+    let location = target.location.parse().map_err(|why| invalid("target.location", "", why))?;
+    let interval_s = match target.interval_seconds {
+        0 => INTERVAL_S_DEFAULT,
+        seconds if BACKUP_INTERVALS_S.contains(&seconds) => seconds,
+        seconds => {
+            let why = format!("{seconds} s is not between a minute and a week");
+            return Err(invalid("target.interval_seconds", seconds, why));
+        }
+    };
+    let retention = target.retention.map_or_else(Retention::default, |it| Retention {
+        last: it.last,
+        hourly: it.hourly,
+        daily: it.daily,
+        weekly: it.weekly,
+    });
+    let Retention { last, hourly, daily, weekly } = retention;
+    let counts =
+        [("last", last, 1), ("hourly", hourly, 0), ("daily", daily, 0), ("weekly", weekly, 0)];
+    for (name, count, least) in counts {
+        if !(least..=BACKUPS_KEPT_MAX).contains(&count) {
+            let why = format!("{count} is not between {least} and {BACKUPS_KEPT_MAX}");
+            return Err(invalid(&format!("target.retention.{name}"), count, why));
+        }
+    }
+    let target =
+        BackupTarget { location: target.location, interval_s, retention, ..Default::default() };
+    Ok((location, target))
+}
+
+/// Fills the empty fields of `given` from `known`, and checks the result.
+fn complete(
+    location: &Location,
+    given: BackupCredentials,
+    known: BackupCredentials,
+) -> Result<BackupCredentials, Status> {
+    let or = |given: String, known: String| if given.is_empty() { known } else { given };
+    let credentials = BackupCredentials {
+        password: or(given.password, known.password),
+        s3_access_key_id: or(given.s3_access_key_id, known.s3_access_key_id),
+        s3_secret_access_key: or(given.s3_secret_access_key, known.s3_secret_access_key),
+        s3_region: or(given.s3_region, known.s3_region),
+        ssh_private_key: or(given.ssh_private_key, known.ssh_private_key),
+        ssh_known_hosts: or(given.ssh_known_hosts, known.ssh_known_hosts),
+    };
+    if credentials.encoded_len() > BACKUP_CREDENTIALS_BYTES_MAX {
+        let why = format!("together they may have {BACKUP_CREDENTIALS_BYTES_MAX} bytes");
+        return Err(invalid("credentials", "", why));
+    }
+    for (field, value) in [
+        ("password", &credentials.password),
+        ("s3_access_key_id", &credentials.s3_access_key_id),
+        ("s3_secret_access_key", &credentials.s3_secret_access_key),
+        ("s3_region", &credentials.s3_region),
+    ] {
+        if value.chars().any(char::is_control) || value.trim() != value {
+            let why = "write one line, without spaces at its ends";
+            return Err(invalid(&format!("credentials.{field}"), "", why));
+        }
+    }
+    match location.lacks(&credentials) {
+        Some((field, way_out)) => Err(invalid(&format!("credentials.{field}"), "", way_out)),
+        None => Ok(credentials),
+    }
+}
+
+impl Api {
+    /// Returns the repository of the present target.
+    pub(super) async fn repository(&self) -> Result<Repository, Status> {
+        let open = |state: &State| {
+            let backups = state.backups().filter(|backups| backups.is_on)?;
+            open_repository(&self.secrets.agent_token_key, &backups.target)
+        };
+        self.read(open).await?.ok_or_else(|| {
+            let why = "backups have no target: set one with `fleet-cluster backup to LOCATION`";
+            status(Code::FailedPrecondition, "NO_BACKUP_TARGET", why, &[])
+        })
+    }
+
+    /// Creates the repository if there is none, and lets every node open it. Returns warnings.
+    async fn check_target(&self, repository: &Repository) -> Result<Vec<String>, Status> {
+        let nodes = self.raft.read(|state| UpNode::all(&self.identity, state));
+        let leader = nodes.iter().find(|node| node.id == self.raft.id());
+        let leader = leader.map_or_else(|| self.raft.id().to_string(), |node| node.name.clone());
+        let own = repository.clone();
+        let opened = in_background(|cancelled| open_or_create(&Restic::new(own, cancelled)?)).await;
+        let id = opened.map_err(|error| match error {
+            ResticError::WrongPassword => target_failed(
+                "the location has a repository with another password: name that password with \
+                 --password-file, or choose another location",
+            ),
+            error => target_failed(format!("on node {leader}, {error}")),
+        })?;
+        let ask = |mut node: UpNode| {
+            let request = CheckRepositoryRequest { repository: Some(repository.clone()) };
+            async move { (node.client.check_repository(request).await, node) }
+        };
+        let calls: Vec<_> = nodes.into_iter().map(ask).collect();
+        let mut answers = stream::iter(calls).buffered(NODES_AT_ONCE);
+        let mut warnings = Vec::new();
+        while let Some((answer, node)) = answers.next().await {
+            let answer = answer.map_err(|it| target_failed(node.failure(&it)))?.into_inner();
+            let name = &node.name;
+            if answer.repository_id != id {
+                let why = format!("nodes {name} and {leader} see different repositories there");
+                return Err(target_failed(format!("{why}: all nodes must share the folder")));
+            }
+            if answer.is_on_own_disk {
+                warnings.push(format!(
+                    "the folder lies on a disk of node {name}, so the backups are lost with that \
+                     machine; is the folder mounted?"
+                ));
+            }
+        }
+        Ok(warnings)
+    }
+
+    /// Checks a target, and sets it.
+    pub(super) async fn set_target(
+        &self,
+        request: SetBackupTargetRequest,
+    ) -> Result<SetBackupTargetResponse, Status> {
+        let root = &self.secrets.agent_token_key;
+        resource::parse_request_id(&request.request_id)?;
+        let (location, target) = parse(request.target.clone().unwrap_or_default())?;
+        let given = request.credentials.clone().unwrap_or_default();
+        let hidden = hide_credentials(root, &given);
+        let request = SetBackupTargetRequest { credentials: Some(hidden), ..request };
+
+        let code = RecoveryCode::of(root).reveal();
+        let present = self.read(|state| open_repository(root, &state.backups()?.target)).await?;
+        let known =
+            present.filter(|it| it.location == target.location).and_then(|it| it.credentials);
+        let known = known
+            .unwrap_or_else(|| BackupCredentials { password: code.clone(), ..Default::default() });
+        let names_password = !given.password.is_empty();
+        let credentials = complete(&location, given, known)?;
+        let is_code_new = !names_password && credentials.password == code;
+        let Sealed { salt, bytes: sealed } = seal_credentials(root, &target.location, &credentials);
+        let repository =
+            Repository { location: target.location.clone(), credentials: Some(credentials) };
+        let target = Some(BackupTarget { salt, sealed, ..target });
+        let operation = Operation::SetBackupTarget(SetBackupTarget { target });
+        // The proposer refuses the command while a voter is too old. Create no repository then.
+        let is_new = self.proposer.allows(&operation)
+            && !self.is_done(&request.request_id, &request).await?;
+        let warnings = if is_new { self.check_target(&repository).await? } else { Vec::new() };
+        let ticket = ticket(self.change(&request.request_id, &request, operation).await?);
+        let password = if is_code_new { code } else { String::new() };
+        Ok(SetBackupTargetResponse { ticket, password, warnings })
+    }
+}

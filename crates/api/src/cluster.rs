@@ -1,0 +1,294 @@
+//! `fleet.v1.ClusterService`.
+
+use fleet_control::{
+    auth::caller::Caller,
+    leader::{Observed, count_moving},
+};
+use fleet_core::{
+    Cause, EventKind, MovePolicy, MoveRule, Operation, Outcome, SetMovePolicy, SetPlacementPolicy,
+    State, headroom, is_failover_allowed, scheduler::rebalance,
+};
+use fleet_proto::{
+    convert::{api as convert, placement},
+    error::{invalid_field, status},
+    v1::{
+        self, AgentMove, ClusterStatus, GetClusterStatusRequest, GetClusterStatusResponse,
+        PlanRebalanceRequest, PlanRebalanceResponse, SetMovePolicyRequest, SetMovePolicyResponse,
+        SetPlacementPolicyRequest, SetPlacementPolicyResponse, StartRebalanceRequest,
+        StartRebalanceResponse, cluster_service_server::ClusterService, move_policy::Rule,
+    },
+};
+use fleet_runtime::clock;
+use fleet_types::{LeaseTiming, NodeId, Revision, limits};
+use prost::Message;
+use tonic::{Code, Request, Response, Status};
+
+use super::{
+    Api, backup, idempotency,
+    status::{agent_counts::AgentCounts, problems},
+    task,
+};
+
+fn parse(policy: &v1::MovePolicy) -> Result<MovePolicy, Status> {
+    let rule = match policy.rule() {
+        Rule::Automatic => MoveRule::Automatic,
+        Rule::Always => MoveRule::Always,
+        Rule::Never => MoveRule::Never,
+        Rule::Unspecified => {
+            let (field, value) = ("move_policy.rule", policy.rule.to_string());
+            let why = "use RULE_AUTOMATIC, RULE_ALWAYS or RULE_NEVER";
+            return Err(invalid_field("MOVE_RULE_INVALID", field, &value, why));
+        }
+    };
+    let lost_percent_max = u8::try_from(policy.lost_percent_max).ok().filter(|p| *p <= 100);
+    let lost_percent_max = lost_percent_max.ok_or_else(|| {
+        let (field, value) = ("move_policy.lost_percent_max", policy.lost_percent_max.to_string());
+        invalid_field("LOST_PERCENT_INVALID", field, &value, "use 1 to 100, or 0 for 50")
+    })?;
+    // A caller that names no share sends 0. Store the share that applies from now on.
+    let lost_percent_max = MovePolicy { rule, lost_percent_max }.lost_percent();
+    Ok(MovePolicy { rule, lost_percent_max })
+}
+
+impl Api {
+    /// Returns the nodes that may be lost and are not fenced yet.
+    pub(super) fn suspected_lost(&self, state: &State) -> Vec<NodeId> {
+        let timing = state.cluster().map(|cluster| LeaseTiming::of(cluster.profile));
+        timing.map(|timing| self.leases.suspected_lost(state, &timing)).unwrap_or_default()
+    }
+
+    /// Refuses a rebalance while as many agents are moving as the policy allows. Accepts a retry,
+    /// because it starts no further moves.
+    async fn check_free_moves(&self, request: &StartRebalanceRequest) -> Result<(), Status> {
+        let free = self.read(|state| free_moves(state, &self.observed)).await?;
+        if free > 0 || self.is_done(&request.request_id, request).await? {
+            return Ok(());
+        }
+        let message = "as many agents are moving as the policy allows (`fleet-cluster placement \
+                       set --moves-at-once`): wait for them, or pass the number of further moves";
+        Err(status(Code::FailedPrecondition, "ENOUGH_MOVES", message, &[]))
+    }
+
+    /// Returns the problem with this node's own address, if there is one.
+    fn own_address(&self, state: &State) -> Option<v1::Problem> {
+        let why = self.unreached.borrow().clone()?;
+        problems::of_own_address(state, self.raft.id(), &why)
+    }
+
+    /// Returns the problems that belong to no fleet.
+    fn cluster_problems(&self, state: &State, moves: bool) -> Vec<v1::Problem> {
+        let mut unreachable = self.observed.unreachable();
+        let unstable = self.leases.machines.unstable();
+        let links = self.links.findings();
+        let now = clock::now();
+        // Nodes that do not renew their lease soon count as lost, or are held, so do not report
+        // them as unreachable.
+        self.not_renewing(state).iter().for_each(|node| drop(unreachable.remove(node)));
+        problems::find(state, moves, &self.leases.refused(), &unreachable, &unstable)
+            .into_iter()
+            .chain(self.own_address(state))
+            .chain(problems::of_ports(state, &links))
+            .chain(problems::of_clocks(state, &links))
+            .chain(super::status::memory_problems::of_nodes(state, &self.observed))
+            .chain(self.authority.ends().and_then(|ends| problems::of_certificates(ends, now)))
+            .chain(problems::of_grants(state, now))
+            .chain(
+                self.deliveries
+                    .failures(state)
+                    .iter()
+                    .map(|(name, why)| problems::of_notifier(name, why)),
+            )
+            .chain(problems::of_entries(state, &self.meters.problems()))
+            .chain(state.cluster().and_then(|it| problems::of_backups(it, now)))
+            .chain(state.backups().into_iter().flat_map(|it| problems::of_target(it, now)))
+            .collect()
+    }
+
+    /// Returns the problems of the fleets that a caller sees.
+    fn fleet_problems(&self, state: &State, caller: &Caller) -> Vec<v1::Problem> {
+        let mut lagging = self.copies.lagging(state);
+        lagging.behind.retain(|id| caller.sees(&id.fleet));
+        lagging.without.retain(|id| caller.sees(&id.fleet));
+        problems::of_changes(state, caller)
+            .into_iter()
+            .chain(problems::of_stalled_changes(&self.observed, caller))
+            .chain(problems::of_copies(&lagging))
+            .chain(problems::of_routes(state, &self.meters, caller))
+            .chain(problems::of_budgets(&self.budgets(state, caller)))
+            .chain(task::overview::problems(state, caller))
+            .collect()
+    }
+
+    /// Returns the status. A caller with some fleets gets only their agents and problems.
+    pub(super) fn status(
+        &self,
+        state: &State,
+        counts: AgentCounts,
+        caller: &Caller,
+    ) -> ClusterStatus {
+        let cluster = state.cluster();
+        let moves = is_failover_allowed(state, self.suspected_lost(state).len());
+        let nodes = state.nodes().values();
+        let raft = self.raft.status();
+        let is_whole = !caller.is_limited();
+        let mut problems = if is_whole { self.cluster_problems(state, moves) } else { Vec::new() };
+        problems.extend(self.fleet_problems(state, caller));
+        problems.extend(counts.problems);
+        problems.iter_mut().for_each(|problem| problems::complete(state, problem));
+        self.board.date(&mut problems);
+        ClusterStatus {
+            cluster_id: cluster.map(|c| c.id.to_string()).unwrap_or_default(),
+            profile: cluster.map(|c| c.profile.to_string()).unwrap_or_default(),
+            leader: raft.leader.map(|id| format!("nodes/{id}")).unwrap_or_default(),
+            term: raft.term,
+            applied_index: *self.raft.applied_index().borrow(),
+            nodes: nodes.filter_map(|node| self.show(state, node.id)).collect(),
+            agents: if is_whole {
+                convert::count(state.agents().len())
+            } else {
+                counts.by_state.values().sum()
+            },
+            agents_by_state: counts.by_state,
+            problems,
+            create_time: cluster.map(|c| convert::timestamp(c.created)),
+            move_policy: cluster.map(|c| convert::move_policy(c.moves)),
+            moves_paused: !moves,
+            placement_policy: Some(placement::policy(state.placement_policy())),
+            headroom: headroom(state).map(placement::headroom).collect(),
+            imbalance_percent: placement::percent(rebalance::imbalance(state)),
+            backups: is_whole.then(|| backup::show(state)),
+            task_counts: task::overview::counts(state, caller),
+            newest_tasks: task::overview::newest(state, caller),
+            next_schedules: task::overview::next_schedules(state, caller),
+        }
+    }
+}
+
+#[tonic::async_trait]
+impl ClusterService for Api {
+    async fn get_cluster_status(
+        &self,
+        request: Request<GetClusterStatusRequest>,
+    ) -> Result<Response<GetClusterStatusResponse>, Status> {
+        let caller = Caller::of(&request)?;
+
+        self.linearize().await?;
+        let counts = self.count_agents(caller.clone()).await?;
+        let status = self.raft.read(|state| self.status(state, counts, &caller));
+        Ok(Response::new(GetClusterStatusResponse { status: Some(status) }))
+    }
+
+    async fn set_move_policy(
+        &self,
+        request: Request<SetMovePolicyRequest>,
+    ) -> Result<Response<SetMovePolicyResponse>, Status> {
+        let request = request.into_inner();
+        let policy = parse(&request.move_policy.unwrap_or_default())?;
+        let operation = Operation::SetMovePolicy(SetMovePolicy { policy });
+        self.change(&request.request_id, &request, operation).await?;
+        let now = self.raft.read(|state| state.cluster().map(|c| convert::move_policy(c.moves)));
+        Ok(Response::new(SetMovePolicyResponse { move_policy: now }))
+    }
+
+    async fn set_placement_policy(
+        &self,
+        request: Request<SetPlacementPolicyRequest>,
+    ) -> Result<Response<SetPlacementPolicyResponse>, Status> {
+        let request = request.into_inner();
+        let policy = placement::parse_policy(request.placement_policy.clone().unwrap_or_default())?;
+        let operation = Operation::SetPlacementPolicy(SetPlacementPolicy { policy });
+        self.change(&request.request_id, &request, operation).await?;
+        let now = self.raft.read(|state| placement::policy(state.placement_policy()));
+        Ok(Response::new(SetPlacementPolicyResponse { placement_policy: Some(now) }))
+    }
+
+    async fn plan_rebalance(
+        &self,
+        request: Request<PlanRebalanceRequest>,
+    ) -> Result<Response<PlanRebalanceResponse>, Status> {
+        let limit = moves_max(request.into_inner().moves_max)?;
+        let planned = self.read(|state| {
+            let plan = rebalance::plan(state, limit);
+            PlanRebalanceResponse {
+                moves: shown(state, &plan.moves),
+                imbalance_percent: placement::percent(rebalance::imbalance(state)),
+                imbalance_after_percent: placement::percent(plan.imbalance),
+                small_agents_difference: rebalance::small_imbalance(state),
+                small_agents_difference_after: plan.small_imbalance,
+            }
+        });
+        Ok(Response::new(planned.await?))
+    }
+
+    async fn start_rebalance(
+        &self,
+        request: Request<StartRebalanceRequest>,
+    ) -> Result<Response<StartRebalanceResponse>, Status> {
+        let request = request.into_inner();
+        let limit = match request.moves_max {
+            0 => {
+                self.check_free_moves(&request).await?;
+                None
+            }
+            some => Some(moves_max(some)?),
+        };
+        let planned = self.raft.read(|state| {
+            let limit = limit.unwrap_or_else(|| free_moves(state, &self.observed));
+            rebalance::moves(state, limit)
+        });
+        self.bring_homes(&planned).await;
+        let (chosen, moves) = tokio::sync::oneshot::channel();
+        let observed = self.observed.clone();
+        let build: fleet_control::proposer::Build = Box::new(move |draft| {
+            let state = draft.planner.state();
+            let limit = limit.unwrap_or_else(|| free_moves(state, &observed));
+            let moves = rebalance::moves(state, limit);
+            let evict = rebalance::carry_out(state, &moves, Cause::Operator);
+            // A caller that hung up does not want the answer.
+            let _ = chosen.send(shown(state, &moves));
+            Ok(Operation::EvictAgents(evict))
+        });
+        let key = idempotency(&request.request_id, &request)?;
+        let moves = match self.proposer.commit(key, request.encoded_len(), build).await? {
+            Outcome::Repeated(begun) => self.raft.read(|state| begun_at(state, begun)),
+            _ => moves.await.unwrap_or_default(),
+        };
+        Ok(Response::new(StartRebalanceResponse { moves }))
+    }
+}
+
+/// Returns the most moves that a call may start, or refuses a number that is too large.
+fn moves_max(asked: u32) -> Result<usize, Status> {
+    let most = limits::EVICTIONS_MAX;
+    match usize::try_from(asked) {
+        Ok(0) => Ok(most),
+        Ok(moves) if moves <= most => Ok(moves),
+        _ => {
+            let why = format!("at most {most} moves a call");
+            Err(invalid_field("LIMIT_REACHED", "moves_max", &asked.to_string(), why))
+        }
+    }
+}
+
+/// Returns how many more agents may move at the same time under the policy.
+fn free_moves(state: &State, observed: &Observed) -> usize {
+    usize::from(state.placement_policy().moves_max).saturating_sub(count_moving(state, observed))
+}
+
+/// Returns the moves that an operator's call started at the revision `begun`.
+fn begun_at(state: &State, begun: Revision) -> Vec<AgentMove> {
+    let events = state.events().values().rev().take_while(|event| event.revision >= begun);
+    let evicted = EventKind::AgentEvicted { cause: Cause::Operator };
+    let of_call = events.filter(|event| event.revision == begun && event.what == evicted);
+    let moves = of_call.filter_map(|event| {
+        let agent = event.agent.clone()?;
+        let placement = state.agent(&agent)?.placement.as_ref()?;
+        let to = if placement.evicting { placement.next? } else { placement.node };
+        Some(rebalance::Move { agent, from: event.node?, to }).filter(|it| it.from != it.to)
+    });
+    shown(state, &moves.collect::<Vec<_>>())
+}
+
+fn shown(state: &State, moves: &[rebalance::Move]) -> Vec<AgentMove> {
+    moves.iter().map(|it| placement::agent_move(state, it)).collect()
+}

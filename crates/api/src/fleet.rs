@@ -1,0 +1,203 @@
+//! `fleet.v1.FleetService`.
+
+use std::{collections::BTreeSet, ops::Bound};
+
+use fleet_control::{auth::caller::Caller, proposer::voter_too_old};
+use fleet_core::{
+    CreateFleet, DeleteFleet, Operation, Rejection, State, Wants, check_wants,
+    model::{Models, Shared},
+};
+use fleet_proto::{
+    convert::{
+        api as convert, files,
+        models::parse_models,
+        placement::{self, Stated},
+    },
+    error::{from_rejection, invalid_field},
+    resource,
+    v1::{
+        CreateFleetRequest, CreateFleetResponse, DeleteFleetRequest, DeleteFleetResponse, Fleet,
+        GetFilesRequest, GetFilesResponse, GetFleetRequest, GetFleetResponse, ListFleetsRequest,
+        ListFleetsResponse, fleet_service_server::FleetService,
+    },
+};
+use fleet_types::{FleetName, Labels, SecretName};
+use tonic::{Request, Response, Status};
+
+use super::{Api, paging::Page, secret::parse_names};
+
+/// The defaults that a fleet gives its agents.
+#[derive(Clone, Default)]
+pub(super) struct FleetDefaults {
+    pub(super) config: String,
+    pub(super) wants: Wants,
+    pub(super) ports: u16,
+    pub(super) priority: i32,
+    pub(super) secrets: Vec<SecretName>,
+    pub(super) shared: Shared,
+    /// Names of the variables in `shared`.
+    pub(super) variables: BTreeSet<String>,
+    pub(super) models: Models,
+}
+
+impl FleetDefaults {
+    /// Reads the defaults of a fleet that is to be created.
+    fn parse(name: &FleetName, fleet: Fleet) -> Result<(Self, Labels), Status> {
+        let labels = convert::parse_labels("fleet.labels", fleet.labels.clone())?;
+        convert::check_priority("fleet.priority", fleet.priority)?;
+        let wants = placement::parse_wants("fleet", &Stated::from(&fleet))?;
+        check_wants(&wants).map_err(|rejection| from_rejection(&rejection))?;
+        convert::check_variables("fleet.environment", &fleet.environment)?;
+        let environment = files::environment_bundle(name, &fleet.environment);
+        let shared = Shared {
+            files: files::digest_of(fleet.files.as_ref()).into(),
+            environment: environment.map(|bundle| bundle.digest).unwrap_or_default(),
+        };
+        let defaults = Self {
+            shared,
+            models: parse_models(&fleet)?,
+            variables: fleet.environment.into_keys().collect(),
+            wants,
+            ports: convert::parse_ports("fleet.ports", fleet.ports)?,
+            priority: fleet.priority,
+            config: convert::parse_config("fleet.config_json", fleet.config_json)?,
+            secrets: parse_names("fleet.secrets", &fleet.secrets)?,
+        };
+        Ok((defaults, labels))
+    }
+
+    /// Returns the defaults of a fleet; none when there is no such fleet.
+    pub(super) fn of(state: &State, name: &FleetName) -> Option<Self> {
+        let fleet = state.fleets().get(name)?;
+        let (config, wants) = (fleet.config.clone(), fleet.wants.clone());
+        let secrets = fleet.secrets.clone();
+        let bundle = state.bundle(name, &fleet.shared.environment).into_iter();
+        let variables = bundle.flat_map(|it| &it.environment).map(|(name, _)| name.clone());
+        Some(Self {
+            config,
+            wants,
+            ports: fleet.ports,
+            priority: fleet.priority,
+            secrets,
+            shared: fleet.shared.clone(),
+            models: fleet.models.clone(),
+            variables: variables.collect(),
+        })
+    }
+}
+
+/// Reads a fleet that is to be created. Returns the command that creates the fleet, and the
+/// defaults for its agents.
+fn parse(name: FleetName, fleet: Fleet) -> Result<(CreateFleet, FleetDefaults), Status> {
+    let (defaults, labels) = FleetDefaults::parse(&name, fleet)?;
+    let FleetDefaults { config, wants, ports, priority, secrets, shared, models, .. } =
+        defaults.clone();
+    Ok((
+        CreateFleet {
+            fleet: name,
+            config,
+            labels,
+            wants,
+            ports,
+            priority,
+            secrets,
+            shared,
+            models,
+        },
+        defaults,
+    ))
+}
+
+impl Api {
+    /// Reads a fleet that is to be created, and refuses settings that a node is too old for. Dry
+    /// runs depend on this check, because they never reach the proposer.
+    pub(super) fn creation(
+        &self,
+        name: FleetName,
+        fleet: Fleet,
+    ) -> Result<(CreateFleet, FleetDefaults), Status> {
+        self.check_shared_environment(&fleet.environment)?;
+        let (create, defaults) = parse(name, fleet)?;
+        self.check_models(&create.models, &create.secrets)?;
+        if !create.secrets.is_empty() {
+            self.check_secret_rules()?;
+        }
+        if create.wants.min_rules() > self.raft.rules() {
+            return Err(voter_too_old(&[]));
+        }
+        Ok((create, defaults))
+    }
+
+    pub(super) async fn fleet(&self, name: FleetName) -> Result<Fleet, Status> {
+        let found = self
+            .read(|state| state.fleets().get(&name).map(|fleet| convert::fleet(state, fleet)))
+            .await?;
+        found.ok_or_else(|| from_rejection(&Rejection::FleetUnknown(name)))
+    }
+}
+
+#[tonic::async_trait]
+impl FleetService for Api {
+    async fn create_fleet(
+        &self,
+        request: Request<CreateFleetRequest>,
+    ) -> Result<Response<CreateFleetResponse>, Status> {
+        let request = request.into_inner();
+        let id = &request.fleet_id;
+        let name: FleetName =
+            id.parse().map_err(|e| invalid_field("INVALID_NAME", "fleet_id", id, e))?;
+        let mut fleet = request.fleet.clone().unwrap_or_default();
+        let bundles = self.receive_files(&name, Some(&mut fleet), Vec::new())?;
+        let (create, _) = self.creation(name.clone(), fleet)?;
+        self.store_bundles(bundles).await?;
+        let operation = Operation::CreateFleet(create);
+        self.change(&request.request_id, &request, operation).await?;
+        Ok(Response::new(CreateFleetResponse { fleet: Some(self.fleet(name).await?) }))
+    }
+
+    async fn get_fleet(
+        &self,
+        request: Request<GetFleetRequest>,
+    ) -> Result<Response<GetFleetResponse>, Status> {
+        let name = resource::parse_fleet("name", &request.into_inner().name)?;
+        Ok(Response::new(GetFleetResponse { fleet: Some(self.fleet(name).await?) }))
+    }
+
+    async fn get_files(
+        &self,
+        request: Request<GetFilesRequest>,
+    ) -> Result<Response<GetFilesResponse>, Status> {
+        let files = Some(self.stored_files(request.into_inner()).await?);
+        Ok(Response::new(GetFilesResponse { files }))
+    }
+
+    async fn list_fleets(
+        &self,
+        request: Request<ListFleetsRequest>,
+    ) -> Result<Response<ListFleetsResponse>, Status> {
+        let caller = Caller::of(&request)?;
+
+        let request = request.into_inner();
+        let mut page = Page::new(request.page_size, &request.page_token)?;
+        let start = page.start(|name| resource::parse_fleet("page_token", name))?;
+        self.read(|state| {
+            let fleets = state.fleets().range((start, Bound::Unbounded));
+            let fleets = fleets.filter(|(name, _)| caller.sees(name));
+            page.fill(fleets.map(|(_, fleet)| convert::fleet(state, fleet)));
+        })
+        .await?;
+        let (fleets, next_page_token) = page.finish(|fleet| &fleet.name);
+        Ok(Response::new(ListFleetsResponse { fleets, next_page_token }))
+    }
+
+    async fn delete_fleet(
+        &self,
+        request: Request<DeleteFleetRequest>,
+    ) -> Result<Response<DeleteFleetResponse>, Status> {
+        let request = request.into_inner();
+        let fleet = resource::parse_fleet("name", &request.name)?;
+        let operation = Operation::DeleteFleet(DeleteFleet { fleet });
+        self.change(&request.request_id, &request, operation).await?;
+        Ok(Response::new(DeleteFleetResponse {}))
+    }
+}

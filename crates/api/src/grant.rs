@@ -1,0 +1,238 @@
+//! `fleet.v1.GrantService`.
+
+use std::ops::Bound;
+
+use fleet_client::GrantToken;
+use fleet_control::auth::{
+    caller::{CERTIFICATE, Caller},
+    secrets::grant_secret,
+};
+use fleet_core::{
+    Operation, Outcome, Role, State,
+    commands::{CreateGrant, EndCertificates, RevokeGrant},
+    model::{Grant, GrantRole},
+    rules::RULES_OF_GRANTS,
+};
+use fleet_proto::{
+    convert::api::timestamp,
+    error::{invalid_field, status},
+    resource,
+    v1::{
+        self, CreateGrantRequest, CreateGrantResponse, EndCertificatesRequest,
+        EndCertificatesResponse, GetCallerRequest, GetCallerResponse, ListGrantsRequest,
+        ListGrantsResponse, RevokeGrantRequest, RevokeGrantResponse,
+        grant_service_server::GrantService,
+    },
+};
+use fleet_types::{
+    FleetName, GrantName, Timestamp, TokenId,
+    limits::{GRANT_FLEETS_MAX, GRANT_TTL_S_MAX},
+};
+use sha2::{Digest, Sha256};
+use tonic::{Code, Request, Response, Status};
+
+use super::{Api, paging::Page};
+
+/// Lifetime of a grant whose request names none, in seconds. It is 90 days.
+const TTL_S: u64 = 90 * 24 * 3_600;
+
+fn show_role(role: GrantRole) -> i32 {
+    match role {
+        GrantRole::Viewer => v1::GrantRole::Viewer,
+        GrantRole::Caller => v1::GrantRole::Caller,
+        GrantRole::Operator => v1::GrantRole::Operator,
+        GrantRole::Deployer => v1::GrantRole::Deployer,
+        GrantRole::Admin => v1::GrantRole::Admin,
+    }
+    .into()
+}
+
+fn show(grant: &Grant) -> v1::Grant {
+    v1::Grant {
+        name: format!("grants/{}", grant.name),
+        role: show_role(grant.role),
+        fleet_ids: grant.fleets.iter().map(ToString::to_string).collect(),
+        expire_time: grant.expires.map(timestamp),
+        create_time: Some(timestamp(grant.created)),
+    }
+}
+
+fn parse_name(field: &str, name: &str) -> Result<GrantName, Status> {
+    let id = resource::parse_simple(field, "grants", name)?;
+    id.parse().map_err(|error| invalid_field("INVALID_NAME", field, id, error))
+}
+
+fn invalid(field: &str, value: impl ToString, why: &str) -> Status {
+    invalid_field("GRANT_INVALID", field, &value.to_string(), why)
+}
+
+fn parse_fleets(ids: &[String], role: GrantRole) -> Result<Vec<FleetName>, Status> {
+    if ids.len() > GRANT_FLEETS_MAX {
+        return Err(invalid(
+            "fleet_ids",
+            ids.len(),
+            &format!("name at most {GRANT_FLEETS_MAX} fleets"),
+        ));
+    }
+    if role == GrantRole::Admin && !ids.is_empty() {
+        let why =
+            "an admin can give itself any grant, so no fleet limits it: use the role deployer";
+        return Err(invalid("fleet_ids", &ids[0], why));
+    }
+    let parse =
+        |id: &String| id.parse().map_err(|e| invalid_field("INVALID_NAME", "fleet_ids", id, e));
+    let mut fleets = ids.iter().map(parse).collect::<Result<Vec<FleetName>, Status>>()?;
+    fleets.sort();
+    fleets.dedup();
+    Ok(fleets)
+}
+
+fn parse_ttl_ms(request: &CreateGrantRequest) -> Result<u64, Status> {
+    let Some(ttl) = request.ttl else {
+        return Ok(if request.never_expires { 0 } else { TTL_S * 1_000 });
+    };
+    match u64::try_from(ttl.seconds) {
+        _ if request.never_expires => Err(invalid("ttl", ttl, "leave it out with `never_expires`")),
+        Ok(seconds @ 1..=GRANT_TTL_S_MAX) => Ok(seconds * 1_000),
+        _ => Err(invalid("ttl", ttl, &format!("{ttl} is not between a second and ten years"))),
+    }
+}
+
+/// Reads a request for a grant, which gets an id and the hash of a secret.
+fn parse(
+    request: &CreateGrantRequest,
+    id: TokenId,
+    secret: &[u8; 32],
+) -> Result<CreateGrant, Status> {
+    let name = &request.grant_id;
+    if name == CERTIFICATE {
+        return Err(invalid(
+            "grant_id",
+            name,
+            "the audit uses this name for certificates: choose another",
+        ));
+    }
+    let role = GrantRole::ALL.into_iter().find(|role| show_role(*role) == request.role);
+    let why = "use viewer, caller, operator, deployer or admin";
+    let role = role.ok_or_else(|| invalid("role", request.role, why))?;
+    let grant = Grant {
+        name: name
+            .parse()
+            .map_err(|error| invalid_field("INVALID_NAME", "grant_id", name, error))?,
+        id,
+        secret_sha256: Sha256::digest(secret).into(),
+        role,
+        fleets: parse_fleets(&request.fleet_ids, role)?,
+        expires: None,
+        created: Timestamp(0),
+    };
+    Ok(CreateGrant { grant, ttl_ms: parse_ttl_ms(request)? })
+}
+
+/// Returns the ways that remain open to root on a worker, in words.
+fn open_ways(state: &State) -> Vec<String> {
+    let has_workers = state.nodes().values().any(|node| node.role == Role::Worker);
+    let has_backups = state.backups().is_some_and(|backups| backups.is_on);
+    let why = "every node writes to the target of the backups, so root on a worker can still read the \
+               backups, and the keys of the voters in them";
+    (has_workers && has_backups).then(|| why.to_owned()).into_iter().collect()
+}
+
+#[tonic::async_trait]
+impl GrantService for Api {
+    async fn create_grant(
+        &self,
+        request: Request<CreateGrantRequest>,
+    ) -> Result<Response<CreateGrantResponse>, Status> {
+        let request = request.into_inner();
+        let again = resource::parse_request_id(&request.request_id)?;
+        let secret_of = |id: &TokenId| match &again {
+            Some(request) => grant_secret(&self.secrets.agent_token_key, request, id),
+            None => rand::random(),
+        };
+        let id: TokenId =
+            const_hex::encode(rand::random::<[u8; 6]>()).parse().expect("12 hexadecimal digits");
+        let mut secret = secret_of(&id);
+        let create = parse(&request, id, &secret)?;
+        let name = create.grant.name.clone();
+        self.read_to_commit(|_| ()).await?;
+        self.check_node_rules(RULES_OF_GRANTS)?;
+        let outcome =
+            self.change(&request.request_id, &request, Operation::CreateGrant(create)).await?;
+        let grant = self.raft.read(|state| state.grants().get(&name).cloned());
+        if let (Outcome::Repeated(_), Some(grant)) = (outcome, &grant) {
+            secret = secret_of(&grant.id);
+        }
+        let grant = grant.filter(|it| it.secret_sha256 == <[u8; 32]>::from(Sha256::digest(secret)));
+        let Some(grant) = grant else {
+            let why =
+                format!("the grant {name} of this request was revoked: use another request id");
+            return Err(status(
+                Code::NotFound,
+                "GRANT_NOT_FOUND",
+                why,
+                &[("subject", name.as_str())],
+            ));
+        };
+        let token = GrantToken { cluster: self.identity.cluster.clone(), name, secret }.reveal();
+        Ok(Response::new(CreateGrantResponse { grant: Some(show(&grant)), token }))
+    }
+
+    async fn list_grants(
+        &self,
+        request: Request<ListGrantsRequest>,
+    ) -> Result<Response<ListGrantsResponse>, Status> {
+        let request = request.into_inner();
+        let mut page = Page::new(request.page_size, &request.page_token)?;
+        let start = page.start(|name| parse_name("page_token", name))?;
+        let ended = self.read(|state| {
+            page.fill(
+                state.grants().range((start, Bound::Unbounded)).map(|(_, grant)| show(grant)),
+            );
+            state.certificates_ended()
+        });
+        let certificates_end_time = ended.await?.map(timestamp);
+        let (grants, next_page_token) = page.finish(|grant| &grant.name);
+        Ok(Response::new(ListGrantsResponse { grants, next_page_token, certificates_end_time }))
+    }
+
+    async fn revoke_grant(
+        &self,
+        request: Request<RevokeGrantRequest>,
+    ) -> Result<Response<RevokeGrantResponse>, Status> {
+        let request = request.into_inner();
+        let revoke = RevokeGrant { name: parse_name("name", &request.name)? };
+        self.change(&request.request_id, &request, Operation::RevokeGrant(revoke)).await?;
+        Ok(Response::new(RevokeGrantResponse {}))
+    }
+
+    async fn end_certificates(
+        &self,
+        request: Request<EndCertificatesRequest>,
+    ) -> Result<Response<EndCertificatesResponse>, Status> {
+        self.read_to_commit(|_| ()).await?;
+        self.check_node_rules(RULES_OF_GRANTS)?;
+        if Caller::of(&request)? == Caller::Certificate {
+            let why = "this call would end the certificate that it uses: first run `fleet-cluster access \
+                       grant NAME --role admin --save FILE`, then repeat this command with --context FILE";
+            return Err(status(Code::FailedPrecondition, "GRANT_NEEDED", why, &[]));
+        }
+        let request = request.into_inner();
+        self.change(&request.request_id, &request, Operation::EndCertificates(EndCertificates))
+            .await?;
+        Ok(Response::new(EndCertificatesResponse { warnings: self.raft.read(open_ways) }))
+    }
+
+    async fn get_caller(
+        &self,
+        request: Request<GetCallerRequest>,
+    ) -> Result<Response<GetCallerResponse>, Status> {
+        let caller = Caller::of(&request)?;
+        let grant = if let Caller::Grant(grant) = &caller { Some(show(grant)) } else { None };
+        Ok(Response::new(GetCallerResponse {
+            caller: caller.name(),
+            role: show_role(caller.role()),
+            grant,
+        }))
+    }
+}

@@ -1,0 +1,388 @@
+//! `fleet.v1.HomeService`, and what the other services say about HOMEs.
+
+use std::{pin::Pin, time::Duration};
+
+use fleet_client::connect_node;
+use fleet_control::leader::copies::{Found, home_source};
+use fleet_core::{
+    AcceptHome, Agent, NodeStatus, Operation, PurgeHome, RULES_OF_HOME_COPIES, Rejection, State,
+    scheduler::{pending::waits_for_home, rebalance::Move},
+};
+use fleet_proto::{
+    convert::{api::timestamp, host::agent_key, placement::seconds},
+    error::{from_rejection, status},
+    host::{self, ListPointsRequest, Point, agent_host_service_client::AgentHostServiceClient},
+    resource,
+    v1::{
+        self, AcceptHomeRequest, AcceptHomeResponse, ExportHomeRequest, ExportHomeResponse,
+        HomeCopy, HomeState, ImportHomeRequest, ImportHomeResponse, ListHomesRequest,
+        ListHomesResponse, PurgeHomeRequest, PurgeHomeResponse, RestoreHomeRequest,
+        RestoreHomeResponse, home_service_server::HomeService,
+    },
+};
+use fleet_types::{AgentId, NodeId, Timestamp};
+use futures::{
+    Stream, StreamExt,
+    future::{join_all, pending},
+    stream,
+};
+use tokio::sync::oneshot;
+use tonic::{Code, Request, Response, Status, Streaming, transport::Channel};
+
+use super::Api;
+
+/// Longest time for which the call of a planned move waits for a current copy of HOME.
+const BRING_MAX: Duration = Duration::from_secs(20);
+/// Longest time to wait for a node's list of HOMEs.
+const LIST_MAX: Duration = Duration::from_secs(5);
+
+/// A node with its name, and a client for its host.
+struct HostOf {
+    node: NodeId,
+    name: String,
+    client: AgentHostServiceClient<Channel>,
+}
+
+fn refused(reason: &str, message: String, agent: &AgentId) -> Status {
+    let name = resource::agent(agent);
+    status(Code::FailedPrecondition, reason, message, &[("agent", &name)])
+}
+
+fn shown(node: NodeId, name: &str, point: &Point, current: bool) -> HomeState {
+    // A node dates its HOME with the present time, which is true only while the agent is there.
+    let is_dated = current || point.name != "home";
+    HomeState {
+        node: format!("nodes/{node}"),
+        node_display_name: name.into(),
+        state: point.name.clone(),
+        time: is_dated.then(|| timestamp(Timestamp(point.at_ms))),
+        generation: point.generation,
+        bytes: point.bytes,
+        current,
+    }
+}
+
+impl Api {
+    /// Waits until the next nodes of agents have current copies of their HOMEs, or for as long as a
+    /// call may take.
+    pub(super) async fn bring_homes(&self, moves: &[Move]) {
+        if self.raft.rules() < RULES_OF_HOME_COPIES {
+            return;
+        }
+        let find = |state: &State| {
+            let found = moves.iter().map(|it| Some((state.agent(&it.agent)?.clone(), it.to)));
+            found.flatten().collect::<Vec<_>>()
+        };
+        let agents = self.raft.read(find);
+        let ready = agents.iter().map(|(agent, to)| self.copies.ready(agent, *to, BRING_MAX));
+        join_all(ready).await;
+    }
+
+    /// Makes sure that an agent's next node has a current copy of its HOME, before the agent stops.
+    pub(super) async fn bring_home(&self, id: &AgentId, to: Option<NodeId>) -> Result<(), Status> {
+        let agent = self.raft.read(|state| state.agent(id).cloned());
+        let (Some(agent), Some(to)) = (agent, to) else { return Ok(()) };
+        let is_leaving = agent.placement.as_ref().is_some_and(|placement| placement.evicting);
+        if is_leaving || self.raft.rules() < RULES_OF_HOME_COPIES {
+            return Ok(());
+        }
+        if self.copies.ready(&agent, to, BRING_MAX).await {
+            return Ok(());
+        }
+        let copy = self.copies.of(&agent).into_iter().find(|found| found.node == to);
+        let problem = copy.map(|found| found.report.problem).filter(|problem| !problem.is_empty());
+        let why = problem.map_or_else(String::new, |problem| format!(" ({problem})"));
+        let node = self.raft.read(|state| node_name(state, to));
+        let message = format!(
+            "node {node} has no current copy of the HOME of agent {id} yet{why}, so the agent stays; \
+             copying continues, try again in a moment"
+        );
+        Err(refused("HOME_NOT_COPIED", message, id))
+    }
+
+    /// Adds the copies of its HOME to an agent, and says how old they are if the agent waits for
+    /// that reason.
+    pub(super) fn complete_homes(&self, state: &State, agent: &Agent, shown: &mut v1::Agent) {
+        let found = self.copies.of(agent);
+        // A copy of generation 0 is not complete. The agent shows such a copy only with a problem.
+        let is_complete = |found: &&Found| found.report.generation > 0;
+        let is_shown = |found: &&Found| is_complete(found) || !found.report.problem.is_empty();
+        let copies = found.iter().filter(|found| found.report.is_copy);
+        let copy = |found: &Found| HomeCopy {
+            node: format!("nodes/{}", found.node),
+            node_display_name: node_name(state, found.node),
+            age_ms: found.age_ms,
+            bytes: found.report.bytes,
+            problem: found.report.problem.clone(),
+            left_out: found.report.left_out.clone(),
+        };
+        shown.home_copies = copies.filter(is_shown).map(copy).collect();
+        shown.home_copies.sort_by_key(|copy| copy.age_ms);
+        if !waits_for_home(agent) {
+            return;
+        }
+        shown.state_message += &format!(
+            ". Bring its node back, or let it start with {}: `fleet-cluster agent home accept {}`",
+            self.fallback(state, agent),
+            agent.id
+        );
+        if let Some(backups) = state.backups().filter(|it| it.complete > agent.created) {
+            let behind = seconds(agent.left.0.saturating_sub(backups.complete.0));
+            shown.state_message += &format!(
+                ". Or use the backup, which lacks at most the last {behind}: `fleet-cluster backup restore {}`",
+                agent.id
+            );
+        }
+    }
+
+    /// Describes the state with which a waiting agent would start if an operator accepted the loss.
+    fn fallback(&self, state: &State, agent: &Agent) -> String {
+        let known = self.copies.known(state, [&agent.id].into_iter());
+        let Some((node, current)) = known.best_for(state, &agent.id) else {
+            return "an empty HOME".into();
+        };
+        let node = node_name(state, node);
+        if current == Timestamp(0) {
+            return format!("the earlier HOME on {node}, whose age is unknown");
+        }
+        let left = if agent.left == Timestamp(0) { agent.created } else { agent.left };
+        let behind = seconds(left.0.saturating_sub(current.0));
+        format!("the copy on {node}, which lacks at most the last {behind}")
+    }
+
+    fn host_of(&self, state: &State, node: NodeId) -> Option<HostOf> {
+        let node = state.nodes().get(&node)?;
+        let channel = connect_node(&self.identity, node.id, &node.address.peer).ok()?;
+        let client = AgentHostServiceClient::new(channel);
+        Some(HostOf { node: node.id, name: node.name.to_string(), client })
+    }
+
+    /// Returns the host with the newest state of a name that is on no node, and whether that state
+    /// is a copy.
+    fn left_behind(&self, state: &State, id: &AgentId) -> Option<(HostOf, bool)> {
+        if state.agent(id).is_some_and(|agent| agent.placement.is_some()) {
+            return None;
+        }
+        let newest = self.copies.known(state, [id].into_iter()).newest_of(state, id)?;
+        Some((self.host_of(state, newest.node)?, newest.is_copy))
+    }
+
+    /// Returns an agent and the host of its node.
+    async fn placed(&self, id: &AgentId) -> Result<(Agent, HostOf), Status> {
+        let found = self.read(|state| {
+            let agent = state.agent(id)?.clone();
+            let host = agent.placement.as_ref().and_then(|it| self.host_of(state, it.node));
+            Some((agent, host))
+        });
+        let unknown = || from_rejection(&Rejection::AgentUnknown(id.clone()));
+        let (agent, host) = found.await?.ok_or_else(unknown)?;
+        let host = host.ok_or_else(|| {
+            let why = format!("agent {id} has no node now; `fleet-cluster agent home list {id}` shows whether any node has its HOME");
+            refused("AGENT_NOT_PLACED", why, id)
+        })?;
+        Ok((agent, host))
+    }
+}
+
+fn node_name(state: &State, node: NodeId) -> String {
+    state.nodes().get(&node).map_or_else(|| node.to_string(), |node| node.name.to_string())
+}
+
+/// An archive that an operator sends, and the signal that the stream broke.
+type Incoming = (Streaming<ImportHomeRequest>, oneshot::Sender<Status>);
+
+/// Returns the next part of an archive for the host, and nothing at the archive's end.
+///
+/// A broken stream gets no end, because a part of an archive can look like a whole one. The caller
+/// then cancels the call to the host.
+async fn forward((mut parts, broken): Incoming) -> Option<(host::ImportHomeRequest, Incoming)> {
+    match parts.message().await {
+        Ok(part) => {
+            let data = part?.data;
+            let part = host::ImportHomeRequest { data, ..host::ImportHomeRequest::default() };
+            Some((part, (parts, broken)))
+        }
+        Err(status) => {
+            // This fails if the host has refused the archive already.
+            let _ = broken.send(status);
+            pending().await
+        }
+    }
+}
+
+type Parts = Pin<Box<dyn Stream<Item = Result<ExportHomeResponse, Status>> + Send>>;
+
+#[tonic::async_trait]
+impl HomeService for Api {
+    async fn list_homes(
+        &self,
+        request: Request<ListHomesRequest>,
+    ) -> Result<Response<ListHomesResponse>, Status> {
+        let id = resource::parse_agent("name", &request.into_inner().name)?;
+        let hosts = self.read(|state| {
+            let up = state.nodes().values().filter(|node| node.status == NodeStatus::Active);
+            let hosts: Vec<HostOf> = up.filter_map(|it| self.host_of(state, it.id)).collect();
+            let placed = state.agent(&id).and_then(|agent| agent.placement.as_ref());
+            (hosts, placed.map(|placement| placement.node))
+        });
+        let (hosts, placed) = hosts.await?;
+        let ask = |mut host: HostOf| {
+            let request = ListPointsRequest { agent: Some(agent_key(&id)) };
+            async move {
+                let answer = tokio::time::timeout(LIST_MAX, host.client.list_points(request));
+                (host.node, host.name, answer.await)
+            }
+        };
+        let mut response = ListHomesResponse::default();
+        for (node, name, answer) in join_all(hosts.into_iter().map(ask)).await {
+            let Ok(Ok(answer)) = answer else {
+                response.silent_nodes.push(name);
+                continue;
+            };
+            let points = answer.into_inner().points;
+            response.states.extend(points.iter().map(|point| {
+                shown(node, &name, point, placed == Some(node) && point.name == "home")
+            }));
+        }
+        let age = |state: &HomeState| state.time.map_or(0, |time| -time.seconds);
+        response.states.sort_by_key(|state| (!state.current, age(state)));
+        Ok(Response::new(response))
+    }
+
+    async fn accept_home(
+        &self,
+        request: Request<AcceptHomeRequest>,
+    ) -> Result<Response<AcceptHomeResponse>, Status> {
+        let request = request.into_inner();
+        let agent = resource::parse_agent("name", &request.name)?;
+        let consequence = self.read(|state| {
+            let waiting = state.agent(&agent).filter(|agent| waits_for_home(agent));
+            waiting.map(|agent| format!("starts with {}", self.fallback(state, agent)))
+        });
+        let consequence = consequence.await?.unwrap_or_default();
+        let operation = Operation::AcceptHome(AcceptHome { agent });
+        self.change(&request.request_id, &request, operation).await?;
+        Ok(Response::new(AcceptHomeResponse { consequence }))
+    }
+
+    async fn get_import_rules(
+        &self,
+        request: Request<v1::GetImportRulesRequest>,
+    ) -> Result<Response<v1::GetImportRulesResponse>, Status> {
+        let runtime = request.into_inner().runtime;
+        let definition = runtime.parse().ok().and_then(|name| self.runtimes.get(&name));
+        let rules = definition.and_then(|definition| definition.import_rules());
+        rules.map(Response::new).ok_or_else(|| {
+            let why = format!(
+                "no runtime {runtime:.60} has rules for an import: create the agent, and use \
+                 `agent home import`"
+            );
+            fleet_proto::error::invalid_field("RUNTIME_UNKNOWN", "runtime", &runtime, why)
+        })
+    }
+
+    async fn purge_home(
+        &self,
+        request: Request<PurgeHomeRequest>,
+    ) -> Result<Response<PurgeHomeResponse>, Status> {
+        let request = request.into_inner();
+        let id = resource::parse_agent("name", &request.name)?;
+        let mut was_unknown = false;
+        if !self.is_done(&request.request_id, &request).await? {
+            was_unknown = self.raft.read(|state| {
+                let is_named = state.agent(&id).is_some() || state.purges().contains_key(&id);
+                !is_named && state.home_of(&id).is_none()
+            });
+            let operation = Operation::PurgeHome(PurgeHome { agent: id.clone() });
+            self.change(&request.request_id, &request, operation).await?;
+        }
+        let progress = self.read(|state| {
+            let backup_location = state.backups().map(|it| it.target.location.clone());
+            let backup_location = backup_location.unwrap_or_default();
+            let mut progress =
+                PurgeHomeResponse { backup_location, was_unknown, ..Default::default() };
+            let nodes = state.purges().get(&id).into_iter().flat_map(|purge| &purge.nodes);
+            for node in nodes.filter_map(|node| state.nodes().get(node)) {
+                if node.status == NodeStatus::Active {
+                    self.copies.call(node.id);
+                    progress.erasing_nodes.push(node.name.to_string());
+                } else {
+                    progress.down_nodes.push(node.name.to_string());
+                }
+            }
+            progress
+        });
+        Ok(Response::new(progress.await?))
+    }
+
+    async fn restore_home(
+        &self,
+        request: Request<RestoreHomeRequest>,
+    ) -> Result<Response<RestoreHomeResponse>, Status> {
+        let request = request.into_inner();
+        let id = resource::parse_agent("name", &request.name)?;
+        let from = self.node_id("node", &request.node).await?;
+        let (agent, mut host) = self.placed(&id).await?;
+        let source = self.raft.read(|state| {
+            let secret = &self.secrets.agent_token_key;
+            (from != host.node).then(|| home_source(state, secret, &agent, from, host.node))
+        });
+        let restore = host::RestorePointRequest {
+            agent: Some(agent_key(&id)),
+            point: request.state,
+            source: source.flatten(),
+            uid: agent.uid,
+            generation: agent.generation.0,
+        };
+        let replaced = host.client.restore_point(restore).await?.into_inner().replaced;
+        let point = Point { name: replaced, ..Point::default() };
+        let replaced =
+            (!point.name.is_empty()).then(|| shown(host.node, &host.name, &point, false));
+        Ok(Response::new(RestoreHomeResponse { replaced }))
+    }
+
+    type ExportHomeStream = Parts;
+
+    async fn export_home(
+        &self,
+        request: Request<ExportHomeRequest>,
+    ) -> Result<Response<Parts>, Status> {
+        let id = resource::parse_agent("name", &request.into_inner().name)?;
+        let (mut host, is_copy) = match self.read(|state| self.left_behind(state, &id)).await? {
+            Some(found) => found,
+            None => (self.placed(&id).await?.1, false),
+        };
+        let point = if is_copy { "copy".into() } else { String::new() };
+        let export = host::ExportHomeRequest { agent: Some(agent_key(&id)), point };
+        let parts = host.client.export_home(export).await?.into_inner();
+        let parts = parts.map(|part| part.map(|part| ExportHomeResponse { data: part.data }));
+        Ok(Response::new(Box::pin(parts)))
+    }
+
+    async fn import_home(
+        &self,
+        request: Request<Streaming<ImportHomeRequest>>,
+    ) -> Result<Response<ImportHomeResponse>, Status> {
+        let mut parts = request.into_inner();
+        let missing = || Status::invalid_argument("the first message must name the agent");
+        let first = parts.message().await?.ok_or_else(missing)?;
+        let id = resource::parse_agent("name", &first.name)?;
+        let (agent, mut host) = self.placed(&id).await?;
+        let first = host::ImportHomeRequest {
+            agent: Some(agent_key(&id)),
+            uid: agent.uid,
+            generation: agent.generation.0,
+            data: first.data,
+        };
+        let (broken, breaks) = oneshot::channel();
+        let archive = stream::iter([first]).chain(stream::unfold((parts, broken), forward));
+        let imported = tokio::select! {
+            imported = host.client.import_home(archive) => imported?.into_inner(),
+            Ok(status) = breaks => return Err(status),
+        };
+        let point = Point { name: imported.replaced, ..Point::default() };
+        let replaced =
+            (!point.name.is_empty()).then(|| shown(host.node, &host.name, &point, false));
+        Ok(Response::new(ImportHomeResponse { entries: imported.entries, replaced }))
+    }
+}

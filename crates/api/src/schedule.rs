@@ -1,0 +1,205 @@
+//! `fleet.v1.ScheduleService`.
+
+use std::ops::Bound;
+
+use fleet_control::{
+    auth::{
+        caller::Caller,
+        sealing::{keyed_number, open_text, seal_text},
+    },
+    leader::tasks::{
+        cron::{Times, invalid_line},
+        schedules::task_of,
+    },
+    proposer::SMALL,
+};
+use fleet_core::{
+    Operation, Rejection, State, TaskRejection,
+    commands::{DeleteSchedule, PauseSchedule, SetSchedule},
+    model::{Schedule, ScheduleKey, ScheduleTerms},
+    rules::RULES_OF_TASKS,
+};
+use fleet_proto::{
+    convert::tasks as convert,
+    error::from_rejection,
+    resource,
+    v1::{self, schedule_service_server::ScheduleService},
+};
+use fleet_runtime::clock;
+use fleet_types::{Timestamp, limits::SCHEDULE_TEXT_BYTES_MAX};
+use tonic::{Request, Response, Status};
+
+use super::{
+    Api,
+    paging::Page,
+    task::{
+        check_fleet, parse_parent,
+        submit::{check_session, check_text, parse_group, parse_time},
+    },
+};
+
+/// Longest delay with which a missed time fires, unless the owner states one, in milliseconds.
+const CATCH_UP_MS: u64 = 3_600 * 1_000;
+
+fn parse_name(field: &str, name: &str) -> Result<ScheduleKey, Status> {
+    resource::parse_in_fleet(field, "schedules", name)
+}
+
+fn require<'a>(state: &'a State, key: &ScheduleKey) -> Result<&'a Schedule, Status> {
+    state.require_schedule(key).map_err(|refusal| from_rejection(&refusal))
+}
+
+/// Returns the times of a schedule, and its next time.
+fn next_time(terms: &ScheduleTerms) -> Result<(Times, Timestamp), Status> {
+    let times = Times::parse(&terms.cron, &terms.zone)?;
+    let next = times.after(clock::now());
+    Ok((times, next.ok_or_else(|| invalid_line(&terms.cron, "that day never comes"))?))
+}
+
+impl Api {
+    fn parse_schedule(
+        &self,
+        stated: &v1::Schedule,
+    ) -> Result<(ScheduleKey, ScheduleTerms), Status> {
+        let key = parse_name("schedule.name", &stated.name)?;
+        check_text("schedule.text", &stated.text, SCHEDULE_TEXT_BYTES_MAX)?;
+        check_session("schedule.session", &stated.session)?;
+        let terms = ScheduleTerms {
+            recipient: parse_group("schedule.recipient", &key.0, &stated.recipient)?,
+            cron: stated.cron.split_whitespace().collect::<Vec<_>>().join(" "),
+            zone: Some(stated.zone.trim()).filter(|zone| !zone.is_empty()).unwrap_or("UTC").into(),
+            sealed: seal_text(&self.secrets.agent_token_key, &key.0, &stated.text),
+            session: stated.session.clone(),
+            allows_overlap: stated.allow_overlap,
+            catch_up_ms: parse_time("schedule.catch_up", stated.catch_up, 60)?
+                .unwrap_or(CATCH_UP_MS),
+        };
+        Ok((key, terms))
+    }
+
+    fn text_of(&self, terms: &ScheduleTerms) -> Option<String> {
+        open_text(&self.secrets.agent_token_key, &terms.recipient.fleet, &terms.sealed)
+    }
+
+    fn has_same_terms(&self, old: &ScheduleTerms, new: &ScheduleTerms) -> bool {
+        *old == ScheduleTerms { sealed: old.sealed.clone(), ..new.clone() }
+            && self.text_of(old) == self.text_of(new)
+    }
+}
+
+#[tonic::async_trait]
+impl ScheduleService for Api {
+    async fn set_schedule(
+        &self,
+        request: Request<v1::SetScheduleRequest>,
+    ) -> Result<Response<v1::SetScheduleResponse>, Status> {
+        let mut request = request.into_inner();
+        let stated = request.schedule.get_or_insert_default();
+        let (key, terms) = self.parse_schedule(stated)?;
+        // The log holds a hash of the request, from which a reader could guess a short prompt.
+        stated.text =
+            keyed_number(&self.secrets.agent_token_key, stated.text.as_bytes()).to_string();
+        let (times, next) = next_time(&terms)?;
+        self.check_node_rules(RULES_OF_TASKS)?;
+        let is_done = self.is_done(&request.request_id, &request).await?;
+        let old = self.read(|state| state.schedules().get(&key).map(|it| it.terms.clone())).await?;
+        let old = old.filter(|_| !(is_done && request.only_new));
+        if request.only_new && old.is_some() {
+            return Err(from_rejection(&Rejection::from(TaskRejection::ScheduleExists(
+                key.0, key.1,
+            ))));
+        }
+        let next_times = std::iter::successors(Some(next), |time| times.after(*time));
+        let response = v1::SetScheduleResponse {
+            next_times: next_times.take(3).map(|time| times.show(time)).collect(),
+            existed: old.is_some(),
+            changed: is_done || !old.is_some_and(|old| self.has_same_terms(&old, &terms)),
+        };
+        if !request.validate_only && !is_done {
+            self.raft.read(|state| self.recipients(state, &terms.recipient))?;
+            let bytes = SMALL + terms.sealed.len();
+            let set = SetSchedule { name: key.1, terms, next, must_be_new: request.only_new };
+            let key = super::idempotency(&request.request_id, &request)?;
+            self.proposer.commit(key, bytes, Box::new(|_| Ok(Operation::SetSchedule(set)))).await?;
+        }
+        Ok(Response::new(response))
+    }
+
+    async fn list_schedules(
+        &self,
+        request: Request<v1::ListSchedulesRequest>,
+    ) -> Result<Response<v1::ListSchedulesResponse>, Status> {
+        let caller = Caller::of(&request)?;
+        let request = request.into_inner();
+        let fleet = parse_parent(&request.parent)?;
+        let mut page = Page::new(request.page_size, &request.page_token)?;
+        let start = page.start(|name| parse_name("page_token", name))?;
+        let show = |schedule: &Schedule| {
+            let text = caller.sees_values().then(|| self.text_of(&schedule.terms)).flatten();
+            let text_hidden = text.is_none();
+            v1::Schedule {
+                text: text.unwrap_or_default(),
+                text_hidden,
+                ..convert::schedule(schedule)
+            }
+        };
+        let fill = |state: &State| {
+            let all = state.schedules().range((start, Bound::Unbounded));
+            let listed = all
+                .filter(|((of, _), _)| caller.sees(of) && fleet.as_ref().is_none_or(|it| it == of));
+            page.fill(listed.map(|(_, schedule)| show(schedule)));
+            check_fleet(state, fleet.as_ref())
+        };
+        self.read(fill).await??;
+        let (schedules, next_page_token) = page.finish(|schedule| &schedule.name);
+        Ok(Response::new(v1::ListSchedulesResponse { schedules, next_page_token }))
+    }
+
+    async fn pause_schedule(
+        &self,
+        request: Request<v1::PauseScheduleRequest>,
+    ) -> Result<Response<v1::PauseScheduleResponse>, Status> {
+        let request = request.into_inner();
+        let schedule = parse_name("name", &request.name)?;
+        let terms =
+            self.read(|state| require(state, &schedule).map(|it| it.terms.clone())).await??;
+        let next = request.resume.then(|| next_time(&terms)).transpose()?.map(|(_, next)| next);
+        let pause = Operation::PauseSchedule(PauseSchedule { schedule, next });
+        self.change(&request.request_id, &request, pause).await?;
+        Ok(Response::new(v1::PauseScheduleResponse {}))
+    }
+
+    async fn run_schedule(
+        &self,
+        request: Request<v1::RunScheduleRequest>,
+    ) -> Result<Response<v1::RunScheduleResponse>, Status> {
+        let request = request.into_inner();
+        let name = parse_name("name", &request.name)?;
+        let occasion = match resource::parse_request_id(&request.request_id)? {
+            Some(id) => format!("for {id}"),
+            None => format!("once {}", rand::random::<u128>()),
+        };
+        let find = |state: &State| {
+            let schedule = require(state, &name)?;
+            self.recipients(state, &schedule.terms.recipient)?;
+            let key = &self.secrets.agent_token_key;
+            Ok::<_, Status>(task_of(state, &self.runtimes, key, schedule, &occasion))
+        };
+        let submit = self.read(find).await??;
+        let task = resource::task(&submit.fleet, submit.id);
+        let bytes = SMALL + submit.sealed.len() + submit.agents.len() * 64;
+        self.proposer.commit(None, bytes, Box::new(|_| Ok(Operation::SubmitTasks(submit)))).await?;
+        Ok(Response::new(v1::RunScheduleResponse { task }))
+    }
+
+    async fn delete_schedule(
+        &self,
+        request: Request<v1::DeleteScheduleRequest>,
+    ) -> Result<Response<v1::DeleteScheduleResponse>, Status> {
+        let request = request.into_inner();
+        let schedule = parse_name("name", &request.name)?;
+        let delete = Operation::DeleteSchedule(DeleteSchedule { schedule });
+        self.change(&request.request_id, &request, delete).await?;
+        Ok(Response::new(v1::DeleteScheduleResponse {}))
+    }
+}

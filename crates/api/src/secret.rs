@@ -1,0 +1,230 @@
+//! `fleet.v1.SecretService`.
+//!
+//! A value is encrypted here, before anything is proposed to Raft. No call returns a value.
+
+use std::{collections::BTreeSet, ops::Bound};
+
+use fleet_control::{
+    auth::{
+        caller::Caller,
+        sealing::{Sealed, fingerprint, open, seal},
+    },
+    proposer::{Build, SMALL},
+};
+use fleet_core::{
+    ChangeState, DeleteSecret, Lifecycle, Operation, RULES_OF_SECRETS, Rejection,
+    Request as Idempotency, Secret, SetSecret, State, model::secret_value_part,
+    rules::RULES_OF_SEPARATE_CHANGES,
+};
+use fleet_proto::{
+    convert::api as convert,
+    error::{from_rejection_in, invalid_field},
+    resource,
+    v1::{
+        self, DeleteSecretRequest, DeleteSecretResponse, ListSecretsRequest, ListSecretsResponse,
+        SetSecretRequest, SetSecretResponse, secret_service_server::SecretService,
+    },
+};
+use fleet_types::{FleetName, SecretName, limits::SECRET_BYTES_MAX};
+use tonic::{Request, Response, Status};
+
+use super::{
+    Api,
+    change::{parse_at_once, parse_trial},
+    paging::Page,
+};
+
+/// Returns the number of the value that the owner of a secret asks for; 0 for no value.
+fn asked_version(state: &State, secret: &Secret) -> u64 {
+    let Some(fleet) = state.fleets().get(&secret.fleet) else { return secret.latest_version() };
+    let settings = state.settings(fleet, fleet.config_revision);
+    settings.secret_values.get(&secret.name).copied().unwrap_or(0)
+}
+
+/// Returns a secret as the API shows it, also a secret that is only named.
+fn show(state: &State, fleet: &FleetName, name: &SecretName) -> v1::Secret {
+    let stored = state.secret(fleet, name);
+    let mut shown = v1::Secret {
+        name: resource::secret(fleet, name),
+        version: stored.map_or(0, |secret| asked_version(state, secret)),
+        set_time: stored.map(|secret| convert::timestamp(secret.set)),
+        ..v1::Secret::default()
+    };
+    let Some(fleet) = state.fleets().get(fleet) else { return shown };
+    shown.routes = fleet.models.routes_with(name).map(ToString::to_string).collect();
+    let rollouts = state.rollouts(fleet);
+    let version = |key, spec| rollouts.settings.get(key)?.value_for(spec, name);
+    for agent in state.fleet_agents(&fleet.name).filter(|it| it.lifecycle == Lifecycle::Live) {
+        shown.agents += u32::from(version(&fleet.config_revision, agent.wanted()).is_some());
+        if let Some(version) = version(&agent.base, &agent.spec) {
+            *shown.agents_by_version.entry(version).or_default() += 1;
+        }
+    }
+    let owner = rollouts.owners.get(&secret_value_part(name));
+    if let Some(change) = owner.and_then(|it| rollouts.get(*it)).filter(|it| it.is_unfinished()) {
+        shown.change_number = change.number;
+        shown.change_stopped = change.state == ChangeState::Stopped;
+    }
+    shown
+}
+
+/// Returns the number of a value that is asked for or that agents have, if it equals `value`.
+fn stored_version(state: &State, root: &[u8; 32], secret: &Secret, value: &str) -> Option<u64> {
+    let shown = show(state, &secret.fleet, &secret.name);
+    let mut versions = [shown.version].into_iter().chain(shown.agents_by_version.into_keys());
+    let text = |version| open(root, &secret.with_version(version)?);
+    versions.find(|version| text(*version).is_some_and(|text| text == value))
+}
+
+/// Checks a value. An error never repeats the value.
+fn check_value(value: &str) -> Result<(), Status> {
+    let invalid = |why: String| Err(invalid_field("SECRET_VALUE_INVALID", "value", "", why));
+    match value.len() {
+        0 => invalid("is empty".into()),
+        bytes if bytes > SECRET_BYTES_MAX => {
+            invalid(format!("has {bytes} bytes; at most {SECRET_BYTES_MAX} are possible"))
+        }
+        _ if value.contains('\0') => invalid("contains the character NUL".into()),
+        _ => Ok(()),
+    }
+}
+
+/// Reads the names of the secrets that a fleet's agents get, and sorts them.
+pub(super) fn parse_names(field: &str, names: &[String]) -> Result<Vec<SecretName>, Status> {
+    let parse = |name: &String| {
+        name.parse().map_err(|error| invalid_field("INVALID_NAME", field, name, error))
+    };
+    let mut parsed = names.iter().map(parse).collect::<Result<Vec<SecretName>, Status>>()?;
+    parsed.sort();
+    parsed.dedup();
+    Ok(parsed)
+}
+
+impl Api {
+    /// Refuses a call about secrets while a node runs an older version, because that node does not
+    /// give its agents their secrets.
+    pub(super) fn check_secret_rules(&self) -> Result<(), Status> {
+        self.check_node_rules(RULES_OF_SECRETS)
+    }
+
+    /// Refuses a call while a node knows only rules before `first`.
+    pub(super) fn check_node_rules(&self, first: u32) -> Result<(), Status> {
+        self.raft.read(|state| match state.node_before_rules(first) {
+            Some(node) => Err(from_rejection_in(state, &Rejection::TooOld(node))),
+            None => Ok(()),
+        })
+    }
+}
+
+#[tonic::async_trait]
+impl SecretService for Api {
+    async fn set_secret(
+        &self,
+        request: Request<SetSecretRequest>,
+    ) -> Result<Response<SetSecretResponse>, Status> {
+        let SetSecretRequest { name, value, request_id, trial_seconds, at_once } =
+            request.into_inner();
+        let (fleet, name) = resource::parse_secret("name", &name)?;
+        check_value(&value)?;
+        let root = self.secrets.agent_token_key;
+        let key = resource::parse_request_id(&request_id)?.map(|id| {
+            let fingerprint = fingerprint(&root, &fleet, &name, &value);
+            Idempotency { id, fingerprint }
+        });
+        let trial_ms = parse_trial(trial_seconds)?;
+        let at_once = parse_at_once(at_once)?;
+        let _turn = self.change_turns.of(&fleet).lock().await;
+        let stored = self.read(|state| {
+            // A repeated request gets its earlier outcome from the state machine.
+            let is_new = key.as_ref().is_none_or(|key| !state.requests().contains_key(&key.id));
+            let secret = state.secret(&fleet, &name).filter(|_| is_new)?;
+            let version = stored_version(state, &root, secret, &value)?;
+            Some((version, version == asked_version(state, secret)))
+        });
+        let stored = stored.await?;
+        self.check_secret_rules()?;
+        let unchanged = stored.is_some_and(|(_, is_asked)| is_asked);
+        let stored = stored.filter(|_| self.raft.rules() >= RULES_OF_SEPARATE_CHANGES);
+        let bytes = value.len() + SMALL;
+        let (of, secret) = (fleet.clone(), name.clone());
+        let build: Build = Box::new(move |draft| {
+            let known = draft.planner.state().secret(&of, &secret);
+            let (version, Sealed { salt, bytes: sealed }) = match stored {
+                Some((version, _)) => (version, Sealed { salt: Vec::new(), bytes: Vec::new() }),
+                None => {
+                    let version = known.map_or(0, |known| known.version) + 1;
+                    (version, seal(&root, &of, &secret, version, &value))
+                }
+            };
+            let (fleet, name, is_stored) = (of, secret, stored.is_some());
+            let set =
+                SetSecret { fleet, name, version, salt, sealed, is_stored, trial_ms, at_once };
+            Ok(Operation::SetSecret(set))
+        });
+        if !unchanged {
+            self.proposer.commit(key, bytes, build).await?;
+        }
+        let shown = |state: &State| state.secret(&fleet, &name).map(|_| show(state, &fleet, &name));
+        Ok(Response::new(SetSecretResponse { secret: self.read(shown).await?, unchanged }))
+    }
+
+    async fn list_secrets(
+        &self,
+        request: Request<ListSecretsRequest>,
+    ) -> Result<Response<ListSecretsResponse>, Status> {
+        let caller = Caller::of(&request)?;
+
+        let request = request.into_inner();
+        let fleet = match request.parent.as_str() {
+            "fleets/-" => None,
+            parent => Some(resource::parse_fleet("parent", parent)?),
+        };
+        let mut page = Page::new(request.page_size, &request.page_token)?;
+        let start = page.start(|name| resource::parse_secret("page_token", name))?;
+        self.read(|state| {
+            let is_listed =
+                |name: &FleetName| caller.sees(name) && fleet.as_ref().is_none_or(|of| name == of);
+            let stored = state.secrets().keys().filter(|(of, _)| is_listed(of));
+            let mut all: BTreeSet<(FleetName, SecretName)> = stored.cloned().collect();
+            let fleets = state.fleets().values();
+            for of in fleets.filter(|of| request.show_missing && is_listed(&of.name)) {
+                let named = state.named_secrets(of).into_iter();
+                all.extend(named.map(|name| (of.name.clone(), name.clone())));
+            }
+            let rest = all.range((start, Bound::Unbounded));
+            page.fill(rest.map(|(of, name)| show(state, of, name)));
+        })
+        .await?;
+        let (secrets, next_page_token) = page.finish(|secret| &secret.name);
+        Ok(Response::new(ListSecretsResponse { secrets, next_page_token }))
+    }
+
+    async fn delete_secret(
+        &self,
+        request: Request<DeleteSecretRequest>,
+    ) -> Result<Response<DeleteSecretResponse>, Status> {
+        let request = request.into_inner();
+        let (fleet, name) = resource::parse_secret("name", &request.name)?;
+        self.read_to_commit(|_| ()).await?;
+        self.check_secret_rules()?;
+        let operation = Operation::DeleteSecret(DeleteSecret { fleet, name });
+        self.change(&request.request_id, &request, operation).await?;
+        Ok(Response::new(DeleteSecretResponse {}))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_refused_value_is_not_repeated() {
+        assert!(check_value("sk-1").is_ok());
+        let long = "sk-1".repeat(SECRET_BYTES_MAX);
+        for (value, why) in [("", "is empty"), ("sk-1\0", "NUL"), (&long, "at most 16384")] {
+            let refused = check_value(value).unwrap_err();
+            assert!(refused.message().contains(why), "{refused}");
+            assert!(!format!("{refused:?}").contains("sk-1"));
+        }
+    }
+}

@@ -1,0 +1,85 @@
+//! `fleet.internal.host.v1.ShutdownService`, the leader's side of an orderly shutdown.
+//!
+//! The node's side is in `daemon/shutdown.rs`.
+
+use std::{collections::BTreeSet, sync::Mutex};
+
+use fleet_control::proposer::{Build, SMALL};
+use fleet_core::{
+    NodeStatus, Operation, Rejection, State, commands::ShutDownNode, scheduler::shutdown::hand_over,
+};
+use fleet_proto::{
+    convert::api::count,
+    error::from_rejection,
+    host::{ShutDownRequest, ShutDownResponse, shutdown_service_server::ShutdownService},
+};
+use fleet_types::{Epoch, NodeId, Principal};
+use tonic::{Request, Response, Status};
+
+use super::Api;
+
+/// The nodes that shut down and wait for no agent and no HOME any more.
+///
+/// A new leader lacks this knowledge, and learns it from the nodes that still call.
+#[derive(Default)]
+pub struct FinishedNodes(Mutex<BTreeSet<(NodeId, Epoch)>>);
+
+impl FinishedNodes {
+    fn note(&self, node: NodeId, epoch: Epoch, is_finished: bool) {
+        let mut finished = self.0.lock().expect("no holder panics");
+        finished.retain(|(other, _)| *other != node);
+        finished.extend(is_finished.then_some((node, epoch)));
+    }
+
+    /// Counts the nodes that shut down and still need their leases.
+    fn count_others(&self, state: &State) -> usize {
+        let finished = self.0.lock().expect("no holder panics");
+        let active = state.nodes().values().filter(|node| node.status == NodeStatus::Active);
+        active
+            .filter(|node| node.is_shut_down && !finished.contains(&(node.id, node.epoch)))
+            .count()
+    }
+}
+
+impl Api {
+    /// Closes a node and asks its agents to leave, unless both have happened.
+    async fn close_for_shutdown(&self, node: NodeId, epoch: Epoch) -> Result<(), Status> {
+        let due = self.read(|state| {
+            let known = state.nodes().get(&node).ok_or(Rejection::NodeUnknown(node))?;
+            let agents = hand_over(state, node, |agent| self.copies.keeper(agent));
+            Ok((!known.is_shut_down || !agents.is_empty()).then_some(agents))
+        });
+        let Some(agents) = due.await?.map_err(|rejection| from_rejection(&rejection))? else {
+            return Ok(());
+        };
+        tracing::info!(node.id = node.0, agents = agents.len(), "a node shuts down");
+        let bytes = (agents.len() + 1) * SMALL;
+        let operation = Operation::ShutDownNode(ShutDownNode { node, epoch, agents });
+        let build: Build = Box::new(move |_| Ok(operation));
+        self.proposer.commit(None, bytes, build).await.map(drop)
+    }
+}
+
+#[tonic::async_trait]
+impl ShutdownService for Api {
+    async fn shut_down(
+        &self,
+        request: Request<ShutDownRequest>,
+    ) -> Result<Response<ShutDownResponse>, Status> {
+        let Some(Principal::Node(node)) = request.extensions().get::<Principal>().copied() else {
+            return Err(Status::permission_denied("only nodes of the cluster may call this"));
+        };
+        let ShutDownRequest { epoch, stopped_ms, is_finished } = request.into_inner();
+        let epoch = Epoch(epoch);
+        self.close_for_shutdown(node, epoch).await?;
+        self.finished_nodes.note(node, epoch, is_finished);
+        let response = self.raft.read(|state| {
+            let unsaved = |stopped_ms| self.copies.count_unsaved(state, node, stopped_ms);
+            ShutDownResponse {
+                homes_awaited: count(stopped_ms.map_or(0, unsaved)),
+                nodes_awaited: count(self.finished_nodes.count_others(state)),
+            }
+        });
+        Ok(Response::new(response))
+    }
+}

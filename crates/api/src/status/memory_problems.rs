@@ -1,0 +1,132 @@
+//! Finds the problems with the memory and the swap of nodes and agents.
+
+use fleet_control::leader::Observed;
+use fleet_core::{Agent, Node, State, model::Idle};
+use fleet_proto::{
+    node_report::{NOT_ENCRYPTED, placeable},
+    v1::{NodeMemory, Problem},
+};
+use fleet_types::{limits::RESTING_REQUESTS_MAX, units::rounded_size as size};
+
+use super::problems::{about_node, problem};
+
+/// Share of a node's memory below which too little is available, in percent.
+const MEMORY_LOW_PERCENT: u64 = 5;
+
+/// Share of a node's swap from which on the swap is nearly full, in percent.
+const SWAP_FULL_PERCENT: u64 = 85;
+
+/// Returns the problem of a node whose swap is not the swap that placement counts, or is unused.
+fn of_counted_swap(state: &State, node: &Node, memory: &NodeMemory, name: &str) -> Option<Problem> {
+    let counted_bytes = node.report.as_ref()?.swap_bytes;
+    let why = &memory.no_swap_reason;
+    if placeable(memory.swap_bytes) < counted_bytes {
+        let now = if why.is_empty() {
+            format!("it has only {}", size(memory.swap_bytes))
+        } else {
+            why.clone()
+        };
+        let message = format!("{name} was given agents for swap that it has lost: {now}");
+        let action = "turn its swap on again; or `fleet-cluster node drain` the node, and restart its daemon";
+        return Some(problem("SWAP_LOST", message, action));
+    }
+    let mut agents = state.placed_on(node.id).filter_map(|id| state.agent(id));
+    // Without any swap, only an owner who has asked for rest misses something.
+    let has_swap = why.is_empty() || why.contains(NOT_ENCRYPTED);
+    let should_rest = |agent: &Agent| {
+        matches!(agent.spec.idle, Some(Idle::Doze | Idle::Sleep))
+            || has_swap && agent.spec.wants.requests.resting_memory_bytes > 0
+    };
+    if counted_bytes > 0 || !agents.any(should_rest) {
+        return None;
+    }
+    let (why, action) = match why.as_str() {
+        "" => (
+            "placement does not count its swap yet",
+            "restart its daemon: `systemctl restart fleet-cluster`",
+        ),
+        why => (
+            why,
+            "give it encrypted swap with `fleet-cluster-swap on SIZE`, or see the setting `swap`",
+        ),
+    };
+    Some(problem(
+        "SWAP_UNUSED",
+        format!("{name} cannot save the memory of idle agents: {why}"),
+        action,
+    ))
+}
+
+fn of_node(
+    state: &State,
+    node: &Node,
+    memory: &NodeMemory,
+) -> impl Iterator<Item = Problem> + use<> {
+    let name = format!("node {} ({})", node.id, node.name);
+    let is_low = memory.available_bytes * 100 < memory.total_bytes * MEMORY_LOW_PERCENT;
+    let low = is_low.then(|| {
+        let message = format!(
+            "{name} has {} of its {} of memory left",
+            size(memory.available_bytes),
+            size(memory.total_bytes)
+        );
+        let action =
+            "find the largest agents with `fleet-cluster top`; limit or move them, or add swap";
+        problem("NODE_MEMORY_LOW", message, action)
+    });
+    let crowded = (memory.agents_waiting > 0).then(|| {
+        let message = format!(
+            "more resting agents have work on {name} than its cores and memory can serve, so {} of them wait for their turn",
+            memory.agents_waiting
+        );
+        let action = "`agent list -o wide` shows who waits; restarts only add work; if this recurs, add cores or nodes";
+        problem("NODE_CROWDED", message, action)
+    });
+    let is_full = memory.swap_used_bytes * 100 > memory.swap_bytes * SWAP_FULL_PERCENT;
+    let full = is_full.then(|| {
+        let message = format!(
+            "{name} uses {} of its {} of swap; once memory is short, too, its agents cannot wake",
+            size(memory.swap_used_bytes),
+            size(memory.swap_bytes)
+        );
+        problem(
+            "SWAP_FULL",
+            message,
+            "add swap, or `fleet-cluster agent move` agents to other nodes",
+        )
+    });
+    let spent = memory.swap_budget_spent.then(|| {
+        let message = format!(
+            "{name} has written {} to swap in the last day, and is ahead of its budget of {} a day",
+            size(memory.swap_written_day_bytes), size(memory.swap_budget_bytes)
+        );
+        let action = "give the node fewer agents or more memory; or raise `swap_bytes_per_day` if its disk can bear that";
+        problem("SWAP_BUDGET_SPENT", message, action)
+    });
+    [low, crowded, full, spent, of_counted_swap(state, node, memory, &name)].into_iter().flatten()
+}
+
+/// Returns the problems of all nodes that report their memory.
+pub(crate) fn of_nodes(state: &State, observed: &Observed) -> Vec<Problem> {
+    let measured =
+        state.nodes().values().filter_map(|node| Some((node, observed.loads.memory(node.id)?)));
+    measured
+        .flat_map(|(node, memory)| of_node(state, node, &memory).map(|it| about_node(node.id, it)))
+        .collect()
+}
+
+/// Returns the problem of an agent that counts as resting, and is much larger than its request.
+pub(crate) fn of_agent(observed: &Observed, agent: &Agent) -> Option<Problem> {
+    let requests = Some(agent.spec.wants.requests)
+        .filter(|it| it.resting_memory_bytes > 0 && it.memory_bytes > 0)?;
+    let load = observed.loads.of(agent)?;
+    let used_bytes = load.memory_bytes + load.swap_bytes;
+    (used_bytes > RESTING_REQUESTS_MAX * requests.memory_bytes).then(|| {
+        let message = format!(
+            "agent {} has {} MiB in memory and swap, and requests {} MiB",
+            agent.id, used_bytes >> 20, requests.memory_bytes >> 20
+        );
+        let action = "if the agent leaks, restart it and give it a limit with `--memory`; otherwise raise `--request-memory`";
+        problem("AGENT_OUTGROWN", message, action)
+    })
+}

@@ -1,0 +1,15 @@
+//! Finds out how the cluster is doing, and tells its operators.
+//!
+//! Read `problems.rs` first, which finds the problems that `status` lists.
+//!
+//! - `memory_problems.rs` finds the problems about memory and swap.
+//! - `remedies.rs` says what to do about the things that a node lacks.
+//! - `agent_counts.rs` counts the agents in each state.
+//! - `overview/` serves the stream of changes and the metrics, and `notifier/` tells of problems.
+
+pub(crate) mod agent_counts;
+pub(crate) mod memory_problems;
+pub(crate) mod notifier;
+pub(crate) mod overview;
+pub(crate) mod problems;
+pub(crate) mod remedies;

@@ -1,0 +1,164 @@
+//! `fleet.v1.NotifierService`, and the task that tells notifiers of problems.
+//!
+//! - `news.rs` decides what a target must hear; it is pure.
+//! - `message.rs` writes a message in the format of a target.
+//! - `delivery.rs` sends a message, and remembers the result.
+//! - `telling.rs` runs one loop for each notifier.
+
+mod delivery;
+mod message;
+mod news;
+mod telling;
+
+pub use delivery::Deliveries;
+use fleet_control::auth::sealing::{Sealed, hide_target, open_target, seal_target};
+use fleet_core::{
+    Operation, Rejection, State,
+    commands::{CreateNotifier, DeleteNotifier},
+    model::Notifier,
+    rules::RULES_OF_NOTIFIERS,
+};
+use fleet_proto::{
+    convert::api::timestamp,
+    error::{from_rejection, invalid_field, status},
+    resource,
+    v1::{
+        self, CreateNotifierRequest, CreateNotifierResponse, DeleteNotifierRequest,
+        DeleteNotifierResponse, ListNotifiersRequest, ListNotifiersResponse, NotifierTarget,
+        TestNotifierRequest, TestNotifierResponse, notifier::Kind,
+        notifier_service_server::NotifierService,
+    },
+};
+use fleet_types::{NotifierName, Timestamp, limits::NOTIFIER_URL_BYTES_MAX};
+pub(crate) use telling::keep_telling;
+use tonic::{Code, Request, Response, Status};
+
+use self::{delivery::Failure, message::Message};
+use crate::Api;
+
+/// Checks a target. An error never repeats the address, because the address is a secret.
+fn check(target: &NotifierTarget) -> Result<(), Status> {
+    let invalid = |field, why: &str| Err(invalid_field("NOTIFIER_INVALID", field, "", why));
+    let uri = target.url.parse::<http::Uri>().ok();
+    let is_web = |uri: &http::Uri| matches!(uri.scheme_str(), Some("http" | "https"));
+    let authority = uri.filter(is_web).and_then(|uri| uri.authority().cloned());
+    let longest = [&target.url, &target.chat, &target.signing_key].map(String::len);
+    match target.kind() {
+        Kind::Unspecified => invalid("target.kind", "name the kind of the target"),
+        _ if longest.iter().any(|bytes| *bytes > NOTIFIER_URL_BYTES_MAX) => {
+            invalid("target", &format!("each text may have {NOTIFIER_URL_BYTES_MAX} bytes"))
+        }
+        _ if authority.is_none() => invalid(
+            "target.url",
+            "write one line with an address that begins with https:// or http://",
+        ),
+        _ if authority.is_some_and(|it| it.as_str().contains('@')) => {
+            invalid("target.url", "a user and a password are not sent: put a key into the path")
+        }
+        kind if (kind == Kind::Telegram) == target.chat.is_empty() => {
+            invalid("target.chat", "name a chat for Telegram, and for no other target")
+        }
+        kind if kind != Kind::Webhook && !target.signing_key.is_empty() => {
+            invalid("target.signing_key", "only the requests to a webhook are signed")
+        }
+        _ => Ok(()),
+    }
+}
+
+fn parse_id(field: &str, id: &str) -> Result<NotifierName, Status> {
+    id.parse().map_err(|error| invalid_field("INVALID_NAME", field, id, error))
+}
+
+fn parse_name(name: &str) -> Result<NotifierName, Status> {
+    parse_id("name", resource::parse_simple("name", "notifiers", name)?)
+}
+
+fn not_delivered(failure: &Failure) -> Status {
+    let why = format!("the leader cannot send the test message: {}", failure.why);
+    status(Code::FailedPrecondition, "NOTIFIER_FAILED", why, &[])
+}
+
+impl Api {
+    fn show_notifier(&self, notifier: &Notifier) -> v1::Notifier {
+        let latest = self.deliveries.latest(notifier);
+        v1::Notifier {
+            name: format!("notifiers/{}", notifier.name),
+            kind: open_target(&self.secrets.agent_token_key, notifier).map_or(0, |it| it.kind),
+            create_time: Some(timestamp(notifier.created)),
+            success_time: latest.success.map(timestamp),
+            failure: latest.failure,
+        }
+    }
+
+    async fn send_test(&self, notifier: &Notifier) -> Result<(), Status> {
+        let cluster = self.raft.read(|state| state.cluster().map(|it| it.id.to_string()));
+        let message = Message::test(cluster.unwrap_or_default());
+        let sent = self.deliveries.send(&self.secrets.agent_token_key, notifier, &message).await;
+        sent.map_err(|failure| not_delivered(&failure))
+    }
+}
+
+#[tonic::async_trait]
+impl NotifierService for Api {
+    async fn create_notifier(
+        &self,
+        request: Request<CreateNotifierRequest>,
+    ) -> Result<Response<CreateNotifierResponse>, Status> {
+        let mut request = request.into_inner();
+        let name = parse_id("notifier_id", &request.notifier_id)?;
+        let target = request.target.take().unwrap_or_default();
+        check(&target)?;
+        let root = &self.secrets.agent_token_key;
+        request.target = Some(hide_target(root, &target));
+        if !self.is_done(&request.request_id, &request).await? {
+            self.check_node_rules(RULES_OF_NOTIFIERS)?;
+            let is_free = self.read(|state| state.check_new_notifier(&name)).await?;
+            is_free.map_err(|rejection| from_rejection(&rejection))?;
+            let Sealed { salt, bytes: sealed } = seal_target(root, &target);
+            let notifier = Notifier {
+                name: name.clone(),
+                salt,
+                sealed,
+                created: Timestamp(0),
+                told: Vec::new(),
+            };
+            self.send_test(&notifier).await.inspect_err(|_| self.deliveries.forget(&name))?;
+            let operation = Operation::CreateNotifier(CreateNotifier { notifier });
+            self.change(&request.request_id, &request, operation).await?;
+        }
+        let show = |state: &State| state.notifiers().get(&name).map(|it| self.show_notifier(it));
+        Ok(Response::new(CreateNotifierResponse { notifier: self.raft.read(show) }))
+    }
+
+    async fn list_notifiers(
+        &self,
+        _: Request<ListNotifiersRequest>,
+    ) -> Result<Response<ListNotifiersResponse>, Status> {
+        let show =
+            |state: &State| state.notifiers().values().map(|it| self.show_notifier(it)).collect();
+        Ok(Response::new(ListNotifiersResponse { notifiers: self.read(show).await? }))
+    }
+
+    async fn test_notifier(
+        &self,
+        request: Request<TestNotifierRequest>,
+    ) -> Result<Response<TestNotifierResponse>, Status> {
+        let name = parse_name(&request.get_ref().name)?;
+        let notifier = self.read(|state| state.notifiers().get(&name).cloned()).await?;
+        self.send_test(&notifier.ok_or_else(|| from_rejection(&Rejection::NotifierUnknown(name)))?)
+            .await?;
+        Ok(Response::new(TestNotifierResponse {}))
+    }
+
+    async fn delete_notifier(
+        &self,
+        request: Request<DeleteNotifierRequest>,
+    ) -> Result<Response<DeleteNotifierResponse>, Status> {
+        let request = request.into_inner();
+        let name = parse_name(&request.name)?;
+        let operation = Operation::DeleteNotifier(DeleteNotifier { name: name.clone() });
+        self.change(&request.request_id, &request, operation).await?;
+        self.deliveries.forget(&name);
+        Ok(Response::new(DeleteNotifierResponse {}))
+    }
+}

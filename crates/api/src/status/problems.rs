@@ -1,0 +1,710 @@
+//! Finds the problems of the cluster, and says what to do about each of them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use fleet_control::{
+    auth::caller::Caller,
+    leader::{Meters, Observed, copies::Lagging, links::Findings},
+    lease::machines::Instability,
+    network::ports,
+};
+use fleet_core::{
+    Agent, ChangeState, Cluster, Desired, MoveRule, Node, NodeStatus, PendingReason, Role,
+    Schedulable, State,
+    model::{Backups, Provider, Rollout},
+    scheduler::pending::{waits_for, waits_for_its_node},
+};
+use fleet_proto::{
+    convert::api::pending,
+    host::Observation,
+    node_report::{LOW_DISK, WEBHOOK_CERTIFICATE_ENDS, WEBHOOKS_DOWN},
+    resource,
+    v1::{Problem, agent::State as AgentState, channel_status::State as ChannelState},
+};
+use fleet_types::{AgentId, FleetName, NodeId, NotifierName, SecretName, Timestamp};
+
+use super::remedies::remedy;
+use crate::usage::Budget;
+
+pub(crate) fn problem(reason: &str, message: String, action: &str) -> Problem {
+    Problem { reason: reason.into(), message, action: action.into(), ..Problem::default() }
+}
+
+fn about(subject: String, problem: Problem) -> Problem {
+    Problem { subject, ..problem }
+}
+
+pub(crate) fn about_node(node: NodeId, problem: Problem) -> Problem {
+    about(format!("nodes/{node}"), problem)
+}
+
+fn about_fleet(fleet: &FleetName, problem: Problem) -> Problem {
+    about(resource::fleet(fleet), problem)
+}
+
+/// Gives a problem its title, its severity and its command.
+pub(crate) fn complete(state: &State, problem: &mut Problem) {
+    let node = problem
+        .subject
+        .strip_prefix("nodes/")
+        .and_then(|id| state.nodes().get(&NodeId(id.parse().ok()?)));
+    let ids: Vec<&str> = problem.subject.split('/').skip(1).step_by(2).collect();
+    let name = node.map_or_else(|| ids.join("/"), |node| node.name.to_string());
+    fleet_proto::problems::complete(problem, &name);
+}
+
+/// Describes a notifier whose latest message has failed.
+pub(crate) fn of_notifier(name: &NotifierName, why: &str) -> Problem {
+    let message = format!("notifier {name} cannot send: {why}");
+    let action =
+        "the leader keeps trying; if the address is wrong, delete the notifier and add it again";
+    about(format!("notifiers/{name}"), problem("NOTIFIER_FAILING", message, action))
+}
+
+/// Returns the problems of the cluster and its nodes, most urgent first.
+///
+/// `refused` says why nodes cannot register, `unreachable` why the leader cannot call nodes, and
+/// `unstable` why nodes keep losing their leases.
+pub(crate) fn find(
+    state: &State,
+    moves: bool,
+    refused: &BTreeMap<NodeId, String>,
+    unreachable: &BTreeMap<NodeId, String>,
+    unstable: &BTreeMap<NodeId, Instability>,
+) -> Vec<Problem> {
+    let mut found: Vec<Problem> = awaited(state).into_iter().collect();
+    if !moves {
+        let held = state.unplaced().filter_map(|id| state.agent(id));
+        let held = held.filter(|agent| waits_for_its_node(state, agent)).count();
+        let policy = state.cluster().map(|cluster| cluster.moves).unwrap_or_default();
+        let why = match policy.rule {
+            MoveRule::Never => "the rule is `never`".to_owned(),
+            _ => format!("more than {} % of the nodes are lost", policy.lost_percent()),
+        };
+        found.push(problem(
+            "MOVES_PAUSED",
+            format!(
+                "agents of lost nodes are not placed elsewhere, because {why}; {held} agents wait"
+            ),
+            "bring the nodes back, or `fleet-cluster failover always` to use the remaining nodes",
+        ));
+    }
+    for (node, why) in refused.iter().filter_map(|(id, why)| Some((state.nodes().get(id)?, why))) {
+        let message =
+            format!("the cluster refuses to register node {} ({}): {why}", node.id, node.name);
+        let action = "fix its configuration, then `systemctl restart fleet-cluster` there";
+        found.push(about_node(node.id, problem("NODE_REFUSED", message, action)));
+    }
+    for (node, why) in
+        unreachable.iter().filter_map(|(id, why)| Some((state.nodes().get(id)?, why)))
+    {
+        let message = format!(
+            "node {} ({}) renews its lease, but the leader cannot call it at {}: {why}; its agents keep \
+             running, and none can be started or stopped",
+            node.id, node.name, node.address.peer
+        );
+        let action = "open that port; until then, `fleet-cluster node cordon` the node";
+        found.push(about_node(node.id, problem("NODE_UNREACHABLE", message, action)));
+    }
+    let unstable = unstable.iter().filter_map(|(id, why)| Some((state.nodes().get(id)?, why)));
+    found.extend(unstable.map(|(node, why)| about_node(node.id, unstable_node(node, why))));
+    nodes(state, &mut found);
+    found
+}
+
+/// Names the nodes for which agents wait after a recovery.
+fn awaited(state: &State) -> Option<Problem> {
+    let recovery = &state.cluster()?.recovery;
+    let waits = |agent: &Agent| waits_for(state, agent) == Some(PendingReason::NodesAwaited);
+    let waiting = state.unplaced().filter_map(|id| state.agent(id)).filter(|it| waits(it)).count();
+    let nodes = recovery.awaited.union(&recovery.lapsed).filter_map(|id| state.nodes().get(id));
+    let names: Vec<String> = nodes.map(|it| format!("node {} ({})", it.id, it.name)).collect();
+    (waiting > 0 && !names.is_empty()).then(|| {
+        let message = format!(
+            "the cluster was recovered, and earlier copies of agents may still run on {}; {waiting} \
+             agents wait for that",
+            names.join(", ")
+        );
+        let action = "start the daemon there; if the machine has no power, `fleet-cluster node \
+                      confirm-dead` it; otherwise the agents start after an hour, except for pinned ones";
+        problem("NODES_AWAITED", message, action)
+    })
+}
+
+/// Time before the end of the certificates from which on `status` warns, in milliseconds. It is one
+/// year.
+const CERTIFICATES_MS: u64 = 365 * 24 * 3_600 * 1_000;
+
+/// Warns of certificates that end soon. `ends` is the time at which they end.
+pub(crate) fn of_certificates(ends: Timestamp, now: Timestamp) -> Option<Problem> {
+    (ends <= now.plus_ms(CERTIFICATES_MS)).then(|| {
+        let days = ends.0.saturating_sub(now.0) / (24 * 3_600 * 1_000);
+        problem(
+            "CERTIFICATES_END",
+            format!("the certificates of all nodes and operators expire in {days} days, and then the cluster stops"),
+            "create a new cluster before that, as after the loss of a majority; if the date is wrong, \
+             correct this node's clock",
+        )
+    })
+}
+
+/// Age of the latest backup from which on `status` warns, in milliseconds. It is one week.
+const BACKUP_MS: u64 = 7 * 24 * 3_600 * 1_000;
+
+/// Time by which a stored time may be ahead of the leader's clock, in milliseconds. A later time
+/// comes from a wrong clock, and would hide that backups are missing.
+const AHEAD_MAX_MS: u64 = 3_600 * 1_000;
+
+/// Warns when the latest backup is old or dated in the future, or when an old cluster has none.
+pub(crate) fn of_backups(cluster: &Cluster, now: Timestamp) -> Option<Problem> {
+    let latest = Some(cluster.backed_up).filter(|at| at.0 > 0).unwrap_or(cluster.created);
+    let is_ahead = latest > now.plus_ms(AHEAD_MAX_MS);
+    (is_ahead || latest.plus_ms(BACKUP_MS) <= now).then(|| {
+        let days = now.0.saturating_sub(latest.0) / (24 * 3_600 * 1_000);
+        let message = match cluster.backed_up {
+            Timestamp(0) => "nobody has stored a backup of this cluster yet".to_owned(),
+            _ if is_ahead => "the latest backup is dated in the future, so its age is unknown; a \
+                              clock is wrong, or was wrong then"
+                .to_owned(),
+            _ => format!("the latest backup is {days} days old"),
+        };
+        let action = "`fleet-cluster backup create FILE`; if a daily timer should do this, see \
+                      `systemctl status fleet-cluster-backup` on the voters";
+        problem("BACKUP_OLD", message, action)
+    })
+}
+
+/// Time that a backup may take beyond two intervals before `status` warns, in milliseconds.
+const BACKUP_GRACE_MS: u64 = 30 * 60_000;
+
+/// Warns when the latest attempt to back up to the target failed, and when no attempt has succeeded
+/// for long.
+pub(crate) fn of_target(backups: &Backups, now: Timestamp) -> Vec<Problem> {
+    if !backups.is_on {
+        return Vec::new();
+    }
+    let location = &backups.target.location;
+    let failing = backups.last.as_ref().filter(|run| !run.problem.is_empty()).map(|run| {
+        let message = format!("the latest backup to {location} has a problem: {}", run.problem);
+        let action = "mend the cause, then `fleet-cluster backup now`; `fleet-cluster backup to` \
+                      sets other credentials or another target";
+        problem("BACKUP_FAILING", message, action)
+    });
+    let allowed_ms = 2_000 * u64::from(backups.target.interval_s) + BACKUP_GRACE_MS;
+    let times = [backups.complete, backups.since].into_iter();
+    let latest = times.filter(|at| *at <= now.plus_ms(AHEAD_MAX_MS)).max().unwrap_or(now);
+    let stale = (latest.plus_ms(allowed_ms) <= now).then(|| {
+        let minutes = (now.0 - latest.0) / 60_000;
+        let message =
+            format!("no backup of all HOMEs has reached {location} for {minutes} minutes");
+        let action =
+            "`fleet-cluster backup now` says why; a first large backup may still be running";
+        problem("BACKUP_STALE", message, action)
+    });
+    failing.into_iter().chain(stale).collect()
+}
+
+/// Describes the running changes that make no progress.
+pub(crate) fn of_stalled_changes(observed: &Observed, caller: &Caller) -> Option<Problem> {
+    let mut stalled = observed.stalled_changes();
+    stalled.retain(|((fleet, _), _)| caller.sees(fleet));
+    let ((fleet, number), progress) = stalled.first()?;
+    let (seconds, why) = (progress.stalled_ms / 1_000, &progress.waits_for);
+    let more = and_more_changes(stalled.len() - 1);
+    let message = format!(
+        "change {number} of fleet {fleet} has made no progress for {seconds} s: {why}{more}"
+    );
+    let action = format!(
+        "repair the cause, or `fleet-cluster change undo {fleet} {number}`; otherwise the change \
+         stops by itself"
+    );
+    Some(about_fleet(fleet, problem("CHANGE_STALLED", message, &action)))
+}
+
+fn and_more_changes(count: usize) -> String {
+    if count == 0 { String::new() } else { format!(" (and {count} more changes)") }
+}
+
+/// Describes the changes that have stopped.
+pub(crate) fn of_changes(state: &State, caller: &Caller) -> Option<Problem> {
+    let has_stopped = |change: &Rollout| change.state == ChangeState::Stopped;
+    let mut stopped = Vec::new();
+    let fleets = state.fleets().values().filter(|fleet| caller.sees(&fleet.name));
+    for fleet in fleets.filter(|fleet| state.has_change(fleet, has_stopped)) {
+        let rollouts = state.rollouts(fleet);
+        let changes = rollouts.list.iter().filter(|change| has_stopped(change));
+        stopped.extend(changes.map(|change| (&fleet.name, change.number, change.why.clone())));
+    }
+    let (fleet, number, why) = stopped.first()?;
+    let more = and_more_changes(stopped.len() - 1);
+    let message = format!("change {number} of fleet {fleet} has stopped: {why}{more}");
+    let action = &format!(
+        "correct the definition, or go on with `fleet-cluster change resume {fleet} {number}`, or go \
+         back with `fleet-cluster change undo {fleet} {number}`"
+    );
+    Some(about_fleet(fleet, problem("CHANGE_STOPPED", message, action)))
+}
+
+fn unstable_node(node: &Node, why: &Instability) -> Problem {
+    let name = format!("node {} ({})", node.id, node.name);
+    match why {
+        Instability::Copied { holder, refused } => problem(
+            "NODE_COPIED",
+            format!("two machines run as {name}: {holder} holds its lease, {refused} is refused"),
+            "on the machine that is the copy, stop fleet-cluster and remove its data directory; then \
+             `fleet-cluster join` it as a new node",
+        ),
+        Instability::Flapping(times) => problem(
+            "NODE_RESTLESS",
+            format!(
+                "{name} lost its lease and registered again {times} times within a minute; its agents \
+                 are killed each time"
+            ),
+            "read its logs: `journalctl -u fleet-cluster -u 'fleet-guard@*'`",
+        ),
+    }
+}
+
+/// Returns the number of voters, and how many of them are up and not among the `lost`.
+pub(crate) fn voters(state: &State, lost: &[NodeId]) -> (usize, usize) {
+    let voters = state.nodes().values().filter(|node| node.role == Role::Voter);
+    voters.fold((0, 0), |(all, up), node| {
+        let is_up = node.status == NodeStatus::Active && !lost.contains(&node.id);
+        (all + 1, up + usize::from(is_up))
+    })
+}
+
+fn nodes(state: &State, found: &mut Vec<Problem>) {
+    let (all, up) = voters(state, &[]);
+    let spare = up - (up.min(all / 2 + 1));
+    if all > 1 && spare == 0 {
+        let message =
+            format!("{up} of {all} voters are up: the loss of one more stops the cluster");
+        let action =
+            "bring a voter back, `fleet-cluster node promote` a worker, or join another node";
+        found.push(problem("NO_SPARE_VOTER", message, action));
+    }
+    for node in state.nodes().values() {
+        let mut own = Vec::new();
+        of_node(state, node, &mut own);
+        found.extend(own.into_iter().map(|problem| about_node(node.id, problem)));
+    }
+}
+
+fn of_node(state: &State, node: &Node, found: &mut Vec<Problem>) {
+    let name = format!("node {} ({})", node.id, node.name);
+    match (node.status, node.schedulable) {
+            (NodeStatus::Fenced, _) => found.push(fenced(state, node, &name)),
+            (NodeStatus::Joining, _) => found.push(problem(
+                "NODE_JOINING",
+                format!("{name} was admitted, but has not registered yet"),
+                "start its daemon: `systemctl start fleet-cluster`; if the daemon runs, open the ports between the nodes",
+            )),
+            (_, Schedulable::Draining) if state.placed_on(node.id).len() > 0 => {
+                let left = state.placed_on(node.id).len();
+                found.push(problem(
+                    "NODE_DRAINING",
+                    format!("{name} is being drained; {left} agents are still there"),
+                    "wait, or `fleet-cluster node uncordon` the node",
+                ));
+            }
+            _ => {}
+        }
+    if let Some(hold) = node.hold {
+        let (minutes, left) = (hold.lease_ms / 60_000, hold.lease_ms % 60_000 / 1_000);
+        let ends = if hold.ending { ", until its last long lease has expired" } else { "" };
+        let message = format!(
+            "{name} is held: if it is lost, its agents wait for at least {minutes} min {left} s{ends}"
+        );
+        found.push(problem(
+            "NODE_HELD",
+            message,
+            "`fleet-cluster node release` the node when it is up again",
+        ));
+    }
+    let Some(report) = node.report.as_ref().filter(|_| node.status == NodeStatus::Active) else {
+        return;
+    };
+    for why in &report.unfit {
+        let message = format!("{name} gets no strict agents: {why}");
+        found.push(problem("NODE_UNFIT", message, &remedy(why)));
+    }
+    for why in &report.degraded {
+        if let Some(problem) = of_webhooks(&name, why) {
+            found.push(problem);
+            continue;
+        }
+        // A nearly full disk has its own reason, because it is temporary. Operators who accept
+        // a node's lasting problems still want to hear of the disk.
+        let reason = if why == LOW_DISK { "NODE_DISK_LOW" } else { "NODE_DEGRADED" };
+        let message = format!("{name} cannot keep every promise: {why}");
+        found.push(problem(reason, message, &remedy(why)));
+    }
+}
+
+/// Returns the problem for something that a node lacks, if that concerns its entry for webhooks.
+fn of_webhooks(node: &str, why: &str) -> Option<Problem> {
+    let reasons =
+        [(WEBHOOKS_DOWN, "WEBHOOKS_DOWN"), (WEBHOOK_CERTIFICATE_ENDS, "WEBHOOK_CERTIFICATE_ENDS")];
+    let (_, reason) = reasons.into_iter().find(|(start, _)| why.starts_with(start))?;
+    let action = "renew the files or free the address that [webhooks] names in config.toml there; the \
+                  node notices that within seconds";
+    Some(problem(reason, format!("{node}: {why}"), action))
+}
+
+fn fenced(state: &State, node: &Node, name: &str) -> Problem {
+    let left = state.placed_on(node.id).len();
+    let (what, action) = match left {
+        0 => (
+            "none of its agents run there".to_owned(),
+            "start its machine and daemon; if both run, read the daemon's log, which may name a full disk; \
+             or `fleet-cluster node remove` the node",
+        ),
+        _ => (
+            format!("{left} sticky or pinned agents may still run there"),
+            "start its machine and daemon; or cut its power, then `fleet-cluster node confirm-dead` the node",
+        ),
+    };
+    let why = if node.is_shut_down { "was shut down" } else { "is out of reach" };
+    problem("NODE_FENCED", format!("{name} {why} and was fenced; {what}"), action)
+}
+
+/// Describes an agent that reports another live copy of its session, and where the two copies may
+/// be.
+fn runs_twice(state: &State, agent: &Agent, line: &str) -> String {
+    let place = |node: Option<NodeId>, generation: u64| {
+        let name = node.and_then(|id| state.nodes().get(&id)).map(|node| node.name.to_string());
+        let name = name.unwrap_or_else(|| "a removed node".into());
+        match generation {
+            0 => format!("an earlier agent of this name on {name}"),
+            _ => format!("generation {generation} on {name}"),
+        }
+    };
+    let now = place(agent.placement.as_ref().map(|p| p.node), agent.generation.0);
+    let before = agent.former.map(|(node, generation)| place(Some(node), generation.0));
+    let before = before.map_or_else(String::new, |before| format!(", previously {before}"));
+    format!("agent {} ({now}{before}) reports another live copy of its session: {line}", agent.id)
+}
+
+/// Time for which a node that is up may report nothing about an agent, in seconds.
+const UNKNOWN_SECONDS: u64 = 30;
+
+/// Describes an agent about which its node has reported nothing for long, although the node is up.
+fn unknown(state: &State, observed: &Observed, agent: &Agent) -> Option<Problem> {
+    let node = state.nodes().get(&agent.placement.as_ref()?.node)?;
+    let for_seconds = observed.unknown_for(state, agent)?.as_secs();
+    let is_wrong = node.status == NodeStatus::Active && for_seconds >= UNKNOWN_SECONDS;
+    is_wrong.then(|| {
+        let message = format!(
+            "agent {}: node {} ({}) is up, but has not reported on the agent for {for_seconds} s",
+            agent.id, node.id, node.name
+        );
+        let action =
+            "read the log of fleet-cluster there, and `fleet-cluster events --node` for that node";
+        problem("AGENT_UNKNOWN", message, action)
+    })
+}
+
+/// Describes the first channel through which customers cannot reach a ready agent.
+fn channel_down(agent: &Agent, said: &Observation) -> Option<(&'static str, String, &'static str)> {
+    let with = |state| said.channels.iter().find(|channel| channel.state() == state);
+    let (message, action) = match with(ChannelState::Failing) {
+        Some(channel) => (
+            format!("channel {} is failing: {}", channel.name, channel.message),
+            "check the channel's token and its service; `fleet-cluster agent get` shows all channels",
+        ),
+        None => (
+            format!("channel {} is not linked", with(ChannelState::NotLinked)?.name),
+            "link its account with `fleet-cluster agent login FLEET/AGENT CHANNEL`",
+        ),
+    };
+    Some(("AGENT_CHANNEL_DOWN", format!("agent {}: {message}", agent.id), action))
+}
+
+/// Returns the problem of an agent, if it has one.
+pub(crate) fn of_agent(state: &State, observed: &Observed, agent: &Agent) -> Option<Problem> {
+    agent_problem(state, observed, agent).map(|found| about(resource::agent(&agent.id), found))
+}
+
+fn agent_problem(state: &State, observed: &Observed, agent: &Agent) -> Option<Problem> {
+    if agent.desired == Desired::Running
+        && let Some(reason) = waits_for(state, agent)
+    {
+        let message = format!("agent {} waits: {}", agent.id, pending(reason, &agent.spec));
+        let action = "`fleet-cluster agent explain` shows what would help";
+        return Some(problem("AGENT_PENDING", message, action));
+    }
+    let trouble = |o: &Observation| match o.state() {
+        _ if !o.double_run.is_empty() => Some((
+            "AGENT_RUNS_TWICE",
+            runs_twice(state, agent, &o.double_run),
+            "end the other copy, then `fleet-cluster agent restart` this one",
+        )),
+        AgentState::CrashLooping => Some((
+            "AGENT_CRASH_LOOPING",
+            format!("agent {}: {}", agent.id, o.message),
+            "read `fleet-cluster agent logs`, fix the agent, then `fleet-cluster agent restart` it",
+        )),
+        AgentState::BackingOff | AgentState::Unready => Some((
+            "AGENT_UNREADY",
+            format!("agent {}: {}", agent.id, o.message),
+            "read `fleet-cluster agent logs`",
+        )),
+        AgentState::Ready => channel_down(agent, o),
+        _ => None,
+    };
+    match observed.report_on(agent, trouble).flatten() {
+        Some((reason, message, action)) => Some(problem(reason, message, action)),
+        None => unknown(state, observed, agent)
+            .or_else(|| super::memory_problems::of_agent(observed, agent)),
+    }
+}
+
+/// Returns a problem if the leader, `own`, cannot call itself at its address.
+///
+/// Other nodes that hold a lease show that they reach the leader anyway, for example through NAT.
+/// In that case there is no problem.
+pub(crate) fn of_own_address(state: &State, own: NodeId, why: &str) -> Option<Problem> {
+    let is_alone = |node: &Node| node.id == own || node.status != NodeStatus::Active;
+    let node = state.nodes().get(&own).filter(|_| state.nodes().values().all(is_alone))?;
+    let message = format!(
+        "node {} ({}) runs, but cannot be called at its address {} ({why}): no machine can join, and \
+         commands work only on the machine itself",
+        node.id, node.name, node.address.peer
+    );
+    let action = "give the machine that address again, or open the port";
+    Some(about_node(node.id, problem("NODE_UNREACHABLE", message, action)))
+}
+
+/// Most blocked ports, and most wrong clocks, that `status` lists.
+const LINKS_MAX: usize = 20;
+
+/// Returns a node as messages name it; none if the node was removed.
+fn called(state: &State, id: NodeId) -> Option<String> {
+    state.nodes().get(&id).map(|node| format!("node {id} ({})", node.name))
+}
+
+/// Describes each blocked port, with the nodes that cannot reach it.
+pub(crate) fn of_ports(state: &State, found: &Findings) -> Vec<Problem> {
+    let links: Vec<_> = found.blocked.iter().collect();
+    let by_port = links.chunk_by(|(one, _), (other, _)| one.address == other.address);
+    let problems = by_port.filter_map(|links| {
+        let (link, why) = links.first()?;
+        let purposes = ports::purposes(&state.nodes().get(&link.to)?.address);
+        let (address, purpose) = purposes.into_iter().find(|(at, _)| *at == link.address)?;
+        let from: Vec<_> = links.iter().filter_map(|(it, _)| called(state, it.from)).collect();
+        let from = match from.as_slice() {
+            [] => return None,
+            [first, rest @ ..] if rest.len() > 2 => format!("{first} and {} more", rest.len()),
+            few => few.join(" and "),
+        };
+        let to = called(state, link.to)?;
+        let message =
+            format!("{from} cannot reach {to} at {address}, the port for {purpose}: {why}");
+        let action = "allow TCP to that port in the firewalls of the nodes and between them";
+        Some(about_node(link.to, problem("PORT_BLOCKED", message, action)))
+    });
+    problems.take(LINKS_MAX).collect()
+}
+
+/// Describes the nodes whose clocks differ from those of most nodes.
+pub(crate) fn of_clocks(state: &State, found: &Findings) -> Vec<Problem> {
+    let refusing = found.refusing.iter().filter_map(|node| {
+        let id = *node;
+        let node = called(state, id)?;
+        Some((
+            id,
+            format!("the clock of {node} is so wrong that the node refuses all certificates"),
+        ))
+    });
+    let differing = found.clocks_ahead_ms.iter().filter_map(|(node, ahead_ms)| {
+        let id = *node;
+        let (node, usual) = (called(state, *node)?, called(state, found.usual_clock?)?);
+        let difference = ports::clock_difference(*ahead_ms);
+        Some((id, format!("the clock of {node} is {difference} the clock of {usual}")))
+    });
+    let action = "compare `timedatectl` on the nodes, and turn on time synchronisation; until then, \
+                  the times of events, tokens, backups and copies of HOMEs may be wrong";
+    let messages = refusing.chain(differing).take(LINKS_MAX);
+    messages
+        .map(|(node, message)| about_node(node, problem("CLOCKS_DIFFER", message, action)))
+        .collect()
+}
+
+/// Describes agents that would lose more than some seconds of work with their nodes.
+pub(crate) fn of_copies(lagging: &Lagging) -> Vec<Problem> {
+    let count = |agents: &[AgentId]| match agents {
+        [] => None,
+        [agent] => Some(format!("agent {agent}")),
+        [first, rest @ ..] => Some(format!("agent {first} and {} more", rest.len())),
+    };
+    let action =
+        "`fleet-cluster agent get` says why; a full disk, say, or a HOME with very many files";
+    let behind = count(&lagging.behind).map(|agents| {
+        let message =
+            format!("{agents}: the copy of HOME is more than 30 s old, so a lost node costs more");
+        about(resource::agent(&lagging.behind[0]), problem("HOME_BEHIND", message, action))
+    });
+    let without = count(&lagging.without).map(|agents| {
+        let message = format!("{agents}: no other node has a copy of HOME");
+        about(resource::agent(&lagging.without[0]), problem("HOME_UNKEPT", message, action))
+    });
+    behind.into_iter().chain(without).collect()
+}
+
+/// Describes the secrets without a value that running agents are to get.
+pub(crate) fn of_secrets(missing: &BTreeSet<(FleetName, SecretName)>) -> Option<Problem> {
+    let (fleet, name) = missing.first()?;
+    let more = match missing.len() - 1 {
+        0 => String::new(),
+        more => format!(" (and {more} more; see `fleet-cluster secret list`)"),
+    };
+    let message = format!("agents are to get the secret {fleet}/{name}, which has no value{more}");
+    let action =
+        format!("`fleet-cluster secret set {fleet}/{name}`, or remove the name from `secrets`");
+    Some(about_fleet(fleet, problem("SECRET_MISSING", message, &action)))
+}
+
+fn and_more(count: usize) -> String {
+    if count == 0 { String::new() } else { format!(" (and {count} more)") }
+}
+
+/// Time before the end of a grant from which on `status` warns, in milliseconds. It is one week.
+const GRANT_WARNING_MS: u64 = 7 * 24 * 3_600 * 1_000;
+
+/// Warns of grants that expire soon. A grant for less than four weeks is meant to expire.
+pub(crate) fn of_grants(state: &State, now: Timestamp) -> Option<Problem> {
+    let mut ending = state.grants().values().filter_map(|grant| {
+        let expires =
+            grant.expires.filter(|at| *at > grant.created.plus_ms(4 * GRANT_WARNING_MS))?;
+        (now < expires && expires <= now.plus_ms(GRANT_WARNING_MS))
+            .then_some((&grant.name, expires))
+    });
+    let (name, expires) = ending.next()?;
+    let hours = (expires.0 - now.0) / 3_600_000;
+    let message = format!("the grant {name} expires in {hours} hours{}", and_more(ending.count()));
+    let action = format!("give its holder a new grant, then `fleet-cluster access revoke {name}`");
+    Some(about(format!("grants/{name}"), problem("GRANT_EXPIRES", message, &action)))
+}
+
+/// Describes the nodes whose agents cannot call their model routes.
+pub(crate) fn of_entries(state: &State, down: &BTreeMap<NodeId, String>) -> Vec<Problem> {
+    let messages = down.iter().filter_map(|(node, why)| {
+        Some((*node, format!("agents on {} cannot call models: {why}", called(state, *node)?)))
+    });
+    let action = "end the program that listens on that port; the node notices that within seconds";
+    messages
+        .map(|(node, message)| about_node(node, problem("MODEL_ENTRY_DOWN", message, action)))
+        .collect()
+}
+
+/// Describes the routes that lack their key, a running agent or a working provider, in
+/// fleets that have agents.
+pub(crate) fn of_routes(state: &State, meters: &Meters, caller: &Caller) -> Option<Problem> {
+    let fleets = state.fleets().values().filter(|it| caller.sees(&it.name));
+    let routes =
+        fleets.flat_map(|fleet| fleet.models.routes.iter().map(move |route| (fleet, route)));
+    let mut broken = routes.filter_map(|(fleet, (name, route))| {
+        state.fleet_agents(&fleet.name).next()?;
+        let (lack, action) = match (&route.secret, &route.provider) {
+            (Some(secret), _) if !state.has_value(fleet, secret) => {
+                ("no key".to_owned(), format!("`fleet-cluster secret set {}/{secret}`", fleet.name))
+            }
+            (_, Provider::Agent(agent)) if state.agent(agent).is_none() => {
+                (format!("no agent {agent}"), "create that agent, or correct the route".into())
+            }
+            (_, Provider::Agent(agent))
+                if state.agent(agent)?.desired == fleet_core::Desired::Stopped =>
+            {
+                (
+                    format!("the stopped agent {agent}"),
+                    format!("`fleet-cluster agent start {agent}`"),
+                )
+            }
+            _ => {
+let (node, why) = meters.failing(state, &format!("{}/{name}", fleet.name))?;
+let action = "check the route's address and key, and the provider; the next good call ends this";
+(format!("no working provider on {}: {why}", called(state, node)?), action.into())
+}
+}; Some((&fleet.name, format!("route {name} of fleet {} has {lack}", fleet.name), action))
+    });
+    let (fleet, message, action) = broken.next()?;
+    Some(about_fleet(fleet, problem("ROUTE_BROKEN", message + &and_more(broken.count()), &action)))
+}
+
+/// Share of a budget from which on `status` warns, in percent.
+const BUDGET_WARNING_PERCENT: u128 = 80;
+
+/// Describes the budgets that are spent, and those that are nearly spent.
+pub(crate) fn of_budgets(budgets: &[Budget]) -> Vec<Problem> {
+    let percent = |it: &Budget| u128::from(it.used) * 100 / u128::from(it.tokens_per_day);
+    let kinds = [
+        ("BUDGET_SPENT", 100..=u128::MAX, "its calls to models are refused until 00:00 UTC"),
+        (
+            "BUDGET_LOW",
+            BUDGET_WARNING_PERCENT..=99,
+            "its calls to models will be refused at the end",
+        ),
+    ];
+    let describe = |(reason, range, effect): (&str, std::ops::RangeInclusive<u128>, &str)| {
+        let mut found = budgets.iter().filter(|it| range.contains(&percent(it)));
+        let Budget { fleet, agent, used, tokens_per_day } = found.next()?;
+        let (kind, name) =
+            agent.as_ref().map_or(("fleet", fleet.to_string()), |it| ("agent", it.to_string()));
+        let more = and_more(found.count());
+        let message = format!(
+            "{kind} {name} has used {used} of {tokens_per_day} tokens today, and {effect}{more}"
+        );
+        let action = format!(
+            "look for a loop with `fleet-cluster usage {fleet}`, or raise the budget with \
+             `fleet-cluster {kind} update {name} --tokens-per-day`"
+        );
+        let subject = agent.as_ref().map_or_else(|| resource::fleet(fleet), resource::agent);
+        Some(about(subject, problem(reason, message, &action)))
+    };
+    kinds.into_iter().filter_map(describe).collect()
+}
+
+/// Sums up the agents with problems that are not listed one by one.
+pub(crate) fn of_more(count: usize) -> Problem {
+    let message = format!("{count} more agents have problems");
+    problem("AGENTS_UNWELL", message, "see `fleet-cluster agent list`")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn backups_are_stale_after_two_intervals_and_half_an_hour() {
+        let mut backups = Backups { is_on: true, complete: Timestamp(1), ..Backups::default() };
+        backups.target.interval_s = 3_600;
+        assert!(of_target(&backups, Timestamp(150 * 60_000)).is_empty());
+        let late = Timestamp(150 * 60_000 + 1);
+        assert!(of_target(&backups, late)[0].message.contains("for 150 minutes"));
+        assert!(of_target(&Backups { is_on: false, ..backups }, late).is_empty());
+    }
+
+    #[test]
+    fn a_time_in_the_future_hides_no_missing_backup() {
+        let mut cluster = fleet_control::test_records::state().cluster().unwrap().clone();
+        let (now, ahead) = (Timestamp(2 * BACKUP_MS), Timestamp(50 * BACKUP_MS));
+        (cluster.created, cluster.backed_up) = (Timestamp(1), ahead);
+        assert!(of_backups(&cluster, now).unwrap().message.contains("dated in the future"));
+        (cluster.created, cluster.backed_up) = (ahead, Timestamp(1));
+        assert!(of_backups(&cluster, now).unwrap().message.contains("13 days old"));
+        cluster.backed_up = now.plus_ms(AHEAD_MAX_MS);
+        assert!(of_backups(&cluster, now).is_none());
+        let backups = Backups { is_on: true, complete: ahead, ..Backups::default() };
+        assert_eq!(of_target(&backups, now)[0].reason, "BACKUP_STALE");
+    }
+
+    #[test]
+    fn certificates_are_a_problem_for_their_last_year() {
+        let ends = Timestamp(2 * CERTIFICATES_MS);
+        assert!(of_certificates(ends, Timestamp(CERTIFICATES_MS - 1)).is_none());
+        let last = of_certificates(ends, Timestamp(CERTIFICATES_MS)).expect("a problem");
+        assert!(last.message.contains("365 days"), "{}", last.message);
+        assert!(of_certificates(ends, Timestamp(3 * CERTIFICATES_MS)).is_some(), "a clock ahead");
+    }
+}

@@ -1,0 +1,298 @@
+//! `fleet.v1.TaskService`.
+//!
+//! `submit.rs` stores tasks, `view.rs` shows them to callers, and `overview.rs` to the status.
+
+pub(super) mod overview;
+pub(super) mod submit;
+mod view;
+
+use std::{
+    collections::BTreeSet,
+    ops::{Bound, RangeBounds},
+    time::Duration,
+};
+
+use fleet_client::connect_node;
+use fleet_control::{
+    auth::caller::Caller,
+    leader::tasks::{Budgets, takes_messages},
+};
+use fleet_core::{
+    Agent, Key, Lifecycle, Operation, Rejection, State,
+    commands::{CancelTasks, RetryTasks},
+    model::Task,
+};
+use fleet_proto::{
+    convert::{api::count, tasks::task_state},
+    error::{from_rejection, invalid_field, status},
+    host::{ReadTaskLogRequest, attempt_service_client::AttemptServiceClient},
+    resource,
+    v1::{self, agent::State as Seen, task_service_server::TaskService},
+};
+use fleet_types::{AgentId, FleetName, Group, TaskId};
+use tokio::sync::broadcast::error::RecvError;
+use tonic::{Code, Request, Response, Status};
+
+use self::view::{find, find_all, sees};
+use super::{Api, paging::Page};
+
+/// Time for which `WaitForTask` waits unless the caller states one, and the longest such time.
+const WAIT: Duration = Duration::from_secs(30);
+const WAIT_MAX: Duration = Duration::from_secs(60);
+
+fn parse_name(name: &str) -> Result<(FleetName, TaskId), Status> {
+    resource::parse_in_fleet("name", "tasks", name)
+}
+
+/// The agents that a list concerns.
+struct Scope {
+    /// None for all fleets.
+    fleet: Option<FleetName>,
+    /// None for all agents. The fleet of the group does not count.
+    group: Option<Group>,
+}
+
+/// Parses the `parent` of a list; none stands for all fleets.
+pub(super) fn parse_parent(parent: &str) -> Result<Option<FleetName>, Status> {
+    (!matches!(parent, "" | "fleets/-"))
+        .then(|| resource::parse_fleet("parent", parent))
+        .transpose()
+}
+
+/// Refuses a list of a fleet that does not exist, because the list would look empty.
+pub(super) fn check_fleet(state: &State, fleet: Option<&FleetName>) -> Result<(), Status> {
+    let is_known = |it| state.fleets().contains_key(it) || state.task_counts().contains_key(it);
+    match fleet.filter(|fleet| !is_known(*fleet)) {
+        Some(unknown) => Err(from_rejection(&Rejection::FleetUnknown(unknown.clone()))),
+        None => Ok(()),
+    }
+}
+
+impl Scope {
+    fn parse(parent: &str, recipient: &str) -> Result<Self, Status> {
+        let fleet = parse_parent(parent)?;
+        let named = fleet.clone().unwrap_or_else(|| "any".parse().expect("a valid name"));
+        let group =
+            (!recipient.is_empty()).then(|| submit::parse_group("recipient", &named, recipient));
+        Ok(Self { fleet, group: group.transpose()? })
+    }
+
+    fn contains(&self, agent: &AgentId) -> bool {
+        self.fleet.as_ref().is_none_or(|fleet| *fleet == agent.fleet)
+            && self.group.as_ref().is_none_or(|group| group.contains(&agent.agent))
+    }
+
+    /// Refuses an unknown fleet, except for an agent, which must learn no names.
+    fn check(&self, state: &State, caller: &Caller) -> Result<(), Status> {
+        check_fleet(state, self.fleet.as_ref().filter(|_| !matches!(caller, Caller::Agent(_))))
+    }
+}
+
+impl Api {
+    /// Returns the fleet and the id of a task or a batch that the caller may steer.
+    async fn steered(&self, caller: &Caller, name: &str) -> Result<(FleetName, TaskId), Status> {
+        let name = parse_name(name)?;
+        self.read_to_commit(|state| find_all(state, caller, &name).map(drop)).await??;
+        Ok(name)
+    }
+
+    fn page_of_tasks(
+        &self,
+        state: &State,
+        caller: &Caller,
+        request: &v1::ListTasksRequest,
+    ) -> Result<v1::ListTasksResponse, Status> {
+        let scope = Scope::parse(&request.parent, &request.recipient)?;
+        scope.check(state, caller)?;
+        let token = &request.page_token;
+        let end = if token.is_empty() { Ok(u64::MAX) } else { token.parse() }.map_err(|_| {
+            invalid_field("PAGE_TOKEN_INVALID", "page_token", token, "leave it out to begin a list")
+        })?;
+        let tasks: Box<dyn Iterator<Item = &Task>> = if request.name.is_empty() {
+            Box::new(state.tasks_before(end))
+        } else {
+            let named = find_all(state, caller, &parse_name(&request.name)?)?;
+            Box::new(named.into_iter().rev().filter(|task| task.serial < end))
+        };
+        let states: BTreeSet<i32> = request.states.iter().copied().collect();
+        let listed = tasks.filter(|task| {
+            (states.is_empty() || states.contains(&task_state(task.state).into()))
+                && scope.contains(&task.agent)
+                && sees(caller, task)
+        });
+        let mut page = Page::new(request.page_size, "")?;
+        let mut budgets = Budgets::default();
+        let mut last_seen = 0;
+        let listed = listed.inspect(|task| last_seen = task.serial);
+        page.fill(listed.map(|task| self.show_task(state, task, &mut budgets)));
+        // The last task that the page has seen did not fit, and begins the next page.
+        let next_page_token = page.has_more().then(|| (last_seen + 1).to_string());
+        let (tasks, _) = page.finish(|task| &task.name);
+        Ok(v1::ListTasksResponse { tasks, next_page_token: next_page_token.unwrap_or_default() })
+    }
+
+    fn show_recipient(&self, state: &State, agent: &Agent) -> v1::Recipient {
+        v1::Recipient {
+            name: resource::agent(&agent.id),
+            description: agent.wanted().description.to_string(),
+            ready: state.takes_tasks(agent) && self.observed.state(state, agent) == Seen::Ready,
+            open_tasks: count(state.count_open_tasks(&agent.id)),
+        }
+    }
+}
+
+#[tonic::async_trait]
+impl TaskService for Api {
+    async fn submit_task(
+        &self,
+        request: Request<v1::SubmitTaskRequest>,
+    ) -> Result<Response<v1::SubmitTaskResponse>, Status> {
+        self.submit(&Caller::of(&request)?, request.get_ref()).await.map(Response::new)
+    }
+
+    async fn get_task(
+        &self,
+        request: Request<v1::GetTaskRequest>,
+    ) -> Result<Response<v1::GetTaskResponse>, Status> {
+        let caller = Caller::of(&request)?;
+        let name = parse_name(&request.get_ref().name)?;
+        let show = |state: &State| {
+            find(state, &caller, &name).map(|task| self.show_whole_task(state, &caller, task))
+        };
+        Ok(Response::new(v1::GetTaskResponse { task: Some(self.read(show).await??) }))
+    }
+
+    async fn wait_for_task(
+        &self,
+        request: Request<v1::WaitForTaskRequest>,
+    ) -> Result<Response<v1::WaitForTaskResponse>, Status> {
+        let caller = Caller::of(&request)?;
+        let name = parse_name(&request.get_ref().name)?;
+        let stated = request.get_ref().timeout.map(|it| it.try_into().unwrap_or_default());
+        let limit = stated.unwrap_or(WAIT).min(WAIT_MAX);
+        let mut changes = self.raft.changes();
+        self.read(|state| find(state, &caller, &name).map(drop)).await??;
+        let ended = async {
+            while self.raft.read(|state| state.task(name.1).is_some_and(Task::is_open)) {
+                loop {
+                    match changes.recv().await {
+                        Ok(keys) if !keys.contains(&Key::Task(name.1)) => {}
+                        Err(RecvError::Closed) => return,
+                        _ => break,
+                    }
+                }
+            }
+        };
+        // A former leader that is cut off would hear of no end, so its callers must ask again.
+        let deposed = async {
+            let mut status = self.raft.status();
+            while status.is_leader {
+                status = self.raft.status_after(&status).await;
+            }
+        };
+        tokio::select! {
+            () = ended => {}
+            () = deposed => {}
+            () = tokio::time::sleep(limit) => {}
+        }
+        let mut task = self.raft.read(|state| {
+            find(state, &caller, &name).map(|task| self.show_whole_task(state, &caller, task))
+        })?;
+        task.text.clear();
+        Ok(Response::new(v1::WaitForTaskResponse { task: Some(task) }))
+    }
+
+    async fn list_tasks(
+        &self,
+        request: Request<v1::ListTasksRequest>,
+    ) -> Result<Response<v1::ListTasksResponse>, Status> {
+        let caller = Caller::of(&request)?;
+        self.read(|state| self.page_of_tasks(state, &caller, request.get_ref()))
+            .await?
+            .map(Response::new)
+    }
+
+    async fn get_task_log(
+        &self,
+        request: Request<v1::GetTaskLogRequest>,
+    ) -> Result<Response<v1::GetTaskLogResponse>, Status> {
+        let caller = Caller::of(&request)?;
+        let name = parse_name(&request.get_ref().name)?;
+        let find_node = |state: &State| {
+            let attempt = find(state, &caller, &name)?.attempt;
+            let node = attempt.and_then(|attempt| state.nodes().get(&attempt.node));
+            Ok::<_, Status>(node.map(|it| (it.id, it.name.clone(), it.address.api.clone())))
+        };
+        let Some((node, node_name, address)) = self.read(find_node).await?? else {
+            return Ok(Response::new(v1::GetTaskLogResponse::default()));
+        };
+        let mut client = AttemptServiceClient::new(connect_node(&self.identity, node, &address)?);
+        let asked = ReadTaskLogRequest { task: name.1.0, offset: request.get_ref().offset };
+        let part = client.read_task_log(asked).await.map_err(|error| {
+            let why = fleet_client::cause(&error);
+            let why = format!("node {node_name}, which has the log, does not answer ({why})");
+            status(Code::Unavailable, "NODE_UNREACHABLE", why, &[("node", node_name.as_str())])
+        })?;
+        Ok(Response::new(v1::GetTaskLogResponse {
+            data: part.into_inner().data,
+            node_display_name: node_name.to_string(),
+        }))
+    }
+
+    async fn cancel_task(
+        &self,
+        request: Request<v1::CancelTaskRequest>,
+    ) -> Result<Response<v1::CancelTaskResponse>, Status> {
+        let caller = Caller::of(&request)?;
+        let request = request.into_inner();
+        let (fleet, id) = self.steered(&caller, &request.name).await?;
+        let cancel = Operation::CancelTasks(CancelTasks { fleet, id });
+        self.change(&request.request_id, &request, cancel).await?;
+        Ok(Response::new(v1::CancelTaskResponse {}))
+    }
+
+    async fn retry_task(
+        &self,
+        request: Request<v1::RetryTaskRequest>,
+    ) -> Result<Response<v1::RetryTaskResponse>, Status> {
+        let caller = Caller::of(&request)?;
+        let request = request.into_inner();
+        let (fleet, id) = self.steered(&caller, &request.name).await?;
+        let retry = Operation::RetryTasks(RetryTasks { fleet, id });
+        self.change(&request.request_id, &request, retry).await?;
+        Ok(Response::new(v1::RetryTaskResponse {}))
+    }
+
+    async fn list_recipients(
+        &self,
+        request: Request<v1::ListRecipientsRequest>,
+    ) -> Result<Response<v1::ListRecipientsResponse>, Status> {
+        let caller = Caller::of(&request)?;
+        let request = request.into_inner();
+        let scope = Scope::parse(&request.parent, &request.recipient)?;
+        let mut page = Page::new(request.page_size, &request.page_token)?;
+        let start = page.start(|name| resource::parse_agent("page_token", name))?;
+        let names = (start, Bound::Unbounded);
+        let fill = |state: &State| {
+            scope.check(state, &caller)?;
+            let (fleets, own): (Vec<&FleetName>, _) = match &caller {
+                Caller::Agent(own) => (state.fleets_open_to(&own.fleet).collect(), Some(own)),
+                _ => (state.fleets().keys().filter(|it| caller.sees(it)).collect(), None),
+            };
+            let asked =
+                fleets.into_iter().filter(|it| scope.fleet.as_ref().is_none_or(|of| of == *it));
+            let agents = asked.flat_map(|fleet| state.fleet_agents(fleet)).filter(|agent| {
+                names.contains(&agent.id)
+                    && scope.contains(&agent.id)
+                    && own != Some(&agent.id)
+                    && agent.lifecycle == Lifecycle::Live
+                    && takes_messages(&self.runtimes, agent)
+            });
+            page.fill(agents.map(|agent| self.show_recipient(state, agent)));
+            Ok::<_, Status>(())
+        };
+        self.read(fill).await??;
+        let (recipients, next_page_token) = page.finish(|recipient| &recipient.name);
+        Ok(Response::new(v1::ListRecipientsResponse { recipients, next_page_token }))
+    }
+}

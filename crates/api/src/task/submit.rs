@@ -1,0 +1,260 @@
+//! Checks a submission, finds its agents, and derives its id from the caller's key.
+
+use std::collections::BTreeSet;
+
+use fleet_client::sessions::keep_session;
+use fleet_control::{
+    auth::{
+        caller::Caller,
+        sealing::{keyed_number, seal_text},
+    },
+    leader::tasks::{members, takes_messages},
+    proposer::SMALL,
+};
+use fleet_core::{
+    Operation, Outcome, Rejection, State, TaskRejection, commands::SubmitTasks, model::TaskTerms,
+};
+use fleet_proto::{
+    convert::api::count,
+    error::{from_rejection, invalid_field, status},
+    resource,
+    v1::{SubmitTaskRequest, SubmitTaskResponse},
+};
+use fleet_types::{
+    AgentId, AgentName, FleetName, Group, TaskId,
+    limits::{
+        BATCH_PREDECESSORS_MAX, GROUP_MEMBERS_MAX, TASK_ATTEMPTS_MAX, TASK_SECONDS_MAX,
+        TASK_TEXT_BYTES_MAX,
+    },
+};
+use prost::Message;
+use tonic::{Code, Status};
+
+use super::view::{find_all, is_confined};
+use crate::Api;
+
+/// Longest name of a conversation, in bytes.
+const SESSION_BYTES_MAX: usize = 64;
+/// Number of the tasks of a batch that run at the same time, unless the caller states a number.
+const AT_ONCE: u32 = 10;
+
+pub(crate) fn parse_group(field: &str, fleet: &FleetName, name: &str) -> Result<Group, Status> {
+    let group = format!("{fleet}/{name}").parse();
+    group.map_err(|error| invalid_field("INVALID_NAME", field, name, error))
+}
+
+/// Checks a prompt. The refusal does not repeat the prompt.
+pub(crate) fn check_text(field: &str, text: &str, bytes_max: usize) -> Result<(), Status> {
+    if text.trim().is_empty() {
+        return Err(invalid_field("MESSAGE_EMPTY", field, "", "the prompt is empty"));
+    }
+    if text.len() > bytes_max {
+        let why = format!(
+            "the prompt has {} bytes, and {bytes_max} are allowed: put longer material into a file \
+             that the agent can read",
+            text.len()
+        );
+        return Err(invalid_field("TOO_LONG", field, &text.len().to_string(), why));
+    }
+    Ok(())
+}
+
+pub(crate) fn check_session(field: &str, name: &str) -> Result<(), Status> {
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-_:.".contains(c);
+    if name.len() <= SESSION_BYTES_MAX && name.chars().all(is_allowed) {
+        return Ok(());
+    }
+    let why = format!(
+        "{name:.80?} is no name: use at most {SESSION_BYTES_MAX} letters, digits and characters of -_:."
+    );
+    Err(invalid_field("INVALID_NAME", field, name, why))
+}
+
+/// Returns a duration from `seconds_min` to a week in milliseconds; none if the caller states none.
+pub(crate) fn parse_time(
+    field: &str,
+    stated: Option<prost_types::Duration>,
+    seconds_min: u64,
+) -> Result<Option<u64>, Status> {
+    let Some(stated) = stated.filter(|it| *it != prost_types::Duration::default()) else {
+        return Ok(None);
+    };
+    let time = std::time::Duration::try_from(stated).ok();
+    let time = time.filter(|time| (seconds_min..=TASK_SECONDS_MAX).contains(&time.as_secs()));
+    let ms = time.and_then(|time| u64::try_from(time.as_millis()).ok()).ok_or_else(|| {
+        let why = format!("{stated} is out of range: state from {seconds_min} s to 7 days");
+        invalid_field("LIMIT_REACHED", field, &stated.to_string(), why)
+    })?;
+    Ok(Some(ms))
+}
+
+/// Returns the tasks that must end first, with the tasks of each batch.
+fn predecessors(
+    state: &State,
+    caller: &Caller,
+    request: &SubmitTaskRequest,
+) -> Result<Vec<TaskId>, Status> {
+    let most = if request.each { BATCH_PREDECESSORS_MAX } else { GROUP_MEMBERS_MAX };
+    let mut seen = BTreeSet::new();
+    let mut ids = Vec::new();
+    for (position, name) in request.after.iter().enumerate() {
+        let tasks = find_all(state, caller, &resource::parse_in_fleet("after", "tasks", name)?)?;
+        ids.extend(tasks.iter().map(|task| task.id).filter(|id| seen.insert(*id)));
+        if ids.len() > most || position >= most {
+            let why =
+                format!("this submission may follow at most {most} tasks: combine some first");
+            return Err(invalid_field("LIMIT_REACHED", "after", name, why));
+        }
+    }
+    Ok(ids)
+}
+
+impl Api {
+    /// Returns the agents of a group that take tasks, of which there must be one.
+    pub(crate) fn recipients(
+        &self,
+        state: &State,
+        group: &Group,
+    ) -> Result<Vec<AgentName>, Status> {
+        let fleet = group.fleet.clone();
+        if !state.fleets().contains_key(&fleet) {
+            return Err(from_rejection(&Rejection::FleetUnknown(fleet)));
+        }
+        let subject = group.to_string();
+        let about = [("subject", subject.as_str())];
+        if let Some(agent) = group.single() {
+            let id = AgentId { fleet, agent };
+            let agent = state
+                .agent(&id)
+                .ok_or_else(|| from_rejection(&Rejection::AgentUnknown(id.clone())))?;
+            if !takes_messages(&self.runtimes, agent) {
+                let why = format!(
+                    "agent {id} has the runtime {}, which takes no messages; the runtime command \
+                     runs any program for each task",
+                    agent.spec.runtime
+                );
+                return Err(status(Code::FailedPrecondition, "NOT_SUPPORTED", why, &about));
+            }
+        }
+        let names = members(state, &self.runtimes, group);
+        if names.is_empty() {
+            let why =
+                format!("no agent of {group} takes tasks; `fleet-cluster agent list` shows them");
+            return Err(status(Code::NotFound, "AGENT_NOT_FOUND", why, &about));
+        }
+        Ok(names)
+    }
+
+    /// Returns the terms of a request, without the tasks that must end first.
+    fn terms(&self, caller: &Caller, request: &SubmitTaskRequest) -> Result<TaskTerms, Status> {
+        check_text("text", &request.text, TASK_TEXT_BYTES_MAX)?;
+        check_session("session", &request.session)?;
+        resource::parse_request_id(&request.request_id)?;
+        let SubmitTaskRequest { each, at_once, attempts_max, even_if_failed, .. } = *request;
+        if attempts_max > TASK_ATTEMPTS_MAX {
+            let why =
+                format!("{attempts_max} attempts are too many: state up to {TASK_ATTEMPTS_MAX}");
+            return Err(invalid_field(
+                "LIMIT_REACHED",
+                "attempts_max",
+                &attempts_max.to_string(),
+                why,
+            ));
+        }
+        if each && matches!(caller, Caller::Agent(_)) {
+            let why = "an agent submits one task at a time: leave `each` out";
+            return Err(status(Code::PermissionDenied, "NOT_ALLOWED", why, &[]));
+        }
+        let key = &self.secrets.agent_token_key;
+        let usual = TaskTerms::new(caller.name());
+        let mut session = request.session.clone();
+        if is_confined(caller) && !session.is_empty() {
+            // Otherwise a caller could read the conversation of another caller.
+            session =
+                format!("by-{:016x}.{session}", keyed_number(key, usual.submitter.as_bytes()));
+        }
+        let content = SubmitTaskRequest { request_id: String::new(), ..request.clone() };
+        let or = |stated: u32, usual: u32| if stated == 0 { usual } else { stated };
+        Ok(TaskTerms {
+            fingerprint: keyed_number(key, &content.encode_to_vec()),
+            session,
+            even_if_failed,
+            at_once: if each { or(at_once, AT_ONCE) } else { 0 },
+            failures_max: or(attempts_max, usual.failures_max),
+            attempt_ms: parse_time("attempt_timeout", request.attempt_timeout, 1)?
+                .unwrap_or(usual.attempt_ms),
+            lifetime_ms: parse_time("ttl", request.ttl, 1)?.unwrap_or(usual.lifetime_ms),
+            ..usual
+        })
+    }
+
+    /// Returns the id of a submission.
+    ///
+    /// A further attempt of an agent repeats its delegations, and must find their tasks. So an
+    /// agent's request without a key gets one from its content and from the agent's running task.
+    fn submission_id(
+        &self,
+        state: &State,
+        caller: &Caller,
+        request: &SubmitTaskRequest,
+        terms: &TaskTerms,
+    ) -> TaskId {
+        let parent = match caller {
+            Caller::Agent(agent) => state.running_task(agent),
+            _ => None,
+        };
+        let owner = if is_confined(caller) { terms.submitter.as_str() } else { "" };
+        let stated = request.request_id.as_str();
+        let key = match parent
+            .filter(|_| stated.is_empty() || stated.starts_with(resource::MADE_UP_KEY))
+        {
+            // A retry of the parent changes its deadline, and gets new children.
+            Some(it) => format!("\0{}\0{}\0{}", it.id, it.deadline.0, terms.fingerprint),
+            None if stated.is_empty() => return TaskId(rand::random()).submission(),
+            None => stated.to_owned(),
+        };
+        let purpose = format!("submission\0{}\0{owner}\0{key}", request.parent);
+        TaskId(keyed_number(&self.secrets.agent_token_key, purpose.as_bytes())).submission()
+    }
+
+    pub(super) async fn submit(
+        &self,
+        caller: &Caller,
+        request: &SubmitTaskRequest,
+    ) -> Result<SubmitTaskResponse, Status> {
+        let fleet = resource::parse_fleet("parent", &request.parent)?;
+        let group = parse_group("recipient", &fleet, &request.recipient)?;
+        let mut terms = self.terms(caller, request)?;
+        let key = &self.secrets.agent_token_key;
+        let delegator = if let Caller::Agent(agent) = caller { Some(agent.clone()) } else { None };
+        let find = |state: &State| {
+            // This check comes first, so that an agent learns no names of a closed fleet.
+            if let Some(agent) = &delegator
+                && !state.fleets_open_to(&agent.fleet).any(|open| *open == fleet)
+            {
+                let refusal = TaskRejection::NotCaller(agent.clone(), fleet.clone());
+                return Err(from_rejection(&refusal.into()));
+            }
+            let id = self.submission_id(state, caller, request, &terms);
+            // The agents and the earlier tasks of a repeated submission may be gone.
+            if state.tasks_named(id).next().is_some() {
+                return Ok((id, Vec::new(), Vec::new()));
+            }
+            Ok((id, self.recipients(state, &group)?, predecessors(state, caller, request)?))
+        };
+        let (id, mut agents, after) = self.read_to_commit(find).await??;
+        terms.after = after;
+        if !request.each {
+            keep_session(&request.session, &mut agents);
+        }
+        let sealed = seal_text(key, &fleet, &request.text);
+        let bytes = SMALL + sealed.len() + agents.len() * 64 + terms.after.len() * 8;
+        let name = resource::task(&fleet, id);
+        let submit = SubmitTasks { id, fleet, agents, terms, sealed, caller: delegator };
+        let committed =
+            self.proposer.commit(None, bytes, Box::new(|_| Ok(Operation::SubmitTasks(submit))));
+        let repeated = matches!(committed.await?, Outcome::Repeated(_));
+        let task_count = count(self.raft.read(|state| state.tasks_named(id).count()));
+        Ok(SubmitTaskResponse { name, task_count, repeated })
+    }
+}

@@ -1,0 +1,122 @@
+//! Decides which tasks a caller sees, and says what each open task waits for.
+
+use fleet_control::{
+    auth::{caller::Caller, sealing::open_text},
+    leader::tasks::Budgets,
+};
+use fleet_core::{
+    Desired, Obstacle, Rejection, State, TaskRejection,
+    model::{GrantRole, Task, TaskState, TextKey},
+};
+use fleet_proto::{
+    convert::tasks as convert,
+    error::{from_rejection, status},
+    v1::{self, agent::State as Seen},
+};
+use fleet_runtime::clock;
+use fleet_types::{FleetName, TaskId};
+use tonic::{Code, Status};
+
+use crate::Api;
+
+/// Returns whether a caller reaches only the tasks that it has submitted.
+pub(super) fn is_confined(caller: &Caller) -> bool {
+    caller.role() == GrantRole::Caller
+}
+
+pub(super) fn sees(caller: &Caller, task: &Task) -> bool {
+    let covers = matches!(caller, Caller::Agent(_)) || caller.sees(&task.agent.fleet);
+    covers && (!is_confined(caller) || task.terms.submitter == caller.name())
+}
+
+/// Returns a task, or the tasks of a batch. A hidden task looks like an unknown task.
+pub(super) fn find_all<'a>(
+    state: &'a State,
+    caller: &Caller,
+    (fleet, id): &(FleetName, TaskId),
+) -> Result<Vec<&'a Task>, Status> {
+    let named = state.tasks_named(*id);
+    let found: Vec<&Task> =
+        named.filter(|it| it.agent.fleet == *fleet && sees(caller, it)).collect();
+    if found.is_empty() {
+        return Err(from_rejection(&Rejection::from(TaskRejection::Unknown(fleet.clone(), *id))));
+    }
+    Ok(found)
+}
+
+/// Like [`find_all`], but refuses a batch.
+pub(super) fn find<'a>(
+    state: &'a State,
+    caller: &Caller,
+    name: &(FleetName, TaskId),
+) -> Result<&'a Task, Status> {
+    find_all(state, caller, name)?.into_iter().find(|task| task.id == name.1).ok_or_else(|| {
+        let subject = format!("{}/{}", name.0, name.1);
+        let why = format!("{subject} is a batch: list its tasks, and name one of them");
+        status(Code::NotFound, "TASK_NOT_FOUND", why, &[("subject", &subject)])
+    })
+}
+
+impl Api {
+    /// Returns the thing that a waiting task waits for, in words.
+    fn waits_for(&self, state: &State, task: &Task, budgets: &mut Budgets) -> String {
+        let Some(agent) = state.agent(&task.agent) else { return String::new() };
+        let words = match state.obstacle_of(task, clock::now()) {
+            Some(Obstacle::Predecessor(id)) => {
+                let name = convert::name_of(state, id).unwrap_or_default();
+                return format!("waits for task {}", fleet_proto::resource::shortened(&name));
+            }
+            Some(Obstacle::Batch) => "waits for other tasks of its batch",
+            Some(Obstacle::Pause) => "pauses before its next attempt",
+            Some(Obstacle::Deadline) => "the deadline has passed",
+            None if agent.desired == Desired::Stopped => "waits until somebody starts the agent",
+            None if self.observed.turns.is_held(&agent.id) => "waits for a move or a restart",
+            None if state.running_task(&agent.id).is_some() => "waits for the agent's other tasks",
+            None if self.observed.state(state, agent) != Seen::Ready => {
+                "waits until the agent is ready; `fleet-cluster agent explain` says more"
+            }
+            None if budgets.is_spent(state, &self.meters, agent) => {
+                "waits because today's budget of tokens is spent"
+            }
+            None => "waits for its turn",
+        };
+        words.to_owned()
+    }
+
+    /// Returns a task for a list.
+    pub(super) fn show_task(&self, state: &State, task: &Task, budgets: &mut Budgets) -> v1::Task {
+        let mut shown = convert::task(state, task);
+        let now = match task.state {
+            TaskState::Waiting => self.waits_for(state, task, budgets),
+            TaskState::Running if task.must_stop(clock::now()) => {
+                "is being stopped, and ends when its node confirms that".to_owned()
+            }
+            TaskState::Running => "runs".to_owned(),
+            _ => return shown,
+        };
+        shown.state_message = match shown.state_message.as_str() {
+            "" if now == "runs" => String::new(),
+            "" => now,
+            previous => format!("{now}; in the previous attempt, {previous}"),
+        };
+        shown
+    }
+
+    /// Returns a task with its texts, as far as the caller may read them.
+    pub(super) fn show_whole_task(&self, state: &State, caller: &Caller, task: &Task) -> v1::Task {
+        let mut shown = self.show_task(state, task, &mut Budgets::default());
+        shown.after =
+            task.terms.after.iter().filter_map(|id| convert::name_of(state, *id)).collect();
+        shown.texts_hidden = !caller.sees_values() && !is_confined(caller);
+        let result = state.task_text(TextKey::Result(task.id));
+        shown.result_gone = task.state == TaskState::Succeeded && result.is_none();
+        if !shown.texts_hidden {
+            let key = &self.secrets.agent_token_key;
+            let texts = [state.task_text(TextKey::Prompt(task.id.submission())), result];
+            [shown.text, shown.result] = texts.map(|text| {
+                text.and_then(|it| open_text(key, &it.fleet, &it.sealed)).unwrap_or_default()
+            });
+        }
+        shown
+    }
+}

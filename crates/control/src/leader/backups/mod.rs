@@ -1,0 +1,123 @@
+//! Makes a backup to the target whenever one is due.
+//!
+//! 1. `sources.rs` chooses for each HOME the node that stores it.
+//! 2. Each node stores its HOMEs in one snapshot.
+//! 3. The leader stores the state with the catalog of the HOMEs, which completes the backup.
+//! 4. After a backup with all HOMEs, the leader removes old backups by the retention.
+//!
+//! An attempt ends when the leader or the target changes. The nodes notice that their caller has
+//! gone, and a later attempt removes their snapshots. `attempt.rs` has the steps 2 to 4.
+
+mod attempt;
+mod sources;
+
+use std::time::Duration;
+
+use fleet_client::{Identity, cause, connect_node};
+use fleet_core::{NodeStatus, Operation, State, commands::NoteBackupRun, model::Backups};
+use fleet_proto::host::{
+    DropBackupFilesRequest, agent_host_service_client::AgentHostServiceClient,
+};
+use fleet_runtime::clock;
+use fleet_types::{NodeId, Revision, limits::ASSIGNMENT_BYTES_MAX};
+use futures::future::join_all;
+use tokio::time::{sleep, timeout};
+use tonic::{Code, Status, transport::Channel};
+
+use super::Leader;
+
+/// Pause between two checks whether a backup is due.
+const POLL: Duration = Duration::from_millis(250);
+/// Longest time to wait until a node has deleted its files for backups.
+const DROP_MAX: Duration = Duration::from_secs(10);
+/// Nodes that use the target at the same time.
+pub const NODES_AT_ONCE: usize = 16;
+
+/// A node that is up, with a client for its host.
+pub struct UpNode {
+    /// Number of the node.
+    pub id: NodeId,
+    /// Name of the node.
+    pub name: String,
+    /// Connection to the node's host.
+    pub client: AgentHostServiceClient<Channel>,
+}
+
+impl UpNode {
+    /// Returns all nodes that are up.
+    pub fn all(identity: &Identity, state: &State) -> Vec<Self> {
+        let up = state.nodes().values().filter(|node| node.status == NodeStatus::Active);
+        let connected = up.filter_map(|node| {
+            let channel = connect_node(identity, node.id, &node.address.peer).ok()?;
+            let client = AgentHostServiceClient::new(channel);
+            let client = client.max_decoding_message_size(ASSIGNMENT_BYTES_MAX);
+            Some(Self { id: node.id, name: node.name.to_string(), client })
+        });
+        connected.collect()
+    }
+
+    /// Describes a call of this node that failed.
+    pub fn failure(&self, status: &Status) -> String {
+        match status.code() {
+            Code::Unimplemented => format!("node {} needs version 0.3.0 or later", self.name),
+            _ => format!("on node {}, {}", self.name, cause(status)),
+        }
+    }
+}
+
+/// Returns once an operator has set or cleared the target after the revision `configured`.
+async fn target_changed(leader: &Leader, configured: Revision) {
+    let is_same = |state: &State| state.backups().is_some_and(|it| it.configured == configured);
+    while leader.raft.read(is_same) {
+        sleep(POLL).await;
+    }
+}
+
+/// Lets all nodes delete their files for backups. The next leader asks again.
+async fn drop_files(leader: &Leader) {
+    let nodes = leader.raft.read(|state| UpNode::all(&leader.identity, state));
+    let ask = |mut node: UpNode| async move {
+        let _ = timeout(DROP_MAX, node.client.drop_backup_files(DropBackupFilesRequest {})).await;
+    };
+    join_all(nodes.into_iter().map(ask)).await;
+}
+
+async fn back_up(leader: &Leader, backups: &Backups) {
+    let run = attempt::run(leader, backups).await;
+    if run.problem.is_empty() {
+        tracing::info!(id = run.id, homes = run.homes, "a backup is complete");
+    } else {
+        tracing::warn!(why = run.problem, "a backup has a problem");
+    }
+    let operation = Operation::NoteBackupRun(NoteBackupRun { run });
+    while let Err(status) = leader.proposer.submit(operation.clone()).await {
+        tracing::warn!(
+            status = fleet_client::cause(&status),
+            "could not record the result of a backup; trying again"
+        );
+        sleep(POLL).await;
+    }
+}
+
+/// Makes backups for as long as this node leads.
+pub(super) async fn run(leader: Leader) {
+    loop {
+        let now = clock::now();
+        let is_work = |backups: &&Backups| !backups.is_on || backups.is_due(now);
+        let Some(backups) = leader.raft.read(|state| state.backups().filter(is_work).cloned())
+        else {
+            sleep(POLL).await;
+            continue;
+        };
+        let changed = target_changed(&leader, backups.configured);
+        if backups.is_on {
+            tokio::select! {
+                () = Box::pin(back_up(&leader, &backups)) => {}
+                () = changed => {}
+            }
+        } else {
+            drop_files(&leader).await;
+            changed.await;
+        }
+    }
+}

@@ -1,0 +1,234 @@
+//! Chooses the nodes that keep copies of HOMEs.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Instant,
+};
+
+use fleet_core::{
+    Agent, HomeMode, Lifecycle, Node, NodeStatus, Schedulable, State,
+    scheduler::failover::new_keepers,
+};
+use fleet_home::permission::{self, Permission};
+use fleet_proto::{
+    convert::host::{agent_key, parse_agent},
+    host::{HomeSource, KeptCopy},
+    node_report::LOW_DISK,
+};
+use fleet_types::{AgentId, Generation, NodeId};
+
+use super::{Inner, REPORT_MAX, WISH_MAX};
+
+pub(super) fn is_up(state: &State, node: NodeId) -> bool {
+    state.nodes().get(&node).is_some_and(|node| node.status == NodeStatus::Active)
+}
+
+/// Returns the live node with the newest HOME of an agent, if the agent's HOME is to be copied.
+pub(super) fn source(state: &State, agent: &Agent) -> Option<NodeId> {
+    let follows = agent.spec.wants.home.mode() != HomeMode::Local;
+    let node = match &agent.placement {
+        Some(placement) => placement.node,
+        None => agent.former.filter(|(_, generation)| *generation > Generation(0))?.0,
+    };
+    (follows && agent.lifecycle == Lifecycle::Live && is_up(state, node)).then_some(node)
+}
+
+/// Chooses the nodes that keep copies.
+struct Choice<'a> {
+    state: &'a State,
+    secret: &'a [u8],
+    known: &'a Inner,
+    orders: BTreeMap<NodeId, Vec<KeptCopy>>,
+}
+
+impl Choice<'_> {
+    fn order(&mut self, keeper: NodeId, agent: &Agent, source: NodeId) {
+        let copy = KeptCopy {
+            agent: Some(agent_key(&agent.id)),
+            uid: agent.uid,
+            source: home_source(self.state, self.secret, agent, source, keeper),
+            runtime: agent.spec.runtime.to_string(),
+            is_urgent: false,
+            lacking: self.known.lacking(self.state, self.secret, agent, keeper),
+        };
+        self.orders.entry(keeper).or_default().push(copy);
+    }
+
+    /// Returns whether a node may keep copies of HOMEs on `source`. A node whose disk is nearly
+    /// full may do so only if all others are full, too.
+    fn may_keep(&self, node: NodeId, source: NodeId) -> bool {
+        let is_open = |node: &Node| {
+            node.id != source
+                && node.status == NodeStatus::Active
+                && node.schedulable != Schedulable::Draining
+        };
+        let nodes = self.state.nodes();
+        nodes.get(&node).is_some_and(|node| {
+            is_open(node)
+                && (!is_full(node) || !nodes.values().any(|it| is_open(it) && !is_full(it)))
+        })
+    }
+
+    /// Returns the node with the fewest copies that may keep copies of HOMEs on `source`.
+    fn emptiest(&self, source: NodeId) -> Option<NodeId> {
+        let nodes = self.state.nodes().keys().copied();
+        let nodes = nodes.filter(|node| self.may_keep(*node, source));
+        nodes.min_by_key(|node| self.orders.get(node).map_or(0, Vec::len))
+    }
+}
+
+/// Returns whether the disk with a node's HOMEs is nearly full.
+pub(super) fn is_full(node: &Node) -> bool {
+    node.report.iter().flat_map(|report| &report.degraded).any(|why| why == LOW_DISK)
+}
+
+/// Returns the message with which `reader` may fetch an agent's HOME from the node `source`.
+pub fn home_source(
+    state: &State,
+    secret: &[u8],
+    agent: &Agent,
+    source: NodeId,
+    reader: NodeId,
+) -> Option<HomeSource> {
+    let generation = agent.generation.0;
+    permit(
+        state,
+        secret,
+        source,
+        &Permission { agent: &agent.id, uid: agent.uid, generation, reader },
+    )
+}
+
+/// Returns the message that carries a permission to read a HOME on the node `source`.
+pub(super) fn permit(
+    state: &State,
+    secret: &[u8],
+    source: NodeId,
+    permission: &Permission<'_>,
+) -> Option<HomeSource> {
+    let generation = permission.generation;
+    Some(HomeSource {
+        node_id: source.0,
+        address: state.nodes().get(&source)?.address.api.clone(),
+        generation,
+        permission: permission.sign(&permission::key(secret, source)),
+    })
+}
+
+impl Inner {
+    /// Returns whether an agent's HOME is on the node on which the agent is placed. After a move
+    /// the host first fetches the HOME.
+    pub(super) fn has_arrived(&self, agent: &Agent) -> bool {
+        let Some(placement) = agent.placement.as_ref().filter(|it| it.home.is_some()) else {
+            return true;
+        };
+        let reported = self.hosts.get(&placement.node).and_then(|host| host.homes.get(&agent.id));
+        reported.into_iter().flatten().any(|report| {
+            !report.is_copy && report.uid == agent.uid && report.generation == agent.generation.0
+        })
+    }
+
+    /// Returns the nodes that keep copies already, by agent. Nodes with an order come first, and
+    /// then nodes that report a copy, the newest first.
+    fn all_keepers(&self) -> BTreeMap<AgentId, Vec<NodeId>> {
+        let mut keepers: BTreeMap<AgentId, Vec<NodeId>> = BTreeMap::new();
+        for (node, copies) in &self.orders {
+            for key in copies.iter().filter_map(|copy| copy.agent.as_ref()) {
+                if let Ok(agent) = parse_agent(&key.fleet, &key.agent) {
+                    keepers.entry(agent).or_default().push(*node);
+                }
+            }
+        }
+        let mut reported: BTreeMap<&AgentId, Vec<(u64, u64, NodeId)>> = BTreeMap::new();
+        for (node, host) in &self.hosts {
+            for (agent, reports) in &host.homes {
+                let copies = reports.iter().filter(|report| report.is_copy);
+                let copies = copies.map(|it| (it.generation, u64::MAX - it.age_ms, *node));
+                reported.entry(agent).or_default().extend(copies);
+            }
+        }
+        for (agent, mut copies) in reported {
+            copies.sort_unstable_by(|one, other| other.cmp(one));
+            let nodes = copies.into_iter().map(|(_, _, node)| node);
+            keepers.entry(agent.clone()).or_default().extend(nodes);
+        }
+        keepers
+    }
+
+    /// Chooses the keepers of all agents. Returns the nodes whose orders have changed, and those
+    /// that make copies for planned moves.
+    pub(super) fn choose(&mut self, state: &State, secret: &[u8]) -> BTreeSet<NodeId> {
+        self.wishes.retain(|_, (_, last)| last.elapsed() < WISH_MAX);
+        self.histories.retain(|node, _| state.nodes().contains_key(node));
+        self.note_drains(state);
+        let is_heard = |node: &Node| {
+            self.hosts.contains_key(&node.id)
+                || self.awaited.get(&node.id).is_some_and(|it| it.elapsed() >= REPORT_MAX)
+        };
+        let up = state.nodes().values().filter(|node| node.status == NodeStatus::Active);
+        // Copies that are not reported yet may exist already.
+        if !up.clone().all(is_heard) {
+            let unheard: Vec<NodeId> = up.map(|node| node.id).collect();
+            for node in unheard {
+                self.awaited.entry(node).or_insert_with(Instant::now);
+            }
+            return BTreeSet::new();
+        }
+        let mut choice = Choice { state, secret, known: self, orders: BTreeMap::new() };
+        let mut missing: BTreeMap<NodeId, Vec<&Agent>> = BTreeMap::new();
+        let mut kept: BTreeMap<AgentId, NodeId> = BTreeMap::new();
+        let known = self.all_keepers();
+        for agent in state.agents().values() {
+            let Some(source) = source(state, agent) else { continue };
+            if !self.has_arrived(agent) {
+                // Its keepers still have the HOME of the previous node, which the host may need.
+                continue;
+            }
+            let suits = |node: &NodeId| choice.may_keep(*node, source);
+            let keeper = known.get(&agent.id).into_iter().flatten().copied().find(suits);
+            match keeper {
+                Some(keeper) => {
+                    kept.insert(agent.id.clone(), keeper);
+                    choice.order(keeper, agent, source);
+                }
+                None => missing.entry(source).or_default().push(agent),
+            }
+        }
+        for (source, agents) in missing {
+            let next: BTreeMap<AgentId, NodeId> =
+                new_keepers(state, source, &kept).into_iter().collect();
+            for agent in agents {
+                let next = next.get(&agent.id).copied();
+                let next = next.filter(|node| choice.may_keep(*node, source));
+                if let Some(keeper) = next.or_else(|| choice.emptiest(source)) {
+                    choice.order(keeper, agent, source);
+                }
+            }
+        }
+        for (keeper, order) in self.last_updates(state, secret) {
+            choice.orders.entry(keeper).or_default().push(order);
+        }
+        let mut called = BTreeSet::new();
+        for (id, to) in self.wishes.keys() {
+            let Some(agent) = state.agent(id) else { continue };
+            let Some(source) = source(state, agent).filter(|source| source != to) else { continue };
+            called.insert(*to);
+            let key = Some(agent_key(id));
+            let ordered = |copies: &Vec<KeptCopy>| copies.iter().any(|copy| copy.agent == key);
+            if !choice.orders.get(to).is_some_and(ordered) {
+                choice.order(*to, agent, source);
+            }
+            let copies = choice.orders.entry(*to).or_default().iter_mut();
+            for copy in copies.filter(|copy| copy.agent == key) {
+                // The move waits for the copy alone.
+                copy.lacking.clear();
+                copy.is_urgent = true;
+            }
+        }
+        let nodes: BTreeSet<NodeId> =
+            self.orders.keys().chain(choice.orders.keys()).copied().collect();
+        called.extend(nodes.into_iter().filter(|it| self.orders.get(it) != choice.orders.get(it)));
+        self.orders = choice.orders;
+        called
+    }
+}

@@ -1,0 +1,462 @@
+//! Decides which nodes keep copies of HOMEs, and knows how old each copy is.
+//!
+//! Every agent has a copy of its HOME on one other node, its keeper. The keeper is the node on
+//! which the agent would continue after a loss, so that copies are where the room is. A planned
+//! move makes the agent's next node a second keeper, and begins once that copy is current.
+//!
+//! All of this is in memory only. A new leader asks the hosts what they have, so that no log entry
+//! is needed while copies are updated.
+//!
+//! This file stores the reports of the hosts. `keepers.rs` chooses the nodes that keep copies,
+//! `histories.rs` lets earlier states follow them, and `handover.rs` tells whether a node may go.
+
+mod handover;
+mod histories;
+mod keepers;
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::{Arc, Mutex},
+    time::{Duration, Instant},
+};
+
+use fleet_core::{
+    Agent, HomeMode, NodeStatus, RULES_OF_HOME_COPIES, State,
+    scheduler::homes::{Homes, KnownHome},
+};
+use fleet_home::SourceError;
+use fleet_proto::{
+    convert::host::{agent_key, parse_agent},
+    host::{AgentKey, HomeReport, KeptCopy},
+};
+use fleet_runtime::clock;
+use fleet_types::{AgentId, Generation, NodeId, Owner, Timestamp};
+use tokio::sync::{Notify, watch};
+
+pub use self::keepers::home_source;
+use self::{
+    histories::NodeHistories,
+    keepers::{is_up, source},
+};
+use super::Leader;
+
+/// Pause between two looks for agents without a copy.
+const LOOK: Duration = Duration::from_secs(1);
+/// Pause between two calls to a host that makes a copy for a planned move.
+const WISH_PAUSE: Duration = Duration::from_millis(200);
+/// Time for which a copy for a planned move is kept after the last request for it.
+const WISH_MAX: Duration = Duration::from_secs(60);
+/// Longest time for which the moves of a rebalance wait for one copy.
+const COMING_MAX: Duration = Duration::from_secs(600);
+/// The same while the copy cannot be updated, because the next attempts may fail as well.
+const FAILING_MAX: Duration = Duration::from_secs(15);
+/// Longest time to wait for the first report of a host.
+const REPORT_MAX: Duration = Duration::from_secs(2);
+/// Longest time to wait for new reports after the loss of a node.
+const REFRESH_MAX: Duration = Duration::from_millis(300);
+/// Largest age of a copy with which a planned move begins. The rest of the changes follows after
+/// the agent has stopped.
+const READY_MS: u64 = 15_000;
+/// Time after which a planned move no longer waits for the copy of an agent that is too busy for
+/// one. The agent stops, and its next node fetches HOME then.
+const BUSY_MAX: Duration = Duration::from_secs(10);
+/// Age from which on a copy counts as a problem.
+const BEHIND_MS: u64 = 30_000;
+/// Time after the placement of an agent for which a missing copy is no problem.
+const SETTLED_MS: u64 = 60_000;
+
+/// A report on a HOME or a copy, with its node and present age.
+pub struct Found {
+    /// The node that has the files.
+    pub node: NodeId,
+    /// The node's last report on the files.
+    pub report: HomeReport,
+    /// Present age of the files, in milliseconds.
+    pub age_ms: u64,
+}
+
+impl Found {
+    /// Returns whether an agent may stop in order to move to the node of this report, after the
+    /// move has waited for `waited`.
+    ///
+    /// Other problems than a busy HOME, such as a full disk, would keep the stopped agent down.
+    fn allows_move(&self, generation: Generation, waited: Duration) -> bool {
+        // A round that takes longer than `READY_MS` leaves no younger copy.
+        let is_recent = self.age_ms <= READY_MS
+            || self.report.problem.is_empty() && Duration::from_millis(self.age_ms) <= waited;
+        let is_current = self.report.generation == generation.0 && is_recent;
+        let is_too_busy = waited >= BUSY_MAX && SourceError::ends_with_stop(&self.report.problem);
+        self.report.is_copy && (is_current || is_too_busy)
+    }
+}
+
+/// Agents that would lose more than the last seconds with their nodes.
+#[derive(Default)]
+pub struct Lagging {
+    /// Agents whose newest copy is old.
+    pub behind: Vec<AgentId>,
+    /// Agents without a copy.
+    pub without: Vec<AgentId>,
+}
+
+/// The last report of a host.
+struct Reported {
+    at: Instant,
+    homes: BTreeMap<AgentId, Vec<HomeReport>>,
+}
+
+#[derive(Default)]
+struct Inner {
+    hosts: BTreeMap<NodeId, Reported>,
+    histories: BTreeMap<NodeId, NodeHistories>,
+    /// Hosts that have not reported, with the time of the first look.
+    awaited: BTreeMap<NodeId, Instant>,
+    /// Copies that each node is to keep.
+    orders: BTreeMap<NodeId, Vec<KeptCopy>>,
+    /// Copies for planned moves, with the times of the first and the last request.
+    wishes: BTreeMap<(AgentId, NodeId), (Instant, Instant)>,
+    /// Drained nodes, each with the time at which this leader first saw the drain.
+    drains: BTreeMap<NodeId, Instant>,
+    calls: BTreeMap<NodeId, Arc<Notify>>,
+}
+
+/// The leader's knowledge of HOMEs and copies.
+pub struct Copies {
+    inner: Mutex<Inner>,
+    /// Counts the reports.
+    reports: watch::Sender<u64>,
+    /// Signals the first report of a host, which may have the HOMEs of waiting agents.
+    first: Notify,
+}
+
+impl Default for Copies {
+    fn default() -> Self {
+        Self { inner: Mutex::default(), reports: watch::Sender::new(0), first: Notify::new() }
+    }
+}
+
+impl Inner {
+    /// Lets the leader call a host at once, if the leader has a session with the host.
+    fn call(&self, node: NodeId) {
+        if let Some(call) = self.calls.get(&node) {
+            call.notify_one();
+        }
+    }
+
+    /// Returns the reports on an agent's files, with their present ages.
+    fn of(&self, agent: &AgentId, uid: u32) -> Vec<Found> {
+        self.of_name(agent).filter(|found| found.report.uid == uid).collect()
+    }
+
+    /// Like [`Inner::of`], with the files of earlier agents of the same name.
+    fn of_name<'a>(&'a self, agent: &'a AgentId) -> impl Iterator<Item = Found> + 'a {
+        self.hosts.iter().flat_map(move |(node, reported)| {
+            reported.homes.get(agent).into_iter().flatten().map(move |report| {
+                let passed = u64::try_from(reported.at.elapsed().as_millis()).unwrap_or(u64::MAX);
+                let age_ms = report.age_ms.saturating_add(passed);
+                Found { node: *node, report: report.clone(), age_ms }
+            })
+        })
+    }
+}
+
+impl Copies {
+    fn inner(&self) -> std::sync::MutexGuard<'_, Inner> {
+        self.inner.lock().expect("no holder panics")
+    }
+
+    /// Forgets everything, because another node led before.
+    pub(crate) fn clear(&self) {
+        *self.inner() = Inner::default();
+    }
+
+    /// Forgets what a host reported.
+    pub(crate) fn forget_node(&self, node: NodeId) {
+        let mut inner = self.inner();
+        inner.hosts.remove(&node);
+        inner.awaited.remove(&node);
+    }
+
+    /// Returns the signal to call a host at once.
+    pub(super) fn calls(&self, node: NodeId) -> Arc<Notify> {
+        self.inner().calls.entry(node).or_default().clone()
+    }
+
+    /// Returns the copies that a node is to keep.
+    pub(super) fn orders(&self, state: &State, node: NodeId) -> Vec<KeptCopy> {
+        let mut orders = self.inner().orders.get(&node).cloned().unwrap_or_default();
+        // An order may be older than a purge, and would bring the erased files back.
+        let is_purged = |order: &KeptCopy| {
+            let agent =
+                order.agent.as_ref().and_then(|key| parse_agent(&key.fleet, &key.agent).ok());
+            agent.is_some_and(|agent| state.is_purged(&agent, order.uid))
+        };
+        orders.retain(|order| state.purges().is_empty() || !is_purged(order));
+        orders
+    }
+
+    /// Returns the nodes that are to keep a copy of an agent's HOME; none if no node could keep
+    /// one.
+    pub(super) fn keepers(&self, state: &State, agent: &Agent) -> Option<Vec<NodeId>> {
+        let home = source(state, agent)?;
+        let is_other = |node: &&fleet_core::Node| node.id != home && is_up(state, node.id);
+        let mut others = state.nodes().values().filter(is_other);
+        others.find(|node| node.schedulable != fleet_core::Schedulable::Draining)?;
+        let key = Some(agent_key(&agent.id));
+        let inner = self.inner();
+        let keepers = inner.orders.iter().filter(|(_, all)| all.iter().any(|it| it.agent == key));
+        Some(keepers.map(|(node, _)| *node).filter(|node| *node != home).collect())
+    }
+
+    /// Lets the leader call a host at once.
+    pub fn call(&self, node: NodeId) {
+        self.calls(node).notify_one();
+    }
+
+    /// Stores the report of a host.
+    pub(super) fn report(&self, node: NodeId, reports: Vec<HomeReport>) {
+        let mut homes: BTreeMap<AgentId, Vec<HomeReport>> = BTreeMap::new();
+        for report in reports {
+            let key = report.agent.clone().unwrap_or_default();
+            if let Ok(agent) = parse_agent(&key.fleet, &key.agent) {
+                homes.entry(agent).or_default().push(report);
+            }
+        }
+        let last = self.inner().hosts.insert(node, Reported { at: Instant::now(), homes });
+        self.reports.send_modify(|count| *count += 1);
+        if last.is_none() {
+            self.first.notify_one();
+        }
+    }
+
+    /// Returns when a host has reported for the first time.
+    pub(super) async fn first_report(&self) {
+        self.first.notified().await;
+    }
+
+    /// Returns all names of which a host has reported a HOME or a copy.
+    pub(super) fn names(&self) -> BTreeSet<AgentId> {
+        self.inner().hosts.values().flat_map(|host| host.homes.keys().cloned()).collect()
+    }
+
+    /// Returns those of `hosts` that have not reported since a time.
+    pub(super) fn silent_since(&self, hosts: &BTreeSet<NodeId>, since: Instant) -> Vec<NodeId> {
+        let inner = self.inner();
+        let is_silent = |node: &NodeId| inner.hosts.get(node).is_none_or(|it| it.at < since);
+        hosts.iter().copied().filter(is_silent).collect()
+    }
+
+    /// Returns the reports on the HOME of an agent and its copies.
+    pub fn of(&self, agent: &Agent) -> Vec<Found> {
+        self.inner().of(&agent.id, agent.uid)
+    }
+
+    /// Returns what the scheduler must know to place these agents.
+    pub fn known<'a>(&self, state: &State, agents: impl Iterator<Item = &'a AgentId>) -> Homes {
+        let (now, mut inner) = (clock::now(), self.inner());
+        let mut homes = Homes { is_complete: true, ..Homes::default() };
+        for node in state.nodes().values().filter(|node| node.status == NodeStatus::Active) {
+            if !inner.hosts.contains_key(&node.id) {
+                let since = inner.awaited.entry(node.id).or_insert_with(Instant::now);
+                homes.is_complete &= since.elapsed() >= REPORT_MAX;
+            }
+        }
+        for id in agents {
+            let agent = state.agent(id);
+            // No state belongs to an agent that does not exist yet.
+            let uid = agent.map_or(u32::MAX, |agent| agent.uid);
+            // A copy of generation 0 is not complete.
+            let found = inner.of_name(id).filter(|found| found.report.generation > 0);
+            let found = found.filter(|found| !state.is_purged(id, found.report.uid));
+            let known = found.map(|Found { node, report, age_ms }| {
+                let owner = Owner::of(uid, report.uid, report.foreign_uid);
+                // The HOME on the previous node is as good as a copy of the time of the move.
+                let is_previous = |agent: &&Agent| report.generation + 1 == agent.generation.0;
+                let moved = agent.filter(is_previous).and_then(|agent| agent.placement.as_ref());
+                let moved = moved.filter(|_| !report.is_copy && owner == Owner::Present);
+                let moved = moved.map(|placement| placement.placed);
+                KnownHome {
+                    node,
+                    owner,
+                    generation: Generation(report.generation),
+                    is_copy: report.is_copy || moved.is_some(),
+                    is_final: report.r#final,
+                    current: moved.unwrap_or(Timestamp(now.0.saturating_sub(age_ms))),
+                }
+            });
+            let known: Vec<KnownHome> = known.collect();
+            if !known.is_empty() {
+                homes.known.insert(id.clone(), known);
+            }
+        }
+        homes
+    }
+
+    /// Returns the agents whose copies on `node` nobody needs, because the agent's HOME and a
+    /// current copy are on two other nodes.
+    pub(super) fn superseded(&self, state: &State, node: NodeId) -> Vec<AgentKey> {
+        let inner = self.inner();
+        let is_superseded = |id: &&AgentId| {
+            let Some(agent) = state.agent(id) else { return false };
+            let found = inner.of(id, agent.uid);
+            let is_newer = |found: &&Found| {
+                let is_current = found.report.generation == agent.generation.0;
+                found.node != node && is_up(state, found.node) && is_current
+            };
+            let has = |is_copy| {
+                let mut newer = found.iter().filter(is_newer);
+                newer.any(|it| it.report.is_copy == is_copy && it.age_ms <= BEHIND_MS)
+            };
+            has(false) && has(true)
+        };
+        let homes = inner.hosts.get(&node).into_iter().flat_map(|host| &host.homes);
+        let copies = homes.filter(|(_, reports)| reports.iter().any(|report| report.is_copy));
+        copies.map(|(id, _)| id).filter(is_superseded).map(agent_key).collect()
+    }
+
+    /// Counts the agents that have left a node, while their new nodes still fetch the HOMEs from
+    /// it.
+    pub(crate) fn count_fetching(&self, state: &State, from: NodeId) -> usize {
+        let inner = self.inner();
+        let fetching = state.agents().values().filter_map(|agent| {
+            let placement = agent.placement.as_ref().filter(|it| it.home == Some(from))?;
+            let waits = placement.node != from && is_up(state, placement.node);
+            (waits && !inner.has_arrived(agent)).then_some(placement.node)
+        });
+        // Ask the new nodes for new reports, because somebody waits for them.
+        let fetching = fetching.inspect(|node| inner.call(*node));
+        fetching.count()
+    }
+
+    /// Describes agents whose HOMEs have no current copy.
+    pub fn lagging(&self, state: &State) -> Lagging {
+        let mut newest: BTreeMap<&AgentId, (u64, u64)> = BTreeMap::new();
+        let inner = self.inner();
+        for reported in inner.hosts.values() {
+            let passed = u64::try_from(reported.at.elapsed().as_millis()).unwrap_or(u64::MAX);
+            for (agent, reports) in &reported.homes {
+                let uid = state.agent(agent).map(|agent| agent.uid);
+                for copy in reports.iter().filter(|it| it.is_copy && Some(it.uid) == uid) {
+                    let age_ms = copy.age_ms.saturating_add(passed);
+                    let known = newest.entry(agent).or_insert((copy.generation, age_ms));
+                    if (copy.generation, u64::MAX - age_ms) > (known.0, u64::MAX - known.1) {
+                        *known = (copy.generation, age_ms);
+                    }
+                }
+            }
+        }
+        let now = clock::now();
+        let nodes = state.nodes().values().filter(|node| node.status == NodeStatus::Active);
+        let mut lagging = Lagging::default();
+        if nodes.count() < 2 {
+            return lagging;
+        }
+        for agent in state.agents().values() {
+            let settled = agent.placement.as_ref().filter(|it| it.placed.plus_ms(SETTLED_MS) < now);
+            if settled.is_none() || source(state, agent).is_none() {
+                continue;
+            }
+            match newest.get(&agent.id) {
+                Some((generation, age_ms)) if *generation == agent.generation.0 => {
+                    if *age_ms > BEHIND_MS {
+                        lagging.behind.push(agent.id.clone());
+                    }
+                }
+                _ => lagging.without.push(agent.id.clone()),
+            }
+        }
+        lagging
+    }
+
+    /// Waits for new reports of all hosts, because the age of copies matters now.
+    pub(super) async fn refresh(&self, hosts: BTreeSet<NodeId>) {
+        let asked = Instant::now();
+        let mut reports = self.reports.subscribe();
+        for node in &hosts {
+            self.calls(*node).notify_one();
+        }
+        let is_new = |_: &u64| {
+            let inner = self.inner();
+            hosts.iter().all(|node| inner.hosts.get(node).is_some_and(|it| it.at >= asked))
+        };
+        // After the limit, older reports must do.
+        let _ = tokio::time::timeout(REFRESH_MAX, reports.wait_for(is_new)).await;
+    }
+
+    /// Returns whether an agent can move to a node now, because that node has a current copy of its
+    /// HOME, or gets no better one while the agent runs. If not, asks that node to make one.
+    pub(crate) fn is_ready(&self, agent: &Agent, to: NodeId) -> bool {
+        if agent.spec.wants.home.mode() == HomeMode::Local {
+            return true;
+        }
+        let mut inner = self.inner();
+        let wish = inner.wishes.get(&(agent.id.clone(), to));
+        let waited = wish.map_or(Duration::ZERO, |(first, _)| first.elapsed());
+        let is_enough =
+            |found: &Found| found.node == to && found.allows_move(agent.generation, waited);
+        if inner.of(&agent.id, agent.uid).iter().any(is_enough) {
+            return true;
+        }
+        let now = Instant::now();
+        let wish = inner.wishes.entry((agent.id.clone(), to)).or_insert_with(|| {
+            tracing::info!(agent = %agent.id, node.id = to.0, "a planned move waits for a copy of the agent's HOME");
+            (now, now)
+        });
+        wish.1 = now;
+        false
+    }
+
+    /// Returns whether a copy for a planned move is worth waiting for. The copy has been requested
+    /// recently, and the next node reports no problem with the copy.
+    pub(crate) fn is_coming(&self, agent: &Agent, to: NodeId) -> bool {
+        let inner = self.inner();
+        let requested = inner.wishes.get(&(agent.id.clone(), to));
+        let Some(waited) = requested.map(|(first, _)| first.elapsed()) else { return false };
+        let found = inner.of(&agent.id, agent.uid);
+        let fails = found.iter().any(|it| it.node == to && !it.report.problem.is_empty());
+        waited < if fails { FAILING_MAX } else { COMING_MAX }
+    }
+
+    /// Waits until an agent can move to a node, or until `limit` has passed. Returns whether the
+    /// agent can move.
+    pub async fn ready(&self, agent: &Agent, to: NodeId, limit: Duration) -> bool {
+        let mut reports = self.reports.subscribe();
+        let ready = reports.wait_for(|_| self.is_ready(agent, to));
+        tokio::time::timeout(limit, ready).await.is_ok()
+    }
+}
+
+/// Chooses the nodes that keep copies, for as long as this node leads.
+pub(super) async fn run(leader: Leader) {
+    let pulse = leader.watchdog.watch("copies of HOMEs");
+    loop {
+        pulse.beat();
+        let has_wishes = leader.raft.rules() >= RULES_OF_HOME_COPIES && {
+            let secret = &leader.agent_token_key;
+            let called = leader.raft.read(|state| leader.copies.inner().choose(state, secret));
+            called.iter().for_each(|node| leader.copies.calls(*node).notify_one());
+            !leader.copies.inner().wishes.is_empty()
+        };
+        tokio::time::sleep(if has_wishes { WISH_PAUSE } else { LOOK }).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_move_waits_for_a_copy_unless_only_a_stop_can_bring_one() {
+        let allows = |generation, age_s: u64, problem: &str, waited_s| {
+            let problem = problem.into();
+            let report = HomeReport { is_copy: true, generation, problem, ..HomeReport::default() };
+            let found = Found { node: NodeId(1), report, age_ms: age_s * 1_000 };
+            found.allows_move(Generation(3), Duration::from_secs(waited_s))
+        };
+        assert!(allows(3, 5, "", 0) && !allows(2, 5, "", 0) && !allows(3, 40, "", 30));
+        assert!(allows(3, 40, "", 50), "the round began after the request");
+        let busy = "the agent would stand still for more than 250ms while HOME is read";
+        assert!(!allows(0, 0, busy, 5) && allows(0, 0, busy, 10));
+        assert!(!allows(0, 0, "the disk with the HOMEs is nearly full", 500));
+    }
+}

@@ -1,0 +1,287 @@
+//! Asks agents to leave their nodes, either for a drain, at the pace of that drain, or for balance,
+//! once the cluster has been calm for a while.
+
+use std::{
+    collections::BTreeMap,
+    time::{Duration, Instant},
+};
+
+use fleet_core::{
+    Agent, Cause, EvictAgents, Evidence, Operation, RULES_OF_HOME_COPIES, Schedulable, State,
+    accepts_agents,
+    scheduler::{
+        drain::drains,
+        rebalance::{self, Arriving},
+    },
+};
+use fleet_proto::v1::agent::State as Seen;
+use fleet_runtime::clock;
+use fleet_types::{AgentId, NodeId};
+
+use super::{Copies, Leader, Observed, RETRY};
+
+/// Longest pause between two passes.
+const POLL: Duration = Duration::from_secs(1);
+/// Shortest pause between two passes. The pause is also at least `PAUSE_PER_PASS` times as long as
+/// the pass, because planning blocks apply.
+const PAUSE: Duration = Duration::from_millis(100);
+const PAUSE_PER_PASS: u32 = 100;
+
+/// Longest time for which a moved agent counts as arriving. Otherwise an agent that never gets
+/// ready would block the other moves for good.
+const ARRIVING_MAX: Duration = Duration::from_secs(600);
+
+/// The agents that were asked to leave a node, with that node and the time, until they are up
+/// elsewhere.
+struct OngoingMoves(BTreeMap<AgentId, (NodeId, Instant)>);
+
+impl OngoingMoves {
+    /// Finds the moves that an earlier leader may have begun.
+    ///
+    /// These are agents that are leaving drained nodes, and agents that left such nodes recently or
+    /// have no new node yet. Agents that are up already are dropped once their hosts report that.
+    fn found(state: &State) -> Self {
+        let now = Instant::now();
+        let drained = |id: &NodeId| {
+            let node = state.nodes().get(id);
+            node.is_some_and(|node| node.schedulable == Schedulable::Draining)
+        };
+        let late = u64::try_from(ARRIVING_MAX.as_millis()).unwrap_or(u64::MAX);
+        let moved = state.agents().values().filter_map(|agent| {
+            let placement = agent.placement.as_ref();
+            if let Some(leaving) = placement.filter(|it| it.evicting && drained(&it.node)) {
+                return Some((agent.id.clone(), (leaving.node, now)));
+            }
+            let (node, _) = agent.former.filter(|(node, _)| drained(node))?;
+            let evidence = placement.map_or(&agent.evidence, |it| &it.evidence);
+            let arrives = placement.is_none_or(|it| it.placed.plus_ms(late) > clock::now());
+            let left = arrives && *evidence == Evidence::ConfirmedEmpty;
+            left.then(|| (agent.id.clone(), (node, now)))
+        });
+        Self(moved.collect())
+    }
+
+    fn add_evicted(&mut self, state: &State, evict: &EvictAgents) {
+        let agents = evict.agents.iter().filter_map(|eviction| state.agent(&eviction.agent));
+        self.0.extend(agents.filter_map(leaving_now));
+    }
+
+    /// Adds the agents that others, such as an operator, asked to leave.
+    fn add_leaving(&mut self, state: &State) {
+        for (agent, leaves) in state.on_the_move().filter_map(leaving_now) {
+            self.0.entry(agent).or_insert(leaves);
+        }
+    }
+
+    /// Counts the agents that left each node and are not up elsewhere yet.
+    ///
+    /// Forgets the agents that have arrived, but keeps those that have not left yet.
+    fn arriving(&mut self, state: &State, observed: &Observed) -> Arriving {
+        let mut arriving = Arriving::new();
+        self.0.retain(|id, (from, since)| {
+            let agent = state.agent(id).filter(|_| since.elapsed() < ARRIVING_MAX);
+            let Some(agent) = agent else { return false };
+            let leaving = |agent: &Agent| agent.placement.as_ref().is_some_and(|p| p.evicting);
+            let underway = !leaving(agent) && !is_up(observed.state(state, agent));
+            if underway {
+                *arriving.entry(*from).or_default() += 1;
+            }
+            underway || leaving(agent)
+        });
+        arriving
+    }
+}
+
+fn leaving_now(agent: &Agent) -> Option<(AgentId, (NodeId, Instant))> {
+    Some((agent.id.clone(), (agent.placement.as_ref()?.node, Instant::now())))
+}
+
+/// Returns how many agents are moving. They are leaving their nodes, or left recently and are not
+/// up on their new nodes yet.
+pub fn count_moving(state: &State, observed: &Observed) -> usize {
+    let late = u64::try_from(ARRIVING_MAX.as_millis()).unwrap_or(u64::MAX);
+    let now = clock::now();
+    let arrives = |agent: &&Agent| {
+        let moved = agent.placement.as_ref().is_some_and(|it| {
+            it.evidence == Evidence::ConfirmedEmpty && !it.evicting && it.placed.plus_ms(late) > now
+        });
+        moved && !is_up(observed.state(state, agent))
+    };
+    let arriving = state.agents().values().map(Box::as_ref).filter(arrives).count();
+    state.on_the_move().count() + arriving
+}
+
+/// Returns whether an agent runs, or is in a state that waiting does not change.
+fn is_up(state: Seen) -> bool {
+    matches!(state, Seen::Ready | Seen::CrashLooping | Seen::Stopped)
+}
+
+/// Returns the nodes that take agents, with their epochs. The cluster is calm while this list stays
+/// the same.
+fn eligible_nodes(state: &State) -> Vec<(u64, u64)> {
+    let open = state.nodes().values().filter(|node| accepts_agents(node));
+    open.map(|node| (node.id.0, node.epoch.0)).collect()
+}
+
+/// Lets agents stay until their next nodes have current copies of their HOMEs.
+///
+/// An agent without a next node leaves at once, because the drain of its node is overdue. The moves
+/// of a rebalance begin together, because the first of them could make the others seem too small to
+/// be worth their price. A copy that fails or takes very long holds back its own agent alone.
+fn hold_back(copies: &Copies, state: &State, evict: &mut EvictAgents) {
+    let is_balance = evict.cause == Cause::Rebalance;
+    let mut others_wait = false;
+    evict.agents.retain(|eviction| {
+        let Some((agent, to)) = state.agent(&eviction.agent).zip(eviction.to) else { return true };
+        let is_ready = copies.is_ready(agent, to);
+        others_wait |= !is_ready && copies.is_coming(agent, to);
+        is_ready
+    });
+    if is_balance && others_wait {
+        evict.agents.clear();
+    }
+}
+
+/// Lets agents finish their running tasks first. A rebalance never interrupts a task.
+fn spare_tasks(observed: &Observed, state: &State, evict: &mut EvictAgents) {
+    let is_balance = evict.cause == Cause::Rebalance;
+    evict.agents.retain(|eviction| {
+        let is_spared = is_balance && state.running_task(&eviction.agent).is_some();
+        eviction.to.is_none() || !is_spared && observed.turns.may_interrupt(state, &eviction.agent)
+    });
+}
+
+pub(super) async fn run(leader: Leader) {
+    let calm_after =
+        Duration::from_millis(leader.timers.balance_calm_leases * leader.timing.lease_ms);
+    let mut index = leader.raft.applied_index();
+    let mut moved = leader.raft.read(OngoingMoves::found);
+    let (mut seen, mut since) = (leader.raft.read(eligible_nodes), Instant::now());
+    let pulse = leader.watchdog.watch("moves for drains and balance");
+    loop {
+        pulse.beat();
+        index.mark_unchanged();
+        let now = leader.raft.read(eligible_nodes);
+        if now != seen {
+            (seen, since) = (now, Instant::now());
+        }
+        let calm = since.elapsed() >= calm_after;
+        let began = Instant::now();
+        // Ask before the state is read. A second read inside the first one could wait for ever.
+        let homes_follow = leader.raft.rules() >= RULES_OF_HOME_COPIES;
+        let asked = leader.raft.read(|state| {
+            moved.add_leaving(state);
+            let arriving = moved.arriving(state, &leader.observed);
+            let mut asked = drains(state, clock::now(), &arriving);
+            // Drain first. Both plans would count on the same free room, because neither knows of
+            // the other.
+            if calm && asked.is_empty() {
+                asked.extend(rebalance::automatic(state, &arriving));
+            }
+            if homes_follow {
+                asked.iter_mut().for_each(|evict| hold_back(&leader.copies, state, evict));
+                asked.iter_mut().for_each(|evict| spare_tasks(&leader.observed, state, evict));
+                asked.retain(|evict| !evict.agents.is_empty());
+            }
+            asked.iter().for_each(|evict| moved.add_evicted(state, evict));
+            asked
+        });
+        let pause = PAUSE.max(began.elapsed() * PAUSE_PER_PASS);
+        for evict in asked {
+            let (agents, cause) = (evict.agents.len(), evict.cause);
+            match pulse.wait(leader.proposer.submit(Operation::EvictAgents(evict))).await {
+                Ok(_) => tracing::info!(agents, ?cause, "asked agents to leave their nodes"),
+                Err(status) => {
+                    tracing::warn!(
+                        status = fleet_client::cause(&status),
+                        "could not ask agents to leave; trying again"
+                    );
+                    tokio::time::sleep(RETRY).await;
+                }
+            }
+        }
+        // The pause may be long in a cluster with very many agents.
+        pulse.wait(tokio::time::sleep(pause)).await;
+        pulse.wait(leader.applied(&mut index, POLL)).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use fleet_core::{
+        Command, InitCluster, NodeAddress, NodeStatus, Placement, Record, SetSchedulable, apply,
+        scheduler::rebalance::Arriving,
+    };
+    use fleet_types::{Generation, LeaseProfile, PortBlock, Timestamp};
+
+    use super::*;
+    use crate::test_records::agent;
+
+    #[test]
+    fn a_new_leader_counts_what_the_last_one_moved() {
+        let (node, at) = (NodeId(1), String::new);
+        let init = InitCluster {
+            cluster: "00112233445566aa".parse().unwrap(),
+            profile: LeaseProfile::Fast,
+            node,
+            name: "n1".parse().unwrap(),
+            address: NodeAddress { api: at(), peer: at(), lease: at() },
+            storage: at(),
+        };
+        let drain = SetSchedulable { node, schedulable: Schedulable::Draining, drain: None };
+        let mut state = State::default();
+        let operations = [Operation::InitCluster(init), Operation::SetSchedulable(drain)];
+        for (index, operation) in (1..).zip(operations) {
+            let command = Command { at: Timestamp(1), request: None, operation, audit: None };
+            apply(&mut state, index, &command).unwrap();
+        }
+        let left = |number, evidence, from| Agent {
+            former: Some((NodeId(from), Generation(1))),
+            evidence,
+            ..agent(number)
+        };
+        let at = |number, on, evicting, from, placed| {
+            let (evidence, block) = (Evidence::ConfirmedEmpty, PortBlock { base: 10_240, size: 1 });
+            let placement =
+                Placement { evicting, ..Placement::new(NodeId(on), block, evidence, placed) };
+            Agent {
+                placement: Some(placement),
+                pending: None,
+                ..left(number, Evidence::First, from)
+            }
+        };
+        let agents = [
+            left(1, Evidence::ConfirmedEmpty, 1),
+            left(2, Evidence::LeaseExpired { waited_ms: 1 }, 1),
+            left(3, Evidence::ConfirmedEmpty, 2),
+            agent(4),
+            at(5, 1, true, 2, Timestamp(1)),
+            at(6, 1, false, 2, Timestamp(1)),
+            at(7, 2, false, 1, clock::now()),
+            at(8, 2, false, 1, Timestamp(1)),
+        ];
+        let up = |record| match record {
+            Record::Node(mut node) => {
+                node.status = NodeStatus::Active;
+                Record::Node(node)
+            }
+            record => record,
+        };
+        let records: Vec<Record> = state.records().map(up).collect();
+        let state =
+            State::restore(records.into_iter().chain(agents.map(Box::new).map(Record::Agent)));
+        let observed = Arc::new(Observed::default());
+        let mut moved = OngoingMoves::found(&state);
+        let found: Vec<String> = moved.0.keys().map(|id| id.agent.to_string()).collect();
+        assert_eq!(found, ["a1", "a5", "a7"]);
+        let arriving = moved.arriving(&state, &observed);
+        assert_eq!(arriving, Arriving::from([(node, 2)]), "one has not left yet");
+        let mut seen = OngoingMoves(BTreeMap::new());
+        seen.add_leaving(&state);
+        let leaving: Vec<_> = state.on_the_move().map(|agent| &agent.id).collect();
+        assert_eq!(seen.0.keys().collect::<Vec<_>>(), leaving);
+        assert_eq!((leaving.len(), count_moving(&state, &observed)), (1, 2));
+    }
+}

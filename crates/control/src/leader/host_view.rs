@@ -1,0 +1,126 @@
+//! Answers the scheduler's questions about running agents, from reports and runtime definitions.
+//!
+//! The runtime says which keys of its configuration a running agent takes, and whether the agent
+//! reads its secrets again when it is asked to. The leader needs the answers to change agents, and
+//! the API to say beforehand what a change costs.
+
+use fleet_core::{
+    Agent, Cost, Definition, RULES_OF_LIVE_CHANGES, State,
+    model::TaskReason,
+    scheduler::change::{Exit, Hosts, Report},
+};
+use fleet_definition::{Runtimes, config_merge};
+use fleet_proto::{convert::api as convert, host::observation::Update, v1::agent::State as Seen};
+use fleet_types::{NodeId, Revision, Timestamp};
+
+use super::{Copies, Observed};
+
+/// The leader's knowledge about running agents.
+#[derive(Clone, Copy)]
+pub struct HostView<'a> {
+    /// The replicated state.
+    pub state: &'a State,
+    /// The hosts' reports on their agents.
+    pub observed: &'a Observed,
+    /// The HOMEs and copies that the hosts have.
+    pub copies: &'a Copies,
+    /// The runtimes that this node knows.
+    pub runtimes: &'a Runtimes,
+    /// Newest rules version that all voters can apply.
+    pub rules: u32,
+}
+
+impl HostView<'_> {
+    fn secrets_cost(&self, agent: &Agent, old: &Definition, new: &Definition) -> Cost {
+        let [before, after] = [old, new].map(|it| it.settings.secrets_of(&it.spec));
+        if before == after {
+            return Cost::None;
+        }
+        // The environment of a process is fixed when the process starts.
+        let mut fixed = old.spec.secret_environment.iter().map(|(_, name)| name);
+        let is_fixed = fixed.any(|name| before.get(name) != after.get(name));
+        // A process without secrets may not read the directory with the file.
+        let reloads = !before.is_empty() && self.runtimes.reloads_secrets(&agent.spec.runtime);
+        if reloads && !is_fixed { Cost::Live } else { Cost::Restart }
+    }
+
+    fn config_cost(&self, agent: &Agent, old: &Definition, new: &Definition) -> Cost {
+        let merged = |it: &Definition| {
+            config_merge::combine([it.settings.config.as_str(), &it.spec.config]).ok()
+        };
+        match merged(old).zip(merged(new)) {
+            Some((old, new)) if old == new => Cost::None,
+            Some((old, new)) if self.runtimes.takes_live(&agent.spec.runtime, &old, &new) => {
+                Cost::Live
+            }
+            _ => Cost::Restart,
+        }
+    }
+
+    /// Returns whether all voters and the agent's host know live changes.
+    fn knows_live_changes(&self, agent: &Agent) -> bool {
+        let node = agent.placement.as_ref().and_then(|it| self.state.nodes().get(&it.node));
+        let report = node.and_then(|node| node.report.as_ref());
+        let known = self.rules.min(report.map_or(0, |report| report.rules));
+        known >= RULES_OF_LIVE_CHANGES
+    }
+}
+
+impl Hosts for HostView<'_> {
+    fn report(&self, agent: &Agent) -> Report {
+        let seen = self.observed.state(self.state, agent);
+        let said = self.observed.report_on(agent, Clone::clone);
+        let Some(said) = said.filter(|_| seen != Seen::Unknown) else {
+            return Report::Unknown(convert::why_unreported(self.state, agent));
+        };
+        let words = |otherwise: &str| match said.message.as_str() {
+            "" => otherwise.to_owned(),
+            message => message.to_owned(),
+        };
+        // A runner is ready whatever its program does, so only tasks show a bad definition. A
+        // timeout shows nothing, because the submitter chooses the limit.
+        let has_runner = self.runtimes.get(&agent.spec.runtime).is_some_and(|it| it.turn.is_some());
+        let failing = self.state.failing_task(agent, fleet_runtime::clock::now());
+        if has_runner && failing.is_some_and(|task| task.reason != Some(TaskReason::TimedOut)) {
+            return Report::Parked("its tasks keep failing".into());
+        }
+        match (seen, said.update()) {
+            (Seen::CrashLooping, _) => Report::Parked(words("it is parked")),
+            // The previous definition needs a restart, as for a parked agent.
+            (_, Update::Failed) => Report::Parked(said.refusal.clone()),
+            (_, Update::Refused) => Report::Refused(said.refusal.clone()),
+            (Seen::Ready, Update::Pending) => {
+                Report::NotReady(words("it has not confirmed its new settings yet"))
+            }
+            (Seen::Ready, Update::Taken) => Report::Taken,
+            (Seen::Ready, Update::Unspecified) => Report::Ready,
+            (Seen::Stopping, _) => Report::NotReady(words("its previous process is stopping")),
+            _ => Report::NotReady(words("it is starting")),
+        }
+    }
+
+    fn last_exit(&self, agent: &Agent) -> Option<Exit> {
+        self.observed.report_on(agent, |said| {
+            let exit = said.restarted.as_ref().filter(|exit| !exit.is_for_repair)?;
+            // During the pause after an exit, the message also explains a failed launch.
+            let is_explained = said.state() == Seen::BackingOff && !said.message.is_empty();
+            let why = if is_explained { said.message.clone() } else { exit.why.clone() };
+            Some(Exit { definition: Revision(exit.definition), at: Timestamp(exit.at_ms), why })
+        })?
+    }
+
+    fn reload_cost(&self, agent: &Agent, old: &Definition, new: &Definition) -> Cost {
+        match self.secrets_cost(agent, old, new).max(self.config_cost(agent, old, new)) {
+            Cost::Live if !self.knows_live_changes(agent) => Cost::Restart,
+            cost => cost,
+        }
+    }
+
+    fn may_leave(&self, agent: &Agent, to: NodeId) -> bool {
+        self.copies.is_ready(agent, to) || !self.copies.is_coming(agent, to)
+    }
+
+    fn may_interrupt(&self, agent: &Agent) -> bool {
+        self.observed.turns.may_interrupt(self.state, &agent.id)
+    }
+}

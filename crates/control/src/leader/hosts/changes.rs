@@ -1,0 +1,226 @@
+//! Tells each session with a host which changed records concern its host.
+//!
+//! Sessions do not wake for every log entry. Otherwise each change would cost as much as there are
+//! nodes, and a cluster may have thousands.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::{Arc, Mutex},
+};
+
+use fleet_core::{Fleet, Key, Role, State};
+use fleet_proto::{convert::api::voter, v1::Member};
+use fleet_types::{AgentId, FleetName, NodeId};
+use tokio::sync::{Notify, broadcast::error::RecvError, watch};
+
+use crate::leader::{GATHER, Leader};
+
+/// Changed records that a session has not processed yet.
+#[derive(Default)]
+pub(super) struct ChangeQueue {
+    keys: Mutex<BTreeSet<Key>>,
+    added: Notify,
+}
+
+impl ChangeQueue {
+    fn post(&self, key: Key) {
+        self.keys.lock().expect("no holder panics").insert(key);
+        self.added.notify_one();
+    }
+
+    /// Returns the records that changed since the last call.
+    pub(super) fn take(&self) -> BTreeSet<Key> {
+        std::mem::take(&mut *self.keys.lock().expect("no holder panics"))
+    }
+
+    /// Waits until there may be changed records.
+    pub(super) async fn changed(&self) {
+        self.added.notified().await;
+    }
+}
+
+/// Delivers changed records to the sessions, and tells all of them of new voters and removed nodes.
+pub(super) struct ChangeRouter {
+    queues: Mutex<BTreeMap<NodeId, Arc<ChangeQueue>>>,
+    members: watch::Sender<Vec<Member>>,
+    /// Changes when nodes may have been removed.
+    removals: watch::Sender<()>,
+}
+
+/// Returns the voters, through which hosts reach the cluster.
+pub(in crate::leader) fn members(state: &State) -> Vec<Member> {
+    let voters = state.nodes().values().filter(|node| node.role == Role::Voter);
+    voters.map(|node| voter(node.id, &node.address)).collect()
+}
+
+/// Returns the node of every placed agent.
+fn places(state: &State) -> BTreeMap<AgentId, NodeId> {
+    let nodes = state.nodes().keys();
+    nodes.flat_map(|node| state.placed_on(*node).map(|id| (id.clone(), *node))).collect()
+}
+
+/// Returns the fleets whose agents may delegate.
+fn callers(state: &State) -> BTreeSet<FleetName> {
+    state.fleets().values().flat_map(|fleet| fleet.models.callers.iter().cloned()).collect()
+}
+
+/// Adds the agents to `keys` whose fleets have gained or lost the right to delegate.
+fn add_callers(state: &State, known: &mut BTreeSet<FleetName>, keys: &mut BTreeSet<Key>) {
+    if keys.iter().any(|key| matches!(key, Key::Fleet(_))) {
+        let before = std::mem::replace(known, callers(state));
+        let agents = before.symmetric_difference(known).flat_map(|it| state.fleet_agents(it));
+        keys.extend(agents.map(|agent| Key::Agent(agent.id.clone())));
+    }
+}
+
+/// Returns the keys of all records that may concern a host.
+fn all(state: &State) -> Vec<Key> {
+    let nodes = state.nodes().keys();
+    let quarantined = nodes.flat_map(|node| state.quarantined(*node));
+    let quarantined = quarantined.map(|kept| Key::Quarantine(kept.node, kept.block.base));
+    let agents = state.agents().keys().cloned().map(Key::Agent);
+    let nodes = state.nodes().keys().copied().map(Key::Node);
+    agents.chain(nodes).chain(quarantined).collect()
+}
+
+impl ChangeRouter {
+    pub(super) fn new() -> Self {
+        Self {
+            queues: Mutex::default(),
+            members: watch::channel(Vec::new()).0,
+            removals: watch::channel(()).0,
+        }
+    }
+
+    /// Opens a queue for a node's session. An earlier queue of the node gets no more changes.
+    pub(super) fn open(&self, node: NodeId) -> Arc<ChangeQueue> {
+        let queue = Arc::new(ChangeQueue::default());
+        self.queues.lock().expect("no holder panics").insert(node, queue.clone());
+        queue
+    }
+
+    /// Closes the queue of a node that no longer has a session.
+    pub(super) fn close(&self, node: NodeId) {
+        self.queues.lock().expect("no holder panics").remove(&node);
+    }
+
+    /// Returns a receiver for the list of voters, which follows its changes.
+    pub(super) fn members(&self) -> watch::Receiver<Vec<Member>> {
+        self.members.subscribe()
+    }
+
+    /// Returns a receiver that changes when nodes may have been removed.
+    pub(super) fn removals(&self) -> watch::Receiver<()> {
+        self.removals.subscribe()
+    }
+
+    fn post(&self, node: NodeId, key: &Key) {
+        if let Some(queue) = self.queues.lock().expect("no holder panics").get(&node) {
+            queue.post(key.clone());
+        }
+    }
+
+    /// Posts changed records to the sessions of the nodes that they concern.
+    ///
+    /// `placed` holds the node of each agent after the last delivery, so that the node that an
+    /// agent has left hears of the change too. An agent leaves a node only after that node's
+    /// session has reported its end, or when the session itself ends, so no departure goes
+    /// unnoticed.
+    fn deliver(&self, state: &State, keys: &BTreeSet<Key>, placed: &mut BTreeMap<AgentId, NodeId>) {
+        for key in keys {
+            match key {
+                Key::Agent(id) => {
+                    let agent = state.agent(id);
+                    let now = agent.and_then(|agent| agent.placement.as_ref()).map(|p| p.node);
+                    let before = match now {
+                        Some(now) => placed.insert(id.clone(), now),
+                        None => placed.remove(id),
+                    };
+                    let nodes: BTreeSet<NodeId> = before.into_iter().chain(now).collect();
+                    nodes.into_iter().for_each(|node| self.post(node, key));
+                }
+                Key::Quarantine(node, _) => self.post(*node, key),
+                // The value reaches the hosts with the assignments of the agents that get it.
+                Key::Secret(fleet, name) => {
+                    let is_named = |of: &Fleet| state.is_secret_named(of, name);
+                    if state.fleets().get(fleet).is_some_and(is_named) {
+                        let agents = state.fleet_agents(fleet);
+                        let placed = agents.filter_map(|it| Some((&it.id, it.placement.as_ref()?)));
+                        placed.for_each(|(id, at)| self.post(at.node, &Key::Agent(id.clone())));
+                    }
+                }
+                Key::Node(id) => {
+                    if !state.nodes().contains_key(id) {
+                        self.removals.send_replace(());
+                    }
+                    let now = members(state);
+                    self.members.send_if_modified(|before| {
+                        let news = *before != now;
+                        *before = now;
+                        news
+                    });
+                }
+                _ => {}
+            }
+        }
+    }
+
+    /// Delivers changes for as long as Raft runs.
+    pub(super) async fn run(self: Arc<Self>, leader: Leader) {
+        let mut changes = leader.raft.changes();
+        let (mut placed, first) = leader.raft.read(|state| (places(state), members(state)));
+        self.members.send_replace(first);
+        let mut known_callers = leader.raft.read(callers);
+        loop {
+            let mut keys = match changes.recv().await {
+                Ok(keys) => (*keys).clone(),
+                // Some changes were missed. Deliver every record that exists, and every agent that
+                // was placed before and may be gone.
+                Err(RecvError::Lagged(_)) => {
+                    self.removals.send_replace(());
+                    let gone = placed.keys().cloned().map(Key::Agent);
+                    gone.chain(leader.raft.read(all)).collect()
+                }
+                Err(RecvError::Closed) => return,
+            };
+            tokio::time::sleep(GATHER).await;
+            while let Ok(more) = changes.try_recv() {
+                keys.extend(more.iter().cloned());
+            }
+            leader.raft.read(|state| {
+                add_callers(state, &mut known_callers, &mut keys);
+                self.deliver(state, &keys, &mut placed);
+                let agents = keys.iter().filter_map(|key| match key {
+                    Key::Agent(id) => Some(id),
+                    _ => None,
+                });
+                let deleted = agents.filter(|id| !state.agents().contains_key(*id));
+                deleted.for_each(|id| leader.observed.forget_agent(id));
+            });
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use fleet_core::{Agent, Evidence, Placement, Record};
+    use fleet_types::{PortBlock, Timestamp};
+
+    use super::*;
+    use crate::test_records::agent;
+
+    #[test]
+    fn only_the_previous_and_the_new_host_of_an_agent_get_the_change() {
+        let block = PortBlock { base: 20_000, size: 1 };
+        let placement = Placement::new(NodeId(2), block, Evidence::First, Timestamp(0));
+        let moved = Agent { placement: Some(placement), pending: None, ..agent(0) };
+        let id = moved.id.clone();
+        let state = State::restore([Record::Agent(Box::new(moved))]);
+        let router = ChangeRouter::new();
+        let queues = [1, 2, 3].map(|node| router.open(NodeId(node)));
+        let mut placed = BTreeMap::from([(id.clone(), NodeId(1))]);
+        router.deliver(&state, &BTreeSet::from([Key::Agent(id.clone())]), &mut placed);
+        assert_eq!(queues.map(|queue| queue.take().len()), [1, 1, 0]);
+        assert_eq!(placed, BTreeMap::from([(id, NodeId(2))]));
+    }
+}

@@ -1,0 +1,127 @@
+//! Polls the hosts for the memory and the processor time of their agents.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Mutex, MutexGuard},
+    time::{Duration, Instant},
+};
+
+use fleet_core::Agent;
+use fleet_proto::{
+    host::{ReadLoadRequest, ReadLoadResponse, machine_service_client::MachineServiceClient},
+    v1::{AgentLoad, NodeMemory},
+};
+use fleet_types::{AgentId, NodeId};
+use tonic::transport::Channel;
+
+/// Pause between two measurements of a host.
+const PAUSE: Duration = Duration::from_secs(5);
+
+/// The latest measurement of a host.
+struct NodeLoad {
+    at: Instant,
+    agents: BTreeMap<AgentId, AgentLoad>,
+    /// Reasons why agents do not sleep.
+    sleep_obstacles: BTreeMap<String, String>,
+    disks_free: BTreeMap<String, f64>,
+    memory: Option<NodeMemory>,
+}
+
+/// The latest measurements of all hosts.
+#[derive(Default)]
+pub struct Loads(Mutex<BTreeMap<NodeId, NodeLoad>>);
+
+impl Loads {
+    fn all(&self) -> MutexGuard<'_, BTreeMap<NodeId, NodeLoad>> {
+        self.0.lock().expect("no holder panics")
+    }
+
+    fn note(&self, node: NodeId, answer: ReadLoadResponse) {
+        let mut all = self.all();
+        let previous = all.get(&node);
+        let agents = answer.agents.iter().filter_map(|measured| {
+            let id: AgentId = measured.agent.parse().ok()?;
+            let cpu_time_ms = measured.cpu_time_us / 1_000;
+            // The time begins at 0 with each start, so a restarted agent has no rate yet.
+            let rate = previous.and_then(|previous| {
+                let used_ms = cpu_time_ms.checked_sub(previous.agents.get(&id)?.cpu_time_ms)?;
+                let rate =
+                    (u128::from(used_ms) * 1_000).checked_div(previous.at.elapsed().as_millis());
+                u32::try_from(rate?).ok()
+            });
+            let cpu_millis = rate.unwrap_or(0);
+            Some((
+                id,
+                AgentLoad {
+                    memory_bytes: measured.memory_bytes,
+                    cpu_millis,
+                    cpu_time_ms,
+                    swap_bytes: measured.swap_bytes,
+                    rest: measured.rest,
+                    rest_seconds: measured.rest_seconds,
+                    waiting_seconds: measured.waiting_seconds,
+                },
+            ))
+        });
+        let agents = agents.collect();
+        let hindered = answer.agents.into_iter().filter(|it| !it.sleep_obstacle.is_empty());
+        let sleep_obstacles = hindered.map(|it| (it.agent, it.sleep_obstacle)).collect();
+        all.insert(
+            node,
+            NodeLoad {
+                at: Instant::now(),
+                agents,
+                sleep_obstacles,
+                disks_free: answer.disks_free,
+                memory: answer.memory,
+            },
+        );
+    }
+
+    /// Returns the load of an agent on its present node.
+    pub fn of(&self, agent: &Agent) -> Option<AgentLoad> {
+        self.all().get(&agent.placement.as_ref()?.node)?.agents.get(&agent.id).copied()
+    }
+
+    /// Returns why an agent that should sleep only dozes.
+    pub(crate) fn sleep_obstacle(&self, agent: &Agent) -> Option<String> {
+        let all = self.all();
+        all.get(&agent.placement.as_ref()?.node)?
+            .sleep_obstacles
+            .get(&agent.id.to_string())
+            .cloned()
+    }
+
+    /// Returns the use of a node's memory and swap.
+    pub fn memory(&self, node: NodeId) -> Option<NodeMemory> {
+        self.all().get(&node)?.memory.clone()
+    }
+
+    /// Returns the free share of each disk of a node.
+    pub fn disks_free(&self, node: NodeId) -> BTreeMap<String, f64> {
+        self.all().get(&node).map(|load| load.disks_free.clone()).unwrap_or_default()
+    }
+}
+
+/// Forgets the measurement of a host when it is dropped.
+struct Measured<'a>(&'a Loads, NodeId);
+
+impl Drop for Measured<'_> {
+    fn drop(&mut self) {
+        self.0.all().remove(&self.1);
+    }
+}
+
+/// Keeps the measurement of a host current. Never returns.
+pub(super) async fn run(loads: &Loads, node: NodeId, channel: Channel) -> ! {
+    let mut client = MachineServiceClient::new(channel);
+    let _measured = Measured(loads, node);
+    loop {
+        match client.read_load(ReadLoadRequest {}).await {
+            Ok(answer) => loads.note(node, answer.into_inner()),
+            // A host of an earlier release measures nothing.
+            Err(_) => drop(loads.all().remove(&node)),
+        }
+        tokio::time::sleep(PAUSE).await;
+    }
+}

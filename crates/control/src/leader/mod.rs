@@ -1,0 +1,148 @@
+//! The tasks that run only on the leader, and decide where agents run.
+//!
+//! Read [`Leader::run`] first, which starts one task for each file:
+//!
+//! - `fencing.rs` fences silent nodes, and places their agents elsewhere.
+//! - `placing.rs` places waiting agents.
+//! - `evictions.rs` asks agents to leave their nodes, for drains and balance.
+//! - `voters.rs` keeps the number of voters.
+//! - `raft_members.rs` keeps the members of Raft in step with the nodes.
+//! - `backups/` makes backups to the target.
+//! - `tasks/` gives tasks to agents, and fires schedules.
+//! - `usage.rs` commits the tokens that agents have used.
+//! - `links.rs` looks for blocked ports and wrong clocks.
+//! - `hosts/` assigns agents to the hosts, and receives their reports.
+//!
+//! `copies/` decides which nodes keep copies of the HOMEs, `host_view.rs` which agents take
+//! new settings while they run. `meeting.rs` finds the nodes after a recovery.
+//!
+//! Each task polls the state, calls a pure function of `fleet_core`, and proposes the result as a
+//! command. Applying the command checks the decision again, so a task may act on an old state.
+//!
+//! This folder may import `registration` and the folders before it.
+
+pub mod backups;
+mod changes;
+pub mod copies;
+mod evictions;
+mod fencing;
+mod host_view;
+mod hosts;
+pub mod links;
+mod meeting;
+mod placing;
+mod raft_members;
+pub mod tasks;
+mod usage;
+mod voters;
+
+use std::{path::PathBuf, sync::Arc, time::Duration};
+
+pub use copies::Copies;
+pub use evictions::count_moving;
+use fleet_client::Identity;
+use fleet_definition::Runtimes;
+use fleet_raft::Node;
+use fleet_runtime::{Timers, watchdog::Watchdog};
+use fleet_types::LeaseTiming;
+pub use host_view::HostView;
+pub use hosts::observations::Observed;
+use tokio::{sync::watch, task::JoinSet};
+pub use usage::Meters;
+
+use crate::{data_dir::VoterSecrets, lease::table::Leases, proposer::Proposer};
+
+/// Pause before a failed step is tried again.
+const RETRY: Duration = Duration::from_millis(200);
+/// Time for which a task collects further log entries before it reads the state. A task that woke
+/// for every entry would delay the entry that it waits for next.
+const GATHER: Duration = Duration::from_millis(5);
+
+/// Everything that the leader's tasks share.
+#[derive(Clone)]
+pub struct Leader {
+    /// This node's Raft instance.
+    pub raft: Node,
+    /// Proposes commands to Raft.
+    pub proposer: Proposer,
+    /// The leader's record of the leases that it grants.
+    pub leases: Arc<Leases>,
+    /// Durations of leases and of the waiting times that follow from them.
+    pub timing: LeaseTiming,
+    /// Waiting times from this node's configuration.
+    pub timers: Timers,
+    /// This node's certificate, with which the leader calls hosts.
+    pub identity: Identity,
+    /// Key from which the gateway tokens of agents are derived.
+    pub agent_token_key: [u8; 32],
+    /// The keys of the voters, which go into backups.
+    pub secrets: VoterSecrets,
+    /// This node's data directory.
+    pub data_dir: PathBuf,
+    /// The runtimes that this node knows.
+    pub runtimes: Runtimes,
+    /// The hosts' reports on their agents.
+    pub observed: Arc<Observed>,
+    /// The HOMEs and copies that the hosts have.
+    pub copies: Arc<Copies>,
+    /// The blocked ports and wrong clocks that the leader has found.
+    pub links: Arc<links::Links>,
+    /// Notices when one of the tasks hangs.
+    pub watchdog: Watchdog,
+    /// The tokens that the hosts have counted.
+    pub meters: Arc<Meters>,
+}
+
+impl Leader {
+    /// Returns when entries were applied that `index` has not seen, or after `limit`.
+    async fn applied(&self, index: &mut watch::Receiver<u64>, limit: Duration) {
+        // A timeout and a change are both reasons to check again, so the result does not matter.
+        let _ = tokio::time::timeout(limit, index.changed()).await;
+        tokio::time::sleep(GATHER).await;
+    }
+
+    /// Runs the tasks whenever this node leads. Never returns.
+    pub async fn run(self) {
+        let mut status = self.raft.status();
+        loop {
+            while !status.is_leader {
+                status = self.raft.status_after(&status).await;
+            }
+            let term = status.term;
+            // This call succeeds only once an entry of this term is committed.
+            if self.raft.linearize().await.is_err() {
+                tokio::time::sleep(RETRY).await;
+                status = self.raft.status();
+                continue;
+            }
+            self.leases.begin_term(self.raft.since_predecessors(term), &self.timing);
+            self.leases.note_outage(self.raft.outage_before(term));
+            self.observed.clear();
+            self.copies.clear();
+            self.observed.turns.reset(Duration::from_millis(self.timers.task_wait_ms));
+            tracing::info!(raft.term = term, "this node leads");
+            let leader = Self { proposer: self.proposer.of(term), ..self.clone() };
+            let mut loops = JoinSet::new();
+            loops.spawn(fencing::run(leader.clone()));
+            loops.spawn(placing::run(leader.clone()));
+            loops.spawn(evictions::run(leader.clone()));
+            loops.spawn(copies::run(leader.clone()));
+            loops.spawn(changes::run(leader.clone()));
+            loops.spawn(backups::run(leader.clone()));
+            loops.spawn(raft_members::run(leader.clone()));
+            loops.spawn(voters::run(leader.clone()));
+            loops.spawn(links::run(leader.clone()));
+            loops.spawn(tasks::run(leader.clone(), term));
+            loops.spawn(tasks::schedules::run(leader.clone()));
+            loops.spawn(usage::run(leader.clone()));
+            loops.spawn(meeting::run(leader.clone()));
+            loops.spawn(hosts::run(leader, term));
+            while status.is_leader && status.term == term {
+                status = self.raft.status_after(&status).await;
+            }
+            loops.shutdown().await;
+            self.leases.end_term();
+            tracing::info!(raft.term = term, "this node no longer leads");
+        }
+    }
+}

@@ -1,0 +1,95 @@
+//! Fires the schedules that are due, and sweeps overdue tasks and old texts away.
+
+use std::time::Duration;
+
+use fleet_client::sessions::keep_session;
+use fleet_core::{
+    Operation, State,
+    commands::{FireSchedule, SubmitTasks, SweepTasks},
+    model::{Schedule, TaskTerms},
+};
+use fleet_definition::Runtimes;
+use fleet_runtime::clock;
+use fleet_types::{TaskId, Timestamp};
+use futures::future::join_all;
+
+use super::{cron::Times, members};
+use crate::{auth::sealing::keyed_number, leader::Leader, proposer::SMALL};
+
+/// Pause between two looks at the schedules.
+const POLL: Duration = Duration::from_millis(250);
+/// Most schedules that one look fires, because a look blocks apply.
+const FIRED_MAX: usize = 256;
+
+/// Returns the task of a schedule. `occasion` distinguishes the task from its other tasks.
+pub fn task_of(
+    state: &State,
+    runtimes: &Runtimes,
+    key: &[u8; 32],
+    schedule: &Schedule,
+    occasion: &str,
+) -> SubmitTasks {
+    let recipient = &schedule.terms.recipient;
+    let purpose = format!("schedule\0{}/{}\0{occasion}", recipient.fleet, schedule.name);
+    let session = schedule.terms.session.clone();
+    let mut agents = members(state, runtimes, recipient);
+    keep_session(&session, &mut agents);
+    SubmitTasks {
+        id: TaskId(keyed_number(key, purpose.as_bytes())).submission(),
+        fleet: recipient.fleet.clone(),
+        agents,
+        terms: TaskTerms { session, ..TaskTerms::new(format!("schedule:{}", schedule.name)) },
+        sealed: schedule.terms.sealed.clone(),
+        caller: None,
+    }
+}
+
+/// Returns the command for a schedule that is due. All times that have passed become one.
+fn fire(
+    leader: &Leader,
+    state: &State,
+    schedule: &Schedule,
+    now: Timestamp,
+) -> Option<FireSchedule> {
+    let first = schedule.next.filter(|next| *next <= now)?;
+    // The bundled zones know every stored name, unless a later release drops one.
+    let times = Times::parse(&schedule.terms.cron, &schedule.terms.zone).ok();
+    let due = times.as_ref().and_then(|it| it.latest(now)).map_or(first, |it| it.max(first));
+    let key = &leader.agent_token_key;
+    // A backup may be older than a time that has fired.
+    let recovered_ms = state.cluster().map_or(0, |it| u64::from(it.recovery.number) * 1_000);
+    let is_in_time = recovered_ms <= due.0 && now <= due.plus_ms(schedule.terms.catch_up_ms);
+    let task = || task_of(state, &leader.runtimes, key, schedule, &format!("at {}", due.0));
+    Some(FireSchedule {
+        schedule: schedule.key(),
+        revision: schedule.revision,
+        due,
+        next: times.and_then(|times| times.after(now)),
+        submit: is_in_time.then(task),
+    })
+}
+
+/// Fires schedules and sweeps. Never returns.
+pub(in crate::leader) async fn run(leader: Leader) {
+    let pulse = leader.watchdog.watch("schedules");
+    loop {
+        pulse.beat();
+        let now = clock::now();
+        let (due, needs_sweep) = leader.raft.read(|state| {
+            let due = state.schedules().values().filter_map(|it| fire(&leader, state, it, now));
+            (due.take(FIRED_MAX).collect::<Vec<_>>(), state.needs_sweep(now))
+        });
+        // The next look repeats each command that has failed.
+        let fired = due.into_iter().map(|fire| {
+            let task = fire.submit.as_ref();
+            let bytes = SMALL + task.map_or(0, |it| it.sealed.len() + it.agents.len() * 64);
+            leader.proposer.commit(None, bytes, Box::new(|_| Ok(Operation::FireSchedule(fire))))
+        });
+        pulse.wait(join_all(fired)).await;
+        if needs_sweep {
+            let _ = pulse.wait(leader.proposer.submit(Operation::SweepTasks(SweepTasks))).await;
+        }
+        leader.observed.turns.forget_old_wishes();
+        tokio::time::sleep(POLL).await;
+    }
+}

@@ -1,0 +1,13 @@
+//! Decides which nodes hold a lease, and from when on a node without a lease may be fenced.
+//!
+//! A node may run agents only while it holds a lease, so the leader may start the agents elsewhere
+//! once the lease must have ended.
+//!
+//! Read `service.rs` first, which grants leases. `table.rs` remembers the grants and finds nodes
+//! that are overdue. `machines.rs` refuses a second machine that acts as the same node.
+//!
+//! This folder may import `proposer`, `network`, `auth` and `data_dir`.
+
+pub mod machines;
+pub mod service;
+pub mod table;

@@ -1,0 +1,22 @@
+//! Decides which connections and calls a node accepts, and to which node a call goes.
+//!
+//! Read `methods.rs` first, which says who may call each method and which node answers.
+//!
+//! - `forwarding.rs` finds the leader for a call that reached another node.
+//! - `connection_limits.rs` keeps a single machine from taking all connections.
+//! - `deadline.rs` answers a call before its caller gives up.
+//! - `outcome.rs` says when a call without a leader may have taken effect.
+//! - `unread.rs` reads the rest of a request that was answered early.
+//! - `reachability.rs` finds out whether nodes can be called.
+//! - `ports.rs` tries single ports, also from other nodes.
+//!
+//! This folder may import `proposer`.
+
+pub mod connection_limits;
+pub(crate) mod deadline;
+pub mod forwarding;
+pub mod methods;
+pub(crate) mod outcome;
+pub mod ports;
+pub mod reachability;
+pub(crate) mod unread;

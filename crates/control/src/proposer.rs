@@ -1,0 +1,302 @@
+//! Commits commands in batches. The commands that wait when an entry is committed form the next
+//! entry.
+//!
+//! An entry costs one round to the disks of a quorum, however many commands it holds. So throughput
+//! grows with the number of callers, while a single caller waits for nobody.
+//!
+//! Every command passes through here, so the proposer is the place that refuses a command which a
+//! voter of an older release could not read.
+
+use std::{
+    cell::{Cell, RefCell},
+    collections::BTreeSet,
+    time::{Duration, Instant},
+};
+
+use fleet_core::{
+    Command, Operation, Outcome, RULES_OF_TOGETHER, Rejection, Request, State,
+    model::AuditNote,
+    rules::RULES_OF_GRANTS,
+    scheduler::{loss_check::LossCheck, planner::Planner},
+};
+use fleet_raft::{Node, ProposeError, RaftStatus};
+use fleet_runtime::clock;
+use fleet_types::{NodeId, limits};
+use tokio::sync::{mpsc, oneshot};
+use tonic::{Code, Status};
+
+use fleet_proto::{
+    error::{from_rejection_in, status},
+    resource,
+};
+
+/// Most commands that may wait. Further callers are told to try again.
+const WAITING_MAX: usize = 8_192;
+
+/// Assumed size of a command that names a record and little else, in bytes.
+pub const SMALL: usize = 256;
+
+/// Longest time for which a call waits until its command is committed.
+///
+/// Without a majority of the voters, a command would wait until there is one. It would then
+/// surprise a caller who had given up on it.
+const PATIENCE: Duration = Duration::from_secs(30);
+
+/// Longest time to build an entry, because apply waits meanwhile. The commands that are ready by
+/// then are proposed.
+const BUILDING_MAX: Duration = Duration::from_millis(20);
+
+tokio::task_local! {
+    /// Says whether the call that this task answers has committed a command.
+    pub(crate) static HAS_COMMITTED: Cell<bool>;
+    /// The audit's note on the call that this task answers. The first command of the call that
+    /// takes effect carries the note.
+    pub static AUDIT: RefCell<Option<AuditNote>>;
+}
+
+/// A log entry that is being built.
+pub struct Draft<'a> {
+    /// Chooses nodes, and takes its earlier choices for this entry into account.
+    pub planner: Planner<'a>,
+    /// Admits agents, and takes the agents that it admitted to this entry into account.
+    pub loss_check: LossCheck<'a>,
+}
+
+/// Makes an operation from a view of the state, or refuses the call. The function runs while the
+/// entry is built, so that placements take the earlier commands of the entry into account.
+pub type Build = Box<dyn FnOnce(&mut Draft<'_>) -> Result<Operation, Rejection> + Send>;
+
+struct Job {
+    /// The term in which the call was made.
+    term: u64,
+    request: Option<Request>,
+    /// Approximate size of the command in bytes.
+    bytes: usize,
+    build: Build,
+    reply: oneshot::Sender<Result<Outcome, Status>>,
+    audit: Option<Box<AuditNote>>,
+}
+
+/// A handle to the proposer. Clones share it.
+#[derive(Clone)]
+pub struct Proposer {
+    raft: Node,
+    /// The only term in which commands of this handle may be committed; none to use the term at the
+    /// time of each call.
+    term: Option<u64>,
+    jobs: mpsc::Sender<Job>,
+}
+
+/// Returns the status for a call that this node cannot serve because it does not lead.
+pub fn not_leader(leader: Option<NodeId>) -> Status {
+    match leader {
+        Some(leader) => {
+            let message = format!("node {leader} leads now; call again");
+            status(Code::Unavailable, "NOT_LEADER", message, &[("leader", &leader.to_string())])
+        }
+        None => {
+            let message = "no leader is known: an election is in progress, or a majority of the \
+                           voters is out of reach";
+            status(Code::Unavailable, "NO_LEADER", message, &[])
+        }
+    }
+}
+
+/// Returns the status for a call that a voter with an older build could not read.
+pub fn voter_too_old(metadata: &[(&str, &str)]) -> Status {
+    let message = "a voter runs an older version; upgrade all voters first";
+    status(Code::FailedPrecondition, "VOTER_TOO_OLD", message, metadata)
+}
+
+/// Returns the status for an operation that needs newer rules than the `voters` know.
+fn too_old(state: &State, voters: &BTreeSet<NodeId>, operation: &Operation) -> Status {
+    let lacks_batches = |id: &&NodeId| {
+        let report = state.nodes().get(id).and_then(|node| node.report.as_ref());
+        report.is_some_and(|report| report.rules < RULES_OF_TOGETHER)
+    };
+    // Released clients know another reason, or more details, for some calls.
+    match (operation, voters.iter().find(lacks_batches)) {
+        (Operation::CreateAll(_) | Operation::DeleteAgents(_), Some(voter)) => {
+            from_rejection_in(state, &Rejection::TooOld(*voter))
+        }
+        (Operation::AcceptHome(op), _) => voter_too_old(&[("agent", &resource::agent(&op.agent))]),
+        _ => voter_too_old(&[]),
+    }
+}
+
+/// Returns whether commands carry notes for the audit. They do not while a node runs an older
+/// version, so that the voters can still go back to that version.
+pub(crate) fn has_audit(state: &State) -> bool {
+    state.node_before_rules(RULES_OF_GRANTS).is_none()
+}
+
+impl Proposer {
+    /// Starts the proposing task.
+    pub fn start(raft: Node) -> Self {
+        let (jobs, queue) = mpsc::channel(WAITING_MAX);
+        tokio::spawn(run(raft.clone(), queue));
+        Self { raft, term: None, jobs }
+    }
+
+    /// Returns a handle for decisions of a term. Its commands are refused once the term is over.
+    #[must_use]
+    pub(crate) fn of(&self, term: u64) -> Self {
+        Self { term: Some(term), ..self.clone() }
+    }
+
+    /// Returns whether all voters can read an operation.
+    ///
+    /// [`Proposer::commit`] checks this itself. Dry runs ask here, and so do tasks that wait
+    /// quietly until the last voter is upgraded.
+    pub fn allows(&self, operation: &Operation) -> bool {
+        operation.min_rules() <= self.raft.rules()
+    }
+
+    /// Commits the operation that `build` makes, which takes about `bytes` bytes, and returns the
+    /// outcome.
+    ///
+    /// # Errors
+    /// The refusal; or `FAILED_PRECONDITION` when a voter is too old for the operation; or
+    /// `UNAVAILABLE` when this node does not lead or is overloaded; or `UNKNOWN` when the outcome
+    /// is not known, and a retry with the same request id is safe.
+    pub async fn commit(
+        &self,
+        request: Option<Request>,
+        bytes: usize,
+        build: Build,
+    ) -> Result<Outcome, Status> {
+        let (reply, answer) = oneshot::channel();
+        let term = self.term.unwrap_or_else(|| self.raft.status().term);
+        let audit = AUDIT.try_with(|note| note.borrow().clone()).ok().flatten().map(Box::new);
+        self.jobs.try_send(Job { term, request, bytes, build, reply, audit }).map_err(|_| {
+            let message = "too many calls wait to be committed; try again";
+            status(Code::Unavailable, "OVERLOADED", message, &[])
+        })?;
+        let answer = tokio::time::timeout(PATIENCE, answer).await.map_err(|_| {
+            let why = format!("no majority of the voters stored the command within {PATIENCE:?}");
+            failed(&ProposeError::Unknown(why))
+        })?;
+        let outcome = answer.map_err(|_| Status::unavailable("the node is stopping"))??;
+        // The leader's own tasks answer no call, and so have no such value.
+        let _ = HAS_COMMITTED.try_with(|has_committed| has_committed.set(true));
+        let _ = AUDIT.try_with(RefCell::take);
+        Ok(outcome)
+    }
+
+    /// Commits an operation that needs no plan.
+    ///
+    /// # Errors
+    /// As [`Proposer::commit`].
+    pub async fn submit(&self, operation: Operation) -> Result<Outcome, Status> {
+        self.commit(None, SMALL, Box::new(move |_| Ok(operation))).await
+    }
+}
+
+/// The times from the proposal of a log entry until the entry is applied.
+pub static COMMIT_SECONDS: std::sync::LazyLock<prometheus::Histogram> =
+    std::sync::LazyLock::new(|| {
+        let help = "Time until a majority of the voters has a log entry on its disks.";
+        let options = prometheus::HistogramOpts::new("fleet_commit_seconds", help);
+        prometheus::Histogram::with_opts(options).expect("a valid name")
+    });
+
+async fn timed<T>(commit: impl Future<Output = T>) -> T {
+    let _observed_when_dropped = COMMIT_SECONDS.start_timer();
+    commit.await
+}
+
+async fn run(raft: Node, mut queue: mpsc::Receiver<Job>) {
+    let mut waiting = Vec::new();
+    while !waiting.is_empty() || queue.recv_many(&mut waiting, limits::BATCH_COMMANDS_MAX).await > 0
+    {
+        let mut bytes = 0;
+        let fits = waiting.iter().take_while(|job| {
+            bytes += job.bytes;
+            bytes <= limits::BATCH_BYTES_MAX
+        });
+        let count = fits.count().max(1);
+        let (mut replies, mut commands) = (Vec::with_capacity(count), Vec::with_capacity(count));
+        let RaftStatus { term, voters, .. } = raft.status();
+        let rules = raft.rules();
+        raft.read(|state| {
+            let (planner, loss_check) = (Planner::beside_moves(state), LossCheck::new(state));
+            let mut draft = Draft { planner, loss_check };
+            let (at, end) = (clock::now(), Instant::now() + BUILDING_MAX);
+            let mut jobs = waiting.drain(..count);
+            for job in jobs.by_ref() {
+                if job.reply.is_closed() {
+                    continue;
+                }
+                if job.term != term {
+                    let _ = job.reply.send(Err(not_leader(raft.leader())));
+                    continue;
+                }
+                let built = match (job.build)(&mut draft) {
+                    Ok(operation) if operation.min_rules() <= rules => Ok(operation),
+                    Ok(operation) => Err(too_old(state, &voters, &operation)),
+                    Err(rejection) => Err(from_rejection_in(state, &rejection)),
+                };
+                match built {
+                    Ok(operation) => {
+                        replies.push(job.reply);
+                        let audit =
+                            job.audit.filter(|_| rules >= RULES_OF_GRANTS && has_audit(state));
+                        commands.push(Command { at, request: job.request, operation, audit });
+                    }
+                    Err(refusal) => {
+                        // A caller that hung up does not want its answer.
+                        let _ = job.reply.send(Err(refused(&raft, refusal)));
+                        // End the entry here. The planner still counts the room that it gave to the
+                        // refused command, so the other commands need a new plan.
+                        break;
+                    }
+                }
+                if Instant::now() >= end {
+                    break;
+                }
+            }
+            let late: Vec<Job> = jobs.collect();
+            waiting.splice(..0, late);
+        });
+        if commands.is_empty() {
+            tokio::task::yield_now().await;
+            continue;
+        }
+        match timed(raft.propose(term, rules, &commands)).await {
+            Ok(results) => {
+                let refusal = |rejection| raft.read(|state| from_rejection_in(state, &rejection));
+                for (reply, result) in replies.into_iter().zip(results) {
+                    // A caller that hung up does not want its answer.
+                    let _ = reply.send(result.map_err(refusal));
+                }
+            }
+            Err(error) => {
+                let failed = failed(&error);
+                for reply in replies {
+                    let _ = reply.send(Err(failed.clone()));
+                }
+            }
+        }
+    }
+}
+
+/// Returns the answer to a call that this node's view of the state refuses. If the node no longer
+/// leads, its view may be outdated, so the answer names the leader instead.
+fn refused(raft: &Node, refusal: Status) -> Status {
+    let leader = raft.leader();
+    if leader == Some(raft.id()) { refusal } else { not_leader(leader) }
+}
+
+fn failed(error: &ProposeError) -> Status {
+    match error {
+        ProposeError::NotLeader { leader } => not_leader(*leader),
+        ProposeError::Unknown(why) => {
+            let message =
+                format!("the outcome is not known; retry with the same request id: {why}");
+            status(Code::Unknown, "OUTCOME_UNKNOWN", message, &[])
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

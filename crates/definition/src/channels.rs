@@ -1,0 +1,273 @@
+//! Describes the channels of a runtime: the connections through which customers reach an agent.
+
+use std::{collections::BTreeMap, fs};
+
+use fleet_proto::v1::{ChannelStatus, channel_status::State};
+use fleet_text::amount;
+use fleet_types::limits::QUOTE_CHARS_MAX;
+use serde::Deserialize;
+use serde_json::Value;
+
+use crate::{
+    config_merge::paths_at, conversation::contains, definition::VersionSource, template::Variables,
+};
+
+/// Most channels of one agent that the host reports.
+const CHANNELS_MAX: usize = 32;
+/// Most plugins of one version that the host reports.
+const PLUGINS_MAX: usize = 500;
+/// Longest name of a channel with its account, in characters.
+const NAME_CHARS_MAX: usize = 128;
+/// Name of the account of a channel that has only one.
+pub const DEFAULT_ACCOUNT: &str = "default";
+
+/// The table `channels` of a runtime definition.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Channels {
+    /// Dotted key of the configuration, with one `*` for the name of each stated channel.
+    pub stated: String,
+    /// Names at that key that are no channels.
+    #[serde(default)]
+    pub other_keys: Vec<String>,
+    /// Values of a stated channel that is switched off.
+    pub off: Option<Value>,
+    /// Folder on the node that has an entry for each installed channel; empty if there is none.
+    #[serde(default)]
+    pub installed: String,
+    /// File in each such entry whose list at the pointer names the entry's channels. Without this,
+    /// the name of each entry is a channel.
+    pub listed_in: Option<VersionSource>,
+    /// Dotted keys with which an owner says that the agent brings `{channel}` along itself.
+    #[serde(default)]
+    pub brought_by: Vec<String>,
+    /// Advice on how to install `{channel}`.
+    #[serde(default)]
+    pub advice: String,
+    /// Command that links the `{account}` of a `{channel}`; empty if there is none.
+    #[serde(default)]
+    pub login: Vec<String>,
+    /// Dotted key of the accounts in the last answer to the readiness probe. The first `*` is the
+    /// name of the channel, and the second that of the account.
+    pub reported: String,
+    /// Rules for the state of an account. The first rule that fits decides, and an account without
+    /// such a rule is connecting.
+    pub states: Vec<Rule>,
+    /// Values of accounts that the chat service calls, so that they keep no connection.
+    #[serde(default)]
+    called: Vec<Value>,
+    /// Names of channels whose accounts are all like that.
+    #[serde(default)]
+    called_channels: Vec<String>,
+    /// Time for which a channel must stay connected after a change, in seconds.
+    #[serde(deserialize_with = "amount::seconds")]
+    pub settle_s: u64,
+    /// Longest time that a channel may take to connect, in seconds.
+    #[serde(deserialize_with = "amount::seconds")]
+    pub connect_s: u64,
+}
+
+/// Gives the accounts that fit a state.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Rule {
+    /// Values that the account has at least.
+    when: Value,
+    /// Key of the account with the reason. The rule fits only if the key has a text.
+    why: Option<String>,
+    state: RuleState,
+}
+
+#[derive(Clone, Copy, Debug, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum RuleState {
+    Connected,
+    Connecting,
+    NotLinked,
+    Failing,
+    Off,
+}
+
+impl Rule {
+    /// Returns the state of an account and its reason; none if the rule does not fit.
+    fn judge<'a>(&self, account: &'a Value) -> Option<(State, &'a str)> {
+        let why = match &self.why {
+            Some(key) => account.get(key)?.as_str().filter(|why| !why.is_empty())?,
+            None => "",
+        };
+        let state = match self.state {
+            RuleState::Connected => State::Connected,
+            RuleState::Connecting => State::Connecting,
+            RuleState::NotLinked => State::NotLinked,
+            RuleState::Failing => State::Failing,
+            RuleState::Off => State::Off,
+        };
+        contains(account, &self.when).then_some((state, why))
+    }
+}
+
+/// Returns the beginning of a text of the agent, on one line and without escape sequences.
+pub fn one_line(text: &str, chars_max: usize) -> String {
+    text.chars().take(chars_max).map(|c| if c.is_control() { ' ' } else { c }).collect()
+}
+
+/// Returns whether two names differ only in case, or in two neighbouring letters at most.
+fn is_misspelling(written: &str, name: &str) -> bool {
+    let written = written.to_lowercase();
+    let same = |(a, b): &(u8, u8)| a == b;
+    let start = written.bytes().zip(name.bytes()).take_while(same).count();
+    let end = written.bytes().rev().zip(name.bytes().rev()).take_while(same).count();
+    let longer = written.len().max(name.len());
+    longer > 4 && start + end + 2 >= longer
+}
+
+impl Channels {
+    /// Returns the names of the channels that a configuration states and does not switch off.
+    pub fn stated_in<'a>(&self, config: &'a Value) -> Vec<&'a str> {
+        let is_on = |value: &Value| !self.off.as_ref().is_some_and(|off| contains(value, off));
+        let found = paths_at(config, &self.stated).into_iter().filter(|(_, value)| is_on(value));
+        let names = found.filter_map(|(path, _)| path.last().copied());
+        names.filter(|name| !self.other_keys.iter().any(|other| other == name)).collect()
+    }
+
+    /// Returns whether a configuration says that the agent brings a channel along itself.
+    pub fn is_brought_by(&self, config: &Value, channel: &str) -> bool {
+        let mut keys = self.brought_by.iter().map(|key| key.replace("{channel}", channel));
+        keys.any(|key| !paths_at(config, &key).is_empty())
+    }
+
+    /// Returns the advice on how to install a channel.
+    pub(crate) fn advice_for(&self, channel: &str) -> String {
+        self.advice.replace("{channel}", channel)
+    }
+
+    /// Returns the way out for a channel that is not among the `installed` ones.
+    pub fn advice_for_unknown(&self, channel: &str, installed: &[String]) -> String {
+        let known = if installed.is_empty() { "none".into() } else { installed.join(", ") };
+        let advice = self.advice_for("NAME");
+        match installed.iter().find(|it| is_misspelling(channel, it)) {
+            Some(meant) => format!("write {meant:?} if you mean that channel (installed: {known})"),
+            None => format!("check the name (installed: {known}); to add a channel, {advice}"),
+        }
+    }
+
+    /// Returns the channels that one entry of the folder `installed` brings. This blocks.
+    fn channels_in(&self, entry: &fs::DirEntry) -> Option<Vec<String>> {
+        let Some(VersionSource { file, pointer }) = &self.listed_in else {
+            return Some(vec![entry.file_name().into_string().ok()?]);
+        };
+        let about: Value = serde_json::from_slice(&fs::read(entry.path().join(file)).ok()?).ok()?;
+        Vec::deserialize(about.pointer(pointer)?).ok()
+    }
+
+    /// Returns the channels that are installed at the paths in `variables`. This blocks.
+    pub fn find_installed(&self, variables: &BTreeMap<String, String>) -> Option<Vec<String>> {
+        let entries = fs::read_dir(Variables::node(variables).fill(&self.installed).ok()?).ok()?;
+        let names = entries.flatten().filter_map(|entry| self.channels_in(&entry)).flatten();
+        let mut names: Vec<String> = names.take(PLUGINS_MAX).collect();
+        names.sort();
+        Some(names)
+    }
+
+    /// Returns the name of a channel in an `answer` to the readiness probe that needs its agent
+    /// running, because the agent keeps the connection.
+    pub fn first_dialing(&self, answer: &Value) -> Option<String> {
+        let place = self.reported.split('.').position(|key| key == "*")?;
+        paths_at(answer, &self.reported).into_iter().find_map(|(path, account)| {
+            let name = *path.get(place)?;
+            let state = self.states.iter().find_map(|rule| rule.judge(account));
+            let is_quiet = matches!(state, Some((State::Off | State::NotLinked, _)))
+                || self.called_channels.iter().any(|called| called == name)
+                || self.called.iter().any(|called| contains(account, called));
+            (!is_quiet).then(|| one_line(name, NAME_CHARS_MAX))
+        })
+    }
+
+    /// Returns the states of the channels in an `answer` to the readiness probe, and of the channels
+    /// that `config` states and the answer lacks.
+    pub fn states(&self, answer: &Value, config: &Value) -> Vec<ChannelStatus> {
+        let mut found = BTreeMap::new();
+        let mut missing = self.stated_in(config);
+        for (path, account) in paths_at(answer, &self.reported) {
+            let names = self.reported.split('.').zip(path).filter(|(key, _)| *key == "*");
+            let names: Vec<&str> = names.map(|(_, name)| name).collect();
+            missing.retain(|stated| names.first() != Some(stated));
+            let name = match names[..] {
+                [channel, DEFAULT_ACCOUNT] => channel.to_owned(),
+                _ => names.join("/"),
+            };
+            let judged = self.states.iter().find_map(|rule| rule.judge(account));
+            let (state, why) = judged.unwrap_or((State::Connecting, ""));
+            found.insert(name, (state, why.to_owned()));
+        }
+        for name in missing {
+            let why = format!("the agent has not loaded the channel; {}", self.advice_for(name));
+            found.insert(name.to_owned(), (State::Connecting, why));
+        }
+        let status = |(name, (state, why)): (String, (State, String))| ChannelStatus {
+            name: one_line(&name, NAME_CHARS_MAX),
+            state: state.into(),
+            message: one_line(&why, QUOTE_CHARS_MAX),
+        };
+        found.into_iter().take(CHANNELS_MAX).map(status).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::Runtimes;
+
+    #[test]
+    fn an_unknown_channel_gets_the_installed_ones_and_no_other_plugins() {
+        let runtimes = Runtimes::load(&[], &BTreeMap::new()).unwrap();
+        let table = runtimes.get(&"openclaw".parse().unwrap()).unwrap().channels.clone().unwrap();
+        let folder = tempfile::tempdir().unwrap();
+        for (plugin, about) in [("whatsapp", r#"{"channels": ["whatsapp"]}"#), ("openai", "{}")] {
+            let plugin = folder.path().join("dist/extensions").join(plugin);
+            fs::create_dir_all(&plugin).unwrap();
+            fs::write(plugin.join("openclaw.plugin.json"), about).unwrap();
+        }
+        let variables = [("openclaw".to_owned(), folder.path().display().to_string())];
+        let installed = table.find_installed(&variables.into()).unwrap();
+        for misspelt in ["whatsap", "WhatsApp", "whtasapp"] {
+            let advice = table.advice_for_unknown(misspelt, &installed);
+            assert_eq!(
+                advice,
+                r#"write "whatsapp" if you mean that channel (installed: whatsapp)"#
+            );
+        }
+        assert!(table.advice_for_unknown("matrix", &installed).contains("--plugin NAME"));
+    }
+
+    #[test]
+    fn the_health_of_openclaw_gives_the_state_of_each_account() {
+        let runtimes = Runtimes::load(&[], &BTreeMap::new()).unwrap();
+        let channels = runtimes.get(&"openclaw".parse().unwrap()).unwrap().channels.as_ref();
+        let answer = json!({"payload": {"channels": {
+            "telegram": {"accounts": {
+                "default": {"running": true, "connected": true, "lastError": null},
+                "new": {"running": true, "connected": false, "lifecycle": "starting"},
+                "old": {"enabled": false, "lastError": "gone"},
+                "sales": {"running": false, "connected": false, "lastError": "401\n"},
+            }},
+            "whatsapp": {"accounts": {"default": {"configured": true, "linked": false}}},
+        }}});
+        let stated = json!({"defaults": {}, "line": {}, "sms": {"enabled": false}, "telegram": {}});
+        let found = channels.unwrap().states(&answer, &json!({"channels": stated}));
+        let states: Vec<_> = found.iter().map(|it| (it.name.as_str(), it.state())).collect();
+        let expected = [
+            ("line", State::Connecting),
+            ("telegram", State::Connected),
+            ("telegram/new", State::Connecting),
+            ("telegram/old", State::Off),
+            ("telegram/sales", State::Failing),
+            ("whatsapp", State::NotLinked),
+        ];
+        assert_eq!(states, expected);
+        assert!(found[0].message.contains("--plugin line"), "{}", found[0].message);
+        assert_eq!(found[4].message, "401 ");
+    }
+}

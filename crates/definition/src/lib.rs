@@ -1,0 +1,33 @@
+//! Decides how an agent is configured, started and probed.
+//!
+//! A runtime is a kind of agent, which a TOML file defines. Read `definition.rs` first, then
+//! `registry.rs`, which loads the definitions. `launch_plan.rs` combines the definition with the
+//! assignment of one agent: `template.rs` fills in the variables, and `config_merge.rs` merges the
+//! configurations. `versions.rs` finds the installed versions of a runtime. `own_place.rs` lists
+//! the variables that an agent cannot set itself. `idle.rs` says how agents doze and sleep.
+//! `runner.rs` makes agents of command-line programs.
+//!
+//! Four files concern the configuration. `config_ports.rs` puts the agent's ports into it,
+//! `own_settings.rs` keeps the keys that the agent wrote, `directives.rs` reads the keys that are
+//! meant for the cluster, and `channels.rs` finds chat services and their states.
+#![forbid(unsafe_code)]
+
+pub mod channels;
+pub mod config_merge;
+pub(crate) mod config_ports;
+pub mod conversation;
+pub mod definition;
+pub mod directives;
+pub mod idle;
+pub mod import;
+pub mod launch_plan;
+pub mod models;
+pub mod own_place;
+pub mod own_settings;
+mod references;
+pub mod registry;
+mod runner;
+pub mod template;
+pub mod versions;
+
+pub use registry::Runtimes;

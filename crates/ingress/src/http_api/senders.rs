@@ -1,0 +1,141 @@
+//! Finds out who sends a request, and gives the request a client with the sender's rights.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+use fleet_client::{Client, GrantToken, Identity, InvalidGrantToken, Relay, Sender};
+use fleet_mcp::Audience;
+use fleet_proto::v1::{GetCallerRequest, Member, grant_service_client::GrantServiceClient};
+use fleet_types::AgentId;
+use http::{StatusCode, header::AUTHORIZATION, request::Parts};
+use tonic::Code;
+
+use super::refusal::Refusal;
+use crate::backend::{Backend, KeyHolder};
+
+/// Time for which a call tries the voters, which outlasts the election of a leader.
+const PATIENCE: Duration = Duration::from_secs(10);
+/// Most open requests of one agent.
+const OF_AGENT_MAX: usize = 32;
+/// Most open requests of one grant.
+const OF_GRANT_MAX: usize = 512;
+/// Most open requests of one listener. Each takes one of the 1,024 streams of the connection to a
+/// voter, and one of the 2,048 connections that the public entry shares with webhooks.
+const OPEN_MAX: usize = 960;
+
+/// The numbers of open requests, by the name of their sender.
+type Open = Arc<Mutex<BTreeMap<String, usize>>>;
+
+/// The routes of one listener.
+pub struct HttpApi {
+    backend: Arc<dyn Backend>,
+    identity: Identity,
+    /// The connections, and the voters for which they were opened.
+    relay: Mutex<Option<(Vec<Member>, Relay)>>,
+    open: Open,
+}
+
+/// The checked sender of a request.
+pub(super) struct Admitted {
+    /// Makes calls with the sender's rights.
+    pub(super) client: Client,
+    pub(super) audience: Audience,
+    pub(super) place: Place,
+}
+
+/// A request that counts towards the limits until this value is dropped.
+pub(super) struct Place {
+    open: Open,
+    sender: String,
+}
+
+impl Drop for Place {
+    fn drop(&mut self) {
+        let mut open = self.open.lock().expect("no holder panics");
+        open.entry(self.sender.clone()).and_modify(|own| *own -= 1);
+        open.retain(|_, own| *own > 0);
+    }
+}
+
+fn bearer(head: &Parts) -> Option<&str> {
+    let (scheme, secret) = head.headers.get(AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
+    scheme.eq_ignore_ascii_case("bearer").then_some(secret.trim())
+}
+
+fn unknown(why: impl Into<String>) -> Refusal {
+    Refusal::new(StatusCode::UNAUTHORIZED, "GRANT_TOKEN_INVALID", why)
+}
+
+impl HttpApi {
+    /// Creates the routes for one listener, with connections of their own to the voters.
+    pub fn new(backend: Arc<dyn Backend>, identity: Identity) -> Self {
+        Self { backend, identity, relay: Mutex::default(), open: Open::default() }
+    }
+
+    fn client(&self, sender: Sender<'_>) -> Result<Client, Refusal> {
+        let members = self.backend.members();
+        let voters = members.borrow();
+        let mut known = self.relay.lock().expect("no holder panics");
+        if known.as_ref().is_none_or(|(before, _)| *before != *voters) {
+            *known = Relay::new(&self.identity, &voters).ok().map(|it| (voters.clone(), it));
+        }
+        let client = known.as_ref().map(|(_, relay)| relay.client(sender, PATIENCE));
+        client.ok_or_else(|| Refusal::unavailable("this node knows no voter; try again"))
+    }
+
+    fn place(&self, sender: String, own_max: usize) -> Result<Place, Refusal> {
+        let mut open = self.open.lock().expect("no holder panics");
+        let why = if open.get(&sender).is_some_and(|own| *own >= own_max) {
+            format!("{sender} has {own_max} requests open at this node: wait for one of them")
+        } else if open.values().sum::<usize>() >= OPEN_MAX {
+            format!("this node has {OPEN_MAX} requests open: try again")
+        } else {
+            *open.entry(sender.clone()).or_default() += 1;
+            return Ok(Place { open: self.open.clone(), sender });
+        };
+        Err(Refusal::new(StatusCode::TOO_MANY_REQUESTS, "OVERLOADED", why))
+    }
+
+    /// Returns the agent whose key a request shows.
+    pub(super) fn holder(&self, head: &Parts) -> Result<KeyHolder, Refusal> {
+        bearer(head).and_then(|key| self.backend.holder_of(key)).ok_or_else(|| {
+            let why = "the request lacks the key of an agent of this node: send \
+                       `Authorization: Bearer $FLEET_KEY`";
+            Refusal::new(StatusCode::UNAUTHORIZED, "NOT_ALLOWED", why)
+        })
+    }
+
+    pub(super) fn admit_agent(&self, id: &AgentId) -> Result<Admitted, Refusal> {
+        let place = self.place(format!("agent {id}"), OF_AGENT_MAX)?;
+        Ok(Admitted { client: self.client(Sender::Agent(id))?, audience: Audience::Agent, place })
+    }
+
+    /// Lets a voter confirm the token of a request. Anybody can get these refusals, so they name
+    /// neither the cluster nor its nodes.
+    pub(super) async fn admit_grant(&self, head: &Parts) -> Result<Admitted, Refusal> {
+        let missing = "the request has no token: send `Authorization: Bearer TOKEN`, with a token \
+                       from `fleet-cluster access grant NAME --role caller --token`";
+        let token: GrantToken = bearer(head)
+            .ok_or_else(|| unknown(missing))?
+            .parse()
+            .map_err(|error: InvalidGrantToken| unknown(format!("authorization: {error}")))?;
+        if token.cluster != self.identity.cluster {
+            return Err(unknown("the token is of another cluster: use a token of this one"));
+        }
+        let client = self.client(Sender::Grant(&token))?;
+        let ask =
+            |link| async { GrantServiceClient::new(link).get_caller(GetCallerRequest {}).await };
+        let caller = client.call(ask).await.map_err(|status| match status.code() {
+            Code::Unauthenticated => Refusal::from(status),
+            _ => {
+                tracing::debug!(why = status.message(), "no voter has checked a token");
+                Refusal::unavailable("no voter can check the token now; try again")
+            }
+        })?;
+        let place = self.place(format!("the grant {}", token.name), OF_GRANT_MAX)?;
+        Ok(Admitted { client, audience: Audience::Role(caller.role()), place })
+    }
+}

@@ -1,0 +1,173 @@
+//! Accepts the connections of agents on loopback.
+//!
+//! Any process of the machine can connect, and a connection shows no key before its first request.
+//! So a new connection displaces the connection that has waited for a request for the longest time.
+
+use std::{
+    collections::BTreeMap,
+    convert::Infallible,
+    net::Ipv4Addr,
+    pin::Pin,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+use http::Request;
+use http_body_util::BodyExt;
+use hyper::{body::Incoming, server::conn::http1, service::service_fn};
+use hyper_util::rt::{TokioIo, TokioTimer};
+use tokio::net::{TcpListener, TcpStream};
+use tokio_util::sync::CancellationToken;
+
+use super::Entry;
+use crate::http_api::{self, HttpApi};
+
+/// Most connections without a call of an agent.
+const IDLE_MAX: usize = 2_048;
+
+/// Longest time until the next request of a connection. Client libraries give up a connection
+/// sooner, so none of them sends a request just when the entry closes.
+const WAITING_MAX: Duration = Duration::from_secs(620);
+
+/// Pause between two attempts to bind the port or to accept, and between two savings of the
+/// counters.
+const PAUSE: Duration = Duration::from_secs(1);
+
+/// The connections without a call of an agent, by the numbers that they got when they began to
+/// wait.
+#[derive(Default)]
+struct Waiting {
+    by_number: BTreeMap<u64, CancellationToken>,
+    last: u64,
+}
+
+/// One connection.
+struct Connection {
+    waiting: Arc<Mutex<Waiting>>,
+    /// Its latest number among the waiting connections.
+    number: Mutex<u64>,
+    close: CancellationToken,
+}
+
+impl Connection {
+    fn begin_waiting(&self) {
+        let mut waiting = self.waiting.lock().expect("no holder panics");
+        if waiting.by_number.len() >= IDLE_MAX {
+            waiting.by_number.pop_first().into_iter().for_each(|(_, close)| close.cancel());
+        }
+        waiting.last += 1;
+        let number = waiting.last;
+        let previous =
+            std::mem::replace(&mut *self.number.lock().expect("no holder panics"), number);
+        waiting.by_number.remove(&previous);
+        waiting.by_number.insert(number, self.close.clone());
+    }
+
+    fn end_waiting(&self) {
+        let number = *self.number.lock().expect("no holder panics");
+        self.waiting.lock().expect("no holder panics").by_number.remove(&number);
+    }
+}
+
+impl Drop for Connection {
+    fn drop(&mut self) {
+        self.end_waiting();
+    }
+}
+
+/// A request that is being answered. The connection waits again when this value is dropped.
+struct Exchange(Arc<Connection>);
+
+impl Drop for Exchange {
+    fn drop(&mut self) {
+        self.0.begin_waiting();
+    }
+}
+
+async fn converse(
+    entry: Arc<Entry>,
+    api: Arc<HttpApi>,
+    stream: TcpStream,
+    connection: Arc<Connection>,
+) {
+    // The first bytes of an answer must not wait for more.
+    let _ = stream.set_nodelay(true);
+    let close = connection.close.clone();
+    let answer = service_fn(move |request: Request<Incoming>| {
+        connection.end_waiting();
+        let (entry, exchange) = (entry.clone(), Exchange(connection.clone()));
+        let api = api.clone();
+        async move {
+            let close = &exchange.0.close;
+            let response = if http_api::is_for_agents(request.uri().path()) {
+                Box::pin(api.answer_agent(request, close)).await
+            } else {
+                entry.answer(request, close).await
+            };
+            let hold = move |frame| {
+                let _held_by_the_body = &exchange;
+                frame
+            };
+            Ok::<_, Infallible>(response.map(|body| body.map_frame(hold)))
+        }
+    });
+    let mut server = http1::Builder::new();
+    server.timer(TokioTimer::new()).header_read_timeout(WAITING_MAX).max_buf_size(64 << 10);
+    // Without the box, the compiler cannot prove that the task may change its thread.
+    let served: Pin<Box<dyn Future<Output = hyper::Result<()>> + Send>> =
+        Box::pin(server.serve_connection(TokioIo::new(stream), answer));
+    if let Some(Err(error)) = close.run_until_cancelled(served).await {
+        tracing::debug!(%error, "a connection to the entry for models ended");
+    }
+}
+
+/// Binds the port, and keeps trying while another program has it. The node's agents run meanwhile.
+async fn bind(entry: &Entry, port: u16) -> TcpListener {
+    loop {
+        let bound = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).await;
+        let problem =
+            bound.as_ref().err().map(|error| format!("cannot bind 127.0.0.1:{port}: {error}"));
+        *entry.problem.lock().expect("no holder panics") = problem.unwrap_or_default();
+        match bound {
+            Ok(socket) => return socket,
+            Err(_) => tokio::time::sleep(PAUSE).await,
+        }
+    }
+}
+
+async fn accept(entry: Arc<Entry>, api: Arc<HttpApi>, port: u16) {
+    let socket = bind(&entry, port).await;
+    let waiting = Arc::new(Mutex::default());
+    loop {
+        match socket.accept().await {
+            Ok((stream, _)) => {
+                let close = CancellationToken::new();
+                let connection =
+                    Connection { waiting: waiting.clone(), number: Mutex::default(), close };
+                connection.begin_waiting();
+                tokio::spawn(converse(entry.clone(), api.clone(), stream, Arc::new(connection)));
+            }
+            Err(error) => {
+                // The kernel may have no file descriptors or memory for the moment.
+                tracing::warn!(%error, "a connection to the entry for models could not be accepted");
+                tokio::time::sleep(PAUSE).await;
+            }
+        }
+    }
+}
+
+async fn keep_saving(entry: Arc<Entry>) {
+    loop {
+        tokio::time::sleep(PAUSE).await;
+        if entry.counters.is_unsaved() {
+            entry.save_counters().await;
+        }
+    }
+}
+
+/// Serves the entry and `api` on a port of loopback until `stop`.
+pub fn listen(entry: &Arc<Entry>, api: HttpApi, port: u16, stop: &CancellationToken) {
+    let accepting = accept(entry.clone(), Arc::new(api), port);
+    tokio::spawn(stop.clone().run_until_cancelled_owned(accepting));
+    tokio::spawn(stop.clone().run_until_cancelled_owned(keep_saving(entry.clone())));
+}

@@ -1,0 +1,36 @@
+//! The entry through which the agents of this node call models, `http://127.0.0.1:7403/models/`.
+//!
+//! An agent shows a key that opens only this entry. The entry replaces that key by the provider's,
+//! passes the call on, counts the tokens in the answer, and refuses calls beyond a budget.
+//!
+//! Read `entry.rs` first, which answers a call.
+//!
+//! - `listener.rs` accepts the connections of agents, and leaves tasks and MCP to `http_api`.
+//! - `formats.rs` knows the paths and headers of the three formats.
+//! - `upstream.rs` connects to providers.
+//! - `answer.rs` passes an answer on, while `figures.rs` reads its token counts and `mask.rs`
+//!   removes the key from it.
+//! - `counters.rs` sums the counts up until the leader has them.
+//! - `service.rs` receives the routes from the leader.
+//!
+//! This folder may import `http_api` and the folders before it.
+
+mod answer;
+mod counters;
+mod entry;
+mod failures;
+mod figures;
+mod formats;
+mod listener;
+mod mask;
+mod service;
+mod upstream;
+
+pub use entry::Entry;
+pub use listener::listen;
+
+type Error = Box<dyn std::error::Error + Send + Sync>;
+type Body = http_body_util::combinators::UnsyncBoxBody<hyper::body::Bytes, Error>;
+
+/// Distance from the port of the API to the port of the entry.
+pub const PORT_OFFSET: u16 = 3;
