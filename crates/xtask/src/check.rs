@@ -4,7 +4,7 @@ use std::{env, path::Path, process::Command, time::Instant};
 
 use anyhow::{Result, bail};
 
-use crate::{dependencies, folders, gen_proto, test, tidy};
+use crate::{architecture, dependencies, folders, gen_proto, test, tidy};
 
 /// Runs cargo with further environment variables, and prints how long cargo took.
 pub fn cargo(root: &Path, args: &[&str], variables: &[(&str, &str)]) -> Result<()> {
@@ -72,6 +72,8 @@ pub fn run(root: &Path, no_tests: bool) -> Result<()> {
     tidy::check(root)?;
     println!("── dependency table");
     dependencies::check(root)?;
+    println!("── crates in ARCHITECTURE.md");
+    architecture::check(root)?;
     println!("── order of folders");
     folders::check(root)?;
     println!("── generated code");

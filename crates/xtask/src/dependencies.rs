@@ -28,16 +28,116 @@ const TABLE: &[(&str, &[&str])] = &[
     ("fleet-client", &["fleet-types", "fleet-proto"]),
     ("fleet-mcp", &["fleet-types", "fleet-proto", "fleet-client"]),
     ("fleet-raft", &["fleet-types", "fleet-core", "fleet-proto"]),
-("fleet-definition", &["fleet-types", "fleet-supervision", "fleet-proto", "fleet-text", "fleet-home", "fleet-process", "fleet-runner"]),
-("fleet-restic", &["fleet-proto"]),
-("fleet-host", &["fleet-types", "fleet-supervision", "fleet-proto", "fleet-runtime", "fleet-home", "fleet-guard", "fleet-mutants", "fleet-process", "fleet-client", "fleet-definition", "fleet-restic"]),
-("fleet-control", &["fleet-types", "fleet-core", "fleet-proto", "fleet-runtime", "fleet-home", "fleet-mutants", "fleet-client", "fleet-raft", "fleet-definition", "fleet-restic"]),
-("fleet-api", &["fleet-types", "fleet-core", "fleet-proto", "fleet-runtime", "fleet-client", "fleet-raft", "fleet-definition", "fleet-restic", "fleet-control"]),
-("fleet-ingress", &["fleet-types", "fleet-core", "fleet-proto", "fleet-runtime", "fleet-client", "fleet-mcp"]),
-("fleet-server", &["fleet-types", "fleet-core", "fleet-proto", "fleet-runtime", "fleet-guard", "fleet-process", "fleet-client", "fleet-raft", "fleet-definition", "fleet-host", "fleet-control", "fleet-api", "fleet-ingress"]),
-("fleet-cluster", &["fleet-types", "fleet-proto", "fleet-text", "fleet-runtime", "fleet-client", "fleet-mcp", "fleet-control", "fleet-server"]),
+    (
+        "fleet-definition",
+        &[
+            "fleet-types",
+            "fleet-supervision",
+            "fleet-proto",
+            "fleet-text",
+            "fleet-home",
+            "fleet-process",
+            "fleet-runner",
+        ],
+    ),
+    ("fleet-restic", &["fleet-proto"]),
+    (
+        "fleet-host",
+        &[
+            "fleet-types",
+            "fleet-supervision",
+            "fleet-proto",
+            "fleet-runtime",
+            "fleet-home",
+            "fleet-guard",
+            "fleet-mutants",
+            "fleet-process",
+            "fleet-client",
+            "fleet-definition",
+            "fleet-restic",
+        ],
+    ),
+    (
+        "fleet-control",
+        &[
+            "fleet-types",
+            "fleet-core",
+            "fleet-proto",
+            "fleet-runtime",
+            "fleet-home",
+            "fleet-mutants",
+            "fleet-client",
+            "fleet-raft",
+            "fleet-definition",
+            "fleet-restic",
+        ],
+    ),
+    (
+        "fleet-api",
+        &[
+            "fleet-types",
+            "fleet-core",
+            "fleet-proto",
+            "fleet-runtime",
+            "fleet-client",
+            "fleet-raft",
+            "fleet-definition",
+            "fleet-restic",
+            "fleet-control",
+        ],
+    ),
+    (
+        "fleet-ingress",
+        &["fleet-types", "fleet-core", "fleet-proto", "fleet-runtime", "fleet-client", "fleet-mcp"],
+    ),
+    (
+        "fleet-server",
+        &[
+            "fleet-types",
+            "fleet-core",
+            "fleet-proto",
+            "fleet-runtime",
+            "fleet-guard",
+            "fleet-process",
+            "fleet-client",
+            "fleet-raft",
+            "fleet-definition",
+            "fleet-host",
+            "fleet-control",
+            "fleet-api",
+            "fleet-ingress",
+        ],
+    ),
+    (
+        "fleet-cluster",
+        &[
+            "fleet-types",
+            "fleet-proto",
+            "fleet-text",
+            "fleet-runtime",
+            "fleet-client",
+            "fleet-mcp",
+            "fleet-control",
+            "fleet-server",
+        ],
+    ),
     ("fleet-sim", &["fleet-types", "fleet-core", "fleet-supervision"]),
-    ("xtask", &["fleet-sim"]),
+    (
+        "fleet-testbed",
+        &[
+            "fleet-types",
+            "fleet-core",
+            "fleet-proto",
+            "fleet-runtime",
+            "fleet-client",
+            "fleet-raft",
+            "fleet-definition",
+            "fleet-control",
+            "fleet-api",
+            "fleet-ingress",
+        ],
+    ),
+    ("xtask", &[]),
     ("fleet-bench", &["fleet-types", "fleet-core", "fleet-client", "fleet-proto", "cluster-tests"]),
     ("cluster-tests", &["fleet-client", "fleet-proto"]),
 ];
@@ -51,7 +151,8 @@ const DATA: &[&str] = &["smallvec", "smol_str"];
 /// External crates that only one workspace crate may depend on.
 const ONLY: &[(&str, &str)] = &[("openraft", "fleet-raft"), ("rocksdb", "fleet-raft")];
 
-fn metadata(root: &Path) -> Result<Value> {
+/// Returns cargo's description of the crates of the workspace.
+pub fn metadata(root: &Path) -> Result<Value> {
     let output = Command::new(env!("CARGO"))
         .args(["metadata", "--no-deps", "--format-version", "1"])
         .current_dir(root)

@@ -36,8 +36,6 @@ const ORDER: &[(&str, &[&str])] = &[
     (
         "host",
         &[
-            
-            
             "node",
             "lease",
             "assignments",
@@ -50,9 +48,23 @@ const ORDER: &[(&str, &[&str])] = &[
             "service",
         ],
     ),
-("control", &["proposer", "network", "auth", "data_dir", "backup", "recovery", "lease", "registration", "leader", "test_records"]),
-("ingress", &["backend", "http_api", "models", "webhooks"]),
-("server", &["membership", "access", "daemon", "doctor"]),
+    (
+        "control",
+        &[
+            "proposer",
+            "network",
+            "auth",
+            "data_dir",
+            "backup",
+            "recovery",
+            "lease",
+            "registration",
+            "leader",
+            "test_records",
+        ],
+    ),
+    ("ingress", &["backend", "http_api", "models", "webhooks"]),
+    ("server", &["membership", "access", "daemon", "doctor"]),
     (
         "cli",
         &[

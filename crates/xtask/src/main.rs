@@ -1,6 +1,7 @@
 //! Development tasks of the project. See `cargo xtask --help`.
 #![allow(clippy::print_stderr, clippy::print_stdout, reason = "a chore reports on standard output")]
 
+mod architecture;
 mod check;
 mod dependencies;
 mod folders;
