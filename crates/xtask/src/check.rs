@@ -4,7 +4,7 @@ use std::{env, ffi::OsStr, path::Path, process::Command, time::Instant};
 
 use anyhow::{Result, bail};
 
-use crate::{dependencies, folders, gen_proto, test, tidy};
+use crate::{architecture, dependencies, folders, gen_proto, test, tidy};
 
 /// Returns a command without the variables that `cargo run` has set.
 pub fn command(program: impl AsRef<OsStr>) -> Command {
@@ -63,6 +63,8 @@ pub fn run(root: &Path, no_tests: bool, no_scripts: bool) -> Result<()> {
     tidy::check(root)?;
     println!("── dependency table");
     dependencies::check(root)?;
+    println!("── crates in ARCHITECTURE.md");
+    architecture::check(root)?;
     println!("── order of folders");
     folders::check(root)?;
     println!("── generated code");

@@ -29,20 +29,66 @@ const TABLE: &[(&str, &[&str])] = &[
     ("fleet-mcp", &["fleet-types", "fleet-proto", "fleet-client"]),
     ("fleet-raft", &["fleet-types", "fleet-core", "fleet-proto"]),
     (
-        "fleet-host",
+        "fleet-definition",
         &[
             "fleet-types",
             "fleet-supervision",
             "fleet-proto",
             "fleet-text",
+            "fleet-home",
+            "fleet-process",
+            "fleet-runner",
+        ],
+    ),
+    ("fleet-restic", &["fleet-proto"]),
+    (
+        "fleet-host",
+        &[
+            "fleet-types",
+            "fleet-supervision",
+            "fleet-proto",
             "fleet-runtime",
             "fleet-home",
             "fleet-guard",
             "fleet-mutants",
             "fleet-process",
             "fleet-client",
-            "fleet-runner",
+            "fleet-definition",
+            "fleet-restic",
         ],
+    ),
+    (
+        "fleet-control",
+        &[
+            "fleet-types",
+            "fleet-core",
+            "fleet-proto",
+            "fleet-runtime",
+            "fleet-home",
+            "fleet-mutants",
+            "fleet-client",
+            "fleet-raft",
+            "fleet-definition",
+            "fleet-restic",
+        ],
+    ),
+    (
+        "fleet-api",
+        &[
+            "fleet-types",
+            "fleet-core",
+            "fleet-proto",
+            "fleet-runtime",
+            "fleet-client",
+            "fleet-raft",
+            "fleet-definition",
+            "fleet-restic",
+            "fleet-control",
+        ],
+    ),
+    (
+        "fleet-ingress",
+        &["fleet-types", "fleet-core", "fleet-proto", "fleet-runtime", "fleet-client", "fleet-mcp"],
     ),
     (
         "fleet-server",
@@ -51,13 +97,15 @@ const TABLE: &[(&str, &[&str])] = &[
             "fleet-core",
             "fleet-proto",
             "fleet-runtime",
+            "fleet-guard",
             "fleet-process",
             "fleet-client",
             "fleet-raft",
-            "fleet-guard",
+            "fleet-definition",
             "fleet-host",
-            "fleet-mutants",
-            "fleet-mcp",
+            "fleet-control",
+            "fleet-api",
+            "fleet-ingress",
         ],
     ),
     (
@@ -68,12 +116,28 @@ const TABLE: &[(&str, &[&str])] = &[
             "fleet-text",
             "fleet-runtime",
             "fleet-client",
-            "fleet-server",
             "fleet-mcp",
+            "fleet-control",
+            "fleet-server",
         ],
     ),
     ("fleet-sim", &["fleet-types", "fleet-core", "fleet-supervision"]),
-    ("xtask", &["fleet-sim"]),
+    (
+        "fleet-testbed",
+        &[
+            "fleet-types",
+            "fleet-core",
+            "fleet-proto",
+            "fleet-runtime",
+            "fleet-client",
+            "fleet-raft",
+            "fleet-definition",
+            "fleet-control",
+            "fleet-api",
+            "fleet-ingress",
+        ],
+    ),
+    ("xtask", &[]),
     ("fleet-bench", &["fleet-types", "fleet-core", "fleet-client", "fleet-proto", "cluster-tests"]),
     ("cluster-tests", &["fleet-client", "fleet-proto"]),
 ];
@@ -87,7 +151,8 @@ const DATA: &[&str] = &["smallvec", "smol_str"];
 /// External crates that only one workspace crate may depend on.
 const ONLY: &[(&str, &str)] = &[("openraft", "fleet-raft"), ("rocksdb", "fleet-raft")];
 
-fn metadata(root: &Path) -> Result<Value> {
+/// Returns cargo's description of the crates of the workspace.
+pub fn metadata(root: &Path) -> Result<Value> {
     let output = Command::new(env!("CARGO"))
         .args(["metadata", "--no-deps", "--format-version", "1"])
         .current_dir(root)

@@ -36,8 +36,6 @@ const ORDER: &[(&str, &[&str])] = &[
     (
         "host",
         &[
-            "restic",
-            "runtimes",
             "node",
             "lease",
             "assignments",
@@ -51,7 +49,7 @@ const ORDER: &[(&str, &[&str])] = &[
         ],
     ),
     (
-        "server",
+        "control",
         &[
             "proposer",
             "network",
@@ -60,17 +58,13 @@ const ORDER: &[(&str, &[&str])] = &[
             "backup",
             "recovery",
             "lease",
-            "membership",
+            "registration",
             "leader",
-            "api",
-            "access",
-            "http_api",
-            "models",
-            "webhooks",
-            "daemon",
-            "doctor",
+            "test_records",
         ],
     ),
+    ("ingress", &["backend", "http_api", "models", "webhooks"]),
+    ("server", &["membership", "access", "daemon", "doctor"]),
     (
         "cli",
         &[

@@ -9,9 +9,19 @@ use std::{
 
 use anyhow::{Context, Result};
 use fleet_client::{Identity, STREAMS_MAX};
+use fleet_control::{
+    auth::{gate::Gate, leader_link::LeaderLink},
+    lease::{service as lease_service, table::Leases},
+    network::{
+        connection_limits::{LimitedConnection, SlotLimits, Slots},
+        forwarding::Forwarder,
+    },
+    registration::{self, VoterContext},
+};
 use fleet_host::{
     Attempts, Host, Readiness, home_service::HomeService, service::Service as HostService,
 };
+use fleet_ingress::{Backend, http_api::HttpApi, models::Entry, webhooks};
 use fleet_proto::{
     home::home_copy_service_server::HomeCopyServiceServer,
     host::{
@@ -36,17 +46,7 @@ use tonic::{
 use super::{Daemon, listen_ip, machine, reflection, voter::VoterServices};
 use crate::{
     access::{self, Agents},
-    api,
-    auth::{gate::Gate, leader_link::LeaderLink},
-    http_api::HttpApi,
-    lease::{service as lease_service, table::Leases},
-    membership::registration::{self, VoterContext},
-    models::Entry,
-    network::{
-        connection_limits::{LimitedConnection, SlotLimits, Slots},
-        forwarding::Forwarder,
-    },
-    webhooks,
+    membership::reported::reported_to,
 };
 
 /// Most connections of clients that need no certificate, agents among them. Each connection takes
@@ -149,12 +149,13 @@ impl Daemon {
         voter: Option<&VoterServices>,
         host: &Host,
         leases: &Arc<Leases>,
-    ) -> Result<(Agents, Arc<Entry>)> {
+    ) -> Result<(Arc<dyn Backend>, Arc<Entry>)> {
         let raft = voter.map(|voter| voter.raft.clone());
         let (members, identity) = (host.members(), self.identity.clone());
         let routes = Arc::new(access::Routes::new(self.me.node, raft.clone(), members, identity));
         let agents = Agents::new(host.clone(), routes);
-        let entry = Arc::new(Entry::new(host.clone(), agents.clone(), self.data.path()));
+        let backend: Arc<dyn Backend> = Arc::new(agents.clone());
+        let entry = Arc::new(Entry::new(backend.clone(), self.data.path()));
         let machine = self.machine_service(host, raft.clone());
         let mut peer = RoutesBuilder::default();
         peer.add_service(machine.clone());
@@ -170,7 +171,7 @@ impl Daemon {
         let service = lease_service::Service::new(raft, leases, self.timing, identity);
         let address = self.address(&self.me.address.lease)?;
         self.listen_for_leases(address, service)?;
-        Ok((agents, entry))
+        Ok((backend, entry))
     }
 
     /// Adds the services for consensus and for the host to `peer`, and serves them all.
@@ -198,7 +199,7 @@ impl Daemon {
             voter: context,
             identity: self.identity.clone(),
             members: host.members(),
-            host: host.clone(),
+            host: reported_to(host),
             recovery: self.me.recovery,
         };
         peer.add_service(RegistrationServiceServer::new(register));
@@ -215,7 +216,7 @@ impl Daemon {
         let address = self.address(&self.me.address.peer)?;
         let listener = on.spawn(bind("peer", address)).await??;
         let gate =
-            Gate::for_nodes(self.me.cluster.clone()).with_nodes_of(raft.clone(), host.clone());
+            Gate::for_nodes(self.me.cluster.clone()).with_nodes_of(raft.clone(), reported_to(host));
         self.spawn(on, listener, false, gate, peer);
         Ok(())
     }
@@ -241,12 +242,18 @@ impl Daemon {
         let of_voter = voter.map(|voter| (voter.raft.clone(), voter.proposer.clone()));
         let leader = Arc::new(LeaderLink::new(forwarder.clone(), of_voter));
         if let Some(voter) = voter {
-            api::add_services(&mut api, &voter.api);
+            fleet_api::add_services(&mut api, &voter.api);
             api.add_service(LeaderServiceServer::from_arc(leader.clone()));
         }
         let listener = bind("API", self.address(&self.me.address.api)?).await?;
         let gate = Gate::for_api(self.me.cluster.clone(), forwarder, leader);
-        self.spawn(&Handle::current(), listener, true, gate.with_nodes_of(raft, host.clone()), api);
+        self.spawn(
+            &Handle::current(),
+            listener,
+            true,
+            gate.with_nodes_of(raft, reported_to(host)),
+            api,
+        );
         Ok(())
     }
 
@@ -272,15 +279,14 @@ impl Daemon {
     /// Returns a view of the entry's problem. The node's agents run nevertheless.
     pub(super) async fn receive_webhooks(
         &self,
-        agents: Agents,
-        host: &Host,
+        backend: Arc<dyn Backend>,
     ) -> tokio::sync::watch::Receiver<Option<String>> {
         let Some(settings) = self.config.webhooks.clone() else {
             return tokio::sync::watch::channel(None).1;
         };
         let pause = std::time::Duration::from_millis(self.config.timers.certificate_pause_ms);
-        let api = HttpApi::new(host.clone(), self.identity.clone());
-        webhooks::receive(settings, agents, api, pause, self.stop.clone()).await
+        let api = HttpApi::new(backend.clone(), self.identity.clone());
+        webhooks::receive(settings, backend, api, pause, self.stop.clone()).await
     }
 
     fn spawn(

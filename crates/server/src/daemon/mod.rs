@@ -37,10 +37,14 @@ use std::{net::IpAddr, path::Path, sync::Arc, time::Duration};
 
 use anyhow::{Context, Result, bail};
 use fleet_client::{Identity, OwnNode};
-use fleet_host::{
-    Host, cut_logs, egress, guard::Guard, renewal::Renewal, reserved_ports::reserve,
-    runtimes::Runtimes,
+use fleet_control::{
+    data_dir::{DataDir, NodeFile, lock},
+    lease::table::Leases,
+    network::reachability,
 };
+use fleet_definition::Runtimes;
+use fleet_host::{Host, cut_logs, egress, guard::Guard, renewal::Renewal, reserved_ports::reserve};
+use fleet_ingress::{http_api::HttpApi, models};
 use fleet_process::{capacity, disk_bytes, lacking};
 use fleet_proto::{
     convert::{
@@ -59,14 +63,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use self::{groups::AgentGroups, voter::VoterServices};
-use crate::{
-    data_dir::{DataDir, NodeFile, lock},
-    http_api::HttpApi,
-    lease::table::Leases,
-    membership::{certificate::Renewer, node_session::Session, role_change},
-    models,
-    network::reachability,
-};
+use crate::membership::{certificate::Renewer, node_session::Session, role_change};
 
 /// Longest time to hand leadership over on a clean stop.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -133,7 +130,7 @@ pub async fn run(config: Config, version: &'static str) -> Result<Ended> {
     }
     identity.own =
         Some(OwnNode { node: me.node, ip: reachability::local_address(listen_ip(&me)?) });
-    let timing = crate::lease::timing(me.profile);
+    let timing = fleet_control::lease::timing(me.profile);
     let stop = CancellationToken::new();
     let unreached = watch::Sender::new(None);
     let started = CancellationToken::new();
@@ -241,11 +238,11 @@ impl Daemon {
         groups.thaw();
         let host = self.host(runtimes, &groups, &guards).await?;
 
-        let (reached, entry) = self.listen(voter, &host, leases).await?;
-        let webhooks = self.receive_webhooks(reached, &host).await;
+        let (backend, entry) = self.listen(voter, &host, leases).await?;
+        let webhooks = self.receive_webhooks(backend.clone()).await;
         self.watch_own_address();
         let degraded = self.prepare_network(&host, &leased, range);
-        let api = HttpApi::new(host.clone(), self.identity.clone());
+        let api = HttpApi::new(backend, self.identity.clone());
         models::listen(&entry, api, self.entry_port()?, &self.stop);
         let about = self.about(&host, degraded)?;
         if let Some(voter) = voter {
