@@ -1,7 +1,9 @@
 //! Checks that clients and nodes of released versions still understand this version.
 //!
-//! `cluster-tests/fixtures` holds the protobuf descriptors of a released version. Everything in
+//! `cluster-tests/fixtures` holds the protobuf descriptors of each released version. Everything in
 //! them must still exist, with the same numbers and types. Additions are allowed.
+
+use std::collections::BTreeSet;
 
 use fleet_proto::DESCRIPTORS;
 use prost::Message;
@@ -10,14 +12,17 @@ use prost_reflect::{
     MessageDescriptor, MethodDescriptor, ReflectMessage, Value,
 };
 
-const RELEASED: &[u8] = include_bytes!("../../../cluster-tests/fixtures/api-c8c66d2.bin");
+const RELEASED: &[&[u8]] = &[
+    include_bytes!("../../../cluster-tests/fixtures/api-c8c66d2.bin"),
+    include_bytes!("../../../cluster-tests/fixtures/api-61913fe.bin"),
+    include_bytes!("../../../cluster-tests/fixtures/api-a9bab24.bin"),
+];
 
 /// Depth to which test messages are filled. Some messages may contain themselves.
 const DEPTH_MAX: usize = 4;
 
-fn pools() -> (DescriptorPool, DescriptorPool) {
-    let read = |bytes: &[u8]| DescriptorPool::decode(bytes).expect("valid descriptors");
-    (read(RELEASED), read(DESCRIPTORS))
+fn pool(bytes: &[u8]) -> DescriptorPool {
+    DescriptorPool::decode(bytes).expect("valid descriptors")
 }
 
 /// Describes everything about a field that its encoding and its JSON form depend on.
@@ -118,17 +123,22 @@ fn filled(descriptor: &MessageDescriptor, depth: usize) -> DynamicMessage {
 
 #[test]
 fn everything_that_was_released_still_exists() {
-    let (released, present) = pools();
-    let (released, present) = (parts(&released), parts(&present));
-    let missing: Vec<&String> = released.iter().filter(|part| !present.contains(part)).collect();
-    assert!(released.len() > 1_000, "only {} parts were compared", released.len());
-    assert!(missing.is_empty(), "missing or changed:\n{missing:#?}");
+    let present: BTreeSet<String> = parts(&pool(DESCRIPTORS)).into_iter().collect();
+    for bytes in RELEASED {
+        let released = parts(&pool(bytes));
+        let missing: Vec<&String> =
+            released.iter().filter(|part| !present.contains(*part)).collect();
+        assert!(released.len() > 1_000, "only {} parts were compared", released.len());
+        assert!(missing.is_empty(), "missing or changed:\n{missing:#?}");
+    }
 }
 
 #[test]
 fn released_messages_pass_through_this_version_unchanged() {
-    let (released, present) = pools();
-    for descriptor in released.all_messages().filter(|message| !message.is_map_entry()) {
+    let present = pool(DESCRIPTORS);
+    let released: Vec<DescriptorPool> = RELEASED.iter().copied().map(pool).collect();
+    let messages = released.iter().flat_map(DescriptorPool::all_messages);
+    for descriptor in messages.filter(|message| !message.is_map_entry()) {
         let name = descriptor.full_name();
         let sent = filled(&descriptor, 0);
         let same = present.get_message_by_name(name).expect("no message was removed");

@@ -38,12 +38,11 @@ use self::commands::{
     operations, operations_of_rules_9, operations_with_bundles, operations_with_one_new_field,
 };
 
-const FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden_storage.txt");
-
 /// The rules version of each release, with the descriptors of the messages that its voters know.
 const RELEASES: &[(u32, &[u8])] = &[
     (5, include_bytes!("../../../cluster-tests/fixtures/api-c8c66d2.bin")),
     (8, include_bytes!("../../../cluster-tests/fixtures/api-61913fe.bin")),
+    (9, include_bytes!("../../../cluster-tests/fixtures/api-a9bab24.bin")),
 ];
 
 fn address() -> core::NodeAddress {
@@ -454,16 +453,17 @@ fn stored_bytes_stay_what_they_are() {
         assert_eq!(decoded(&bytes).unwrap(), commands);
         lines.push(format!("batch {}", hex(&bytes)));
     }
-    let mut stored = fs::read_to_string(FILE).unwrap_or_default();
+    let file = std::env::var("CARGO_MANIFEST_DIR").unwrap() + "/tests/golden_storage.txt";
+    let mut stored = fs::read_to_string(&file).unwrap_or_default();
     for line in &lines {
         if !stored.lines().any(|old| old == line) {
-            assert!(std::env::var_os("UPDATE").is_some(), "not in {FILE}: {line}");
+            assert!(std::env::var_os("UPDATE").is_some(), "not in {file}: {line}");
             stored.push_str(line);
             stored.push('\n');
         }
     }
     if std::env::var_os("UPDATE").is_some() {
-        fs::write(FILE, &stored).unwrap();
+        fs::write(&file, &stored).unwrap();
     }
     for line in stored.lines() {
         let (kind, bytes) = line.split_once(' ').unwrap();
