@@ -36,6 +36,7 @@ pub fn hold() {
 /// When the process cannot open another file descriptor.
 pub fn requested() -> io::Result<impl Future<Output = ()> + Send> {
     let flags: SfdFlags = SfdFlags::SFD_CLOEXEC | SfdFlags::SFD_NONBLOCK;
+    #[expect(deprecated, reason = "a SignalFd keeps its file; the replacement is unsafe code")]
     let pending: AsyncFd<SignalFd> =
         AsyncFd::with_interest(SignalFd::with_flags(&signals(), flags)?, Interest::READABLE)?;
     // The wait fails only while the runtime shuts down.

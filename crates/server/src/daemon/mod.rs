@@ -100,6 +100,8 @@ struct Daemon {
     identity: Identity,
     timing: LeaseTiming,
     stop: CancellationToken,
+    /// Cancelled once somebody has asked this process to end, also before its last restart.
+    told: CancellationToken,
     /// Cancelled once the start is complete, and the daemon can end in an orderly way.
     started: CancellationToken,
     /// Why this node cannot be called at the address that it advertises; none while it can be
@@ -133,6 +135,7 @@ pub async fn run(config: Config, version: &'static str) -> Result<Ended> {
     let timing = fleet_control::lease::timing(me.profile);
     let stop = CancellationToken::new();
     let unreached = watch::Sender::new(None);
+    let told = watch_stop_signal()?;
     let started = CancellationToken::new();
     let ready = watch::Sender::new(false);
     journal::name_nodes([(me.node, me.name.clone())]);
@@ -144,6 +147,7 @@ pub async fn run(config: Config, version: &'static str) -> Result<Ended> {
         identity,
         timing,
         stop,
+        told,
         started,
         unreached,
         ready,
@@ -151,6 +155,18 @@ pub async fn run(config: Config, version: &'static str) -> Result<Ended> {
     }
     .run()
     .await
+}
+
+/// Returns a token that SIGTERM or SIGINT cancels.
+fn watch_stop_signal() -> Result<CancellationToken> {
+    let requested = stop_signal::requested().context("the daemon cannot watch for signals")?;
+    let told: CancellationToken = CancellationToken::new();
+    let cancelled: CancellationToken = told.clone();
+    tokio::spawn(async move {
+        requested.await;
+        cancelled.cancel();
+    });
+    Ok(told)
 }
 
 /// Returns the IP address that the node's listeners bind.
@@ -187,7 +203,7 @@ impl Daemon {
         };
         let ended = tokio::select! {
             ended = self.serve(voter.as_ref(), &leases, runtimes) => ended,
-            abandoned = self.abandon_slow_start() => abandoned.map(|()| Ended::Stopped),
+            () = self.abandon_slow_start() => Ok(Ended::Stopped),
             () = removed => {
                 tracing::error!("the cluster goes on without this node, which does not vote again");
                 self.data.note_removed().map(|()| Ended::Removed).map_err(Into::into)
@@ -207,12 +223,11 @@ impl Daemon {
     }
 
     /// Returns if the start is still incomplete some time after a request to stop.
-    async fn abandon_slow_start(&self) -> Result<()> {
-        stop_signal::requested()?.await;
+    async fn abandon_slow_start(&self) {
+        self.told.cancelled().await;
         if tokio::time::timeout(START_GRACE, self.started.cancelled()).await.is_ok() {
             std::future::pending::<()>().await;
         }
-        Ok(())
     }
 
     async fn serve(
@@ -435,11 +450,10 @@ impl Daemon {
         voter: Option<&VoterServices>,
         mut ready: watch::Receiver<bool>,
     ) -> Result<()> {
-        let requested = stop_signal::requested()?;
         let mut registered: watch::Receiver<bool> = ready.clone();
         let told = async {
             let _ = tokio::time::timeout(START_GRACE, registered.wait_for(|ready| *ready)).await;
-            requested.await;
+            self.told.cancelled().await;
         };
         self.started.cancel();
         let failed = async {
