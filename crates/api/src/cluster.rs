@@ -19,7 +19,7 @@ use fleet_proto::{
     },
 };
 use fleet_runtime::clock;
-use fleet_types::{LeaseTiming, NodeId, Revision, limits};
+use fleet_types::{NodeId, Revision, limits};
 use prost::Message;
 use tonic::{Code, Request, Response, Status};
 
@@ -53,7 +53,7 @@ fn parse(policy: &v1::MovePolicy) -> Result<MovePolicy, Status> {
 impl Api {
     /// Returns the nodes that may be lost and are not fenced yet.
     pub(super) fn suspected_lost(&self, state: &State) -> Vec<NodeId> {
-        let timing = state.cluster().map(|cluster| LeaseTiming::of(cluster.profile));
+        let timing = state.cluster().map(|cluster| fleet_control::lease::timing(cluster.profile));
         timing.map(|timing| self.leases.suspected_lost(state, &timing)).unwrap_or_default()
     }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use fleet_control::lease::table::wait_ms;
 use fleet_core::{AgentDraft, AgentSpec, Desired, Node, State, accepts_agents};
 use fleet_proto::{host::Pace, v1::SlowestLoss};
-use fleet_types::{AgentClass, LeaseTiming, NodeId, RuntimeName};
+use fleet_types::{AgentClass, NodeId, RuntimeName};
 
 use crate::Api;
 
@@ -41,7 +41,7 @@ impl Api {
         state: &'a State,
         planned: impl Iterator<Item = &'a AgentDraft>,
     ) -> Option<SlowestLoss> {
-        let timing = LeaseTiming::of(state.cluster()?.profile);
+        let timing = fleet_control::lease::timing(state.cluster()?.profile);
         let present = state
             .agents()
             .values()

@@ -10,7 +10,7 @@ use fleet_proto::{
     v1::{ConfirmNodeDeadRequest, Node},
 };
 use fleet_runtime::clock;
-use fleet_types::{AgentClass, Epoch, LeaseTiming, NodeId, Timestamp};
+use fleet_types::{AgentClass, Epoch, NodeId, Timestamp};
 use prost::Message;
 use tonic::{Code, Status};
 
@@ -83,7 +83,10 @@ impl Api {
     fn check_silent(&self, node: NodeId) -> Result<Epoch, Status> {
         let known = self.raft.read(|state| {
             let profile = state.cluster()?.profile;
-            Some((state.nodes().get(&node)?.clone(), LeaseTiming::of(profile).renew_ms))
+            Some((
+                state.nodes().get(&node)?.clone(),
+                fleet_control::lease::timing(profile).renew_ms,
+            ))
         });
         let unknown = || from_rejection(&Rejection::NodeUnknown(node));
         let (fleet_core::Node { epoch, status: up, name, .. }, renew_ms) =

@@ -45,7 +45,7 @@ const HOMES_NAMED_MAX: usize = 1_000;
 const DRAIN_MAX: Duration = Duration::from_secs(30 * 24 * 3_600);
 
 fn timing(state: &State) -> LeaseTiming {
-    LeaseTiming::of(state.cluster().map(|c| c.profile).unwrap_or_default())
+    fleet_control::lease::timing(state.cluster().map(|c| c.profile).unwrap_or_default())
 }
 
 /// Finds a node by its number or its name.

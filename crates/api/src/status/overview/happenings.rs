@@ -11,7 +11,6 @@ use fleet_proto::{
     convert::placement,
     v1::{Happening, Takeover},
 };
-use fleet_types::LeaseTiming;
 
 /// Number of log entries with whose happenings a new stream begins.
 const FIRST: usize = 50;
@@ -38,7 +37,8 @@ fn takeover(state: &State, event: &Event) -> Option<Takeover> {
     else {
         return None;
     };
-    let lease_ms = LeaseTiming::of(state.cluster()?.profile).holder_ms().min(waited_ms);
+    let lease_ms =
+        fleet_control::lease::timing(state.cluster()?.profile).holder_ms().min(waited_ms);
     Some(Takeover { lease_ms, waited_ms, agents })
 }
 

@@ -18,7 +18,6 @@ pub use board::Board;
 pub(crate) use board::Facts;
 use fleet_control::{auth::caller::Caller, network::methods::METRICS};
 use fleet_proto::v1::{ClusterStatus, watch_service_server::WatchServiceServer};
-use fleet_types::LeaseTiming;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::{Status, codec::CompressionEncoding, service::RoutesBuilder};
 
@@ -45,7 +44,8 @@ impl Api {
         let (mut status, profile) = self.raft.read(|state| {
             (self.status(state, counts, caller), state.cluster().map(|cluster| cluster.profile))
         });
-        let late_ms = LATE_RENEWALS * profile.map_or(0, |it| LeaseTiming::of(it).renew_ms);
+        let late_ms =
+            LATE_RENEWALS * profile.map_or(0, |it| fleet_control::lease::timing(it).renew_ms);
         status.applied_index = 0;
         for node in &mut status.nodes {
             let age = node.lease_age.and_then(|age| Duration::try_from(age).ok());
