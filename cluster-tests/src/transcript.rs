@@ -3,7 +3,7 @@
 //! With `FLEET_WRITE_TUTORIAL=1` in the environment, the tests write the current output into the
 //! pages.
 
-use std::{env, fs, path::Path, sync::LazyLock};
+use std::{env, fs, sync::LazyLock};
 
 use regex::Regex;
 

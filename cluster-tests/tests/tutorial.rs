@@ -3,7 +3,7 @@
 //! `FLEET_WRITE_TUTORIAL=1 cargo xtask test tutorial::` writes the current output into the page.
 #![allow(clippy::unwrap_used, reason = "a test may")]
 
-use std::{fs, path::Path, thread, time::Duration};
+use std::{fs, thread, time::Duration};
 
 use cluster_tests::{
     Cluster,
