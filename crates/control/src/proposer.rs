@@ -10,7 +10,7 @@
 use std::{
     cell::{Cell, RefCell},
     collections::BTreeSet,
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use fleet_core::{
@@ -22,7 +22,10 @@ use fleet_core::{
 use fleet_raft::{Node, ProposeError, RaftStatus};
 use fleet_runtime::clock;
 use fleet_types::{NodeId, limits};
-use tokio::sync::{mpsc, oneshot};
+use tokio::{
+    sync::{mpsc, oneshot},
+    time::Instant,
+};
 use tonic::{Code, Status};
 
 use fleet_proto::{

@@ -10,8 +10,10 @@
 
 use std::{
     sync::{Mutex, MutexGuard},
-    time::{Duration, Instant},
+    time::Duration,
 };
+
+use tokio::time::Instant;
 
 struct Times {
     /// The newest term in which a leader called this node, and the time of its last call.

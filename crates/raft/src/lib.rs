@@ -67,3 +67,4 @@ pub use node::{Node, RaftStatus};
 pub use removal::ask_position;
 pub use saved::{Position, Saved};
 pub use service::Service;
+pub use thread::Threads;

@@ -103,6 +103,8 @@ pub(crate) struct LogStore {
     own: u64,
     /// The node that this node voted for last.
     voted_for: Arc<AtomicU64>,
+    /// True if the append itself syncs on a leader, too.
+    pub(crate) syncs_inline: bool,
 }
 
 impl LogStore {
@@ -125,7 +127,7 @@ impl LogStore {
         let vote: Option<wire::Vote> = store.get_meta(key::VOTE)?;
         let voted_for = Arc::new(AtomicU64::new(vote.map_or(own, |vote| vote.node_id)));
         let tail = Arc::default();
-        Ok(Self { store, flusher, high_water, tail, own, voted_for })
+        Ok(Self { store, flusher, high_water, tail, own, voted_for, syncs_inline: false })
     }
 
     fn tail(&self) -> MutexGuard<'_, Tail> {
@@ -296,7 +298,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         // Appends from a time as the leader may still wait for the flusher. They must be completed
         // first.
         let follows = self.voted_for.load(Ordering::Relaxed) != self.own;
-        if follows && self.flusher.waiting.load(Ordering::Acquire) == 0 {
+        if (follows || self.syncs_inline) && self.flusher.waiting.load(Ordering::Acquire) == 0 {
             flush(&self.store, &self.high_water, last, || callback.io_completed(Ok(())));
             return Ok(());
         }

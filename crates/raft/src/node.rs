@@ -9,7 +9,7 @@ use std::{
     fs::{self, File},
     io,
     sync::Arc,
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use fleet_core::{Command, Outcome, Rejection, State};
@@ -25,6 +25,7 @@ use openraft::{
 use tokio::{
     runtime::Handle,
     sync::{broadcast, watch},
+    time::Instant,
 };
 
 use crate::{
@@ -41,7 +42,7 @@ use crate::{
     snapshot,
     state_machine::StateMachine,
     store::Store,
-    thread::Thread,
+    thread::{Thread, Threads},
     type_config::{Address, Batch, LeaderId},
 };
 
@@ -82,12 +83,21 @@ impl Node {
     /// # Errors
     /// When the storage is damaged or lost acknowledged entries.
     pub async fn open(options: RaftConfig) -> Result<Self, OpenError> {
+        Self::open_on(Threads::Own, options).await
+    }
+
+    /// Does [`Node::open`] with a choice of threads.
+    ///
+    /// # Errors
+    /// When the storage is damaged or lost acknowledged entries.
+    pub async fn open_on(threads: Threads, options: RaftConfig) -> Result<Self, OpenError> {
         let snapshots = options.dir.join("snapshots");
         fs::create_dir_all(&snapshots)?;
         snapshot::remove_unfinished(&snapshots)?;
         snapshot::remove_damaged(&snapshots)?;
         let store = Store::open(&options.dir.join("db"))?;
-        let log = LogStore::open(store.clone(), &options.acknowledged, options.id.0)?;
+        let mut log = LogStore::open(store.clone(), &options.acknowledged, options.id.0)?;
+        log.syncs_inline = threads == Threads::Shared;
         let (changes, _) = broadcast::channel(CHANGES_BUFFERED);
         let machine = StateMachine::open(store, snapshots.clone(), changes.clone())?;
         let (applied, index) = (machine.shared(), machine.index());
@@ -111,7 +121,7 @@ impl Node {
         };
         let config = Arc::new(config(options.timing, options.log)?);
         let patience = Duration::from_millis(2 * options.timing.election_max_ms);
-        let (id, thread) = (options.id, Thread::start()?);
+        let (id, thread) = (options.id, Thread::start(threads)?);
         let raft = thread.handle().spawn(Raft::new(id.0, config, network, log, machine)).await;
         let raft = raft.map_err(|e| OpenError::Raft(e.to_string()))?;
         let raft = raft.map_err(|e| OpenError::Raft(e.to_string()))?;

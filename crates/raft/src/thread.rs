@@ -11,15 +11,28 @@ use tokio::runtime::{Builder, Handle, Runtime};
 /// Longest time that the tasks may take to end.
 const GOODBYE: Duration = Duration::from_secs(1);
 
+/// The threads on which a node does its urgent work.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Threads {
+    /// Threads of its own, so that no other load delays the work.
+    Own,
+    /// The caller's runtime, which each sync then blocks. Tests need this choice, because a paused
+    /// clock does not wait for other threads. A current-thread runtime cannot install snapshots.
+    Shared,
+}
+
 /// A tokio runtime with one worker thread.
 pub(crate) struct Thread {
     handle: Handle,
-    /// Empty once the thread was told to end.
+    /// Empty once the thread was told to end, and with [`Threads::Shared`].
     runtime: Mutex<Option<Runtime>>,
 }
 
 impl Thread {
-    pub(crate) fn start() -> io::Result<Self> {
+    pub(crate) fn start(threads: Threads) -> io::Result<Self> {
+        if threads == Threads::Shared {
+            return Ok(Self { handle: Handle::current(), runtime: Mutex::new(None) });
+        }
         // A current-thread runtime does not support `block_in_place`, which installing a snapshot
         // needs.
         let mut builder = Builder::new_multi_thread();

@@ -5,7 +5,7 @@ use std::{
     cell::RefCell,
     collections::BTreeMap,
     sync::{Arc, Mutex},
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use fleet_core::{Operation, commands::RecordAccess, model::AuditNote};
@@ -14,6 +14,7 @@ use fleet_proto::host::{
     leader_service_client::LeaderServiceClient, leader_service_server::LeaderService,
 };
 use fleet_raft::Node;
+use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 
 use crate::{

@@ -3,10 +3,7 @@
 //! The scheduler decides. This task gives it the clocks and the hosts' reports, proposes its
 //! commands, and publishes the progress for the API.
 
-use std::{
-    collections::BTreeMap,
-    time::{Duration, Instant},
-};
+use std::{collections::BTreeMap, time::Duration};
 
 use fleet_core::{
     ChangeState, Fleet, State,
@@ -15,6 +12,7 @@ use fleet_core::{
 };
 use fleet_runtime::clock;
 use fleet_types::{FleetName, Timestamp};
+use tokio::time::Instant;
 
 use super::{HostView, Leader, RETRY};
 

@@ -1,10 +1,7 @@
 //! Asks agents to leave their nodes, either for a drain, at the pace of that drain, or for balance,
 //! once the cluster has been calm for a while.
 
-use std::{
-    collections::BTreeMap,
-    time::{Duration, Instant},
-};
+use std::{collections::BTreeMap, time::Duration};
 
 use fleet_core::{
     Agent, Cause, EvictAgents, Evidence, Operation, RULES_OF_HOME_COPIES, Schedulable, State,
@@ -17,6 +14,7 @@ use fleet_core::{
 use fleet_proto::v1::agent::State as Seen;
 use fleet_runtime::clock;
 use fleet_types::{AgentId, NodeId};
+use tokio::time::Instant;
 
 use super::{Copies, Leader, Observed, RETRY};
 

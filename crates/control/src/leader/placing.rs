@@ -1,11 +1,12 @@
 //! Places waiting agents whenever a change may have made room for them.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use fleet_core::{
     MoveRule, Operation, RULES_OF_HOME_COPIES, State, is_failover_allowed,
     scheduler::pending::place,
 };
+use tokio::time::Instant;
 
 use super::{Leader, RETRY};
 

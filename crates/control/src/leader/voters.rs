@@ -3,7 +3,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use fleet_core::{
@@ -11,6 +11,7 @@ use fleet_core::{
     scheduler::voters::{self, Seen},
 };
 use fleet_types::NodeId;
+use tokio::time::Instant;
 
 use super::{Leader, RETRY};
 

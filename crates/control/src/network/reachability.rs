@@ -5,7 +5,7 @@
 
 use std::{
     net::{IpAddr, Ipv4Addr, Ipv6Addr, ToSocketAddrs, UdpSocket},
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use fleet_client::{Identity, cause, connect_node};
@@ -14,7 +14,7 @@ use fleet_proto::{
     host::{AssignRequest, agent_host_service_client::AgentHostServiceClient},
 };
 use fleet_types::{Host, HostPort, NodeId};
-use tokio::sync::watch;
+use tokio::{sync::watch, time::Instant};
 use tonic::Status;
 
 /// Longest time to wait until a node answers a call.

@@ -3,10 +3,11 @@
 use std::{
     collections::BTreeMap,
     sync::{Mutex, MutexGuard},
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use http::StatusCode;
+use tokio::time::Instant;
 
 /// Failed calls in a row from which on a route counts as failing.
 const FAILURES_MIN: u32 = 3;

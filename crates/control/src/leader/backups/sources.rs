@@ -6,12 +6,13 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use fleet_core::{Agent, Lifecycle, NodeStatus, State, scheduler::pending::waits_for_home};
 use fleet_proto::{convert::host::agent_key, host::WantedHome};
 use fleet_types::{AgentId, Generation, NodeId, Timestamp};
+use tokio::time::Instant;
 
 use crate::leader::{Leader, copies::Found};
 

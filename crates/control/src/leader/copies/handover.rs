@@ -1,6 +1,6 @@
 //! Tells whether other nodes have the HOMEs of a node that goes away, or that has gone.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use fleet_core::{Agent, LostHome, ReportHomesLost, Schedulable, State, model::Home};
 use fleet_home::permission::Permission;
@@ -10,6 +10,7 @@ use fleet_proto::{
 };
 use fleet_runtime::clock;
 use fleet_types::{AgentId, NodeId};
+use tokio::time::Instant;
 
 use super::{
     Copies, Found, Inner,

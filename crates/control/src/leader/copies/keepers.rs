@@ -1,9 +1,6 @@
 //! Chooses the nodes that keep copies of HOMEs.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    time::Instant,
-};
+use std::collections::{BTreeMap, BTreeSet};
 
 use fleet_core::{
     Agent, HomeMode, Lifecycle, Node, NodeStatus, Schedulable, State,
@@ -16,6 +13,7 @@ use fleet_proto::{
     node_report::LOW_DISK,
 };
 use fleet_types::{AgentId, Generation, NodeId};
+use tokio::time::Instant;
 
 use super::{Inner, REPORT_MAX, WISH_MAX};
 

@@ -17,7 +17,7 @@ mod keepers;
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{Arc, Mutex},
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use fleet_core::{
@@ -31,7 +31,10 @@ use fleet_proto::{
 };
 use fleet_runtime::clock;
 use fleet_types::{AgentId, Generation, NodeId, Owner, Timestamp};
-use tokio::sync::{Notify, watch};
+use tokio::{
+    sync::{Notify, watch},
+    time::Instant,
+};
 
 pub use self::keepers::home_source;
 use self::{

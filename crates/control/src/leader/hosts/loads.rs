@@ -3,7 +3,7 @@
 use std::{
     collections::BTreeMap,
     sync::{Mutex, MutexGuard},
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use fleet_core::Agent;
@@ -12,6 +12,7 @@ use fleet_proto::{
     v1::{AgentLoad, NodeMemory},
 };
 use fleet_types::{AgentId, NodeId};
+use tokio::time::Instant;
 use tonic::transport::Channel;
 
 /// Pause between two measurements of a host.

@@ -4,7 +4,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Mutex,
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use fleet_core::{self as core, Agent, Desired, scheduler::change::Progress};
@@ -14,6 +14,7 @@ use fleet_proto::{
     v1::{self, agent::State},
 };
 use fleet_types::{AgentId, FleetName, NodeId};
+use tokio::time::Instant;
 
 /// The last report on each agent, with the node that sent the report.
 #[derive(Default)]

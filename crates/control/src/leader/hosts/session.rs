@@ -14,7 +14,7 @@ use std::{
         Arc,
         atomic::{AtomicU64, Ordering},
     },
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use fleet_client::connect_node;
@@ -38,7 +38,7 @@ use fleet_proto::{
     v1::{self, Member},
 };
 use fleet_types::{AgentId, Epoch, NodeId, SecretName, limits};
-use tokio::sync::watch;
+use tokio::{sync::watch, time::Instant};
 use tonic::{Code, Status, transport::Channel};
 
 use super::{

@@ -10,11 +10,7 @@ mod prompt;
 pub mod schedules;
 mod turns;
 
-use std::{
-    collections::BTreeMap,
-    sync::Arc,
-    time::{Duration, Instant},
-};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use fleet_core::{
     Agent, Lifecycle, State,
@@ -25,7 +21,7 @@ use fleet_definition::Runtimes;
 use fleet_proto::v1::agent::State as Seen;
 use fleet_runtime::clock;
 use fleet_types::{AgentId, AgentName, Day, FleetName, Group, Timestamp};
-use tokio::task::JoinSet;
+use tokio::{task::JoinSet, time::Instant};
 pub(crate) use turns::Turns;
 
 use self::attempt::{Channels, Follower};

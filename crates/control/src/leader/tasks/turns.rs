@@ -3,11 +3,12 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{Mutex, MutexGuard},
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use fleet_core::State;
 use fleet_types::{AgentId, TaskId};
+use tokio::time::Instant;
 
 /// Time after the last request of a drain or a change for which the agent begins no task.
 const HOLD: Duration = Duration::from_millis(2_500);
