@@ -60,3 +60,20 @@ pub use assignments::freshness::AssignError;
 pub use host::{Host, HostOptions, readiness::Readiness};
 pub use lease::{egress, guard, renewal};
 pub use node::{disk, log_cleanup::cut_logs, memory, reserved_ports};
+
+/// The host's decisions that need no process. The scripted host of the tests shares them, so that
+/// both hosts refuse the same calls.
+pub mod rules {
+    pub use crate::{
+        access::{
+            attempts::POLL as ATTEMPT_POLL, conversation::check_message,
+            delivery::ended as attempt_ended, public::port as public_port,
+            refused as refusal_for_caller,
+        },
+        assignments::{
+            Assignments,
+            freshness::{Addressee, is_late},
+        },
+        service::refused as refusal_for_leader,
+    };
+}

@@ -66,7 +66,8 @@ fn from_nodes_only<T>(request: &Request<T>) -> Result<(), Status> {
     }
 }
 
-fn refused(error: &AssignError) -> Status {
+/// Returns the status with which a host refuses a call of a leader.
+pub fn refused(error: &AssignError) -> Status {
     let (code, reason) = match error {
         AssignError::WrongNode(_) => (Code::FailedPrecondition, "WRONG_NODE"),
         AssignError::StaleEpoch(_) => (Code::FailedPrecondition, "STALE_EPOCH"),

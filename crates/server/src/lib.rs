@@ -25,4 +25,8 @@ mod daemon;
 pub mod doctor;
 mod membership;
 
-pub use daemon::{Ended, advertise, check::check, restore, run, setup};
+pub use access::{Command, LocalHost};
+pub use daemon::{
+    Ended, advertise, check::check, embedded::Embedded, host_services::HostServices, restore, run,
+    setup,
+};

@@ -26,7 +26,7 @@ use super::delivery::Delivery;
 use crate::{host::Host, node::task_logs::TaskLogs};
 
 /// Longest time for which a call waits for the end of an attempt.
-const POLL: Duration = Duration::from_secs(20);
+pub const POLL: Duration = Duration::from_secs(20);
 
 /// The latest attempt of an agent.
 #[derive(Clone)]

@@ -61,6 +61,11 @@ pub struct Connection {
 }
 
 impl Connection {
+    /// Wraps a connection to an agent that never rests.
+    pub fn new(agent: TcpStream, opened: ConnectionOpened) -> Self {
+        Self { agent, opened, visit: None }
+    }
+
     /// Returns the connection for a caller on this node.
     pub fn into_stream(self) -> impl AsyncRead + AsyncWrite + Send + Unpin {
         let (from_agent, to_agent) = self.agent.into_split();

@@ -55,6 +55,19 @@ fn check_size(field: &str, text: &str) -> Result<(), Status> {
     Err(invalid_field("TOO_LONG", field, text, why))
 }
 
+/// Checks a message for an agent.
+///
+/// # Errors
+/// If the text is empty or too long, or a name is not valid.
+pub fn check_message(message: &SendMessageRequest) -> Result<(), Status> {
+    if message.text.trim().is_empty() {
+        return Err(invalid_field("MESSAGE_EMPTY", "text", "", "the message is empty"));
+    }
+    check_size("text", &message.text)?;
+    check_name("session", &message.session)?;
+    check_name("to", &message.to)
+}
+
 /// The exchanges that a runtime can define.
 #[derive(Clone, Copy)]
 enum Kind {
@@ -154,13 +167,8 @@ impl Host {
         id: &AgentId,
         message: SendMessageRequest,
     ) -> Result<Answers<SendMessageResponse>, Status> {
+        check_message(&message)?;
         let SendMessageRequest { name: _, text, session, to, request_id } = message;
-        if text.trim().is_empty() {
-            return Err(invalid_field("MESSAGE_EMPTY", "text", "", "the message is empty"));
-        }
-        check_size("text", &text)?;
-        check_name("session", &session)?;
-        check_name("to", &to)?;
         let session = if session.is_empty() { "main".into() } else { session };
         let add = |variables: Variables| {
             let variables = variables.with("text", text).with("session", session);

@@ -49,7 +49,8 @@ pub(super) struct Delivery {
     refusals: AtomicU32,
 }
 
-fn ended(end: End, mut text: String) -> RunAttemptResponse {
+/// Returns the end of an attempt, with its text cut to the limit.
+pub fn ended(end: End, mut text: String) -> RunAttemptResponse {
     let is_cut = text.len() > TASK_TEXT_BYTES_MAX;
     text.truncate(text.floor_char_boundary(TASK_TEXT_BYTES_MAX));
     text.shrink_to_fit();

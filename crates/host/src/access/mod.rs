@@ -8,14 +8,14 @@
 //!
 //! This folder may import every folder before it.
 
-mod attempts;
+pub(crate) mod attempts;
 mod command;
 mod connect;
-mod conversation;
-mod delivery;
+pub(crate) mod conversation;
+pub(crate) mod delivery;
 mod key;
 pub(crate) mod logs;
-mod public;
+pub(crate) mod public;
 mod settings;
 
 use std::{path::Path, pin::Pin, sync::Arc, time::Duration};
@@ -50,7 +50,7 @@ struct Target {
 }
 
 /// Returns the refusal of a call that concerns an agent.
-fn refused(code: Code, reason: &str, id: &AgentId, why: &str) -> Status {
+pub fn refused(code: Code, reason: &str, id: &AgentId, why: &str) -> Status {
     let subject = id.to_string();
     status(code, reason, format!("agent {id} {why}"), &[("subject", &subject)])
 }

@@ -27,7 +27,7 @@ fn fits(listed: &str, path: &str) -> bool {
 /// Returns the number of the port that answers `path`; none if `path` is not public.
 ///
 /// If several listed paths fit, the longest one decides, and the last one of the same length.
-pub(super) fn port<'p>(path: &str, listed: impl Iterator<Item = (&'p str, u32)>) -> Option<u32> {
+pub fn port<'p>(path: &str, listed: impl Iterator<Item = (&'p str, u32)>) -> Option<u32> {
     let fitting = listed.filter(|(listed, _)| is_plain(path) && fits(listed, path));
     fitting.max_by_key(|(listed, _)| listed.len()).map(|(_, port)| port)
 }

@@ -144,15 +144,16 @@ pub struct Observed {
     changes: broadcast::Sender<Arc<Observation>>,
 }
 
-impl Observed {
-    /// Starts without observations.
-    pub(crate) fn new() -> Self {
+impl Default for Observed {
+    fn default() -> Self {
         let (changes, _) = broadcast::channel(OBSERVATIONS_BUFFERED);
         Self { all: Mutex::new(BTreeMap::new()), changes }
     }
+}
 
+impl Observed {
     /// Stores an observation, and sends it to the watchers if it is new.
-    pub(crate) fn report(&self, id: &AgentId, observation: Observation) {
+    pub fn report(&self, id: &AgentId, observation: Observation) {
         let mut all = self.all.lock().expect("no holder panics");
         if all.get(id).is_none_or(|known| **known != observation) {
             let observation = Arc::new(observation);
@@ -195,7 +196,7 @@ impl Observed {
     }
 
     /// Forgets agents whose tasks have ended.
-    pub(crate) fn forget(&self, agents: &BTreeSet<AgentId>) {
+    pub fn forget(&self, agents: &BTreeSet<AgentId>) {
         self.all.lock().expect("no holder panics").retain(|id, _| !agents.contains(id));
     }
 }

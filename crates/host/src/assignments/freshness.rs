@@ -38,16 +38,19 @@ pub enum AssignError {
 }
 
 /// Sender and recipient of a message from a leader.
-pub(crate) struct Addressee {
-    pub(crate) term: u64,
-    pub(crate) node: NodeId,
-    pub(crate) epoch: Epoch,
+pub struct Addressee {
+    /// Term of the leader.
+    pub term: u64,
+    /// The receiving node.
+    pub node: NodeId,
+    /// Epoch of that node.
+    pub epoch: Epoch,
 }
 
 impl Addressee {
     /// Rejects a message that is not meant for this node in its current epoch, or that comes from
     /// an old leader.
-    pub(crate) fn check(&self, meant: &Self) -> Result<(), AssignError> {
+    pub fn check(&self, meant: &Self) -> Result<(), AssignError> {
         if meant.node != self.node {
             return Err(AssignError::WrongNode(self.node));
         }
@@ -63,7 +66,7 @@ impl Addressee {
 
 /// Returns whether the leader has already sent a later message. A call can outlast its connection
 /// and arrive after later calls.
-pub(crate) fn is_late(known: &Assignments, new: &AssignRequest) -> bool {
+pub fn is_late(known: &Assignments, new: &AssignRequest) -> bool {
     let is_of = (known.term, known.epoch) == (new.term, new.epoch);
     new.number > 0 && is_of && new.number <= known.number
 }

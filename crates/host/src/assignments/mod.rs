@@ -30,18 +30,18 @@ pub(crate) fn take_secrets(request: &mut AssignRequest) -> Vec<(u32, BTreeMap<St
 
 /// Current assignments of the node, with the version of the leader's last message.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(crate) struct Assignments {
+pub struct Assignments {
     /// Term of the leader that sent them.
-    pub(crate) term: u64,
+    pub term: u64,
     /// Epoch of the node at that time.
     pub(crate) epoch: u64,
     /// Number of the leader's last message in this term and epoch.
     pub(crate) number: u64,
     /// Assigned agents. Their tasks share these values.
-    pub(crate) agents: BTreeMap<AgentId, Arc<Assignment>>,
+    pub agents: BTreeMap<AgentId, Arc<Assignment>>,
     /// Agents that were removed from the node but may still run. The last assignment of each says
     /// not to run.
-    pub(crate) leaving: BTreeMap<AgentId, Arc<Assignment>>,
+    pub leaving: BTreeMap<AgentId, Arc<Assignment>>,
 }
 
 impl Assignments {
@@ -50,7 +50,7 @@ impl Assignments {
     /// The result puts every agent whose assignment differs from the known one, and removes every
     /// agent that is no longer assigned. A removed agent that may still run, according to
     /// `may_run`, is put as well, with the order not to run.
-    pub(crate) fn changes_by(
+    pub fn changes_by(
         &self,
         new: &AssignRequest,
         may_run: impl Fn(&AgentId) -> bool,
@@ -88,7 +88,7 @@ impl Assignments {
     }
 
     /// Applies a change, or replaces everything if the message is complete.
-    pub(crate) fn apply(&mut self, change: AssignRequest) -> Result<(), InvalidName> {
+    pub fn apply(&mut self, change: AssignRequest) -> Result<(), InvalidName> {
         (self.term, self.epoch, self.number) = (change.term, change.epoch, change.number);
         if change.complete {
             self.agents.clear();

@@ -277,7 +277,7 @@ impl Host {
             rests: Arc::default(),
             memory: Arc::new(Memory::new(options.memory)),
             thawer: Thawer::start(),
-            observed: Observed::new(),
+            observed: Observed::default(),
             log_schedule: PollSchedule::new(),
             crash_histories,
             disk_growth: DiskGrowth::start(Path::new(HOMES), low),

@@ -3,7 +3,7 @@
 //! Unlike the services in [`fleet_api`], every node answers these calls:
 //!
 //! 1. Find the agent's node, see `route.rs`.
-//! 2. If the agent is here, let the host of this node answer.
+//! 2. If the agent is here, let the host of this node answer, see `local.rs`.
 //! 3. Otherwise make the same call at the agent's node, which answers in step 2.
 //!
 //! The agent's node refuses the call if the agent has just left. Then nothing has reached the
@@ -13,6 +13,7 @@
 //!
 //! This folder imports no other folder.
 
+mod local;
 mod open;
 mod route;
 
@@ -23,10 +24,10 @@ use fleet_control::auth::{
     gate::{HOPS_HEADER, hops},
 };
 use fleet_core::model::GrantRole;
-use fleet_host::{Answers, Host, Logs};
+use fleet_host::Answers;
 use fleet_proto::{
     error::{invalid_field, reason, status},
-    host::{log_service_server::LogServiceServer, route_service_server::RouteServiceServer},
+    host::route_service_server::RouteServiceServer,
     resource,
     v1::{
         ExecRequest, ExecResponse, InvokeToolRequest, InvokeToolResponse, ListToolsRequest,
@@ -39,9 +40,10 @@ use fleet_proto::{
 };
 use fleet_types::{AgentId, NodeId, limits};
 use futures::{FutureExt, Stream, StreamExt, future::BoxFuture, stream};
+pub use local::{Command, LocalHost};
 pub use route::Routes;
 use sha2::{Digest, Sha256};
-use tokio::{runtime::Handle, sync::oneshot};
+use tokio::sync::oneshot;
 use tonic::{
     Code, Request, Response, Status, Streaming, codec::CompressionEncoding, metadata::MetadataMap,
     service::RoutesBuilder, transport::Channel,
@@ -59,7 +61,7 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// Reaches all agents of the cluster from one node.
 #[derive(Clone)]
 pub struct Agents {
-    host: Host,
+    host: Arc<dyn LocalHost>,
     routes: Arc<Routes>,
 }
 
@@ -115,7 +117,7 @@ fn requests<T: Send + 'static>(
 
 impl Agents {
     /// Reaches agents through the host of this node and through `routes`.
-    pub fn new(host: Host, routes: Arc<Routes>) -> Self {
+    pub fn new(host: Arc<dyn LocalHost>, routes: Arc<Routes>) -> Self {
         Self { host, routes }
     }
 
@@ -179,8 +181,6 @@ pub fn add_services(listener: &mut RoutesBuilder, agents: &Agents) {
             .max_encoding_message_size(4 * limits::MESSAGE_BYTES_MAX),
     );
     listener.add_service(RouteServiceServer::new(RouteAnswers(agents.routes.clone())));
-    let logs = Logs { host: agents.host.clone(), runtime: Handle::current() };
-    listener.add_service(LogServiceServer::new(logs));
 }
 
 /// Returns the refusal for a reply that broke off between two nodes.
@@ -321,7 +321,7 @@ impl AccessService for Agents {
             begun.boxed()
         };
         let begun = self.reach(&start.name, &headers, begin).await?;
-        Ok(begun.carry(rest, fleet_host::Running::carry))
+        Ok(begun.carry(rest, |command: Command, input| command(input)))
     }
 
     type SendMessageStream = Answers<SendMessageResponse>;

@@ -71,8 +71,7 @@ impl Backend for Agents {
     }
 
     fn holder_of(&self, key: &str) -> Option<KeyHolder> {
-        let holder: fleet_host::KeyHolder = self.host.holder_of(key)?;
-        Some(KeyHolder { id: holder.id.clone(), lease_ended: holder.lease_ended().boxed() })
+        self.host.holder_of(key)
     }
 
     fn members(&self) -> watch::Receiver<Vec<Member>> {

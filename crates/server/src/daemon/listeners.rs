@@ -18,23 +18,17 @@ use fleet_control::{
     },
     registration::{self, VoterContext},
 };
-use fleet_host::{
-    Attempts, Host, Readiness, home_service::HomeService, service::Service as HostService,
-};
 use fleet_ingress::{Backend, http_api::HttpApi, models::Entry, webhooks};
 use fleet_proto::{
-    home::home_copy_service_server::HomeCopyServiceServer,
     host::{
-        agent_host_service_server::AgentHostServiceServer,
-        attempt_service_server::AttemptServiceServer, leader_service_server::LeaderServiceServer,
-        machine_service_server::MachineServiceServer,
+        leader_service_server::LeaderServiceServer,
         model_entry_service_server::ModelEntryServiceServer,
         registration_service_server::RegistrationServiceServer,
     },
     lease::lease_service_server::LeaseServiceServer,
     raft::raft_service_server::RaftServiceServer,
 };
-use fleet_raft::Node;
+use fleet_raft::{Node, Threads};
 use fleet_types::{HostPort, limits};
 use tokio::{net::TcpListener, runtime::Handle};
 use tokio_stream::{StreamExt, wrappers::TcpListenerStream};
@@ -43,11 +37,8 @@ use tonic::{
     transport::Server,
 };
 
-use super::{Daemon, listen_ip, machine, reflection, voter::VoterServices};
-use crate::{
-    access::{self, Agents},
-    membership::reported::reported_to,
-};
+use super::{Daemon, host_services::HostServices, listen_ip, reflection, voter::VoterServices};
+use crate::access::{self, Agents};
 
 /// Most connections of clients that need no certificate, agents among them. Each connection takes
 /// about 50 KB.
@@ -147,46 +138,48 @@ impl Daemon {
     pub(super) async fn listen(
         &self,
         voter: Option<&VoterServices>,
-        host: &Host,
+        mut services: HostServices,
         leases: &Arc<Leases>,
+        threads: Threads,
     ) -> Result<(Arc<dyn Backend>, Arc<Entry>)> {
         let raft = voter.map(|voter| voter.raft.clone());
-        let (members, identity) = (host.members(), self.identity.clone());
+        let (members, identity) = (services.host.members(), self.identity.clone());
         let routes = Arc::new(access::Routes::new(self.me.node, raft.clone(), members, identity));
-        let agents = Agents::new(host.clone(), routes);
+        let agents = Agents::new(services.host.clone(), routes);
         let backend: Arc<dyn Backend> = Arc::new(agents.clone());
         let entry = Arc::new(Entry::new(backend.clone(), self.data.path()));
-        let machine = self.machine_service(host, raft.clone());
-        let mut peer = RoutesBuilder::default();
-        peer.add_service(machine.clone());
+        let mut peer: RoutesBuilder = std::mem::take(&mut services.peer);
         peer.add_service(
             ModelEntryServiceServer::from_arc(entry.clone())
                 .max_decoding_message_size(limits::ASSIGNMENT_BYTES_MAX),
         );
-        self.listen_for_peers(peer, voter, host, leases).await?;
-        let mut api = RoutesBuilder::default();
-        api.add_service(machine);
-        self.listen_for_operators(api, voter, host, &agents).await?;
+        self.listen_for_peers(peer, voter, &services, leases).await?;
+        let api: RoutesBuilder = std::mem::take(&mut services.api);
+        self.listen_for_operators(api, voter, &services, &agents).await?;
         let (leases, identity) = (leases.clone(), self.identity.clone());
         let service = lease_service::Service::new(raft, leases, self.timing, identity);
         let address = self.address(&self.me.address.lease)?;
-        self.listen_for_leases(address, service)?;
+        let mut lease: RoutesBuilder = RoutesBuilder::default();
+        lease.add_service(LeaseServiceServer::new(service));
+        let gate: Gate = Gate::for_nodes(self.me.cluster.clone());
+        match threads {
+            Threads::Own => self.listen_for_leases(address, gate, lease)?,
+            Threads::Shared => {
+                self.spawn(&Handle::current(), bind("lease", address).await?, false, gate, lease)
+            }
+        }
         Ok((backend, entry))
     }
 
-    /// Adds the services for consensus and for the host to `peer`, and serves them all.
+    /// Adds the services for consensus and for registration to `peer`, and serves them all.
     async fn listen_for_peers(
         &self,
         mut peer: RoutesBuilder,
         voter: Option<&VoterServices>,
-        host: &Host,
+        services: &HostServices,
         leases: &Arc<Leases>,
     ) -> Result<()> {
         let raft = voter.map(|voter| voter.raft.clone());
-        peer.add_service(
-            AgentHostServiceServer::new(HostService::new(host.clone()))
-                .max_decoding_message_size(limits::ASSIGNMENT_BYTES_MAX),
-        );
         let proposer = voter.map(|voter| voter.proposer.clone());
         let context = voter.map(|voter| VoterContext {
             raft: voter.raft.clone(),
@@ -198,8 +191,8 @@ impl Daemon {
             leases: leases.clone(),
             voter: context,
             identity: self.identity.clone(),
-            members: host.members(),
-            host: reported_to(host),
+            members: services.host.members(),
+            host: services.membership.clone(),
             recovery: self.me.recovery,
         };
         peer.add_service(RegistrationServiceServer::new(register));
@@ -215,8 +208,8 @@ impl Daemon {
         let on = raft.as_ref().map_or(&here, Node::thread);
         let address = self.address(&self.me.address.peer)?;
         let listener = on.spawn(bind("peer", address)).await??;
-        let gate =
-            Gate::for_nodes(self.me.cluster.clone()).with_nodes_of(raft.clone(), reported_to(host));
+        let gate = Gate::for_nodes(self.me.cluster.clone())
+            .with_nodes_of(raft.clone(), services.membership.clone());
         self.spawn(on, listener, false, gate, peer);
         Ok(())
     }
@@ -226,18 +219,13 @@ impl Daemon {
         &self,
         mut api: RoutesBuilder,
         voter: Option<&VoterServices>,
-        host: &Host,
+        services: &HostServices,
         agents: &Agents,
     ) -> Result<()> {
         let raft = voter.map(|voter| voter.raft.clone());
         reflection::add_services(&mut api).await?;
-        api.add_service(
-            HomeCopyServiceServer::new(HomeService::new(host.clone()))
-                .max_decoding_message_size(limits::ASSIGNMENT_BYTES_MAX),
-        );
         access::add_services(&mut api, agents);
-        api.add_service(AttemptServiceServer::new(Attempts::new(host.clone(), self.data.path())));
-        let (members, identity) = (host.members(), self.identity.clone());
+        let (members, identity) = (services.host.members(), self.identity.clone());
         let forwarder = Arc::new(Forwarder::new(self.me.node, raft.clone(), members, identity));
         let of_voter = voter.map(|voter| (voter.raft.clone(), voter.proposer.clone()));
         let leader = Arc::new(LeaderLink::new(forwarder.clone(), of_voter));
@@ -251,27 +239,10 @@ impl Daemon {
             &Handle::current(),
             listener,
             true,
-            gate.with_nodes_of(raft, reported_to(host)),
+            gate.with_nodes_of(raft, services.membership.clone()),
             api,
         );
         Ok(())
-    }
-
-    fn machine_service(
-        &self,
-        host: &Host,
-        raft: Option<Node>,
-    ) -> MachineServiceServer<machine::Service> {
-        MachineServiceServer::new(machine::Service {
-            name: self.me.name.clone(),
-            version: self.version,
-            host: Readiness::begin(host),
-            raft,
-            registered: self.ready.subscribe(),
-            told: self.told.clone(),
-            agents: host.clone(),
-            data: self.data.path().to_owned(),
-        })
     }
 
     /// Receives webhooks, if the configuration says where.
@@ -314,20 +285,18 @@ impl Daemon {
     fn listen_for_leases(
         &self,
         address: SocketAddr,
-        service: lease_service::Service,
+        gate: Gate,
+        routes: RoutesBuilder,
     ) -> Result<()> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let listener = std::net::TcpListener::bind(address)
             .with_context(|| format!("the lease listener cannot bind {address}"))?;
         listener.set_nonblocking(true)?;
-        let (identity, cluster) = (self.identity.clone(), self.me.cluster.clone());
+        let identity: Identity = self.identity.clone();
         let stop = self.stop.clone();
         let pulse = self.watchdog.watch("granting of leases");
         std::thread::Builder::new().name("lease-serve".into()).spawn(move || {
             runtime.spawn(pulse.beat_every(PULSE));
-            let mut routes = RoutesBuilder::default();
-            routes.add_service(LeaseServiceServer::new(service));
-            let gate = Gate::for_nodes(cluster);
             let stopped = stop.clone().cancelled_owned();
             let serving = async {
                 let listener = TcpListener::from_std(listener)?;

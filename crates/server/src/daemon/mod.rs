@@ -24,7 +24,9 @@
 pub mod advertise;
 mod agent_host;
 pub(crate) mod check;
+pub(crate) mod embedded;
 mod groups;
+pub(crate) mod host_services;
 mod listeners;
 mod machine;
 mod reflection;
@@ -53,6 +55,7 @@ use fleet_proto::{
     },
     host::{NodeAddresses, RegisterRequest},
 };
+use fleet_raft::Threads;
 use fleet_runtime::{Config, OnShutdown, journal, telemetry, watchdog::Watchdog};
 use fleet_types::{AgentClass, Epoch, HostPort, LeaseTiming};
 use sd_notify::NotifyState;
@@ -121,6 +124,17 @@ pub async fn run(config: Config, version: &'static str) -> Result<Ended> {
     // Lock the guards' directory, too. A daemon with other data would treat all agents of these
     // guards as orphans.
     let _locks = [lock(&config.data_dir)?, lock(&config.guard_dir)?];
+    assemble(config, version, data, me, watchdog)?.run().await
+}
+
+/// Reads the node's keys, and creates everything that the parts of the daemon share.
+fn assemble(
+    config: Config,
+    version: &'static str,
+    data: DataDir,
+    me: NodeFile,
+    watchdog: Watchdog,
+) -> Result<Daemon> {
     let mut identity = data.identity(&me.cluster)?;
     if me.voter && !data.is_removed() {
         identity = data.authority(&me.cluster)?.issue_voter(me.node)?;
@@ -133,9 +147,19 @@ pub async fn run(config: Config, version: &'static str) -> Result<Ended> {
     let told = CancellationToken::new();
     let ready = watch::Sender::new(false);
     journal::name_nodes([(me.node, me.name.clone())]);
-    Daemon { config, version, data, me, identity, timing, stop, told, unreached, ready, watchdog }
-        .run()
-        .await
+    Ok(Daemon {
+        config,
+        version,
+        data,
+        me,
+        identity,
+        timing,
+        stop,
+        told,
+        unreached,
+        ready,
+        watchdog,
+    })
 }
 
 /// Returns the IP address that the node's listeners bind.
@@ -163,7 +187,11 @@ impl Daemon {
         cut_logs(&self.data.logs(), self.config.log_bytes_max);
         let leases = Arc::new(Leases::default());
         let votes = self.me.voter && !self.data.is_removed();
-        let voter = if votes { Some(self.start_voter(&leases, &runtimes).await?) } else { None };
+        let voter = if votes {
+            Some(self.start_voter(&leases, &runtimes, Threads::Own).await?)
+        } else {
+            None
+        };
         let removed = async {
             match &voter {
                 Some(voter) => voter.raft.removed().await,
@@ -217,7 +245,8 @@ impl Daemon {
         groups.thaw();
         let host = self.host(runtimes, &groups, &guards).await?;
 
-        let (backend, entry) = self.listen(voter, &host, leases).await?;
+        let (backend, entry) =
+            self.listen(voter, self.host_services(voter, &host), leases, Threads::Own).await?;
         let webhooks = self.receive_webhooks(backend.clone()).await;
         self.watch_own_address();
         let degraded = self.prepare_network(&host, &leased, range);

@@ -16,7 +16,7 @@ use fleet_control::{
 use fleet_core::{InitCluster, Operation};
 use fleet_definition::Runtimes;
 use fleet_host::disk::previous_daemon;
-use fleet_raft::{LogLimits, Node, RaftConfig};
+use fleet_raft::{LogLimits, Node, RaftConfig, Threads};
 use fleet_types::NodeId;
 
 use super::Daemon;
@@ -54,12 +54,13 @@ impl Daemon {
         &self,
         leases: &Arc<Leases>,
         runtimes: &Runtimes,
+        threads: Threads,
     ) -> Result<VoterServices> {
         let secrets = self.data.voter_secrets()?;
         let authority = self.data.authority(&self.me.cluster)?;
         let identity = self.identity.clone();
         let downtime = previous_daemon(self.data.path()).and_then(|until| until.elapsed().ok());
-        let raft = Node::open(RaftConfig {
+        let config: RaftConfig = RaftConfig {
             downtime: downtime.unwrap_or_default(),
             id: self.me.node,
             dir: self.data.raft(),
@@ -68,8 +69,8 @@ impl Daemon {
             address: self.me.address.peer.clone(),
             dial: Arc::new(move |node, address| connect_node(&identity, node, address)),
             log: LogLimits::default(),
-        })
-        .await?;
+        };
+        let raft = Node::open_on(threads, config).await?;
         let proposer = Proposer::start(raft.clone());
         let observed = Arc::new(Observed::default());
         let copies = Arc::new(Copies::default());

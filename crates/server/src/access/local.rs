@@ -1,0 +1,119 @@
+//! Everything that the listeners need from the host of their own node.
+
+use fleet_host::{Answers, Connection, Host, Running};
+use fleet_ingress::KeyHolder;
+use fleet_proto::{
+    host::Addressee,
+    v1::{
+        ConnectionStart, ExecRequest, ExecResponse, ExecStart, InvokeToolRequest, ListToolsRequest,
+        Member, ResetConfigResponse, SendMessageRequest, SendMessageResponse, Tool,
+    },
+};
+use fleet_types::AgentId;
+use futures::FutureExt;
+use tokio::sync::watch;
+use tonic::{Status, Streaming};
+
+/// A command that has started. It takes the caller's input, and returns its output.
+pub type Command = Box<dyn FnOnce(Streaming<ExecRequest>) -> Answers<ExecResponse> + Send>;
+
+/// The host of this node, which tests replace. Each method fails like its namesake of [`Host`].
+#[tonic::async_trait]
+pub trait LocalHost: Send + Sync {
+    /// Returns the voters, according to the leader's last message.
+    fn members(&self) -> watch::Receiver<Vec<Member>>;
+
+    /// Returns the agent that has a key and a lease.
+    fn holder_of(&self, key: &str) -> Option<KeyHolder>;
+
+    /// Refuses an old leader, and a call for another node or epoch.
+    async fn check_leader(&self, addressee: Option<Addressee>) -> Result<(), Status>;
+
+    /// Connects to a port of an agent.
+    async fn connect(&self, id: &AgentId, start: &ConnectionStart) -> Result<Connection, Status>;
+
+    /// Starts a command beside an agent.
+    async fn exec(&self, id: &AgentId, start: &ExecStart) -> Result<Command, Status>;
+
+    /// Sends a message to an agent, and streams the reply.
+    async fn send_message(
+        &self,
+        id: &AgentId,
+        message: SendMessageRequest,
+    ) -> Result<Answers<SendMessageResponse>, Status>;
+
+    /// Lists the tools of an agent.
+    async fn list_tools(
+        &self,
+        id: &AgentId,
+        request: ListToolsRequest,
+    ) -> Result<Vec<Tool>, Status>;
+
+    /// Calls a tool of an agent, and returns the result as JSON.
+    async fn invoke_tool(&self, id: &AgentId, request: InvokeToolRequest)
+    -> Result<String, Status>;
+
+    /// Resets the keys that an agent has written into its configuration.
+    async fn reset_config(
+        &self,
+        id: &AgentId,
+        only_check: bool,
+    ) -> Result<ResetConfigResponse, Status>;
+}
+
+#[tonic::async_trait]
+impl LocalHost for Host {
+    fn members(&self) -> watch::Receiver<Vec<Member>> {
+        Host::members(self)
+    }
+
+    fn holder_of(&self, key: &str) -> Option<KeyHolder> {
+        let holder: fleet_host::KeyHolder = Host::holder_of(self, key)?;
+        Some(KeyHolder { id: holder.id.clone(), lease_ended: holder.lease_ended().boxed() })
+    }
+
+    async fn check_leader(&self, addressee: Option<Addressee>) -> Result<(), Status> {
+        Host::check_leader(self, addressee).await
+    }
+
+    async fn connect(&self, id: &AgentId, start: &ConnectionStart) -> Result<Connection, Status> {
+        Host::connect(self, id, start).await
+    }
+
+    async fn exec(&self, id: &AgentId, start: &ExecStart) -> Result<Command, Status> {
+        let running: Running = Host::exec(self, id, start).await?;
+        Ok(Box::new(|input| running.carry(input)))
+    }
+
+    async fn send_message(
+        &self,
+        id: &AgentId,
+        message: SendMessageRequest,
+    ) -> Result<Answers<SendMessageResponse>, Status> {
+        Host::send_message(self, id, message).await
+    }
+
+    async fn list_tools(
+        &self,
+        id: &AgentId,
+        request: ListToolsRequest,
+    ) -> Result<Vec<Tool>, Status> {
+        Host::list_tools(self, id, request).await
+    }
+
+    async fn invoke_tool(
+        &self,
+        id: &AgentId,
+        request: InvokeToolRequest,
+    ) -> Result<String, Status> {
+        Host::invoke_tool(self, id, request).await
+    }
+
+    async fn reset_config(
+        &self,
+        id: &AgentId,
+        only_check: bool,
+    ) -> Result<ResetConfigResponse, Status> {
+        Host::reset_config(self, id, only_check).await
+    }
+}

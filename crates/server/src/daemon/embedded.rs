@@ -1,0 +1,61 @@
+//! Runs a daemon inside a test program, with the caller's host and on the caller's thread.
+//!
+//! The daemon takes the steps of [`run`](super::run) that need no root. The caller registers the
+//! node and renews its lease.
+
+use std::sync::Arc;
+
+use anyhow::Result;
+use fleet_control::{
+    data_dir::{DataDir, NodeFile},
+    lease::table::Leases,
+};
+use fleet_definition::Runtimes;
+use fleet_ingress::{http_api::HttpApi, models};
+use fleet_raft::Threads;
+use fleet_runtime::{Config, watchdog::Watchdog};
+
+use super::{Daemon, assemble, host_services::HostServices, voter::VoterServices};
+
+/// A running daemon without guards and without an agent host of its own.
+pub struct Embedded {
+    daemon: Daemon,
+    voter: Option<VoterServices>,
+}
+
+impl Embedded {
+    /// Starts the node in the configured data directory.
+    ///
+    /// # Errors
+    /// When the directory holds no node, or a port is taken.
+    pub async fn start(config: Config, host: HostServices) -> Result<Self> {
+        let runtimes: Runtimes = Runtimes::load(&config.runtime_dirs, &config.runtime_variables)?;
+        let data: DataDir = DataDir::new(&config.data_dir);
+        let me: NodeFile = data.load()?;
+        let daemon: Daemon =
+            assemble(config, env!("CARGO_PKG_VERSION"), data, me, Watchdog::default())?;
+        let leases: Arc<Leases> = Arc::default();
+        let voter: Option<VoterServices> = if daemon.me.voter {
+            Some(daemon.start_voter(&leases, &runtimes, Threads::Shared).await?)
+        } else {
+            None
+        };
+        let (backend, entry) =
+            daemon.listen(voter.as_ref(), host, &leases, Threads::Shared).await?;
+        daemon.receive_webhooks(backend.clone()).await;
+        let api: HttpApi = HttpApi::new(backend, daemon.identity.clone());
+        models::listen(&entry, api, daemon.entry_port()?, &daemon.stop);
+        if let Some(voter) = &voter {
+            daemon.bootstrap(voter).await?;
+        }
+        Ok(Self { daemon, voter })
+    }
+
+    /// Stops the listeners and Raft. The other tasks end with the caller's runtime.
+    pub async fn stop(&self) {
+        self.daemon.stop.cancel();
+        if let Some(voter) = &self.voter {
+            voter.raft.shutdown().await;
+        }
+    }
+}

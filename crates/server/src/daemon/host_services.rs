@@ -1,0 +1,69 @@
+//! The host's part of the listeners.
+
+use std::sync::Arc;
+
+use fleet_control::auth::membership::Membership;
+use fleet_host::{
+    Attempts, Host, Logs, Readiness, home_service::HomeService, service::Service as HostService,
+};
+use fleet_proto::{
+    home::home_copy_service_server::HomeCopyServiceServer,
+    host::{
+        agent_host_service_server::AgentHostServiceServer,
+        attempt_service_server::AttemptServiceServer, log_service_server::LogServiceServer,
+        machine_service_server::MachineServiceServer,
+    },
+};
+use fleet_types::limits;
+use tokio::runtime::Handle;
+use tonic::service::RoutesBuilder;
+
+use super::{Daemon, machine, voter::VoterServices};
+use crate::{access::LocalHost, membership::reported::reported_to};
+
+/// A host as the listeners see it.
+pub struct HostServices {
+    /// Reaches the agents of this node.
+    pub host: Arc<dyn LocalHost>,
+    /// The leader's last report about the cluster.
+    pub membership: Arc<dyn Membership>,
+    /// The host's services at the listener for peers.
+    pub peer: RoutesBuilder,
+    /// The host's services at the listener of the API.
+    pub api: RoutesBuilder,
+}
+
+impl Daemon {
+    /// Returns the services of the real host.
+    pub(super) fn host_services(&self, voter: Option<&VoterServices>, host: &Host) -> HostServices {
+        let machine: MachineServiceServer<machine::Service> =
+            MachineServiceServer::new(machine::Service {
+                name: self.me.name.clone(),
+                version: self.version,
+                host: Readiness::begin(host),
+                raft: voter.map(|voter| voter.raft.clone()),
+                registered: self.ready.subscribe(),
+                told: self.told.clone(),
+                agents: host.clone(),
+                data: self.data.path().to_owned(),
+            });
+        let mut peer: RoutesBuilder = RoutesBuilder::default();
+        peer.add_service(machine.clone());
+        peer.add_service(
+            AgentHostServiceServer::new(HostService::new(host.clone()))
+                .max_decoding_message_size(limits::ASSIGNMENT_BYTES_MAX),
+        );
+        let mut api: RoutesBuilder = RoutesBuilder::default();
+        api.add_service(machine);
+        api.add_service(
+            HomeCopyServiceServer::new(HomeService::new(host.clone()))
+                .max_decoding_message_size(limits::ASSIGNMENT_BYTES_MAX),
+        );
+        api.add_service(AttemptServiceServer::new(Attempts::new(host.clone(), self.data.path())));
+        api.add_service(LogServiceServer::new(Logs {
+            host: host.clone(),
+            runtime: Handle::current(),
+        }));
+        HostServices { host: Arc::new(host.clone()), membership: reported_to(host), peer, api }
+    }
+}
