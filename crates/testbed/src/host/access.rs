@@ -1,0 +1,195 @@
+//! Lets the node's daemon reach the scripted agents, with the refusals of the real host.
+
+use std::{net::SocketAddr, sync::Arc};
+
+use fleet_control::auth::membership::Membership;
+use fleet_definition::models::entry_key;
+use fleet_host::{
+    Answers, Connection,
+    rules::{check_message, public_port, refusal_for_caller as refused},
+};
+use fleet_ingress::KeyHolder;
+use fleet_proto::{
+    host::{Addressee, Assignment},
+    v1::{
+        AgentSpec, ConnectionOpened, ConnectionStart, ExecResponse, ExecStart, InvokeToolRequest,
+        ListToolsRequest, Member, ResetConfigResponse, SendMessageRequest, SendMessageResponse,
+        Tool, send_message_response::Part,
+    },
+};
+use fleet_server::{Command, LocalHost};
+use fleet_types::{AgentId, NodeId};
+use futures::{FutureExt, StreamExt, stream};
+use tokio::{net::TcpStream, sync::watch};
+use tonic::{Code, Status};
+
+use super::{ScriptedHost, State, agent::Process};
+use crate::script::Outcome;
+
+fn moved(id: &AgentId) -> Status {
+    refused(Code::Unavailable, "AGENT_MOVED", id, "is not on this node any more")
+}
+
+fn away(id: &AgentId, why: &str) -> Status {
+    refused(Code::Unavailable, "AGENT_AWAY", id, why)
+}
+
+fn unsupported(id: &AgentId, why: &str) -> Status {
+    refused(Code::FailedPrecondition, "NOT_SUPPORTED", id, why)
+}
+
+/// Returns the stream of a reply: each word, and then the whole text.
+fn parts_of(id: &AgentId, outcome: Outcome) -> Vec<Result<SendMessageResponse, Status>> {
+    let part = |part: Part| Ok(SendMessageResponse { part: Some(part) });
+    match outcome {
+        Outcome::Reply(text) => {
+            let words = text.split_inclusive(' ').map(|word| Part::Delta(word.into()));
+            words.chain([Part::Reply(text.clone())]).map(part).collect()
+        }
+        Outcome::Fail(why) => vec![Err(refused(
+            Code::FailedPrecondition,
+            "AGENT_REFUSED",
+            id,
+            &format!("refused: {why}"),
+        ))],
+        Outcome::Crash => vec![Err(refused(Code::Aborted, "REPLY_LOST", id, "has ended"))],
+    }
+}
+
+impl ScriptedHost {
+    /// Returns the process of an agent that is ready on this node.
+    pub(super) fn reach(&self, id: &AgentId) -> Result<Process, Status> {
+        let order: Arc<Assignment> = self.assigned(id).ok_or_else(|| moved(id))?;
+        if order.is_moving {
+            return Err(away(id, "is moving to another node"));
+        }
+        if !order.run {
+            return Err(refused(Code::FailedPrecondition, "AGENT_STOPPED", id, "is stopped"));
+        }
+        let process: Option<Process> = self.state().ready.get(id).cloned();
+        process
+            .filter(|it| it.started_with.generation == order.generation)
+            .ok_or_else(|| away(id, "is starting"))
+    }
+
+    fn takes_messages(&self, spec: &AgentSpec) -> bool {
+        let definition = spec.runtime.parse().ok().and_then(|name| self.runtimes.get(&name));
+        definition.and_then(|it| it.conversation.as_ref()).is_some_and(|it| it.message.is_some())
+    }
+
+    fn public_port(&self, id: &AgentId, path: &str) -> Result<u32, Status> {
+        let order: Arc<Assignment> = self.assigned(id).ok_or_else(|| moved(id))?;
+        let listed = order.spec.iter().flat_map(|spec| &spec.public_paths);
+        public_port(path, listed.map(|(path, port)| (path.as_str(), *port)))
+            .ok_or_else(|| refused(Code::NotFound, "PATH_NOT_PUBLIC", id, "has no such path"))
+    }
+}
+
+impl Membership for ScriptedHost {
+    fn is_removed(&self, node: NodeId) -> bool {
+        self.state()
+            .nodes
+            .as_ref()
+            .is_some_and(|it| node.0 <= it.last && !it.node_ids.contains(&node.0))
+    }
+
+    fn are_certificates_ended(&self) -> bool {
+        self.state().are_certificates_ended
+    }
+
+    fn meet(&self, members: Vec<Member>) {
+        if self.state().epoch == 0 {
+            self.members.send_replace(members);
+        }
+    }
+}
+
+#[tonic::async_trait]
+impl LocalHost for ScriptedHost {
+    fn members(&self) -> watch::Receiver<Vec<Member>> {
+        self.members.subscribe()
+    }
+
+    fn holder_of(&self, key: &str) -> Option<KeyHolder> {
+        let state: &State = &self.state();
+        let (id, _) = state.assignments.agents.iter().find(|(_, it)| entry_key(it) == key)?;
+        Some(KeyHolder {
+            id: id.clone(),
+            lease_ended: state.lease.clone().cancelled_owned().boxed(),
+        })
+    }
+
+    async fn check_leader(&self, addressee: Option<Addressee>) -> Result<(), Status> {
+        let Addressee { term, node_id, epoch } = addressee.unwrap_or_default();
+        self.admit(term, node_id, epoch).await
+    }
+
+    async fn connect(&self, id: &AgentId, start: &ConnectionStart) -> Result<Connection, Status> {
+        self.connected().await;
+        let offset: u32 = match start.public_path.as_str() {
+            "" => start.port_offset,
+            path => self.public_port(id, path)?,
+        };
+        self.reach(id)?;
+        let server: Option<SocketAddr> =
+            self.world.scripts.with(id, |it| it.ports.get(&offset).copied());
+        let server: SocketAddr = server.ok_or_else(|| away(id, "does not listen on the port"))?;
+        let opened: ConnectionOpened = ConnectionOpened {
+            node_display_name: self.me.name.to_string(),
+            port: server.port().into(),
+            page: String::new(),
+        };
+        Ok(Connection::new(TcpStream::connect(server).await?, opened))
+    }
+
+    /// Starts a command that writes nothing, and ends with its caller or with the agent.
+    async fn exec(&self, id: &AgentId, _: &ExecStart) -> Result<Command, Status> {
+        self.connected().await;
+        let process: Process = self.reach(id)?;
+        Ok(Box::new(|input| {
+            let running = async move {
+                process.ended.cancelled().await;
+                drop(input);
+                Ok(ExecResponse {
+                    part: Some(fleet_proto::v1::exec_response::Part::ExitCode(137)),
+                    interruption: "the agent has ended".into(),
+                })
+            };
+            stream::once(running).boxed()
+        }))
+    }
+
+    async fn send_message(
+        &self,
+        id: &AgentId,
+        message: SendMessageRequest,
+    ) -> Result<Answers<SendMessageResponse>, Status> {
+        self.connected().await;
+        check_message(&message)?;
+        let process: Process = self.reach(id)?;
+        if !process.started_with.spec.as_ref().is_some_and(|spec| self.takes_messages(spec)) {
+            return Err(unsupported(id, "takes no messages"));
+        }
+        let host: Self = self.clone();
+        let id: AgentId = id.clone();
+        // The agent completes its reply even if the caller has gone.
+        let replying = tokio::spawn(async move {
+            let outcome: Outcome = host.work(&id, &process, message.text, message.session).await;
+            host.connected().await;
+            parts_of(&id, outcome)
+        });
+        Ok(replying.map(|parts| stream::iter(parts.unwrap_or_default())).flatten_stream().boxed())
+    }
+
+    async fn list_tools(&self, id: &AgentId, _: ListToolsRequest) -> Result<Vec<Tool>, Status> {
+        self.reach(id).and(Err(unsupported(id, "offers no tools")))
+    }
+
+    async fn invoke_tool(&self, id: &AgentId, _: InvokeToolRequest) -> Result<String, Status> {
+        self.reach(id).and(Err(unsupported(id, "offers no tools")))
+    }
+
+    async fn reset_config(&self, id: &AgentId, _: bool) -> Result<ResetConfigResponse, Status> {
+        self.assigned(id).ok_or_else(|| moved(id)).and(Err(unsupported(id, "keeps no keys")))
+    }
+}

@@ -1,0 +1,169 @@
+//! A host whose agents are scripts, and not processes.
+//!
+//! The code of the real host checks terms, epochs and late messages, keeps the assignments, and
+//! decides which messages and public paths are valid.
+//!
+//! `lease.rs` registers the node, `agent.rs` starts and stops agents, and `homes.rs` keeps the
+//! labels of HOMEs. `service.rs` and `attempts.rs` answer the leader, and `access.rs` the daemon.
+
+mod access;
+mod agent;
+mod attempts;
+mod homes;
+mod lease;
+mod service;
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::{Arc, Mutex, MutexGuard},
+};
+
+use fleet_control::data_dir::NodeFile;
+use fleet_definition::Runtimes;
+use fleet_host::{
+    AssignError, Observed,
+    rules::{Addressee, Assignments, is_late, refusal_for_leader},
+};
+use fleet_proto::{
+    host::{
+        AssignRequest, Assignment, Nodes, agent_host_service_server::AgentHostServiceServer,
+        attempt_service_server::AttemptServiceServer,
+    },
+    v1::Member,
+};
+use fleet_server::HostServices;
+use fleet_types::{AgentId, Epoch, NodeId, limits};
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+use tonic::{Status, service::RoutesBuilder};
+
+use self::{agent::Process, attempts::Attempt, homes::Homes};
+use crate::{http::Client, script::Scripts};
+
+/// Everything that the hosts of a cluster share.
+#[derive(Default)]
+pub(crate) struct World {
+    pub(crate) scripts: Scripts,
+    homes: Mutex<Homes>,
+    /// The nodes whose hosts neither call nor answer.
+    silent: watch::Sender<BTreeSet<NodeId>>,
+    /// The latest process of each agent on any node.
+    latest: Mutex<BTreeMap<AgentId, Process>>,
+}
+
+#[derive(Default)]
+struct State {
+    /// The epoch in force; 0 if there is none.
+    epoch: u64,
+    /// Cancelled when the lease of the epoch ends.
+    lease: CancellationToken,
+    assignments: Assignments,
+    /// The latest order for each agent of this epoch.
+    orders: BTreeMap<AgentId, watch::Sender<Arc<Assignment>>>,
+    /// The agents that are ready.
+    ready: BTreeMap<AgentId, Process>,
+    attempts: BTreeMap<AgentId, Attempt>,
+    /// The latest process id. Each epoch uses the same ids again, as after a reboot.
+    last_pid: u32,
+    nodes: Option<Nodes>,
+    are_certificates_ended: bool,
+}
+
+/// The host of one node. Clones share the same state.
+#[derive(Clone)]
+pub(crate) struct ScriptedHost {
+    pub(crate) me: Arc<NodeFile>,
+    /// Calls the node's listener for agents.
+    pub(crate) listener: Client,
+    world: Arc<World>,
+    runtimes: Arc<Runtimes>,
+    members: watch::Sender<Vec<Member>>,
+    observed: Arc<Observed>,
+    state: Arc<Mutex<State>>,
+}
+
+impl ScriptedHost {
+    pub(crate) fn new(me: NodeFile, listener: Client, world: Arc<World>) -> Self {
+        Self {
+            members: watch::Sender::new(me.members.clone()),
+            me: Arc::new(me),
+            listener,
+            world,
+            runtimes: Arc::new(Runtimes::load(&[], &BTreeMap::new()).expect("built-in runtimes")),
+            observed: Arc::default(),
+            state: Arc::default(),
+        }
+    }
+
+    /// Returns the services that the daemon serves for this host.
+    pub(crate) fn services(&self) -> HostServices {
+        let mut peer: RoutesBuilder = RoutesBuilder::default();
+        peer.add_service(
+            AgentHostServiceServer::new(self.clone())
+                .max_decoding_message_size(limits::ASSIGNMENT_BYTES_MAX),
+        );
+        let mut api: RoutesBuilder = RoutesBuilder::default();
+        api.add_service(AttemptServiceServer::new(self.clone()));
+        HostServices { host: Arc::new(self.clone()), membership: Arc::new(self.clone()), peer, api }
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().expect("no holder panics")
+    }
+
+    pub(crate) fn assigned(&self, id: &AgentId) -> Option<Arc<Assignment>> {
+        self.state().assignments.agents.get(id).cloned()
+    }
+
+    pub(crate) fn set_silent(&self, is_silent: bool) {
+        let node: NodeId = self.me.node;
+        self.world
+            .silent
+            .send_if_modified(|all| if is_silent { all.insert(node) } else { all.remove(&node) });
+    }
+
+    /// Waits while the host is silent, as a packet waits for a cut network.
+    async fn connected(&self) {
+        // The wait fails only when the sender is gone, and the world holds the sender.
+        let _ = self.world.silent.subscribe().wait_for(|all| !all.contains(&self.me.node)).await;
+    }
+
+    /// Refuses an old leader, and a call for another node or epoch.
+    async fn admit(&self, term: u64, node: u64, epoch: u64) -> Result<(), Status> {
+        self.connected().await;
+        let state: MutexGuard<'_, State> = self.state();
+        Addressee { term: state.assignments.term, node: self.me.node, epoch: Epoch(state.epoch) }
+            .check(&Addressee { term, node: NodeId(node), epoch: Epoch(epoch) })
+            .map_err(|error| refusal_for_leader(&error))
+    }
+
+    /// Applies an admitted message of the leader.
+    fn follow(&self, request: AssignRequest) -> Result<(), AssignError> {
+        let state: &mut State = &mut self.state();
+        if is_late(&state.assignments, &request) {
+            return Err(AssignError::Late);
+        }
+        let change: AssignRequest =
+            state.assignments.changes_by(&request, |id| state.orders.contains_key(id))?;
+        state.assignments.apply(change)?;
+        if !request.members.is_empty() {
+            self.members.send_replace(request.members);
+        }
+        state.nodes = request.nodes.or(state.nodes.take());
+        state.are_certificates_ended =
+            request.certificates_ended.unwrap_or(state.are_certificates_ended);
+        for (id, order) in state.assignments.agents.iter().chain(&state.assignments.leaving) {
+            let orders = state
+                .orders
+                .entry(id.clone())
+                .or_insert_with(|| self.supervise(id.clone(), order.clone(), state.lease.clone()));
+            orders.send_if_modified(|known| {
+                // An order for an earlier generation does not concern the present agent.
+                let is_current: bool =
+                    (order.uid, order.generation) >= (known.uid, known.generation);
+                is_current && std::mem::replace(known, order.clone()) != *order
+            });
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,129 @@
+//! `AgentHostService` of the scripted host, which refuses all calls about files.
+
+use std::sync::Arc;
+
+use fleet_host::{Answers, rules::refusal_for_leader};
+use fleet_proto::host::{
+    self, AssignRequest, AssignResponse, Observation, SyncHomesRequest, SyncHomesResponse,
+    WatchObservedRequest, WatchObservedResponse, agent_host_service_server::AgentHostService,
+};
+use futures::{StreamExt, stream};
+use tokio_stream::wrappers::BroadcastStream;
+use tonic::{Request, Response, Status, Streaming};
+
+use super::{ScriptedHost, lease::installed};
+
+pub(super) type Answer<T> = Result<Response<T>, Status>;
+
+pub(super) fn no_files<T>() -> Answer<T> {
+    Err(Status::unimplemented("a scripted host has no files"))
+}
+
+fn report(observation: Arc<Observation>) -> WatchObservedResponse {
+    let observations: Vec<Observation> = vec![Arc::unwrap_or_clone(observation)];
+    WatchObservedResponse { observations, ..Default::default() }
+}
+
+#[tonic::async_trait]
+impl AgentHostService for ScriptedHost {
+    type WatchObservedStream = Answers<WatchObservedResponse>;
+    type TailLogsStream = Answers<host::TailLogsResponse>;
+    type ExportHomeStream = Answers<host::ExportHomeResponse>;
+
+    async fn assign(&self, request: Request<AssignRequest>) -> Answer<AssignResponse> {
+        let request: AssignRequest = request.into_inner();
+        self.admit(request.term, request.node_id, request.epoch).await?;
+        self.follow(request).map_err(|error| refusal_for_leader(&error))?;
+        Ok(Response::new(AssignResponse {}))
+    }
+
+    async fn watch_observed(
+        &self,
+        request: Request<WatchObservedRequest>,
+    ) -> Answer<Self::WatchObservedStream> {
+        let WatchObservedRequest { term, node_id, epoch } = request.into_inner();
+        self.admit(term, node_id, epoch).await?;
+        let (all, changes) = self.observed.watch();
+        let mut first: Vec<WatchObservedResponse> = all.into_iter().map(report).collect();
+        // A report without observations ends the first list.
+        first.push(WatchObservedResponse { installed: installed(), ..Default::default() });
+        let host: Self = self.clone();
+        let rest = BroadcastStream::new(changes).then(move |change| {
+            let host: Self = host.clone();
+            async move {
+                host.connected().await;
+                change.map(report).map_err(|_| Status::out_of_range("too slow; watch again"))
+            }
+        });
+        Ok(Response::new(stream::iter(first).map(Ok).chain(rest).boxed()))
+    }
+
+    async fn sync_homes(&self, request: Request<SyncHomesRequest>) -> Answer<SyncHomesResponse> {
+        let request: SyncHomesRequest = request.into_inner();
+        self.admit(request.term, request.node_id, request.epoch).await?;
+        Ok(Response::new(SyncHomesResponse {
+            homes: self.keep_copies(request.copies),
+            ..Default::default()
+        }))
+    }
+
+    async fn tail_logs(&self, _: Request<host::TailLogsRequest>) -> Answer<Self::TailLogsStream> {
+        no_files()
+    }
+
+    async fn list_points(
+        &self,
+        _: Request<host::ListPointsRequest>,
+    ) -> Answer<host::ListPointsResponse> {
+        no_files()
+    }
+
+    async fn restore_point(
+        &self,
+        _: Request<host::RestorePointRequest>,
+    ) -> Answer<host::RestorePointResponse> {
+        no_files()
+    }
+
+    async fn export_home(
+        &self,
+        _: Request<host::ExportHomeRequest>,
+    ) -> Answer<Self::ExportHomeStream> {
+        no_files()
+    }
+
+    async fn import_home(
+        &self,
+        _: Request<Streaming<host::ImportHomeRequest>>,
+    ) -> Answer<host::ImportHomeResponse> {
+        no_files()
+    }
+
+    async fn check_repository(
+        &self,
+        _: Request<host::CheckRepositoryRequest>,
+    ) -> Answer<host::CheckRepositoryResponse> {
+        no_files()
+    }
+
+    async fn back_up_homes(
+        &self,
+        _: Request<host::BackUpHomesRequest>,
+    ) -> Answer<host::BackUpHomesResponse> {
+        no_files()
+    }
+
+    async fn download_home(
+        &self,
+        _: Request<host::DownloadHomeRequest>,
+    ) -> Answer<host::DownloadHomeResponse> {
+        no_files()
+    }
+
+    async fn drop_backup_files(
+        &self,
+        _: Request<host::DropBackupFilesRequest>,
+    ) -> Answer<host::DropBackupFilesResponse> {
+        no_files()
+    }
+}

@@ -1,0 +1,119 @@
+//! Starts one node, and connects tests to its listeners.
+
+use std::{fs, path::Path, sync::Arc};
+
+use fleet_client::{GrantToken, Identity, Link, connect_any_member, connect_node, with_token};
+use fleet_control::data_dir::{DataDir, NodeFile};
+use fleet_core::NodeAddress;
+use fleet_definition::models::entry_key;
+use fleet_runtime::{Config, Webhooks};
+use fleet_server::Embedded;
+use fleet_types::{AgentId, NodeId};
+use rcgen::{CertifiedKey, KeyPair};
+use tonic::transport::Channel;
+
+use crate::{
+    host::{ScriptedHost, World},
+    http::Client,
+    ports::Ports,
+};
+
+/// A real daemon with a scripted host.
+pub struct Node {
+    /// The node's number in the cluster.
+    pub id: NodeId,
+    /// Calls the public listener, which serves webhooks and the HTTP API.
+    pub public: Client,
+    pub(crate) daemon: Embedded,
+    pub(crate) ports: Ports,
+    identity: Identity,
+    host: ScriptedHost,
+}
+
+/// Creates a certificate for the public listener. Returns the listener's settings, and its client.
+fn public_listener(folder: &Path, ports: &Ports) -> (Webhooks, Client) {
+    let made: CertifiedKey<KeyPair> =
+        rcgen::generate_simple_self_signed(["127.0.0.1".into()]).expect("a certificate");
+    let settings: Webhooks = Webhooks {
+        address: ports.webhooks(),
+        certificate: folder.join("public.crt"),
+        key: folder.join("public.key"),
+        api: true,
+    };
+    fs::write(&settings.certificate, made.cert.pem()).expect("a writable folder");
+    fs::write(&settings.key, made.signing_key.serialize_pem()).expect("a writable folder");
+    (settings, Client::trusting(ports.webhooks(), made.cert.der().clone()))
+}
+
+impl Node {
+    /// Starts the node that is set up in `data`.
+    pub(crate) async fn start(
+        data: &DataDir,
+        ports: Ports,
+        world: Arc<World>,
+        configure: fn(&mut Config),
+    ) -> Self {
+        let (webhooks, public) = public_listener(data.path(), &ports);
+        let mut config: Config = Config {
+            data_dir: data.path().to_owned(),
+            runtime_dirs: Vec::new(),
+            webhooks: Some(webhooks),
+            ..Config::default()
+        };
+        // Roles must stay, because a daemon needs a new process for a new role.
+        config.timers.voter_steady_leases = 15_000;
+        config.timers.voter_gone_leases = 15_000;
+        configure(&mut config);
+        let me: NodeFile = data.load().expect("a node");
+        let identity: Identity = data.identity(&me.cluster).expect("the node's keys");
+        let host: ScriptedHost = ScriptedHost::new(me, Client::plain(ports.models()), world);
+        let daemon: Embedded =
+            Box::pin(Embedded::start(config, host.services())).await.expect("a daemon");
+        tokio::spawn(host.clone().hold_lease(identity.clone()));
+        Self { id: host.me.node, public, daemon, ports, identity, host }
+    }
+
+    /// Returns the node's name in the API.
+    pub fn name(&self) -> String {
+        format!("nodes/{}", self.id)
+    }
+
+    /// Connects to the API without a credential.
+    pub fn anonymous(&self) -> Channel {
+        let nobody: Identity = Identity { key_pem: String::new(), ..self.identity.clone() };
+        connect_any_member(&nobody, &self.host.me.address.api).expect("an address")
+    }
+
+    /// Connects to the API with the token of a grant.
+    pub fn with_token(&self, token: &str) -> Link {
+        let token: GrantToken = token.parse().expect("a token");
+        with_token(self.anonymous(), Some(&token))
+    }
+
+    /// Connects to a listener of the node with the node's own certificate.
+    pub fn as_node(&self, listener: fn(&NodeAddress) -> &String) -> Channel {
+        connect_node(&self.identity, self.id, listener(&self.host.me.address)).expect("an address")
+    }
+
+    /// Returns a client without a key for the listener at which agents call models, tasks and MCP.
+    pub fn for_agents(&self) -> &Client {
+        &self.host.listener
+    }
+
+    /// Returns the `$FLEET_KEY` of the agent `FLEET/NAME`, which must be on this node.
+    pub fn key_of(&self, agent: &str) -> String {
+        let id: AgentId = agent.parse().expect("FLEET/NAME");
+        entry_key(&self.host.assigned(&id).expect("the agent is on this node"))
+    }
+
+    /// Cuts the host off: it renews no lease, and calls for it hang. Its agents work until the
+    /// lease ends. The node's listeners and its Raft go on.
+    pub fn fall_silent(&self) {
+        self.host.set_silent(true);
+    }
+
+    /// Ends [`Node::fall_silent`].
+    pub fn come_back(&self) {
+        self.host.set_silent(false);
+    }
+}

@@ -1,0 +1,78 @@
+//! The behaviour of agents, which follows them from node to node.
+
+use std::{
+    collections::BTreeMap,
+    net::SocketAddr,
+    sync::{Arc, Mutex},
+};
+
+use fleet_types::AgentId;
+use futures::future::BoxFuture;
+
+use crate::http::Client;
+
+/// A chat message or the prompt of a task, as an agent receives it.
+#[derive(Clone, Debug)]
+pub struct Message {
+    /// The text.
+    pub text: String,
+    /// The session that the leader or the listener has named.
+    pub session: String,
+    /// The variables with which the agent's process has started.
+    pub environment: BTreeMap<String, String>,
+    /// Calls the listener for agents with the agent's key, like `$FLEET_URL` and `$FLEET_KEY`.
+    pub fleet: Client,
+}
+
+/// The end of an agent's work on a message.
+#[derive(Clone, Debug)]
+pub enum Outcome {
+    /// The agent replies with this text.
+    Reply(String),
+    /// The agent reports this error.
+    Fail(String),
+    /// The agent's process ends, and the host starts another one.
+    Crash,
+}
+
+type Reaction = Arc<dyn Fn(Message) -> BoxFuture<'static, Outcome> + Send + Sync>;
+
+/// The behaviour of one agent, and the record of its messages.
+#[derive(Default)]
+pub(crate) struct Script {
+    /// Replaces [`shout`].
+    pub(crate) reaction: Option<Reaction>,
+    /// The servers behind the agent's ports, by the offset of the port.
+    pub(crate) ports: BTreeMap<u32, SocketAddr>,
+    pub(crate) received: Vec<Message>,
+}
+
+/// The scripts of all agents.
+#[derive(Default)]
+pub(crate) struct Scripts(Mutex<BTreeMap<AgentId, Script>>);
+
+/// Replies in capitals, unless the message ends with `fail`, `crash` or `hang`.
+async fn shout(message: Message) -> Outcome {
+    match message.text.split_whitespace().next_back() {
+        Some("fail") => Outcome::Fail("no paper".into()),
+        Some("crash") => Outcome::Crash,
+        Some("hang") => std::future::pending().await,
+        _ => Outcome::Reply(message.text.to_uppercase()),
+    }
+}
+
+impl Scripts {
+    /// Reads or changes the script of an agent.
+    pub(crate) fn with<T>(&self, id: &AgentId, act: impl FnOnce(&mut Script) -> T) -> T {
+        act(self.0.lock().expect("no holder panics").entry(id.clone()).or_default())
+    }
+
+    /// Records a message, and lets the agent work on the message.
+    pub(crate) async fn react(&self, id: &AgentId, message: Message) -> Outcome {
+        self.with(id, |script| script.received.push(message.clone()));
+        match self.with(id, |script| script.reaction.clone()) {
+            Some(reaction) => reaction(message).await,
+            None => shout(message).await,
+        }
+    }
+}

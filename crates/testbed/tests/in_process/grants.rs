@@ -1,0 +1,195 @@
+//! Grants allow what `docs/reference/roles.md` says, and end on time.
+
+use std::{env, fs, time::Duration};
+
+use fleet_proto::{
+    error::reason,
+    v1::{
+        CreateGrantRequest, ExecRequest, ExecStart, GetCallerRequest, GrantRole, Role,
+        access_service_client::AccessServiceClient, exec_request::Part,
+        grant_service_client::GrantServiceClient,
+    },
+};
+use fleet_testbed::{agent_name, run};
+use futures::{StreamExt, stream};
+use prost_reflect::{
+    DescriptorPool, DynamicMessage, Kind, MessageDescriptor, MethodDescriptor, Value,
+};
+use tokio::time::{Instant, sleep_until, timeout_at};
+use tonic::{Code, Request, Status, client::Grpc, transport::Channel};
+use tonic_prost::ProstCodec;
+
+use crate::api::assert_refused;
+
+/// Methods that a worker refuses to everybody, because they carry secrets.
+const FOR_VOTERS: [&str; 3] = ["CreateNotifier", "SetSecret", "SetBackupTarget"];
+
+/// Returns the public methods that need a credential.
+fn methods() -> Vec<MethodDescriptor> {
+    let pool = DescriptorPool::decode(fleet_proto::DESCRIPTORS).unwrap();
+    let services = pool.services().filter(|it| it.package_name() == "fleet.v1");
+    let services = services.filter(|it| it.name() != "JoinService");
+    services.flat_map(|it| it.methods().collect::<Vec<_>>()).collect()
+}
+
+/// Returns a request that names an agent of a fleet wherever a request can name one.
+fn naming(message: &MessageDescriptor, fleet: &str, depth: u32) -> DynamicMessage {
+    let mut request = DynamicMessage::new(message.clone());
+    for field in message.fields().filter(|it| !it.is_map()) {
+        let is_first =
+            |oneof: prost_reflect::OneofDescriptor| oneof.fields().next() == Some(field.clone());
+        let value = match (field.kind(), field.name()) {
+            _ if !field.containing_oneof().is_none_or(is_first) => continue,
+            (Kind::String, "name" | "parent" | "fleet" | "agent" | "names") => {
+                Value::String(format!("fleets/{fleet}/agents/a"))
+            }
+            (Kind::String, "fleet_id") => Value::String(fleet.into()),
+            (Kind::Message(inner), _) if depth > 0 => {
+                Value::Message(naming(&inner, fleet, depth - 1))
+            }
+            _ => continue,
+        };
+        request.set_field(&field, if field.is_list() { Value::List(vec![value]) } else { value });
+    }
+    request
+}
+
+/// Calls a method for a fleet, and returns the refusal of the credential, if there is one.
+async fn refusal(
+    channel: &Channel,
+    method: &MethodDescriptor,
+    fleet: &str,
+    (header, value): (&'static str, &str),
+) -> Option<Status> {
+    let mut request = Request::new(tokio_stream::once(naming(&method.input(), fleet, 2)));
+    request.metadata_mut().insert(header, value.parse().unwrap());
+    let path = format!("/{}/{}", method.parent_service().full_name(), method.name());
+    let mut grpc = Grpc::new(channel.clone());
+    grpc.ready().await.unwrap();
+    let codec = ProstCodec::<DynamicMessage, ()>::default();
+    let status = grpc.streaming(request, path.parse().unwrap(), codec).await.err()?;
+    assert!(
+        !reason(&status).unwrap_or_default().is_empty() && status.code() != Code::Unavailable,
+        "{path}: {status:?}"
+    );
+    matches!(status.code(), Code::PermissionDenied | Code::Unauthenticated).then_some(status)
+}
+
+/// Returns the roles of a method in the manual, and the effect of `--fleet`.
+fn documented<'m>(manual: &'m str, method: &MethodDescriptor) -> (&'m str, &'m str) {
+    let name = format!("`{}`", method.name());
+    let row = manual.lines().find(|line| line.starts_with('|') && line.contains(&name));
+    let mut cells = row.unwrap_or("| admin | refused |").split('|').skip(1).map(str::trim);
+    (cells.next().unwrap(), cells.next().unwrap())
+}
+
+#[test]
+fn every_method_allows_the_roles_of_the_manual() {
+    let folder = env::var("CARGO_MANIFEST_DIR").unwrap();
+    let manual = fs::read_to_string(format!("{folder}/../../docs/reference/roles.md")).unwrap();
+    run(async |bed| {
+        bed.join(Role::Worker).await;
+        let token = async |name: &str, role: &str, fleets: &[&str]| {
+            let role = GrantRole::from_str_name(&format!("GRANT_ROLE_{}", role.to_uppercase()));
+            format!("Bearer {}", bed.grant(name, role.unwrap(), fleets).await)
+        };
+        let mut grants = vec![("admin", false, token("admin", "admin", &[]).await)];
+        for role in ["viewer", "caller", "operator", "deployer"] {
+            grants.push((role, false, token(role, role, &[]).await));
+            grants.push((role, true, token(&format!("{role}-of-one"), role, &["own"]).await));
+        }
+        let revoked = token("gone", "admin", &[]).await;
+        bed.revoke("gone").await;
+        let strangers = [
+            (("authorization", revoked.as_str()), "GRANT_REVOKED"),
+            (("authorization", "Bearer fk.own.a.00"), "GRANT_TOKEN_INVALID"),
+            (("fleet-caller", "root@n1"), "NOT_ALLOWED"),
+        ];
+        let methods = methods();
+        assert!(methods.len() > 70);
+        for (host, channel) in [1, 2].map(|host| (host, bed.node(host).anonymous())) {
+            for method in &methods {
+                let name = method.name();
+                if host == 2 && FOR_VOTERS.contains(&name) {
+                    continue;
+                }
+                for (header, expected) in strangers {
+                    let refused = refusal(&channel, method, "own", header).await.expect(name);
+                    assert_eq!(reason(&refused).as_deref(), Some(expected), "{name}");
+                }
+                let (roles, scope) = documented(&manual, method);
+                for (role, is_limited, token) in &grants {
+                    let header = ("authorization", token.as_str());
+                    let has_role = *role == "admin" || roles.contains(role);
+                    let is_allowed = has_role && !(*is_limited && scope == "refused");
+                    let refused = refusal(&channel, method, "own", header).await;
+                    assert_eq!(
+                        refused.is_none(),
+                        is_allowed,
+                        "{name}, {role}, {is_limited}: {refused:?}"
+                    );
+                    if *is_limited && scope != "filtered" {
+                        let refused = refusal(&channel, method, "other", header).await;
+                        assert!(refused.is_some(), "{name} of another fleet, {role}");
+                    }
+                }
+            }
+        }
+    });
+}
+
+#[test]
+fn a_revocation_ends_open_calls_on_every_node_within_two_seconds() {
+    run(async |bed| {
+        for role in [Role::Voter, Role::Voter, Role::Worker] {
+            bed.join(role).await;
+        }
+        bed.create_fleet("f").await;
+        bed.create_agent("f/a").await;
+        let token = bed.grant("app", GrantRole::Deployer, &[]).await;
+        let exec = async |number| {
+            let command = vec!["sleep".into(), "infinity".into()];
+            let start = ExecStart { name: agent_name("f/a"), command, ..Default::default() };
+            let input = stream::iter([ExecRequest { part: Some(Part::Start(start)) }]);
+            let mut access = AccessServiceClient::new(bed.node(number).with_token(&token));
+            access.exec(input.chain(stream::pending())).await
+        };
+        let mut calls = Vec::new();
+        for number in 1..=4 {
+            calls.push(exec(number).await.unwrap().into_inner());
+        }
+        // The gates have just checked the grant, so their next check is as far away as it can be.
+        let promised = Instant::now() + Duration::from_secs(2);
+        bed.revoke("app").await;
+        for (number, mut call) in (1..).zip(calls) {
+            let ended = timeout_at(promised, call.message()).await.expect("the end within 2 s");
+            assert!(ended.unwrap_err().message().contains("revoked"));
+            assert_refused(
+                &exec(number).await.unwrap_err(),
+                Code::Unauthenticated,
+                "GRANT_REVOKED",
+            );
+        }
+        assert!(Instant::now() <= promised);
+    });
+}
+
+#[test]
+fn a_grant_ends_at_its_time() {
+    run(async |bed| {
+        let request = CreateGrantRequest {
+            grant_id: "brief".into(),
+            role: GrantRole::Viewer.into(),
+            ttl: Duration::from_secs(10).try_into().ok(),
+            ..Default::default()
+        };
+        let end = Instant::now() + Duration::from_secs(10);
+        let created = GrantServiceClient::new(bed.admin()).create_grant(request).await.unwrap();
+        let mut holder = GrantServiceClient::new(bed.node(1).with_token(&created.get_ref().token));
+        sleep_until(end - Duration::from_millis(1)).await;
+        holder.get_caller(GetCallerRequest {}).await.unwrap();
+        sleep_until(end + Duration::from_millis(2)).await;
+        let refused = holder.get_caller(GetCallerRequest {}).await.unwrap_err();
+        assert!(refused.message().contains("expired at"), "{refused}");
+    });
+}

@@ -1,0 +1,59 @@
+//! The listener for models adds the provider's key, counts tokens, and keeps budgets.
+
+use fleet_proto::v1::{
+    Fleet, ListUsageRequest, ModelRoute, SetSecretRequest, model_route::Api,
+    secret_service_client::SecretServiceClient, usage_service_client::UsageServiceClient,
+};
+use fleet_testbed::{http::Server, run, within};
+use hyper::Response;
+use serde_json::json;
+
+const KEY: &str = "sk-of-the-provider";
+const PATH: &str = "/models/main/chat/completions";
+
+#[test]
+fn a_route_adds_the_key_and_ends_with_the_budget() {
+    run(async |bed| {
+        let provider = Server::start(|_| {
+            let body = json!({"id": "c1", "usage": {"prompt_tokens": 40, "completion_tokens": 20}});
+            Response::builder()
+                .header("content-type", "application/json")
+                .body(body.to_string())
+                .unwrap()
+        })
+        .await;
+        let route = ModelRoute {
+            api: Api::Openai.into(),
+            url: format!("http://{}/v1", provider.address),
+            secret: "key".into(),
+            ..Default::default()
+        };
+        let models = [("main".into(), route)].into();
+        bed.create_fleet_with("f", Fleet { models, tokens_per_day: 100, ..Fleet::default() }).await;
+        let name = "fleets/f/secrets/key".into();
+        let secret = SetSecretRequest { name, value: KEY.into(), ..Default::default() };
+        SecretServiceClient::new(bed.admin()).set_secret(secret).await.unwrap();
+        let node = bed.node(bed.create_agent("f/a").await);
+        let own_key = node.key_of("f/a");
+        let agent = node.for_agents().with_bearer(&own_key);
+        let question = json!({"model": "m", "messages": []});
+
+        node.for_agents().post(PATH, &question).await.json(401);
+        agent.post("/models/other/chat/completions", &question).await.json(404);
+        for _ in 0..2 {
+            assert_eq!(agent.post(PATH, &question).await.json(200)["id"], "c1");
+        }
+        assert_eq!(agent.post(PATH, &question).await.json(402)["error"]["code"], "budget_spent");
+        let seen = provider.requests();
+        assert_eq!(seen.len(), 2);
+        assert_eq!(seen[0].uri(), "/v1/chat/completions");
+        assert_eq!(seen[0].headers()["authorization"], format!("Bearer {KEY}"));
+        assert!(!format!("{seen:?}").contains(&own_key));
+        within(10, "the usage at the leader", async || {
+            let request = ListUsageRequest { parent: "fleets/f".into(), ..Default::default() };
+            let usage = UsageServiceClient::new(bed.admin()).list_usage(request).await.unwrap();
+            (usage.get_ref().agents.first()?.tokens_today == 120).then_some(())
+        })
+        .await;
+    });
+}
