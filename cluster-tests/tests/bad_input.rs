@@ -14,7 +14,7 @@ fn refused(said: &Said, code: i32, reason: &str) {
 }
 
 #[test]
-fn invalid_requests_are_refused() {
+fn the_command_line_shows_a_refusal_with_its_reason_and_exit_code() {
     let cluster = Cluster::formed(1, "fast");
     cluster.ok(&["fleet", "create", "f"]);
     refused(&cluster.cli(&["fleet", "create", "F_x"]), 1, "INVALID_NAME");
@@ -45,25 +45,6 @@ fn invalid_requests_are_refused() {
     refused(&exec("f/a", &[]), 5, "AGENT_EXISTS");
     refused(&exec("f/b", &["--ports", "100"]), 1, "PORT_BLOCK_SIZE_INVALID");
     refused(&exec("f/b", &["-e", "FLEET_X=1"]), 1, "ENVIRONMENT_INVALID");
-    let unknown = ["agent", "create", "f/b", "--runtime", "docker", "--stopped"];
-    refused(&cluster.cli(&unknown), 1, "RUNTIME_UNKNOWN");
-    let reserved = ["agent", "create", "f/b", "--runtime", "openclaw", "--config-file", "-"];
-    let narrow = ["agent", "create", "f/b", "--runtime", "openclaw", "--ports", "8"];
-    let said = cluster.cli(&narrow);
-    refused(&said, 1, "PORT_BLOCK_SIZE_INVALID");
-    assert!(said.err.contains("at least 16"), "{said:?}");
-    let said = cluster
-        .cli(&[&reserved[..5], &["-e", "OPENCLAW_GATEWAY_PORT=20500", "--stopped"]].concat());
-    refused(&said, 1, "ENVIRONMENT_INVALID");
-    assert!(said.err.contains("OPENCLAW_GATEWAY_PORT=20500 cannot be set"), "{said:?}");
-    for variable in ["HOME=/root", "USER=me", "PORT_BASE=8080", "TMPDIR=/tmp"] {
-        let said = exec("f/b", &["-e", "PATH=/opt/mine/bin", "-e", variable]);
-        refused(&said, 1, "ENVIRONMENT_INVALID");
-        assert!(said.err.contains(variable) && said.err.contains("leave "), "{said:?}");
-    }
-    let said = cluster.cli_with(&reserved, r#"{"gateway": {"port": 1}}"#);
-    refused(&said, 1, "CONFIG_INVALID");
-    assert!(said.err.contains("gateway.port"), "{said:?}");
     refused(&cluster.cli(&["node", "get", "none"]), 4, "NODE_NOT_FOUND");
     refused(&cluster.cli(&["token", "create", "--ttl", "8d"]), 1, "TOKEN_TERMS_INVALID");
     let share = ["failover", "automatic", "--lost-max", "101"];

@@ -1,4 +1,6 @@
-//! Grants allow what `docs/reference/roles.md` says, and the audit tells who used them.
+//! Grants limit the command line and real commands, and the audit tells who used them.
+//!
+//! The testbed compares each method with the manual, and asserts how soon a revocation acts.
 
 use std::{fs, path::PathBuf, sync::mpsc, thread, time::Duration};
 
@@ -21,9 +23,6 @@ use crate::{
     secrets::on_disks,
 };
 
-const ROLES: &str = include_str!("../../docs/reference/roles.md");
-/// Methods that a worker refuses to everybody, because they carry secrets.
-const FOR_VOTERS: [&str; 3] = ["CreateNotifier", "SetSecret", "SetBackupTarget"];
 /// A value that only deployers and admins may read.
 const VALUE: &str = "T25seUZvckRlcGxveWVycw";
 
@@ -109,69 +108,6 @@ async fn refusal(
         "{path}: {status:?}"
     );
     matches!(status.code(), Code::PermissionDenied | Code::Unauthenticated).then_some(status)
-}
-
-/// Returns the roles of a method in the manual, and the effect of `--fleet`.
-fn documented(method: &MethodDescriptor) -> (&'static str, &'static str) {
-    let name = format!("`{}`", method.name());
-    let row = ROLES.lines().find(|line| line.starts_with('|') && line.contains(&name));
-    let mut cells = row.unwrap_or("| admin | refused |").split('|').skip(1).map(str::trim);
-    (cells.next().unwrap(), cells.next().unwrap())
-}
-
-#[test]
-fn every_method_allows_the_roles_of_the_manual() {
-    let cluster = voter_and_worker();
-    let context = Context::load(&cluster.context()).unwrap();
-    let token = |name: &str, options: &[&str]| {
-        let token = cluster.ok(&[&["access", "grant", name, "--token"], options].concat());
-        format!("Bearer {}", token.trim())
-    };
-    let mut grants = vec![("admin", false, token("admin", &["--role", "admin"]))];
-    for role in ["viewer", "caller", "operator", "deployer"] {
-        grants.push((role, false, token(role, &["--role", role])));
-        let limited = token(&format!("{role}-of-one"), &["--role", role, "--fleet", "own"]);
-        grants.push((role, true, limited));
-    }
-    let revoked = token("gone", &["--role", "admin"]);
-    cluster.ok(&["access", "revoke", "gone"]);
-    let strangers = [
-        (("authorization", revoked.as_str()), "GRANT_REVOKED"),
-        (("authorization", "Bearer fk.own.a.00"), "GRANT_TOKEN_INVALID"),
-        (("fleet-caller", "root@n1"), "NOT_ALLOWED"),
-    ];
-    let methods = methods();
-    assert!(methods.len() > 70);
-    cluster.beside(async {
-        for (host, channel) in [1, 2].map(|host| (host, channel(&context, host, None))) {
-            for method in &methods {
-                let name = method.name();
-                if host == 2 && FOR_VOTERS.contains(&name) {
-                    continue;
-                }
-                for (header, expected) in strangers {
-                    let refused = refusal(&channel, method, "own", header).await.expect(name);
-                    assert_eq!(reason(&refused).as_deref(), Some(expected), "{name}");
-                }
-                let (roles, scope) = documented(method);
-                for (role, is_limited, token) in &grants {
-                    let header = ("authorization", token.as_str());
-                    let has_role = *role == "admin" || roles.contains(role);
-                    let is_allowed = has_role && !(*is_limited && scope == "refused");
-                    let refused = refusal(&channel, method, "own", header).await;
-                    assert_eq!(
-                        refused.is_none(),
-                        is_allowed,
-                        "{name}, {role}, {is_limited}: {refused:?}"
-                    );
-                    if *is_limited && scope != "filtered" {
-                        let refused = refusal(&channel, method, "other", header).await;
-                        assert!(refused.is_some(), "{name} of another fleet, {role}");
-                    }
-                }
-            }
-        }
-    });
 }
 
 /// Checks that no host stores a token, and tries tokens with a line end, of another cluster, and
@@ -260,7 +196,7 @@ fn a_grant_sees_its_fleets_and_the_audit_has_no_values() {
 }
 
 #[test]
-fn a_revocation_ends_open_calls_on_every_node() {
+fn a_revocation_ends_running_commands_on_every_node() {
     let cluster = Cluster::formed(4, "default");
     cluster.ok(&["fleet", "create", "f"]);
     cluster.create_sleeper("f/a");
@@ -283,11 +219,9 @@ fn a_revocation_ends_open_calls_on_every_node() {
         until(30, "the command", || lock.exists().then_some(()));
     }
     cluster.ok(&["access", "revoke", "app"]);
-    let revoked = std::time::Instant::now();
     for _ in 1..=4 {
         assert_refused(&ends.recv_timeout(Duration::from_secs(30)).unwrap(), "revoked");
     }
-    eprintln!("the last call ended {:?} after the revocation", revoked.elapsed());
     until(30, "the end of the commands", || {
         (cluster.shell(1, "pgrep -f '^sleep 31415$'").code == 1).then_some(())
     });

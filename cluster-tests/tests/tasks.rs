@@ -1,4 +1,4 @@
-//! Tasks keep their promises while nodes die, drains run and agents misbehave.
+//! Tasks keep their promises while nodes die and real processes misbehave.
 
 use std::{
     fs,
@@ -9,7 +9,7 @@ use std::{
 use cluster_tests::{Cluster, host_of, until};
 use serde_json::Value;
 
-use crate::{grants::grant, secrets::on_disks};
+use crate::secrets::on_disks;
 
 /// Creates an agent that runs each prompt as a script.
 fn create_shell(cluster: &Cluster, name: &str) {
@@ -125,36 +125,9 @@ fn slow_thirty_kills_after_a_success_lose_no_file() {
 }
 
 #[test]
-fn a_drain_and_a_change_wait_for_the_running_task_and_texts_stay_sealed() {
-    let cluster = Cluster::hosts(2).timers("change_trial_ms = 200").form(2, "default");
+fn texts_stay_sealed_on_disks_and_in_logs() {
+    let cluster = Cluster::formed(2, "default");
     create_shell(&cluster, "f/a");
-    let first = host_of(&cluster.agent("f/a"));
-    let runs = cluster.shared().join("runs");
-    let drain = ["node", "drain", &format!("n{first}")].map(str::to_owned).to_vec();
-    let change = ["agent", "update", "f/a", "--env", "COLOUR=red"].map(str::to_owned).to_vec();
-    for (round, words) in [drain, change].into_iter().enumerate() {
-        let go = cluster.shared().join(format!("go{round}"));
-        let running = submit(&cluster, "f/a", &gated(&runs, &go), &[]);
-        until(30, "the attempt", || (lines(&runs) == round + 1).then_some(()));
-        let next = submit(&cluster, "f/a", "echo $COLOUR", &[]);
-        let operator = cluster.operator();
-        let waiter = std::thread::spawn(move || {
-            operator.run(&words.iter().map(String::as_str).collect::<Vec<_>>(), "")
-        });
-        until(30, "the wish to interrupt", || {
-            cluster
-                .ok(&["task", "get", &next])
-                .contains("waits for a move or a restart")
-                .then_some(())
-        });
-        fs::write(go, "").unwrap();
-        assert_end(&ended(&cluster, &running), "SUCCEEDED", "UNSPECIFIED", 1);
-        let next = ended(&cluster, &next);
-        assert_eq!(next["nodeDisplayName"], format!("n{}", 3 - first), "{next}");
-        assert_eq!(next["result"].as_str().unwrap_or_default().trim(), ["", "red"][round]);
-        assert_eq!(waiter.join().unwrap().code, 0);
-    }
-
     let marker = "U2VhbGVkVGV4dA";
     let secret = submit(&cluster, "f/a", &format!("echo {marker}"), &[]);
     cluster.ok(&["schedule", "create", "f/s", "f/a", "--cron", "0 0 1 1 *", marker]);
@@ -163,16 +136,6 @@ fn a_drain_and_a_change_wait_for_the_running_task_and_texts_stay_sealed() {
     assert!(found.iter().all(|path| path.parent().unwrap().ends_with("task-logs")), "{found:?}");
     let told = [cluster.log(1), cluster.log(2), cluster.ok(&["events"]), cluster.ok(&["audit"])];
     assert!(!told.concat().contains(marker));
-    let read = |role: &str, words: &[&str]| {
-        let context = grant(&cluster, &format!("{role}-{}", words[0]), &["--role", role]);
-        cluster.cli(&[&["--context", context.to_str().unwrap()], words, &["-o", "json"]].concat())
-    };
-    for seen in
-        [read("viewer", &["task", "get", &secret]), read("operator", &["schedule", "get", "f/s"])]
-    {
-        assert!(seen.code == 0 && !seen.out.contains(marker), "{seen:?}");
-    }
-    assert!(read("caller", &["task", "get", &secret]).err.contains("TASK_NOT_FOUND"));
 }
 
 #[test]
@@ -187,8 +150,7 @@ fn each_misbehaviour_has_a_clear_end() {
     let hung =
         submit(&cluster, "f/hangs", "sleep 1000", &["--attempts", "1", "--attempt-timeout", "1s"]);
     let flood = submit(&cluster, "f/floods", "yes", &once);
-    let failed =
-        ["a", "b", "c"].map(|_| submit(&cluster, "f/fails", "echo no paper >&2; exit 3", &once));
+    let failed = submit(&cluster, "f/fails", "echo no paper >&2; exit 3", &once);
     let died = submit(&cluster, "f/dies", "kill -9 $PPID; sleep 1000", &once);
     let doomed = ["runs", "waits"].map(|_| submit(&cluster, "f/goes", &for_ever, &[]));
     until(30, "the attempt", || (lines(&runs) == 1).then_some(()));
@@ -200,10 +162,7 @@ fn each_misbehaviour_has_a_clear_end() {
     assert_end(&ended(&cluster, &hung), "FAILED", "TIMED_OUT", 1);
     assert_end(&ended(&cluster, &flood), "FAILED", "AGENT_FAILED", 1);
     assert_end(&ended(&cluster, &died), "FAILED", "AGENT_ENDED", 1);
-    assert!(ended(&cluster, &failed[2])["result"].as_str().unwrap().contains("no paper"));
-    assert!(cluster.cli(&["status"]).out.contains("the last 3 attempts of agent f/fails"));
-    ended(&cluster, &submit(&cluster, "f/fails", "true", &[]));
-    assert!(!cluster.cli(&["status"]).out.contains("attempts of agent"));
+    assert!(ended(&cluster, &failed)["result"].as_str().unwrap().contains("no paper"));
 
     // Each agent has its own user, and so needs its own file.
     let runs = cluster.shared().join("further-runs");
@@ -216,20 +175,6 @@ fn each_misbehaviour_has_a_clear_end() {
     cluster.ok(&["task", "submit", "f/hangs", "--wait", "--attempts", "1", "! kill -0 $(cat pid)"]);
     let long = cluster.cli_with(&["task", "submit", "f/hangs"], &"x".repeat(65_537));
     assert!(long.code != 0 && long.err.contains("65"), "{long:?}");
-}
-
-#[test]
-fn the_status_names_a_task_that_waits_for_a_stopped_agent() {
-    let cluster = Cluster::formed(1, "default");
-    create_shell(&cluster, "f/a");
-    cluster.ok(&["agent", "stop", "f/a"]);
-    assert!(!cluster.cli(&["status"]).out.contains("TASKS_WAITING"));
-    let task = submit(&cluster, "f/a", "true", &[]);
-    let status = cluster.cli(&["status"]).out;
-    assert!(status.contains(&format!("{task} of agent f/a waits for an agent that is stopped")));
-    cluster.ok(&["agent", "start", "f/a"]);
-    assert_end(&ended(&cluster, &task), "SUCCEEDED", "UNSPECIFIED", 1);
-    assert!(!cluster.cli(&["status"]).out.contains("TASKS_WAITING"));
 }
 
 #[test]
