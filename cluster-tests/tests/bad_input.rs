@@ -6,7 +6,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use cluster_tests::{Cluster, Said, until};
+use cluster_tests::{CALM, Cluster, Said, until};
 
 fn refused(said: &Said, code: i32, reason: &str) {
     assert_eq!(said.code, code, "{said:?}");
@@ -15,7 +15,7 @@ fn refused(said: &Said, code: i32, reason: &str) {
 
 #[test]
 fn the_command_line_shows_a_refusal_with_its_reason_and_exit_code() {
-    let cluster = Cluster::formed(1, "fast");
+    let cluster = Cluster::formed(1, CALM);
     cluster.ok(&["fleet", "create", "f"]);
     refused(&cluster.cli(&["fleet", "create", "F_x"]), 1, "INVALID_NAME");
     refused(&cluster.cli(&["fleet", "create", "f"]), 5, "FLEET_EXISTS");
@@ -54,7 +54,7 @@ fn the_command_line_shows_a_refusal_with_its_reason_and_exit_code() {
 
 #[test]
 fn an_agent_whose_runtime_is_missing_waits_and_says_so() {
-    let cluster = Cluster::formed(1, "fast");
+    let cluster = Cluster::formed(1, CALM);
     cluster.ok(&["fleet", "create", "f"]);
     cluster.ok(&["agent", "create", "f/a", "--runtime", "openclaw", "--no-wait"]);
     let agent = cluster.agent("f/a");
@@ -65,8 +65,8 @@ fn an_agent_whose_runtime_is_missing_waits_and_says_so() {
 
 #[test]
 fn machines_with_a_bad_token_or_address_cannot_join() {
-    let mut cluster = Cluster::formed(1, "fast");
-    let foreign = Cluster::formed(1, "fast").token(&[]);
+    let mut cluster = Cluster::formed(1, CALM);
+    let foreign = Cluster::formed(1, CALM).token(&[]);
     cluster.add_hosts(3);
     assert!(cluster.join(2, "FC1.zz").err.contains("not a join token"));
     let said = cluster.join(2, &foreign);

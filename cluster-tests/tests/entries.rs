@@ -2,7 +2,7 @@
 
 use std::{fs, io::Write, process::Stdio};
 
-use cluster_tests::Cluster;
+use cluster_tests::{CALM, Cluster};
 use serde_json::{Value, json};
 
 use crate::{
@@ -107,7 +107,7 @@ fn with_entry() -> Cluster {
         "[webhooks]\naddress = \"0.0.0.0:8443\"\ncertificate = {certificate:?}\nkey = {key:?}\n"
     );
     cluster.configure(1, &format!("{entry}api = true\n"));
-    cluster.form(1, "default")
+    cluster.form(1, CALM)
 }
 
 #[test]
@@ -144,7 +144,7 @@ fn a_chat_gets_the_output_and_the_failure_of_a_real_program() {
 
 #[test]
 fn an_assistant_gets_the_tools_of_its_context() {
-    let cluster = Cluster::formed(1, "fast");
+    let cluster = Cluster::formed(1, CALM);
     let mut web = agent(&SHOUTING);
     web["environment"] = json!({"COLOUR": "ultramarine"});
     apply(&cluster, &json!({"shop": {"agents": {"web": web}}}));

@@ -4,7 +4,7 @@
 
 use std::{fs, path::PathBuf, sync::mpsc, thread, time::Duration};
 
-use cluster_tests::{Cluster, Said, until};
+use cluster_tests::{CALM, Cluster, Said, until};
 use fleet_client::Context;
 use fleet_proto::error::reason;
 use prost_reflect::{
@@ -197,7 +197,7 @@ fn a_grant_sees_its_fleets_and_the_audit_has_no_values() {
 
 #[test]
 fn a_revocation_ends_running_commands_on_every_node() {
-    let cluster = Cluster::formed(4, "default");
+    let cluster = Cluster::formed(4, CALM);
     cluster.ok(&["fleet", "create", "f"]);
     cluster.create_sleeper("f/a");
     let (ended, ends) = mpsc::channel();

@@ -1,6 +1,6 @@
 //! Tests the commands for tasks and schedules, and schedules in manifests.
 
-use cluster_tests::{Cluster, Said};
+use cluster_tests::{CALM, Cluster, Said};
 
 use crate::grants::grant;
 
@@ -53,7 +53,7 @@ fn has(text: &str, parts: &[&str]) {
 
 #[test]
 fn the_command_line_takes_tasks_to_their_end() {
-    let cluster = Cluster::formed(1, "fast");
+    let cluster = Cluster::formed(1, CALM);
     let run = |line: &str, input: &str, code| run(&cluster, line, input, code);
     let name = |line: &str, input: &str| run(line, input, 0).out.trim().to_owned();
     run("apply -", AGENTS, 0);
@@ -91,7 +91,7 @@ fn the_command_line_takes_tasks_to_their_end() {
 
 #[test]
 fn a_manifest_states_schedules_callers_and_descriptions() {
-    let cluster = Cluster::formed(1, "fast");
+    let cluster = Cluster::formed(1, CALM);
     let run = |line: &str, input: &str, code| run(&cluster, line, input, code);
     let wrong = SCHEDULES.replace("Europe/Madrid", "Europe/Mardid").replace("'b*'", "nobody");
     let said = run("apply -", &wrong, 1).err;

@@ -6,7 +6,7 @@ use std::{
     time::{SystemTime, UNIX_EPOCH},
 };
 
-use cluster_tests::{Cluster, host_of, until};
+use cluster_tests::{CALM, Cluster, host_of, until};
 use serde_json::Value;
 
 use crate::secrets::on_disks;
@@ -126,7 +126,7 @@ fn slow_thirty_kills_after_a_success_lose_no_file() {
 
 #[test]
 fn texts_stay_sealed_on_disks_and_in_logs() {
-    let cluster = Cluster::formed(2, "default");
+    let cluster = Cluster::formed(2, CALM);
     create_shell(&cluster, "f/a");
     let marker = "U2VhbGVkVGV4dA";
     let secret = submit(&cluster, "f/a", &format!("echo {marker}"), &[]);
@@ -140,7 +140,7 @@ fn texts_stay_sealed_on_disks_and_in_logs() {
 
 #[test]
 fn each_misbehaviour_has_a_clear_end() {
-    let cluster = Cluster::formed(1, "default");
+    let cluster = Cluster::formed(1, CALM);
     for name in ["f/hangs", "f/floods", "f/fails", "f/goes", "f/dies"] {
         create_shell(&cluster, name);
     }
