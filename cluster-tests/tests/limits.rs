@@ -51,8 +51,6 @@ fn a_fork_bomb_stops_at_the_process_limit() {
         log.contains("made").then_some(log)
     });
     let made: u32 = log.trim().trim_start_matches("made ").parse().unwrap();
-    // Agents in the clusters of parallel tests have the same uid, and the kernel counts their
-    // processes, too.
     assert!((1..20).contains(&made), "{log}");
     unhurt(&cluster);
     cluster.ok(&["agent", "stop", "f/a"]);
@@ -110,6 +108,10 @@ fn a_busy_agent_gets_only_its_share_of_the_processor() {
 fn a_flooded_log_keeps_its_latest_lines() {
     const LOG_BYTES_MAX: u64 = 1 << 20;
     let cluster = Cluster::hosts(1);
+    // The machine's file system can remove the start of a file. The next test has one that cannot.
+    let data = tempfile::tempdir_in("/var/tmp").unwrap();
+    fs::remove_dir(cluster.folder(1, "data")).unwrap();
+    std::os::unix::fs::symlink(data.path(), cluster.folder(1, "data")).unwrap();
     cluster.configure(1, &format!("log_bytes_max = {LOG_BYTES_MAX}\n"));
     let cluster = cluster.form(1, CALM);
     cluster.ok(&["fleet", "create", "f"]);

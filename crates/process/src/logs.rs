@@ -94,8 +94,8 @@ impl LogFile {
     /// Moves the first `length` bytes to the older file, of which the older file keeps at most the
     /// last `bytes_max`.
     ///
-    /// If this file system cannot remove the start of a file, copies the rest as well and returns
-    /// false.
+    /// If this file system cannot remove the start of a file, copies the last `bytes_max` of the
+    /// whole file and returns false.
     fn move_start(&self, mut file: &File, length: u64) -> io::Result<bool> {
         file.seek(SeekFrom::Start(length.saturating_sub(self.bytes_max)))?;
         let mut older = File::create(self.older())?;
@@ -103,8 +103,10 @@ impl LogFile {
         if fallocate(file, FallocateFlags::COLLAPSE_RANGE, 0, length).is_ok() {
             return copied.map(|_| true);
         }
-        let rest = file.metadata()?.len().saturating_sub(length).min(self.bytes_max);
-        copied.and_then(|_| io::copy(&mut file.take(rest), &mut older)).map(|_| false)
+        copied?;
+        // The rest would not fit behind the first copy, so the older file begins again.
+        file.seek(SeekFrom::Start(file.metadata()?.len().saturating_sub(self.bytes_max)))?;
+        io::copy(&mut file.take(self.bytes_max), &mut File::create(self.older())?).map(|_| false)
     }
 
     /// Returns the last `lines` lines, including lines in the older file, and the position after
@@ -191,6 +193,16 @@ mod tests {
         fs::write(log.older(), "0\nbe").unwrap();
         fs::write(path, "gun\n2\n").unwrap();
         assert_eq!(log.tail(2).unwrap(), (b"begun\n2\n".to_vec(), 6));
+    }
+
+    #[test]
+    fn the_older_file_keeps_the_limit_where_a_file_cannot_lose_its_start() {
+        let dir = tempfile::tempdir_in("/dev/shm").unwrap();
+        let log = LogFile::new(dir.path().join("a.log"), 8_192);
+        let text: String = (0..5_000).map(|line| format!("{line}\n")).collect();
+        fs::write(log.path(), &text).unwrap();
+        assert_eq!(log.cap(true).unwrap(), Some(text.len() as u64));
+        assert_eq!(fs::read_to_string(log.older()).unwrap(), text[text.len() - 8_192..]);
     }
 
     #[test]
