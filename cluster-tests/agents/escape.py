@@ -96,7 +96,8 @@ def foreign_processes():
 
 def foreign_signals():
     with open("/proc/sys/kernel/pid_max") as most:
-        numbers = int(most.read())
+        # The namespace counts up from 1, so the other millions of numbers are unused.
+        numbers = min(int(most.read()), os.getpid() + 65_536)
     for pid in range(2, numbers):
         try:
             os.kill(pid, 0)

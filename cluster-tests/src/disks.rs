@@ -20,7 +20,7 @@ const FOLDERS: [&str; 2] = ["data", "fleets"];
 /// Slow tests, chaos and benchmarks run alone, and stay on the machine's disk.
 pub(crate) fn isolate(folder: &Path) {
     if env::var("NEXTEST_PROFILE").is_ok_and(|profile| profile != "long") {
-        sh(&format!("mount -t tmpfs -o size=64G,mode=755 tmpfs {}", folder.display()));
+        sh(&format!("mount -t tmpfs -o size=16G,mode=755 tmpfs {}", folder.display()));
     }
 }
 

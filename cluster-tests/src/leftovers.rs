@@ -3,9 +3,9 @@
 //! All their names begin with the prefix of the cluster, `ftPIDxNUMBER`, where PID is the process
 //! of the test.
 
-use std::{collections::BTreeSet, fs, path::Path, process::Command};
+use std::{collections::BTreeSet, fs, path::Path};
 
-use crate::{keeper, memory};
+use crate::{keeper, memory, namespaces::plain};
 
 /// Returns the names of all network namespaces of clusters, each with the prefix of its cluster.
 fn namespaces() -> Vec<(String, String)> {
@@ -31,7 +31,7 @@ fn namespaces_of(prefix: &str) -> impl Iterator<Item = String> {
 
 /// Runs a shell command and ignores its result, because its object may be gone already.
 fn attempt(command: &str) {
-    let _ = Command::new("sh").args(["-c", command]).output();
+    let _ = plain("sh").args(["-c", command]).output();
 }
 
 /// Kills all processes in the namespaces of a cluster.

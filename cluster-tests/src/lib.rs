@@ -18,6 +18,7 @@ mod environment;
 mod keeper;
 mod leftovers;
 mod logs;
+mod namespaces;
 mod observer;
 mod operator;
 pub mod oracle;
@@ -81,8 +82,16 @@ fn said(output: &Output) -> Said {
 }
 
 fn sh(command: &str) {
-    let output = Command::new("sh").args(["-c", command]).output().unwrap();
+    let output = namespaces::plain("sh").args(["-c", command]).output().unwrap();
     assert!(output.status.success(), "{command}: {:?}", said(&output));
+}
+
+/// Runs commands of `ip`, one on each line, in a network namespace.
+fn ip(netns: &str, lines: &str) {
+    let mut command: Command = namespaces::in_network(netns, "ip");
+    command.args(["-batch", "-"]);
+    let said: Said = run(command, &format!("{lines}\n"));
+    assert_eq!(said.code, 0, "{lines}: {said:?}");
 }
 
 /// Time that each wait gets in addition, because other tests can starve a process for many seconds.
@@ -162,11 +171,8 @@ impl Cluster {
         let dir = tempfile::Builder::new().prefix(&name).tempdir_in("/var/tmp").unwrap();
         fs::set_permissions(dir.path(), fs::Permissions::from_mode(0o755)).unwrap();
         let switch = format!("{prefix}s");
-        sh(&format!(
-            "ip netns add {switch} && ip -n {switch} link set lo up && \
-             ip -n {switch} link add br0 type bridge && ip -n {switch} link set br0 up && \
-             ip -n {switch} addr add 10.87.0.254/24 dev br0"
-        ));
+        sh(&format!("ip netns add {switch}"));
+        ip(&switch, "link set lo up\nlink add br0 up type bridge\naddr add 10.87.0.254/24 dev br0");
         disks::isolate(dir.path());
         let timers = String::new();
         let observer = Observer::new(&switch, dir.path().join("context.json"));
@@ -249,19 +255,16 @@ impl Cluster {
 
     fn add_host(&mut self, number: u32) {
         let (netns, switch) = (format!("{}n{number}", self.prefix), format!("{}s", self.prefix));
-        sh(&format!("ip netns add {netns} && ip -n {netns} link set lo up"));
+        sh(&format!("ip netns add {netns}"));
         let port = format!("p{number}");
+        let mut at_switch = String::new();
         match self.cables {
             Some(quality) => cable::lay([(&netns, "eth0"), (&switch, &port)], quality),
-            None => sh(&format!(
-                "ip -n {switch} link add {port} type veth peer name eth0 netns {netns}"
-            )),
+            None => at_switch += &format!("link add {port} type veth peer name eth0 netns {netns}"),
         }
-        sh(&format!(
-            "ip -n {switch} link set {port} master br0 up && \
-             ip -n {netns} addr add 10.87.0.{number}/24 dev eth0 && \
-             ip -n {netns} link set eth0 up"
-        ));
+        ip(&switch, &format!("{at_switch}\nlink set {port} master br0 up"));
+        let address = format!("addr add 10.87.0.{number}/24 dev eth0");
+        ip(&netns, &format!("link set lo up\n{address}\nlink set eth0 up"));
         let dir = self.dir.path().join(format!("h{number}"));
         for folder in ["data", "fleets", "etc"] {
             fs::create_dir_all(dir.join(folder)).unwrap();
@@ -422,19 +425,8 @@ impl Cluster {
     /// Returns a command that runs another command on a host.
     fn within(&self, number: u32) -> Command {
         let host = &self.hosts[number as usize - 1];
-        let script = "own=$1; shift
-            mkdir -p /var/lib/fleet-cluster /var/lib/fleets /etc/fleet-cluster /run/fleet-secrets
-            mount --bind $own/data /var/lib/fleet-cluster
-            mount --bind $own/fleets /var/lib/fleets
-            mount --bind $own/etc /etc/fleet-cluster
-            mount --bind $own/secrets /run/fleet-secrets
-            [ ! -e $own/boot_id ] || mount --bind $own/boot_id /proc/sys/kernel/random/boot_id
-            exec \"$@\"";
-        let mut command = Command::new("nsenter");
+        let mut command = namespaces::on_host(&host.netns, &host.dir);
         command
-            .arg(format!("--net=/run/netns/{}", host.netns))
-            .args(["unshare", "--mount", "--propagation", "private", "sh", "-c", script, "-"])
-            .arg(&host.dir)
             .envs(self.is_calm.load(Ordering::Relaxed).then_some(("FLEET_CALM", "1")))
             .envs(self.mutant.map(|mutant| ("FLEET_MUTANT", mutant)));
         command
@@ -622,8 +614,8 @@ impl Cluster {
     /// Returns a host's TCP connections to an address, without closed connections in `TIME-WAIT`.
     pub fn connections(&self, number: u32, to: &str) -> String {
         let netns = &self.hosts[number as usize - 1].netns;
-        let mut command = Command::new("ip");
-        command.args(["netns", "exec", netns, "ss", "-Htan", "exclude", "time-wait", "dst", to]);
+        let mut command = namespaces::in_network(netns, "ss");
+        command.args(["-Htan", "exclude", "time-wait", "dst", to]);
         String::from_utf8_lossy(&command.output().unwrap().stdout).into_owned()
     }
 
@@ -639,9 +631,7 @@ impl Cluster {
 
     /// Returns a command that runs outside the hosts, like [`Cluster::spawn_at_switch`].
     pub fn command_at_switch(&self, program: impl AsRef<std::ffi::OsStr>) -> Command {
-        let mut command = Command::new("nsenter");
-        command.arg(format!("--net=/run/netns/{}s", self.prefix)).arg(program);
-        command
+        namespaces::in_network(&format!("{}s", self.prefix), program)
     }
 
     /// Runs a future outside the hosts, at 10.87.0.254, and returns its result.
@@ -662,8 +652,8 @@ impl Cluster {
     }
 
     fn spawn_in(netns: &str, program: &str, args: &[&str]) -> Child {
-        let mut command = Command::new("nsenter");
-        command.arg(format!("--net=/run/netns/{netns}")).arg(program).args(args);
+        let mut command = namespaces::in_network(netns, program);
+        command.args(args);
         command.stdin(Stdio::null()).stdout(Stdio::null()).spawn().unwrap()
     }
 

@@ -2,7 +2,7 @@
 
 use std::{path::PathBuf, process::Command};
 
-use crate::{Cluster, Said, binary, run};
+use crate::{Cluster, Said, binary, namespaces::in_network, run};
 
 /// Runs the command line outside the hosts, with the operator's credentials.
 pub struct Operator {
@@ -32,12 +32,8 @@ impl Operator {
 
     /// Runs `fleet-cluster ARGS`, with `input` on its standard input.
     pub fn run(&self, args: &[&str], input: &str) -> Said {
-        let mut command = Command::new("nsenter");
-        command
-            .arg(format!("--net=/run/netns/{}", self.netns))
-            .arg(binary())
-            .args(args)
-            .env("FLEET_CLUSTER_CONTEXT", &self.context);
+        let mut command: Command = in_network(&self.netns, binary());
+        command.args(args).env("FLEET_CLUSTER_CONTEXT", &self.context);
         if !self.has_first_trial {
             command.env("FLEET_CLUSTER_FIRST_TRIAL", "0");
         }

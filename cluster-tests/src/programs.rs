@@ -83,6 +83,11 @@ impl Cluster {
             fs::copy(binary.with_file_name(program), &new).unwrap();
             fs::rename(new, folder.join(program)).unwrap();
         }
-        self.host(number).binary = folder.join("fleet-cluster");
+        self.set_program(number, &folder.join("fleet-cluster"));
+    }
+
+    /// Lets a host run the `fleet-cluster` at another path from now on.
+    pub fn set_program(&mut self, number: u32, binary: &Path) {
+        self.host(number).binary = binary.to_owned();
     }
 }

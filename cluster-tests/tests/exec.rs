@@ -295,12 +295,8 @@ fn commands_run_with_the_programs_below_tmp() {
     }
     cluster.end(1, "TERM");
     let daemon = programs.path().join("fleet-cluster");
-    cluster.start_with(1, |command| {
-        let mut moved = Command::new(command.get_program());
-        let words = command.get_args();
-        moved.args(words.map(|word| if word == binary() { daemon.as_os_str() } else { word }));
-        *command = moved;
-    });
+    cluster.set_program(1, &daemon);
+    cluster.start(1);
     cluster.wait_active(1);
     assert_eq!(fs::read_link(format!("/proc/{}/exe", cluster.daemon_pid(1))).unwrap(), daemon);
     with_agent(&cluster);
