@@ -44,7 +44,7 @@ fn explain_gives_a_reason_for_every_node_and_plan_loss_a_target_for_every_agent(
         (&to[0]["agent"], &to[0]["nodeDisplayName"]),
         (&"fleets/f/agents/a".into(), &"n1".into())
     );
-    assert_eq!(to[0]["after"], "3.550s");
+    assert_eq!(to[0]["after"], "31.900s", "the fence of a lease of 30 s");
     assert_ne!(goes["majorityLost"], true, "{goes}");
     assert_eq!(cluster.cli(&["agent", "explain", "f/none"]).code, 4);
 }

@@ -5,7 +5,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use cluster_tests::{Cluster, until};
+use cluster_tests::{CALM, Cluster, until};
 use fleet_proto::v1::node::State;
 use serde_json::{Value, json};
 
@@ -128,38 +128,29 @@ fn a_returned_node_finds_the_leader_through_a_member_it_knows() {
     until(20, "it registers", || (registered(&cluster) > before).then_some(()));
 }
 
-/// Cuts the leader off, and sends it the creation of the fleet `first`, and then the stop of `f/a`.
-///
-/// Returns whether the stop had to wait for the first command. A leader that notices the cut sooner
-/// refuses the first command at once.
-fn stop_behind_a_waiting_command(cluster: &Cluster, first: &str) -> bool {
+/// Cuts the leader off, and sends it the creation of a fleet, and then the stop of `f/a`.
+#[test]
+fn a_stop_that_failed_without_a_majority_is_not_executed_later() {
+    // A calm leader notices the cut only after seconds, and so still takes the first command.
+    let cluster = Cluster::formed(3, CALM);
+    cluster.ok(&["fleet", "create", "f"]);
+    cluster.create_sleeper("f/a");
     let briefly = |args: &[&str]| cluster.cli(&[args, &["--connect-timeout", "1"]].concat()).code;
     let leader = cluster.leader();
     cluster.point_at(&[leader]);
     let others: Vec<u32> = (1..=3).filter(|n| *n != leader).collect();
     others.iter().for_each(|other| cluster.cut(*other));
-    assert_eq!(briefly(&["fleet", "create", first]), 3);
+    assert_eq!(briefly(&["fleet", "create", "first"]), 3);
     assert_eq!(briefly(&["agent", "stop", "f/a", "--no-wait"]), 3);
     // The reconnected node cannot win an election alone if it lacks the command for which the
     // leader waits.
     cluster.mend(others[0]);
-    cluster.ok(&["fleet", "create", &format!("after-{first}"), "--connect-timeout", "60"]);
+    cluster.ok(&["fleet", "create", "after", "--connect-timeout", "60"]);
     cluster.mend(others[1]);
     cluster.point_at(&[1, 2, 3]);
     assert_eq!(cluster.agent("f/a")["desiredState"], "DESIRED_STATE_RUNNING");
-    cluster.cli(&["fleet", "get", first]).code == 0
-}
-
-#[test]
-fn a_stop_that_failed_without_a_majority_is_not_executed_later() {
-    let cluster = Cluster::formed(3, "fast");
-    cluster.ok(&["fleet", "create", "f"]);
-    cluster.ok(&["agent", "create", "f/a", "--runtime", "exec", "--", "/bin/sleep", "infinity"]);
-    let has_waited = (1..=12).any(|round| {
-        cluster.wait_active(3);
-        stop_behind_a_waiting_command(&cluster, &format!("round{round}"))
-    });
-    assert!(has_waited, "no leader took a command after the cut");
+    let first = cluster.cli(&["fleet", "get", "first"]);
+    assert_eq!(first.code, 0, "the leader took no command after the cut");
 }
 
 /// The daemon executes its program again for each role, and the signal comes before or after that.

@@ -91,8 +91,15 @@ fn every_webhook_arrives_while_the_agent_moves_and_loses_its_node() {
     let caller = ["-c", CALLER, "127.0.0.1:8443/a/f/hook/in/updates?a=b%20c", files[0], files[1]];
     let mut caller = cluster.spawn_on(1, "python3", &caller);
     let mut nodes = vec![host_of(&cluster.agent("f/hook"))];
+    let await_requests = || {
+        let count = || fs::read_to_string(&seen).unwrap_or_default().lines().count();
+        let before = count();
+        until(30, "further requests", || (count() > before + 5).then_some(()));
+    };
+    await_requests();
     for _ in 0..2 {
         cluster.ok(&["agent", "move", "f/hook"]);
+        await_requests();
         nodes.push(host_of(&cluster.agent("f/hook")));
     }
     assert!(nodes[0] != nodes[1] && nodes[1] != nodes[2], "{nodes:?}");
@@ -106,6 +113,7 @@ fn every_webhook_arrives_while_the_agent_moves_and_loses_its_node() {
     until(30, "the agent elsewhere", || {
         (cluster.wait_ready_anywhere("f/hook", 30) != lost).then_some(())
     });
+    await_requests();
     fs::write(&end, "").unwrap();
     assert!(caller.wait().unwrap().success());
 
