@@ -100,6 +100,7 @@ pub struct FleetEntry {
     #[serde(skip_serializing_if = "is_default")]
     secrets: Option<Vec<String>>,
     #[serde(deserialize_with = "stated_texts", skip_serializing_if = "is_default")]
+    #[serde(alias = "env")]
     environment: Option<BTreeMap<String, String>>,
     /// Routes to providers of models, by name.
     #[serde(skip_serializing_if = "is_default")]
@@ -143,9 +144,11 @@ pub struct AgentEntry {
     #[serde(default, skip_serializing_if = "is_default")]
     command: Vec<String>,
     #[serde(default, deserialize_with = "texts", skip_serializing_if = "is_default")]
+    #[serde(alias = "env")]
     environment: BTreeMap<String, String>,
     /// Names of secrets by the environment variables that get their values.
     #[serde(default, deserialize_with = "texts", skip_serializing_if = "is_default")]
+    #[serde(alias = "secret_env")]
     secret_environment: BTreeMap<String, String>,
     /// Names of the secrets that only this agent gets.
     #[serde(default, skip_serializing_if = "is_default")]
@@ -422,6 +425,29 @@ mod tests {
             said.starts_with("f, line 6: fleets.f.agents.a.limits.memory_bytes: \"lots\""),
             "{said}"
         );
+    }
+
+    #[test]
+    fn names_of_options_mean_the_same_as_the_keys() {
+        let keys = "
+        environment: {A: b}
+        secret_environment: {KEY: key}
+        wants: {memory_bytes: 2G, resting_memory_bytes: 1G, runtime_version: 1.10, apart: true}
+        limits: {memory_bytes: 3G, home_bytes: 4G, log_bytes: 5M}
+";
+        let options = "
+        env: {A: b}
+        secret_env: {KEY: key}
+        wants:
+          {request_memory: 2G, request_resting_memory: 1G, min_version: 1.10, distinct_nodes: true}
+        limits: {memory: 3G, home_size: 4G, log_size: 5M}
+";
+        assert_eq!(agent(options).unwrap(), agent(keys).unwrap());
+        let file = read("fleets: {f: {env: {A: b}}}").unwrap();
+        assert_eq!(file.fleets["f"].fleet(&Fleet::default()).environment["A"], "b");
+        let twice = agent("        wants: {apart: true, distinct_nodes: false}").unwrap_err();
+        assert!(twice.starts_with("f, line 6") && twice.contains("apart"), "{twice}");
+        assert!(agent("        limits: {cpus: 2}").unwrap_err().contains("cpu_millis"));
     }
 
     #[test]

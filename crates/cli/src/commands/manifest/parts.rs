@@ -1,4 +1,7 @@
 //! Parts that fleets and agents have in a manifest.
+//!
+//! The aliases are the names of options. `cpu_millis` has no alias, because `cpus: 2` would then
+//! mean two thousandths of a core.
 
 use std::collections::BTreeMap;
 
@@ -43,16 +46,20 @@ pub(super) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
 #[serde(deny_unknown_fields, default)]
 pub(super) struct Wants {
     #[serde(deserialize_with = "amount::size", skip_serializing_if = "is_default")]
+    #[serde(alias = "request_resting_memory")]
     resting_memory_bytes: u64,
     #[serde(deserialize_with = "amount::size", skip_serializing_if = "is_default")]
+    #[serde(alias = "request_memory")]
     memory_bytes: u64,
     #[serde(deserialize_with = "amount::thousandths_u64", skip_serializing_if = "is_default")]
     cpu_millis: u64,
     #[serde(deserialize_with = "texts", skip_serializing_if = "is_default")]
     node_labels: BTreeMap<String, String>,
     #[serde(skip_serializing_if = "is_default")]
+    #[serde(alias = "min_version")]
     runtime_version: String,
     #[serde(skip_serializing_if = "is_default")]
+    #[serde(alias = "distinct_nodes")]
     apart: bool,
     #[serde(skip_serializing_if = "is_default")]
     spread_by: String,
@@ -122,6 +129,7 @@ impl From<&AgentSpec> for Wants {
 #[serde(deny_unknown_fields, default)]
 pub(super) struct Limits {
     #[serde(deserialize_with = "amount::size", skip_serializing_if = "is_default")]
+    #[serde(alias = "memory")]
     memory_bytes: u64,
     #[serde(deserialize_with = "amount::thousandths", skip_serializing_if = "is_default")]
     cpu_millis: u32,
@@ -130,8 +138,10 @@ pub(super) struct Limits {
     #[serde(skip_serializing_if = "is_default")]
     open_files: u32,
     #[serde(deserialize_with = "amount::size", skip_serializing_if = "is_default")]
+    #[serde(alias = "home_size")]
     home_bytes: u64,
     #[serde(deserialize_with = "amount::size", skip_serializing_if = "is_default")]
+    #[serde(alias = "log_size")]
     log_bytes: u64,
 }
 
