@@ -167,7 +167,7 @@ async fn carry_out(args: Args) -> anyhow::Result<ExitCode> {
         Command::Export(export) => commands::manifest::export::run(&args.global, export).await,
         Command::Version => commands::version(),
         Command::Completion { shell } => commands::completion(shell, Args::command()),
-        Command::Manual(command) => commands::manual::run(command, Args::command()),
+        Command::Manual(command) => commands::manual::run(command, Args::documented()),
     }
 }
 

@@ -1,11 +1,14 @@
 //! The command line: defines all commands, and parses the typed words.
 
 mod habits;
+mod help;
+#[cfg(all(test, feature = "server"))]
+mod released_tests;
 mod tips;
 
 use std::ffi::OsString;
 
-use clap::{CommandFactory, Parser, Subcommand};
+use clap::{CommandFactory, Parser, Subcommand, error::ErrorKind};
 
 use crate::{
     args::Global,
@@ -69,10 +72,28 @@ impl Args {
         Self::read_from(std::env::args_os().collect()).unwrap_or_else(|refusal| refusal.exit())
     }
 
+    /// Returns the definitions of all commands, with the groups and headings of the help.
+    pub fn documented() -> clap::Command {
+        help::ordered(Self::command(), "")
+    }
+
     /// Reads the words of a command line, with the program's name as the first.
     fn read_from(typed: Vec<OsString>) -> Result<Self, clap::Error> {
         let words = habits::understood(&Self::command(), typed);
         Self::try_parse_from(&words).map_err(|refusal| {
+            // Only a call that shows help spends the time to order the help.
+            let refusal: clap::Error = match refusal.kind() {
+                ErrorKind::DisplayHelp | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => {
+                    Self::documented().try_get_matches_from(&words).err().unwrap_or(refusal)
+                }
+                // clap counts the variable with the context as an argument, and then shows no help.
+                ErrorKind::MissingSubcommand => {
+                    let cli: clap::Command =
+                        Self::documented().mut_arg("context", |it| it.env(None));
+                    cli.try_get_matches_from(&words).err().unwrap_or(refusal)
+                }
+                _ => refusal,
+            };
             let words = words.iter().map(|word| word.to_string_lossy().into_owned());
             let words: Vec<String> = words.collect();
             let refusal = tips::corrected(Self::command(), &words, refusal);
@@ -232,11 +253,22 @@ mod tests {
     use crate::{args::GLOBAL, commands::agent::Named};
 
     fn read(typed: &str) -> Result<Args, clap::Error> {
-        let words = ["fleet-cluster"].into_iter().chain(typed.split(' '));
+        let words = ["fleet-cluster"].into_iter().chain(typed.split_terminator(' '));
         Args::read_from(words.map(OsString::from).collect())
     }
 
-    fn refusal(typed: &str) -> String {
+    /// Returns a command and all commands below, each with the words that lead there.
+    pub(super) fn all_commands(root: &clap::Command) -> Vec<(String, &clap::Command)> {
+        let mut all = vec![(String::new(), root)];
+        for below in root.get_subcommands() {
+            for (path, command) in all_commands(below) {
+                all.push((format!("{} {path}", below.get_name()).trim().to_owned(), command));
+            }
+        }
+        all
+    }
+
+    pub(super) fn refusal(typed: &str) -> String {
         let refusal = read(typed).err().expect("the command line should be refused");
         refusal.render().to_string()
     }
@@ -251,6 +283,7 @@ mod tests {
     #[test]
     fn the_command_line_is_consistent() {
         Args::command().debug_assert();
+        Args::documented().debug_assert();
     }
 
     #[test]
@@ -296,6 +329,9 @@ mod tests {
                 "fleet create f --node-label a=b --node-label c=d",
             ),
             ("fleet create f --apart", "fleet create f --distinct-nodes"),
+            ("agent update f/a --runtime-version 2", "agent update f/a --min-version 2"),
+            #[cfg(feature = "server")]
+            ("backup create file", "backup export-state file"),
         ];
         for (earlier, present) in table {
             let [earlier_means, present_means] = [earlier, present].map(|typed| {

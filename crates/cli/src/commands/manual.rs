@@ -73,7 +73,16 @@ fn arguments(command: &Command, global: bool) -> String {
             matches!(it.get_id().as_str(), "help" | "version") && !it.get_action().takes_values();
         !it.is_hide_set() && !is_help && (it.get_help_heading() == Some(GLOBAL)) == global
     });
-    shown.map(argument).collect()
+    let mut list: String = String::new();
+    let mut previous: &str = GLOBAL;
+    for option in shown {
+        if let Some(heading) = option.get_help_heading().filter(|it| *it != previous) {
+            let _ = write!(list, "\n{heading}:\n\n");
+            previous = heading;
+        }
+        list.push_str(&argument(option));
+    }
+    list
 }
 
 fn about(command: &Command) -> String {
@@ -87,16 +96,15 @@ fn section(out: &mut String, command: &mut Command, level: usize) {
     let usage = command.render_usage().to_string();
     let usage = usage.trim_start_matches("Usage: ");
     let _ = write!(out, "\n{} {name}\n\n{}\n", "#".repeat(level), about(command));
-    if command.has_subcommands() {
-        let below = command.get_subcommands_mut().filter(|it| !it.is_hide_set());
-        below.for_each(|command| section(out, command, level + 1));
-        return;
+    if !command.is_subcommand_required_set() {
+        let _ = write!(out, "\n```text\n{usage}\n```\n");
+        let arguments = arguments(command, false);
+        if !arguments.is_empty() {
+            let _ = write!(out, "\n{arguments}");
+        }
     }
-    let _ = write!(out, "\n```text\n{usage}\n```\n");
-    let arguments = arguments(command, false);
-    if !arguments.is_empty() {
-        let _ = write!(out, "\n{arguments}");
-    }
+    let below = command.get_subcommands_mut().filter(|it| !it.is_hide_set());
+    below.for_each(|command| section(out, command, level + 1));
 }
 
 /// Returns the reference of all commands as one Markdown page.
@@ -131,8 +139,6 @@ pub fn run(command: Manual, root: Command) -> Result<ExitCode> {
 
 #[cfg(test)]
 mod tests {
-    use clap::CommandFactory;
-
     use super::*;
     use crate::command_line::Args;
 
@@ -144,14 +150,14 @@ mod tests {
         let page = std::env::var("CARGO_MANIFEST_DIR").unwrap() + "/../../docs/reference/cli.md";
         let committed = fs::read_to_string(page).unwrap_or_default();
         assert!(
-            committed == markdown(Args::command()),
+            committed == markdown(Args::documented()),
             "docs/reference/cli.md is outdated. Renew it: {RENEW}"
         );
     }
 
     #[test]
     fn hidden_names_have_no_place_in_the_reference() {
-        let page = markdown(Args::command());
+        let page = markdown(Args::documented());
         assert!(page.contains("### fleet-cluster agent create") && page.contains("`--runtime"));
         assert!(!page.contains("fleet-cluster manual\n") && !page.contains("[aliases"), "{page}");
     }
@@ -159,7 +165,7 @@ mod tests {
     #[test]
     fn each_command_has_a_man_page() {
         let directory = tempfile::tempdir().unwrap();
-        run(Manual::Man { into: directory.path().join("man1") }, Args::command()).unwrap();
+        run(Manual::Man { into: directory.path().join("man1") }, Args::documented()).unwrap();
         let page = directory.path().join("man1/fleet-cluster-agent-create.1");
         assert!(fs::read_to_string(page).unwrap().contains("runtime"));
     }

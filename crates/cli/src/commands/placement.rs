@@ -68,7 +68,7 @@ pub struct Wants {
     #[arg(long, value_parser = cores, value_name = "CORES")]
     pub request_cpus: Option<u32>,
     /// Use only nodes whose runtime has this version or a newer one, like 2026.9.6
-    #[arg(long, value_name = "VERSION")]
+    #[arg(long = "min-version", alias = "runtime-version", value_name = "VERSION")]
     pub runtime_version: Option<String>,
     /// Share no node with other agents of the fleet that have this option [default: false]
     #[arg(

@@ -1,4 +1,4 @@
-//! The command `backup create`.
+//! The command `backup export-state`.
 
 use std::{
     fs::{self, DirBuilder},

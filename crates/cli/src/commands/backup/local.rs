@@ -32,8 +32,9 @@ pub enum Local {
     /// of the voters. The HOMEs of agents are not in the file. Keep the file private, because only
     /// the keys and the secrets are encrypted.
     ///
-    /// Example: `fleet-cluster backup create shop.backup`
-    Create {
+    /// Example: `fleet-cluster backup export-state shop.backup`
+    #[command(alias = "create")]
+    ExportState {
         /// The new file [default: a file in /var/backups/fleet-cluster, where the latest 14 stay]
         file: Option<PathBuf>,
         /// The daemon's configuration file, for a voter without a context file
@@ -133,7 +134,7 @@ fn check(global: &Global, file: &Path) -> Result<()> {
 /// Carries out one of these commands.
 pub async fn run(global: &Global, command: Local) -> Result<()> {
     match command {
-        Local::Create { file, config } => create::run(global, file, &config).await?,
+        Local::ExportState { file, config } => create::run(global, file, &config).await?,
         Local::Check { file } => check(global, &file)?,
         Local::Code { config } => {
             println!("{}", recovery_code(&data_dir(&config)?)?.reveal());

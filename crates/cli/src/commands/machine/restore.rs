@@ -30,7 +30,7 @@ use crate::{
 /// Arguments of `restore`.
 #[derive(Parser)]
 pub struct Restore {
-    /// A file of `backup create`, which has no HOMEs
+    /// A file of `backup export-state`, which has no HOMEs
     #[arg(required_unless_present = "from", conflicts_with_all = ["from", "backup", "Credentials"])]
     pub file: Option<PathBuf>,
     /// The target of `backup to`, which has the HOMEs, too

@@ -1,0 +1,70 @@
+//! Every command and option of a release still parses, by each of its names.
+//!
+//! `released.txt` has one spelling in each line, and only grows. `RELEASE=1` adds the present ones.
+
+use std::{collections::BTreeSet, env, fs};
+
+use clap::{Command, CommandFactory, error::ErrorKind};
+
+use super::{Args, tests::all_commands};
+
+/// Returns all names of commands and options. An option that takes a value has the value 1.
+fn spellings(root: &Command) -> BTreeSet<String> {
+    let mut words: Vec<String> = Vec::new();
+    for (path, command) in all_commands(root) {
+        for below in command.get_subcommands() {
+            let names = below.get_all_aliases().chain([below.get_name()]);
+            words.extend(names.map(|name| format!("{path} {name}")));
+        }
+        for option in command.get_arguments() {
+            let value = if option.get_action().takes_values() { "=1" } else { "" };
+            let long = option.get_all_aliases().into_iter().flatten().chain(option.get_long());
+            words.extend(long.map(|name| format!("{path} --{name}{value}")));
+            let short = option.get_all_short_aliases().into_iter().flatten();
+            words.extend(short.chain(option.get_short()).map(|it| format!("{path} -{it}{value}")));
+        }
+    }
+    words.iter().map(|line| line.trim().to_owned()).collect()
+}
+
+/// Returns a line with the present name of each command.
+fn with_present_names(mut command: &Command, line: &str) -> String {
+    let mut words = Vec::new();
+    for word in line.split(' ') {
+        let below = command.find_subcommand(word);
+        words.push(below.map_or(word, Command::get_name));
+        command = below.unwrap_or(command);
+    }
+    words.join(" ")
+}
+
+#[test]
+fn every_released_spelling_still_parses() {
+    let file = env::var("CARGO_MANIFEST_DIR").unwrap() + "/src/command_line/released.txt";
+    let mut root = Args::command();
+    let present = spellings(&root);
+    let mut released: BTreeSet<String> =
+        fs::read_to_string(&file).unwrap().lines().map(Into::into).collect();
+    if env::var("RELEASE").is_ok_and(|it| it == "1") {
+        released.extend(present.clone());
+        fs::write(&file, released.iter().map(|line| line.clone() + "\n").collect::<String>())
+            .unwrap();
+    }
+    assert!(released.len() > 500, "only {} spellings", released.len());
+
+    // A line lacks the other arguments of its command, and not every option takes the value 1.
+    let harmless = [
+        ErrorKind::MissingRequiredArgument,
+        ErrorKind::MissingSubcommand,
+        ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand,
+        ErrorKind::InvalidValue,
+        ErrorKind::ValueValidation,
+    ];
+    for line in &released {
+        assert!(present.contains(&with_present_names(&root, line)), "keep `{line}` as an alias");
+        let words = ["fleet-cluster"].into_iter().chain(line.split(' '));
+        if let Err(refusal) = root.try_get_matches_from_mut(words) {
+            assert!(harmless.contains(&refusal.kind()), "{line}: {refusal}");
+        }
+    }
+}
