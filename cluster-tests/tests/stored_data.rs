@@ -1,16 +1,16 @@
 //! Data that a released version wrote is opened by the present build, and nothing in it is lost.
 #![allow(clippy::unwrap_used, reason = "a test may")]
 
-use std::{
-    fs,
-    os::unix::fs::MetadataExt,
-    path::{Path, PathBuf},
-    process::Command,
-};
+use std::{fs, os::unix::fs::MetadataExt, path::PathBuf, process::Command, time::UNIX_EPOCH};
 
-use cluster_tests::{Cluster, host_of, until};
+use cluster_tests::{Cluster, checkout, host_of, until};
 use serde_json::Value;
 use tempfile::TempDir;
+
+use crate::{
+    models::{assert_answer, call, shell},
+    overview::{Running, at_switch},
+};
 
 /// Fields of an agent that follow from its process, which the power cut ended.
 const OF_THE_PROCESS: [&str; 3] = ["pid", "starts", "stateMessage"];
@@ -39,7 +39,7 @@ fn differences(path: &str, stored: &Value, present: &Value) -> Vec<String> {
 /// Unpacks an archive of `fixtures`, with the owners of its files.
 fn unpacked(archive: &str) -> TempDir {
     let dir = tempfile::tempdir().unwrap();
-    let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures").join(archive);
+    let archive = checkout("cluster-tests/fixtures").join(archive);
     let mut tar = Command::new("tar");
     tar.args(["--extract", "--numeric-owner", "--file"]).arg(archive).arg("-C").arg(dir.path());
     assert!(tar.status().unwrap().success(), "{tar:?}");
@@ -236,4 +236,153 @@ fn a_cluster_and_its_homes_are_restored_from_a_repository_of_format_1() {
     assert_eq!(note(&cluster, "kept/a"), "memory of a");
     assert_eq!(key_of(&cluster, "kept/a"), "second");
     assert!(cluster.ok(&["change", "history", "kept"]).contains("environment of the fleet"));
+}
+
+/// Data of release 0.3.0, the first release with tasks, model routes, grants and backup targets.
+const THIRD_RELEASE: &str = "data-a9bab24.tar.xz";
+
+fn text_of(stored: &TempDir, file: &str) -> String {
+    fs::read_to_string(stored.path().join(file)).unwrap().trim().to_owned()
+}
+
+/// Starts daemons whose calendar is five minutes after `made-at.txt`, so that nothing has expired.
+fn start_at_stored_time(cluster: &mut Cluster, stored: &TempDir, hosts: &[u32]) {
+    let made_at: i64 = text_of(stored, "made-at.txt").parse().unwrap();
+    let now = i64::try_from(UNIX_EPOCH.elapsed().unwrap().as_secs()).unwrap();
+    let library = stored.path().join("earlier-clock.so");
+    let mut compiler = Command::new("cc");
+    compiler.args(["-shared", "-fPIC", &format!("-DSECONDS_BACK={}", now - made_at - 300)]);
+    compiler.arg(checkout("cluster-tests/fixtures/earlier-clock.c")).arg("-o").arg(&library);
+    assert!(compiler.status().unwrap().success(), "{compiler:?}");
+    for &number in hosts {
+        cluster.start_with(number, |daemon| {
+            daemon.env("LD_PRELOAD", &library);
+        });
+    }
+}
+
+/// Compares the audit and the usage with their stored output, and uses both grants.
+fn assert_records_and_grants(cluster: &Cluster, stored: &TempDir) {
+    let audit = ["audit", "--limit", "100"];
+    for (file, command) in [("audit.json", &audit[..]), ("usage.json", &["usage", "kept"])] {
+        let before: Value = serde_json::from_str(&text_of(stored, file)).unwrap();
+        let differs = differences(file, &before, &cluster.json(command));
+        assert!(differs.is_empty(), "{differs:#?}");
+    }
+    let history = cluster.ok(&["change", "history", "kept"]);
+    assert!(history.contains("labels") && history.contains("done"), "{history}");
+
+    let list_as = |file: &str| {
+        cluster.cli(&["agent", "list", "--context", stored.path().join(file).to_str().unwrap()])
+    };
+    let app = list_as("app.json");
+    assert!(app.out.contains("kept/shell") && !app.out.contains("demo/"), "{app:?}");
+    let gone = list_as("gone.json");
+    assert!(gone.code != 0 && gone.err.contains("revoked"), "{gone:?}");
+}
+
+/// Reads the finished task, lets the open task finish, and runs a schedule.
+fn assert_tasks(cluster: &Cluster, stored: &TempDir) {
+    let result = |task: &str| cluster.ok(&["task", "wait", task.trim(), "--timeout", "60"]);
+    assert_eq!(result(&text_of(stored, "task-done.txt")).trim(), "result");
+    assert_eq!(cluster.agent("kept/stopped")["state"], "STATE_STOPPED");
+    cluster.ok(&["agent", "start", "kept/stopped"]);
+    // The agent repeats its prompt in capitals, with the result of the finished task below.
+    let open = result(&text_of(stored, "task-open.txt"));
+    assert!(open.starts_with("STILL TO DO\n") && open.trim().ends_with("\nRESULT"), "{open}");
+    assert_eq!(result(&cluster.ok(&["schedule", "run", "kept/yearly"])).trim(), "by schedule");
+    // The finished task has appended to `ran`, and the paused schedule would create `fired`.
+    let traces = shell(cluster, "kept/shell", "test ! -e fired && cat ran");
+    assert_eq!(traces.out, "once\n", "{traces:?}");
+}
+
+/// Calls the route and the notifier, whose key and address the cluster stores encrypted.
+fn assert_route_and_notifier(cluster: &Cluster, stored: &TempDir) {
+    let file = stored.path().join("calls");
+    let program = ["-c", include_str!("../agents/provider.py"), file.to_str().unwrap(), "8099"];
+    let _provider = Running(cluster.spawn_at_switch("python3", &program));
+    until(30, "the provider", || {
+        let ask = ["curl", "--silent", "--noproxy", "*", "http://10.86.0.254:8099"];
+        at_switch(cluster, &ask).contains("data").then_some(())
+    });
+    let answer = call(cluster, "kept/shell", "main/chat/completions", "x", false);
+    assert_answer(&answer, 200, "hello from x");
+    cluster.ok(&["notify", "test", "pager"]);
+    let calls = text_of(stored, "calls");
+    assert!(calls.contains("/v1/chat/completions authorization: Bearer model-key"), "{calls}");
+    assert!(calls.lines().any(|line| !line.starts_with("/v1/")), "{calls}");
+}
+
+/// Reads all HOMEs of `kept`, their files and the secret. Creates the agent `deleted` again.
+fn assert_homes_and_secret(cluster: &Cluster) {
+    let create = ["agent", "create", "kept/deleted", "--runtime", "exec", "--allow-overcommit"];
+    cluster.ok(&[&create[..], &["--secret-env", "KEY=key", "--", "sleep", "infinity"]].concat());
+    assert_eq!(key_of(cluster, "kept/deleted"), "second");
+    for name in ["follow", "exact", "local", "stopped", "shell", "deleted"] {
+        assert_eq!(note(cluster, &format!("kept/{name}")), format!("memory of {name}"));
+    }
+    let files = shell(cluster, "kept/shell", "bin/hello && cat persona.md");
+    assert_eq!(files.out, "hello\nkind and brief", "{files:?}");
+    assert_eq!(shell(cluster, "kept/follow", "cat once.md").out.trim(), "own");
+}
+
+#[test]
+fn data_of_the_third_version_is_opened_whole() {
+    let stored = unpacked(THIRD_RELEASE);
+    let mut cluster = hosts_with(&stored);
+    start_at_stored_time(&mut cluster, &stored, &[1, 2, 3]);
+    cluster.wait_active(3);
+    cluster.wait_ready_anywhere("kept/shell", 60);
+    assert_records_and_grants(&cluster, &stored);
+    assert_same_export(&cluster, &stored);
+    assert_tasks(&cluster, &stored);
+    assert_route_and_notifier(&cluster, &stored);
+    assert_homes_and_secret(&cluster);
+    let target = cluster.cli(&["backup", "status"]);
+    assert!(target.out.contains("/opt/fleet-cluster/backup-a9bab24"), "{target:?}");
+
+    let earlier = format!("n1/{}", text_of(&stored, "earlier-state.txt"));
+    cluster.ok(&["agent", "home", "restore", "kept/exact", &earlier]);
+    assert_eq!(note(&cluster, "kept/exact"), "earlier");
+    let archive = stored.path().join("follow.tar");
+    cluster.ok(&["agent", "home", "import", "kept/local", archive.to_str().unwrap()]);
+    assert_eq!(note(&cluster, "kept/local"), "memory of follow");
+}
+
+#[test]
+fn an_agent_continues_from_a_copy_of_the_third_version() {
+    let stored = unpacked(THIRD_RELEASE);
+    let mut cluster = hosts_with(&stored);
+    // The second host has the HOME, and never starts.
+    start_at_stored_time(&mut cluster, &stored, &[1, 3]);
+    cluster.point_at(&[1, 3]);
+    assert_eq!(cluster.wait_ready("kept/follow", 2, 60), 1);
+    assert_eq!(note(&cluster, "kept/follow"), "memory of follow");
+}
+
+#[test]
+fn backups_of_the_third_version_are_opened() {
+    let stored = unpacked(THIRD_RELEASE);
+    let mut cluster = Cluster::hosts(1);
+    let code = text_of(&stored, "recovery-code.txt");
+    let file = stored.path().join("cluster.backup");
+    let checked = cluster.cli_with(&["backup", "check", file.to_str().unwrap()], &code);
+    assert_eq!(checked.code, 0, "{checked:?}");
+    assert!((checked.out + &checked.err).contains("7 agents, 2 fleets"));
+
+    let repository = stored.path().join("runtimes/backup-a9bab24");
+    let backup = text_of(&stored, "backup-id.txt");
+    let context = cluster.context();
+    let restore = ["--context", context.to_str().unwrap(), "restore"];
+    let source = ["--from", repository.to_str().unwrap(), "--backup", &backup];
+    let place = ["--advertise", "10.87.0.1", "--name", "n4", "--no-start"];
+    let typed = format!("{code}\nn1\nn2\nn3\ndone\n");
+    let said = cluster.on(1, &[&restore[..], &source, &place].concat(), &typed);
+    assert_eq!(said.code, 0, "{said:?}");
+    cluster.start(1);
+    cluster.wait_active(1);
+    assert_same_export(&cluster, &stored);
+    cluster.ok(&["agent", "start", "kept/stopped"]);
+    assert_homes_and_secret(&cluster);
+    assert_eq!(shell(&cluster, "kept/follow", "cat version").out.trim(), "in the backup");
 }
