@@ -273,6 +273,8 @@ install_current() (
   ! runs_from "$into" || die "$into does not follow from the current lock, and programs run from there: \
 end them first, for example with scripts/quickstart down"
 
+  # ShellCheck would take the variables of this subshell for those of each script.
+  # shellcheck source=/dev/null
   . "$root/scripts/lib/runtimes.sh"
   # The user nobody builds, and may be unable to reach the folder.
   work=$(mktemp -d /var/tmp/fleet-runtime.XXXXXX)
