@@ -50,7 +50,7 @@ check_rust() {
 
 check_kernel() {
   require "namespaces with bridges and veth: use a machine or a virtual machine, not a container" \
-    unshare --net --mount --pid --fork sh -ec 'ip link add br0 type bridge; ip link add a type veth peer name b'
+    unshare --net --mount --pid --fork sh -ec 'ip link add br0 type bridge; ip link add v0 type veth peer name v1'
   require "writable control groups of version 2: mount cgroup2 below /sys/fs/cgroup" can_make_group
   require "real-time priority: allow it for this control group" chrt --fifo 1 true
   require "ext4 on loop devices: run modprobe loop" can_mount ext4
