@@ -51,6 +51,7 @@ const ORDER: &[(&str, &[&str])] = &[
     (
         "control",
         &[
+            "test_records",
             "proposer",
             "network",
             "auth",
@@ -60,7 +61,6 @@ const ORDER: &[(&str, &[&str])] = &[
             "lease",
             "registration",
             "leader",
-            "test_records",
         ],
     ),
     ("ingress", &["backend", "http_api", "models", "webhooks"]),
