@@ -168,7 +168,7 @@ pub(crate) fn of_backups(cluster: &Cluster, now: Timestamp) -> Option<Problem> {
                 .to_owned(),
             _ => format!("the latest backup is {days} days old"),
         };
-        let action = "`fleet-cluster backup create FILE`; if a daily timer should do this, see \
+        let action = "`fleet-cluster backup export-state FILE`; if a daily timer should do this, see \
                       `systemctl status fleet-cluster-backup` on the voters";
         problem("BACKUP_OLD", message, action)
     })

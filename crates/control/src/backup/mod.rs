@@ -55,7 +55,7 @@ pub enum BackupError {
         source: io::Error,
     },
     /// The file is something else.
-    #[error("{} is no backup: `fleet-cluster backup create` writes one", .0.display())]
+    #[error("{} is no backup: `fleet-cluster backup export-state` writes one", .0.display())]
     Other(PathBuf),
     /// A later version wrote the file.
     #[error("version {version} wrote {}: install that version here first", path.display())]
