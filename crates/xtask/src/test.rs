@@ -42,7 +42,9 @@ pub fn run(root: &Path, args: &Args) -> Result<()> {
         nextest(root, &chosen)?;
     }
     if chosen.is_empty() {
-        cargo(root, &["test", "--workspace", "--doc", "--features", PLANTED], &[])?;
+        // `--doc` would compile every library again, also with `doctest = false`. Only the names of
+        // examples match this filter.
+        cargo(root, &["test", "--quiet", "--workspace", "--features", PLANTED, "(line"], &[])?;
     }
     Ok(())
 }
