@@ -11,6 +11,7 @@ mod at_most_once;
 mod backup;
 mod backup_target;
 mod bad_input;
+mod build_tree;
 mod change;
 mod classes;
 mod cli;
