@@ -7,7 +7,9 @@ later_run_gib=3
 lacking=()
 
 # Notes a lack unless a command succeeds: require MESSAGE COMMAND...
-require() { "${@:2}" >/dev/null 2>&1 || lacking+=("$1"); }
+#
+# The subshell keeps the redirection from the table that an interrupted run prints.
+require() { ("${@:2}") >/dev/null 2>&1 || lacking+=("$1"); }
 
 # Reports all lacks at once, so that nobody finds them one run after the other.
 report_lacks() {
@@ -21,13 +23,11 @@ is_at_least() { printf '%s\n' "$1" "$2" | sort --check=quiet --version-sort; }
 has_free_gib() { [ "$(df --block-size=1G --output=avail "$2" | tail -n 1)" -ge "$1" ]; }
 
 # Runs a script on a temporary file of /var/tmp, where the tests keep their files: with_file SCRIPT
-with_file() {
-  local file status=0
-  file=$(mktemp /var/tmp/fleet-probe.XXXXXX) || return
-  unshare --mount sh -ec "$1" "$file" || status=$?
-  rm -f "$file"
-  return $status
-}
+with_file() (
+  probe=$(mktemp /var/tmp/fleet-probe.XXXXXX) || exit
+  trap 'swapoff "$probe" || true; rm -f "$probe"' EXIT
+  unshare --mount sh -ec "$1" "$probe"
+)
 
 can_mount() { with_file "truncate -s 300M \$0; mkfs.$1 -q \$0; mount -o loop \$0 /mnt"; }
 
