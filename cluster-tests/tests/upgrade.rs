@@ -77,13 +77,13 @@ pub fn assert_nodes_work_together(cluster: &Cluster, agent: &str) {
 
 #[test]
 fn a_running_cluster_is_upgraded_node_by_node() {
-    upgrade_node_by_node("a9bab24", "0.3.0");
+    let hosts = Cluster::hosts(NODES).timers("change_trial_ms = 500");
+    upgrade_node_by_node(hosts, "a9bab24", "0.3.0");
 }
 
-/// Upgrades a cluster from the release `commit`, whose programs report `old_version`.
-pub fn upgrade_node_by_node(commit: &str, old_version: &str) {
+/// Forms a cluster of the release `commit`, whose programs report `old_version`, and upgrades it.
+pub fn upgrade_node_by_node(mut cluster: Cluster, commit: &str, old_version: &str) {
     let old = release(commit);
-    let mut cluster = Cluster::hosts(NODES);
     (1..=NODES).for_each(|host| cluster.install(host, &old));
     let mut cluster = cluster.form(NODES, "default");
     cluster.ok(&["placement", "set", "--rebalance", "false"]);

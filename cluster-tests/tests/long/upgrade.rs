@@ -9,7 +9,7 @@ const SECOND_RELEASE: &str = "61913fe";
 
 #[test]
 fn a_cluster_of_the_second_release_is_upgraded_node_by_node() {
-    upgrade_node_by_node(SECOND_RELEASE, "0.1.0");
+    upgrade_node_by_node(Cluster::hosts(NODES), SECOND_RELEASE, "0.1.0");
 }
 
 #[test]
