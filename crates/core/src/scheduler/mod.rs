@@ -9,6 +9,7 @@
 //! `loss_check.rs` refuses agents that the cluster could not keep running, `explain.rs`
 //! gives reasons to users, `versions.rs` chooses the version of a runtime for new agents, and
 //! `voters.rs` chooses voters.
+//! `change` decides the next step of a change that is being rolled out.
 //!
 //! May import: everything.
 
