@@ -44,7 +44,11 @@ pub fn run(root: &Path, args: &Args) -> Result<()> {
     if chosen.is_empty() {
         // `--doc` would compile every library again, also with `doctest = false`. Only the names of
         // examples match this filter.
-        cargo(root, &["test", "--quiet", "--workspace", "--features", PLANTED, "(line"], &[])?;
+        cargo(
+            root,
+            &["test", "--quiet", "--workspace", "--features", PLANTED, "--", "(line"],
+            &[],
+        )?;
     }
     Ok(())
 }
