@@ -4,6 +4,7 @@
 #![allow(clippy::unwrap_used, reason = "a test may")]
 
 mod access;
+mod acknowledgements;
 mod adoption;
 mod agents;
 mod api;

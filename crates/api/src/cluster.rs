@@ -115,6 +115,7 @@ impl Api {
             .chain(problems::of_copies(&lagging))
             .chain(problems::of_routes(state, &self.meters, caller))
             .chain(problems::of_budgets(&self.budgets(state, caller)))
+            .chain(self.uncopied_problems(state, caller))
             .chain(task::overview::problems(state, caller))
             .collect()
     }
@@ -150,6 +151,7 @@ impl Api {
             },
             agents_by_state: counts.by_state,
             problems,
+            unlisted_problems: std::collections::BTreeMap::new(),
             create_time: cluster.map(|c| convert::timestamp(c.created)),
             move_policy: cluster.map(|c| convert::move_policy(c.moves)),
             moves_paused: !moves,

@@ -118,6 +118,7 @@ impl Api {
         };
         shown.home_copies = copies.filter(is_shown).map(copy).collect();
         shown.home_copies.sort_by_key(|copy| copy.age_ms);
+        shown.uncopied_answers = self.copies.uncopied_of(agent);
         if !waits_for_home(agent) {
             return;
         }

@@ -7,7 +7,7 @@
 ///
 /// Raise it when a command's effect on the state changes. Old log entries keep the version that
 /// they were written with. Versions up to 9 are released, so their effects never change.
-pub const RULES: u32 = 9;
+pub const RULES: u32 = 10;
 /// Version of the first release. No log has older entries.
 pub const RULES_OF_FIRST_RELEASE: u32 = 5;
 /// First version that stores where the HOMEs of deleted agents are.
@@ -89,6 +89,12 @@ pub const RULES_OF_IDLING: u32 = 9;
 
 /// First version that stores tasks, schedules, descriptions and callers, and whose hosts run tasks.
 pub const RULES_OF_TASKS: u32 = 9;
+
+/// First version whose keepers update a copy when the agent's node asks for an update.
+pub const RULES_OF_COPIES_ON_DEMAND: u32 = 10;
+
+/// First version that records times without a majority.
+pub const RULES_OF_OUTAGES: u32 = 10;
 
 /// Returns the version that content needs: `rules` if the content `is_used`, and otherwise the
 /// version of the first release.

@@ -118,6 +118,11 @@ impl Tracking {
         is_sent && self.watch.as_ref().is_some_and(Watch::is_quiet)
     }
 
+    pub(crate) fn has_writes(&self) -> bool {
+        let watched: Option<(&Watch, &Subject)> = self.watch.as_ref().zip(self.subject.as_ref());
+        watched.is_some_and(|(watch, subject)| watch.has_writes(&subject.skip))
+    }
+
     /// Forgets what was left out in a directory.
     fn forget_below(&mut self, path: &[u8]) {
         let inside = self.left_out.range::<[u8], _>(below(path).bounds());

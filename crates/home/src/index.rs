@@ -126,6 +126,11 @@ impl Index {
         self.tracking.is_quiet()
     }
 
+    /// Returns whether the kernel has reported a write since the last round. This reads no file.
+    pub fn has_writes(&self) -> bool {
+        self.tracking.has_writes()
+    }
+
     /// Describes the paths in HOME that the copy lacks after the last round, ten at most.
     pub fn left_out(&self) -> Vec<String> {
         let whole = self.tracking.left_out.iter().map(|(path, why)| (path.as_slice(), *why));

@@ -30,7 +30,10 @@ use rustix::{
     io::{Errno, ioctl_fionread},
 };
 
-use crate::marks::{Mark, Marks};
+use crate::{
+    Skip,
+    marks::{Mark, Marks},
+};
 
 /// Pause after the queue was emptied, so that a busy agent wakes the thread only 20 times a second.
 const BATCH_PAUSE: Duration = Duration::from_millis(50);
@@ -221,6 +224,14 @@ impl Watch {
     /// Returns the paths that have changed since the last call.
     pub(crate) fn take(&self) -> Marks {
         std::mem::take(&mut self.shared.current_state().homes.entry(self.id).or_default().marks)
+    }
+
+    /// Returns whether a file outside `skip` was written since the last [`Watch::take`]. The answer
+    /// may lack the events of the last 50 ms, so that the question needs no system call.
+    pub(crate) fn has_writes(&self, skip: &Skip) -> bool {
+        let is_write =
+            |(path, mark): (&[u8], Mark)| mark.is_written && !skip.contains(path, |_| true);
+        self.shared.state().homes.get(&self.id).is_some_and(|home| home.marks.iter().any(is_write))
     }
 
     /// Returns whether nothing has changed since the last [`Watch::take`].

@@ -21,7 +21,8 @@ use fleet_proto::{
     error::status,
     home::{
         Change, ConfirmCopiesRequest, ConfirmCopiesResponse, RestingCopy, SyncEnd, SyncRequest,
-        SyncResponse, SyncStart, home_copy_service_server::HomeCopyService, sync_request::Part,
+        SyncResponse, SyncStart, UpdateCopyRequest, UpdateCopyResponse,
+        home_copy_service_server::HomeCopyService, sync_request::Part,
     },
 };
 use fleet_types::{AgentId, NodeId, Principal};
@@ -36,12 +37,15 @@ use crate::{
         pacing::Pacing,
         served::Served,
         serving::{Remembered, Rest},
+        writes::EarlyRound,
     },
     host::Host,
 };
 
 /// Messages of an answer that wait for the network.
 const MESSAGES_WAITING: usize = 4;
+/// Time for which an agent works before a demanded round, as a multiple of its previous freeze.
+const WORK_PER_FREEZE: u32 = 3;
 
 /// Implementation of the service for one host.
 pub struct HomeService {
@@ -132,6 +136,7 @@ fn pack(response: &SyncResponse) -> SyncResponse {
 impl Call {
     /// Sends the difference, and remembers what the copy has then. This blocks.
     fn answer(mut self) {
+        self.copy.early_round = None;
         let last = self.send().inspect_err(|status| {
             tracing::debug!(agent = %self.agent, reader = self.reader.0, %status, "a HOME is not copied");
         });
@@ -176,6 +181,8 @@ impl Call {
             self.copy.base = rand::random_range(1..=u64::MAX);
         }
         self.copy.synced = Some(began);
+        self.copy.early_round = order.is_none().then(|| EarlyRound::after(&round));
+        homes.demands.pause((self.agent.clone(), generation), round.frozen * WORK_PER_FREEZE);
         // Only the kernel or a label can tell of a change without a round.
         let can_confirm = round.is_watched && !is_new && generation > 0 || open.is_none();
         self.copy.rest = rest.filter(|_| has_rested && can_confirm);
@@ -264,7 +271,7 @@ impl HomeCopyService for HomeService {
                     index.add_known(known);
                 }
             }
-            Remembered { base: 0, index, abilities, synced: None, rest: None }
+            Remembered { base: 0, index, abilities, synced: None, rest: None, early_round: None }
         } else {
             // After an upgrade, the caller takes parts of files that it has not got so far.
             let fits = |copy: &Remembered| (copy.base, copy.abilities) == (start.base, abilities);
@@ -282,6 +289,21 @@ impl HomeCopyService for HomeService {
             }
         });
         Ok(Response::new(ReceiverStream::new(responses)))
+    }
+
+    async fn update_copy(
+        &self,
+        request: Request<UpdateCopyRequest>,
+    ) -> Result<Response<UpdateCopyResponse>, Status> {
+        let caller: NodeId = reader_of(&request)?;
+        let UpdateCopyRequest { agent, generation } = request.into_inner();
+        let invalid = |_| Status::invalid_argument(format!("{agent:?} names no agent"));
+        let id: AgentId = agent.parse().map_err(invalid)?;
+        let is_source: bool = self.host.homes().source_of(&id) == Some(caller.0);
+        if is_source && self.host.homes().update_now(&id, generation).await {
+            return Ok(Response::new(UpdateCopyResponse {}));
+        }
+        Err(Status::unavailable("this node keeps no copy of the caller's HOME"))
     }
 
     /// Needs no permission, because only a permitted reader knows the random `base`.

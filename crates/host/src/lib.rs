@@ -54,9 +54,10 @@ pub mod lease;
 mod node;
 pub mod service;
 
-pub use access::{Answers, Attempts, Connection, KeyHolder, Logs, Running};
+pub use access::{Answers, Attempts, Connection, CopyBarrier, KeyHolder, Logs, Running};
 pub use agent::context::{ClassContext, Observed};
 pub use assignments::freshness::AssignError;
+pub use homes::demands::Outcome as CopyOutcome;
 pub use host::{Host, HostOptions, readiness::Readiness};
 pub use lease::{egress, guard, renewal};
 pub use node::{disk, log_cleanup::cut_logs, memory, reserved_ports};

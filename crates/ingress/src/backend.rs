@@ -20,6 +20,9 @@ pub struct KeyHolder {
     pub id: AgentId,
     /// Completes when the agent's lease has ended. The agent stays awake while this future exists.
     pub lease_ended: BoxFuture<'static, ()>,
+    /// Waits for a copy of the agent's HOME once it is polled. Returns whether a keeper has the
+    /// copy; none if the node has lost the agent.
+    pub copied: BoxFuture<'static, Option<bool>>,
 }
 
 /// The node behind the listeners.

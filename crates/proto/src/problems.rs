@@ -1,5 +1,7 @@
 //! The kinds of problems, each with its urgency, its title and the command with which to begin.
 
+use std::collections::BTreeMap;
+
 use crate::v1::{
     Problem,
     problem::Severity::{self, Critical, Hint, Warning},
@@ -36,6 +38,7 @@ pub const KINDS: &[ProblemKind] = &[
     kind("AGENT_PENDING", Critical, "{} has no node", "agent explain {}"),
     kind("AGENT_CRASH_LOOPING", Critical, "{} is parked", "agent logs {}"),
     kind("AGENT_UNREADY", Critical, "{} is not ready", "agent logs {}"),
+    kind("AGENT_NOT_SERVING", Critical, "{} is out of service", "agent get {}"),
     kind("AGENT_CHANNEL_DOWN", Critical, "{} has a channel that is down", "agent get {}"),
     kind("AGENTS_UNWELL", Critical, "further agents have problems", "agent list"),
     kind("ROUTE_BROKEN", Critical, "a model route of {} is broken", "fleet get {}"),
@@ -69,6 +72,7 @@ pub const KINDS: &[ProblemKind] = &[
     kind("SECRET_MISSING", Warning, "a secret of {} has no value", "secret list {}"),
     kind("HOME_BEHIND", Warning, "the copy of the HOME of {} is old", "agent get {}"),
     kind("HOME_UNKEPT", Warning, "the HOME of {} has no copy", "agent get {}"),
+    kind("ANSWERS_UNCOPIED", Warning, "{} answers without a copy", "agent get {}"),
     kind("TASKS_WAITING", Warning, "tasks of {} may miss their deadline", "task list {}"),
     kind("SCHEDULE_FAILING", Warning, "the schedule {} submits no tasks", "schedule get {}"),
     kind("BUDGET_LOW", Warning, "{} has nearly spent its budget", "usage"),
@@ -90,4 +94,57 @@ pub fn complete(problem: &mut Problem, name: &str) {
         problem.title = kind.title.replace("{}", name);
         problem.command = format!("fleet-cluster {}", kind.command.replace("{}", name));
     }
+}
+
+/// Returns the id of the fleet to which a subject belongs; empty for other subjects.
+pub fn fleet_of(subject: &str) -> &str {
+    subject.strip_prefix("fleets/").and_then(|rest| rest.split('/').next()).unwrap_or_default()
+}
+
+/// Most problems of one reason in one fleet that a display shows one by one.
+const UNFOLDED_MAX: usize = 3;
+
+/// Folds the many agents or schedules of one fleet that have the same problem, for a display.
+///
+/// Returns each problem to show, with the problems that it stands for besides itself. `key`
+/// returns the reason and the subject. Fleets never share an entry, so that no customer hides
+/// another.
+pub fn fold<'a, T>(
+    problems: impl IntoIterator<Item = &'a T>,
+    key: impl Fn(&'a T) -> (&'a str, &'a str),
+) -> Vec<(&'a T, Vec<&'a T>)> {
+    let mut groups: BTreeMap<(&str, &str, bool), Vec<(usize, &T)>> = BTreeMap::new();
+    for (position, problem) in problems.into_iter().enumerate() {
+        let (reason, subject) = key(problem);
+        let is_in_fleet: bool = subject.matches('/').count() > 1;
+        let group: (&str, &str, bool) = (reason, fleet_of(subject), is_in_fleet);
+        groups.entry(group).or_default().push((position, problem));
+    }
+    let mut shown: BTreeMap<usize, (&T, Vec<&T>)> = BTreeMap::new();
+    for ((_, _, is_in_fleet), group) in groups {
+        if is_in_fleet && group.len() > UNFOLDED_MAX {
+            let (position, first) = group[0];
+            shown.insert(position, (first, group[1..].iter().map(|(_, it)| *it).collect()));
+        } else {
+            shown.extend(group.into_iter().map(|(position, it)| (position, (it, Vec::new()))));
+        }
+    }
+    shown.into_values().collect()
+}
+
+/// Returns the reason and the subject, which identify a problem.
+pub fn key(problem: &Problem) -> (&str, &str) {
+    (&problem.reason, &problem.subject)
+}
+
+/// Most folded subjects that a display names.
+const NAMED_MAX: usize = 5;
+
+/// Names the subjects of folded problems, such as "likewise a, b and 7 more".
+pub fn likewise<'a>(subjects: impl ExactSizeIterator<Item = &'a String>) -> String {
+    let more: usize = subjects.len().saturating_sub(NAMED_MAX);
+    let names: Vec<&str> =
+        subjects.take(NAMED_MAX).filter_map(|it| it.rsplit('/').next()).collect();
+    let rest: String = if more == 0 { String::new() } else { format!(" and {more} more") };
+    format!("likewise {}{rest}", names.join(", "))
 }

@@ -204,6 +204,8 @@ fn happenings() -> Vec<core::EventKind> {
         EventKind::AgentParked { start: 2, why: "exit code 78".into() },
         EventKind::AgentRestarted { start: 2, why: "exit code 1".into() },
         EventKind::HomeLost,
+        EventKind::Outage { length_ms: 120_000, agents: 204 },
+        EventKind::AgentEnded { outage_ms: 120_000 },
     ]
 }
 

@@ -71,6 +71,12 @@ impl Acknowledged {
         if times.newest.0 < term { times.earlier.max(times.newest.1) } else { times.earlier }
     }
 
+    /// Returns the latest time at which a leader may have had a quorum, as far as this node knows
+    /// as the leader of `term`.
+    pub(crate) fn last_quorum(&self, term: u64) -> Instant {
+        self.before_elected(term).max(self.before(u64::MAX))
+    }
+
     /// Notes a vote for this node in `term`. The voter last answered an earlier leader `ago`.
     pub(crate) fn voted(&self, term: u64, ago: Duration) {
         let now = Instant::now();

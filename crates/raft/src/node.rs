@@ -135,6 +135,7 @@ impl Node {
                 snapshots,
                 acknowledged,
                 answered,
+                longest_gap: std::sync::Mutex::default(),
                 directory,
                 applied,
                 index,
@@ -243,7 +244,7 @@ impl Node {
         // waits for.
         match tokio::time::timeout(self.inner.patience, confirmed).await {
             Ok(Ok(_)) => {
-                self.inner.answered.answering(term);
+                self.note_quorum(term);
                 Ok(())
             }
             Ok(Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(forward)))) => {
@@ -255,6 +256,25 @@ impl Node {
                 Err(ReadError::NoQuorum(format!("nothing was confirmed within {limit_ms} ms")))
             }
         }
+    }
+
+    /// Notes that a quorum has confirmed this node, which asked in `term`.
+    fn note_quorum(&self, term: u64) {
+        // The node may have been elected since it asked, and only that election's votes count.
+        let current: u64 = self.status().term;
+        let mut longest = self.inner.longest_gap.lock().expect("no holder panics");
+        let gap: Duration = self.inner.answered.last_quorum(current).elapsed();
+        *longest = (current, gap).max(*longest);
+        self.inner.answered.answering(term);
+    }
+
+    /// Returns the longest time without a quorum that this node has ended as the leader of `term`
+    /// since the last call.
+    ///
+    /// The result relies on calendar clocks, so no fence may depend on the result.
+    pub fn take_longest_gap(&self, term: u64) -> Duration {
+        let mut longest = self.inner.longest_gap.lock().expect("no holder panics");
+        if longest.0 == term { std::mem::take(&mut longest.1) } else { Duration::ZERO }
     }
 
     /// Reads the applied state. Keep `read` short, because no entry is applied meanwhile.

@@ -21,6 +21,9 @@ pub(crate) struct Inner {
     /// Like `acknowledged`, but without the time for which no daemon ran and without rounds that
     /// failed. These times rely on the calendar clock, so they decide no fence.
     pub(crate) answered: Arc<Acknowledged>,
+    /// The latest term in which this node led, and the longest time without a quorum that ended
+    /// in that term.
+    pub(crate) longest_gap: std::sync::Mutex<(u64, Duration)>,
     pub(crate) directory: Arc<Directory>,
     pub(crate) applied: Arc<SharedState>,
     /// Index of the last applied entry.

@@ -257,13 +257,18 @@ impl Api {
             drafts(&op).map(|(fleet, draft)| planned_agent(state, fleet, draft)).collect()
         });
         if refused.is_empty() {
-            return Ok(PlanAgentsResponse { agents, refusals: Vec::new(), slowest_loss });
+            return Ok(PlanAgentsResponse {
+                agents,
+                refusals: Vec::new(),
+                slowest_loss,
+                warnings: Vec::new(),
+            });
         }
         if !request.list_refusals {
             return Err(first(refused));
         }
         let refusals = refused.into_iter().map(Refused::shown).collect();
-        Ok(PlanAgentsResponse { agents: Vec::new(), refusals, slowest_loss: None })
+        Ok(PlanAgentsResponse { refusals, ..PlanAgentsResponse::default() })
     }
 }
 

@@ -214,8 +214,13 @@ impl ChangeService for Api {
         };
         let Updated { effects, fleet_fields, number: change_number, unfinished } =
             self.update(fleet, request.agents.clone(), &request, options).await?;
-        let response =
-            UpdateFleetAndAgentsResponse { effects, fleet_fields, change_number, unfinished };
+        let response = UpdateFleetAndAgentsResponse {
+            effects,
+            fleet_fields,
+            change_number,
+            unfinished,
+            warnings: Vec::new(),
+        };
         Ok(Response::new(response))
     }
 

@@ -13,3 +13,4 @@ pub(crate) mod notifier;
 pub(crate) mod overview;
 pub(crate) mod problems;
 pub(crate) mod remedies;
+mod uncopied;

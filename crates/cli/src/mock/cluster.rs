@@ -211,6 +211,7 @@ impl ChangeService for Cluster {
             fleet_fields,
             unfinished,
             change_number: 1,
+            warnings: Vec::new(),
         }))
     }
 
@@ -299,7 +300,7 @@ impl AgentService for Cluster {
             new.map(move |it| Agent { name: name(&it.agent_id), ..it.agent.unwrap() })
         });
         let agents = agents.collect();
-        Ok(Response::new(PlanAgentsResponse { agents, refusals: Vec::new(), slowest_loss: None }))
+        Ok(Response::new(PlanAgentsResponse { agents, ..Default::default() }))
     }
 
     async fn create_fleets_and_agents(

@@ -3,6 +3,7 @@
 //! Read [`Leader::run`] first, which starts one task for each file:
 //!
 //! - `fencing.rs` fences silent nodes, and places their agents elsewhere.
+//! - `outages.rs` records times without a majority.
 //! - `placing.rs` places waiting agents.
 //! - `evictions.rs` asks agents to leave their nodes, for drains and balance.
 //! - `voters.rs` keeps the number of voters.
@@ -30,6 +31,7 @@ mod host_view;
 mod hosts;
 pub mod links;
 mod meeting;
+mod outages;
 mod placing;
 mod raft_members;
 pub mod tasks;
@@ -124,6 +126,7 @@ impl Leader {
             let leader = Self { proposer: self.proposer.of(term), ..self.clone() };
             let mut loops = JoinSet::new();
             loops.spawn(fencing::run(leader.clone()));
+            loops.spawn(outages::run(leader.clone(), term));
             loops.spawn(placing::run(leader.clone()));
             loops.spawn(evictions::run(leader.clone()));
             loops.spawn(copies::run(leader.clone()));

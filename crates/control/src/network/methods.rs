@@ -166,6 +166,7 @@ pub(crate) const METHODS: &[Method<'static>] = &[
     // consensus on the peer listener.
     row("/fleet.internal.home.v1.HomeCopyService/Sync", Nodes, CalledNode),
     row("/fleet.internal.home.v1.HomeCopyService/ConfirmCopies", Nodes, CalledNode),
+    row("/fleet.internal.home.v1.HomeCopyService/UpdateCopy", Nodes, CalledNode),
     row("/fleet.internal.host.v1.AgentHostService/Assign", Voters, CalledNode),
     row("/fleet.internal.host.v1.AgentHostService/WatchObserved", Voters, CalledNode),
     row("/fleet.internal.host.v1.AgentHostService/TailLogs", Voters, CalledNode),

@@ -59,7 +59,7 @@ pub fn local_address(listen: IpAddr) -> IpAddr {
 ///
 /// # Errors
 /// The reason why the node does not answer, in words.
-pub(crate) async fn call(identity: &Identity, node: NodeId, address: &str) -> Result<(), String> {
+pub async fn call(identity: &Identity, node: NodeId, address: &str) -> Result<(), String> {
     let channel = connect_node(identity, node, address).map_err(|status| cause(&status))?;
     // No node has epoch 0, so the host or its gate refuses this call, and nothing changes.
     let told = AssignRequest { node_id: node.0, ..AssignRequest::default() };

@@ -36,6 +36,7 @@ pub(crate) mod notifiers;
 pub(crate) mod place_agents;
 pub(crate) mod purge_home;
 pub(crate) mod quarantine_ports;
+pub(crate) mod record_outage;
 pub(crate) mod record_usage;
 pub(crate) mod register_node;
 pub(crate) mod release_ports;
@@ -94,6 +95,7 @@ pub use notifiers::{CreateNotifier, DeleteNotifier, RecordTold};
 pub use place_agents::PlaceAgents;
 pub use purge_home::{ConfirmPurged, PurgeHome};
 pub use quarantine_ports::QuarantinePorts;
+pub use record_outage::RecordOutage;
 pub use record_usage::RecordUsage;
 pub use register_node::RegisterNode;
 pub use release_ports::ReleasePorts;
@@ -230,6 +232,8 @@ pub enum Operation {
     DeleteNotifier(DeleteNotifier),
     /// See [`RecordTold`].
     RecordTold(RecordTold),
+    /// See [`RecordOutage`].
+    RecordOutage(RecordOutage),
     /// See [`SubmitTasks`].
     SubmitTasks(SubmitTasks),
     /// See [`StartAttempt`].
@@ -314,6 +318,7 @@ impl Operation {
             Self::CreateNotifier(op) => op,
             Self::DeleteNotifier(op) => op,
             Self::RecordTold(op) => op,
+            Self::RecordOutage(op) => op,
             Self::SubmitTasks(op) => op,
             Self::StartAttempt(op) => op,
             Self::EndAttempt(op) => op,

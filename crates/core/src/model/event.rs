@@ -26,6 +26,17 @@ pub struct Event {
     pub what: EventKind,
 }
 
+/// A recorded time without a majority.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Outage {
+    /// Time of the record, which follows the return of the majority at once.
+    pub at: Timestamp,
+    /// Shortest possible length, in milliseconds.
+    pub length_ms: u64,
+    /// Number of agents that ended with their leases.
+    pub agents: u64,
+}
+
 /// Reason why an agent must leave its node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cause {
@@ -202,6 +213,18 @@ pub enum EventKind {
         /// Description of the reason.
         why: String,
     },
+    /// The cluster had no majority for longer than a lease. The event has no node and no agent.
+    Outage {
+        /// Shortest possible length of the outage, in milliseconds.
+        length_ms: u64,
+        /// Number of agents that ended with their leases.
+        agents: u64,
+    },
+    /// The agent ended with its lease, because the cluster had no majority.
+    AgentEnded {
+        /// Shortest possible length of the outage, in milliseconds.
+        outage_ms: u64,
+    },
     /// Agents cannot have these ports because another program listens there.
     PortsQuarantined {
         /// The blocked ports.
@@ -220,7 +243,7 @@ impl EventKind {
     pub(crate) fn group(&self) -> EventGroup {
         match self {
             Self::AgentPlaced { evidence: Evidence::First, .. } => EventGroup::Created,
-            Self::AgentRestarted { .. } => EventGroup::Restarted,
+            Self::AgentRestarted { .. } | Self::AgentEnded { .. } => EventGroup::Restarted,
             Self::AgentPlaced { .. }
             | Self::AgentPending { .. }
             | Self::AgentEvicted { .. }
@@ -244,6 +267,7 @@ impl EventKind {
             | Self::RoleChanged { .. }
             | Self::NodeHeld { .. }
             | Self::HoldEnded
+            | Self::Outage { .. }
             | Self::PortsReleased { .. } => EventGroup::Node,
         }
     }

@@ -37,7 +37,7 @@ pub use bundle::{Bundle, BundleFile, Shared};
 pub use change::{Change, ChangeState, Cost, FleetDefinition};
 pub use cluster::{Cluster, MovePolicy, MoveRule, PlacementPolicy, Recovery};
 pub(crate) use event::EventGroup;
-pub use event::{Cause, Event, EventKind, RoleCause};
+pub use event::{Cause, Event, EventKind, Outage, RoleCause};
 pub use fleet::{Fleet, Wants};
 pub use grant::{Grant, GrantRole};
 pub use home::{HomeMode, HomePlan, HomePolicy, HomeSource, Purge};

@@ -5,10 +5,10 @@ use alloc::{
     collections::{BTreeMap, VecDeque},
 };
 
-use fleet_types::{AgentId, Generation, NodeId, limits::EVENTS_MAX};
+use fleet_types::{AgentId, Generation, NodeId, Timestamp, limits::EVENTS_MAX};
 
 use crate::{
-    model::{Event, EventKind},
+    model::{Event, EventGroup, EventKind, Outage},
     state::{Moment, State},
 };
 
@@ -16,6 +16,18 @@ impl State {
     /// Returns the events by their serial number, the newest last.
     pub fn events(&self) -> &BTreeMap<u64, Box<Event>> {
         &self.tables.events
+    }
+
+    /// Returns the outages that were recorded at `since` or later, the newest first.
+    pub fn outages_since(&self, since: Timestamp) -> impl Iterator<Item = Outage> + '_ {
+        let serials = self.events_by_kind.get(&EventGroup::Node).into_iter().flatten().rev();
+        let events = serials.filter_map(|serial| self.tables.events.get(serial));
+        events.take_while(move |event| event.at >= since).filter_map(|event| match event.what {
+            EventKind::Outage { length_ms, agents } => {
+                Some(Outage { at: event.at, length_ms, agents })
+            }
+            _ => None,
+        })
     }
 
     /// Returns the events of an agent, the newest first.

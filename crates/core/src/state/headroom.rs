@@ -1,8 +1,13 @@
 //! Headroom: how much more new agents may request.
 
+use alloc::borrow::Cow;
+
 use fleet_types::NodeId;
 
-use crate::{capacity::Dimension, state::State};
+use crate::{
+    capacity::{Dimension, Totals},
+    state::State,
+};
 
 /// Headroom of the cluster for one resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -11,7 +16,7 @@ pub struct Headroom {
     pub of: Dimension,
     /// Total that all agents request.
     pub asked: u64,
-    /// Usable capacity of all nodes without the largest one.
+    /// Usable capacity of the open nodes that are up, without the largest one.
     pub has: u64,
     /// The node that has most of the resource.
     pub largest: NodeId,
@@ -19,8 +24,12 @@ pub struct Headroom {
 
 /// Returns the headroom for each bounded resource. A cluster with a single node has none to report.
 pub fn headroom(state: &State) -> impl Iterator<Item = Headroom> + '_ {
-    let totals = state.totals();
+    let mut totals: Cow<'_, Totals> = Cow::Borrowed(state.totals());
     let others = totals.nodes() > 1 || !state.index().closed.is_empty();
+    // Admission counts lost nodes, because they may return. No agent finds room there now.
+    for lost in &state.index().fenced {
+        totals.to_mut().remove_node(*lost);
+    }
     let room = move |of: Dimension| {
         let (has, largest) = totals.has_after_loss(of, totals.grains[of as usize])?;
         Some(Headroom { of, asked: totals.asked[of as usize], has, largest })

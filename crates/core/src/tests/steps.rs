@@ -80,6 +80,7 @@ pub(super) enum Step {
     Access { agent: usize },
     Usage { agent: usize, run: u64, input: u64 },
     Notifier { name: u8, change: u8 },
+    Outage { length_ms: u64 },
     Task { kind: u8, which: usize },
 }
 
@@ -151,6 +152,7 @@ pub(super) fn step() -> impl Strategy<Value = Step> {
         2 => (0_u8..3, 0_u64..2).prop_map(|(name, ttl_ms)| Step::Grant { name, ttl_ms }),
         1 => (0_u8..3).prop_map(|name| Step::RevokeGrant { name }),
         1 => Just(Step::EndCertificates),
+        1 => (0_u64..999_000).prop_map(|length_ms| Step::Outage { length_ms }),
         1 => any::<usize>().prop_map(|agent| Step::Access { agent }),
         1 => (any::<usize>(), 0_u64..2, 0_u64..100)
             .prop_map(|(agent, run, input)| Step::Usage { agent, run, input }),
@@ -308,6 +310,10 @@ pub(super) fn propose(state: &State, number: usize, step: &Step) -> Option<Comma
             Operation::HoldNode(HoldNode { node: node.id, change })
         }
         Step::RemoveNode { node: n } => Operation::RemoveNode(RemoveNode { node: node(n)?.id }),
+        Step::Outage { length_ms } => {
+            let ended = NOW.plus_ms(1);
+            Operation::RecordOutage(commands::RecordOutage { ended, length_ms, lease_ms: 6_000 })
+        }
         Step::Fleet { name } => Operation::CreateFleet(plain_fleet(name)),
         Step::DeleteFleet { name } => Operation::DeleteFleet(DeleteFleet { fleet: fleet(name) }),
         Step::Agents { fleet: name, first, count, order, .. } => {

@@ -14,15 +14,16 @@ use fleet_types::AgentId;
 use futures::{StreamExt, stream};
 use tokio::{
     io::{AsyncRead, AsyncWrite, AsyncWriteExt},
-    net::{
-        TcpStream,
-        tcp::{OwnedReadHalf, OwnedWriteHalf},
-    },
+    net::{TcpStream, tcp::OwnedReadHalf},
 };
 use tokio_util::io::{InspectReader, ReaderStream};
 use tonic::{Code, Status, Streaming};
 
-use super::{Answers, WAKE_WAIT, public, refused};
+use super::{
+    Answers, CopyBarrier, WAKE_WAIT,
+    held_response::{FromAgent, ToAgent, hold},
+    public, refused,
+};
 use crate::{agent::probe::no_connection, host::Host, node::rest::Visit};
 
 /// Most bytes in one message.
@@ -34,7 +35,7 @@ const PUBLIC_WAKE_WAIT: Duration = Duration::from_secs(2);
 
 /// Writes what the caller sends, until the caller closes its side or the agent does not read any
 /// more.
-async fn write(mut requests: Streaming<OpenConnectionRequest>, mut agent: OwnedWriteHalf) {
+async fn write(mut requests: Streaming<OpenConnectionRequest>, mut agent: ToAgent) {
     while let Ok(Some(request)) = requests.message().await {
         if let Some(open_connection_request::Part::Data(data)) = request.part
             && agent.write_all(&data).await.is_err()
@@ -58,18 +59,29 @@ pub struct Connection {
     agent: TcpStream,
     opened: ConnectionOpened,
     visit: Option<Visit>,
+    /// Set for a request from outside the cluster.
+    barrier: Option<CopyBarrier>,
 }
 
 impl Connection {
     /// Wraps a connection to an agent that never rests.
     pub fn new(agent: TcpStream, opened: ConnectionOpened) -> Self {
-        Self { agent, opened, visit: None }
+        Self { agent, opened, visit: None, barrier: None }
+    }
+
+    fn split(self) -> (FromAgent, ToAgent) {
+        let (from_agent, to_agent) = self.agent.into_split();
+        let from_agent: FromAgent = Box::new(visiting(from_agent, self.visit));
+        match self.barrier {
+            Some(barrier) => hold(from_agent, Box::new(to_agent), |it| barrier.pass_within(it)),
+            None => (from_agent, Box::new(to_agent)),
+        }
     }
 
     /// Returns the connection for a caller on this node.
     pub fn into_stream(self) -> impl AsyncRead + AsyncWrite + Send + Unpin {
-        let (from_agent, to_agent) = self.agent.into_split();
-        tokio::io::join(visiting(from_agent, self.visit), to_agent)
+        let (from_agent, to_agent) = self.split();
+        tokio::io::join(from_agent, to_agent)
     }
 
     /// Carries bytes in both directions. `requests` lacks the first request, which named the port.
@@ -77,10 +89,10 @@ impl Connection {
         self,
         requests: Streaming<OpenConnectionRequest>,
     ) -> Answers<OpenConnectionResponse> {
-        let (from_agent, to_agent) = self.agent.into_split();
+        let opened = OpenConnectionResponse { part: Some(Part::Opened(self.opened.clone())) };
+        let (from_agent, to_agent) = self.split();
         tokio::spawn(write(requests, to_agent));
-        let opened = OpenConnectionResponse { part: Some(Part::Opened(self.opened)) };
-        let data = ReaderStream::with_capacity(visiting(from_agent, self.visit), PART_BYTES);
+        let data = ReaderStream::with_capacity(from_agent, PART_BYTES);
         let data = data.map(|data| match data {
             Ok(data) => Ok(OpenConnectionResponse { part: Some(Part::Data(data)) }),
             Err(error) => Err(Status::aborted(format!("the agent's connection broke: {error}"))),
@@ -156,6 +168,8 @@ impl Host {
         };
         let node_display_name = self.node().node_name.to_string();
         let opened = ConnectionOpened { node_display_name, port: port.into(), page };
-        Ok(Connection { agent, opened, visit: target.visit })
+        let barrier: Option<CopyBarrier> =
+            (!start.public_path.is_empty()).then(|| CopyBarrier::new(self, id, &target.assignment));
+        Ok(Connection { agent, opened, visit: target.visit, barrier })
     }
 }

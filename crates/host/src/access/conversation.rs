@@ -19,9 +19,10 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Status};
 
-use super::{Answers, Target, refused};
+use super::{Answers, CopyBarrier, Target, refused};
 use crate::{
     agent::exchange::{LoggedIn, Unanswered, as_text},
+    homes::demands::Outcome,
     host::Host,
     node::rest::Visit,
 };
@@ -98,6 +99,8 @@ impl Kind {
 struct Ready {
     id: AgentId,
     logged_in: LoggedIn,
+    /// None if the exchange changes no file.
+    barrier: Option<CopyBarrier>,
     _visit: Option<Visit>,
 }
 
@@ -108,7 +111,13 @@ impl Ready {
         F: Future<Output = ()>,
     {
         let id = &self.id;
-        self.logged_in.run(on_delta).await.map_err(|unanswered| match unanswered {
+        let mut reply: Result<Vec<Value>, Unanswered> = self.logged_in.run(on_delta).await;
+        if let Some(barrier) = self.barrier.filter(|_| reply.is_ok())
+            && barrier.pass().await == Outcome::Lost
+        {
+            reply = Err(Unanswered::Lost("its node lost its lease".into()));
+        }
+        reply.map_err(|unanswered| match unanswered {
             Unanswered::Lost(why) => {
                 let why = format!(
                     "ended the conversation before its reply was complete ({why}); the same request \
@@ -154,7 +163,9 @@ impl Host {
         let variables = variables.with_json("seconds_max", seconds_max);
         let logged_in = LoggedIn::new(conversation, exchange, &add(variables)).await;
         let logged_in = logged_in.map_err(|why| self.away(&id, &why))?;
-        Ok(Ready { id, logged_in, _visit: target.visit })
+        let barrier: Option<CopyBarrier> = (!matches!(kind, Kind::ListTools))
+            .then(|| CopyBarrier::new(self, &id, &target.assignment));
+        Ok(Ready { id, logged_in, barrier, _visit: target.visit })
     }
 
     /// Sends a message to an agent on this node, and streams the reply.

@@ -5,6 +5,7 @@ use fleet_proto::convert::host::parse_agent;
 use fleet_types::AgentId;
 use sha2::{Digest, Sha256};
 
+use super::CopyBarrier;
 use crate::{
     host::{Host, class_of},
     lease::guard::Guard,
@@ -36,6 +37,11 @@ impl KeyHolder {
 }
 
 impl Host {
+    /// Returns the barrier for the acknowledgements of an agent; none if the agent is not here.
+    pub fn copy_barrier(&self, id: &AgentId) -> Option<CopyBarrier> {
+        Some(CopyBarrier::new(self, id, &self.assigned(id)?))
+    }
+
     /// Returns the agent of this node that has a key; none if there is no such agent, or if the
     /// agent has no lease.
     pub fn holder_of(&self, key: &str) -> Option<KeyHolder> {

@@ -5,14 +5,17 @@
 //! the agent, `conversation.rs` sends messages and calls tools, `settings.rs` resets the agent's
 //! own keys, `logs.rs` reads logs, and `key.rs` finds the agent that calls the node's entry.
 //! `attempts.rs` serves the leader's orders for tasks, which `delivery.rs` gives to the agents.
+//! `acknowledgement.rs` lets answers wait for a copy, and `held_response.rs` does so for webhooks.
 //!
 //! This folder may import every folder before it.
 
+mod acknowledgement;
 pub(crate) mod attempts;
 mod command;
 mod connect;
 pub(crate) mod conversation;
 pub(crate) mod delivery;
+mod held_response;
 mod key;
 pub(crate) mod logs;
 pub(crate) mod public;
@@ -20,6 +23,7 @@ mod settings;
 
 use std::{path::Path, pin::Pin, sync::Arc, time::Duration};
 
+pub use acknowledgement::CopyBarrier;
 pub use attempts::Attempts;
 pub use command::Running;
 pub use connect::Connection;

@@ -69,6 +69,7 @@ impl Task {
             update: update.into(),
             refusal,
             channels: self.customers.channels(),
+            missing_tuning: Vec::new(),
             own_config_keys: self.edits.keys.clone(),
             config_notice: self.edits.notice.clone(),
         };

@@ -199,6 +199,12 @@ impl NodeHomes {
         answered.wait_for(|answered| *answered >= number).await.is_ok()
     }
 
+    /// Returns the node from which this node copies the HOME of an agent.
+    pub(crate) fn source_of(&self, agent: &AgentId) -> Option<u64> {
+        let all: &BTreeMap<AgentId, Kept> = &self.kept.0.lock().expect("no holder panics");
+        Some(all.get(agent)?.order.source.as_ref()?.node_id)
+    }
+
     /// Stops to update the copy of an agent, because the agent starts on this node.
     pub(super) fn stop_keeping(&self, agent: &AgentId) {
         self.kept.0.lock().expect("no holder panics").remove(agent);

@@ -11,14 +11,17 @@
 //! which HOMEs the node should have. `pacing.rs` limits freezes and pauses, `turns.rs` the number
 //! of rounds at once, and `resting.rs` spares the rounds of stopped agents. `purging.rs` erases the
 //! files of purged agents. `histories.rs` fetches the earlier states that other nodes have.
-//! `backup_files.rs` says where the files for backups lie.
+//! `backup_files.rs` says where the files for backups lie. `demands.rs` asks keepers for a round at
+//! once, `writes.rs` does so after a write, and `peers.rs` has the connections to other nodes.
 
 pub(crate) mod arrival;
 pub(crate) mod backup_files;
 pub(crate) mod copying;
+pub(crate) mod demands;
 mod histories;
 pub(crate) mod keeping;
 pub(crate) mod pacing;
+mod peers;
 mod purging;
 mod resting;
 pub(crate) mod served;
@@ -27,3 +30,4 @@ mod starts;
 pub(crate) mod table;
 mod turns;
 mod versions;
+pub(crate) mod writes;

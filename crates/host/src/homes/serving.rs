@@ -10,7 +10,7 @@ use fleet_home::{Abilities, CopyLabel, HomeLabel, Index, Watcher};
 use fleet_types::{AgentId, NodeId};
 use tokio::sync::OwnedMutexGuard;
 
-use crate::homes::turns::Turns;
+use crate::homes::{turns::Turns, writes::EarlyRound};
 
 /// HOMEs that are read at the same time, and long rounds besides them.
 const ROUNDS_MAX: usize = 2;
@@ -32,6 +32,8 @@ pub(crate) struct Remembered {
     pub(crate) synced: Option<Instant>,
     /// None unless the agent rested during that answer.
     pub(crate) rest: Option<Rest>,
+    /// None unless the latest round has succeeded while the agent ran.
+    pub(crate) early_round: Option<EarlyRound>,
 }
 
 /// The circumstances of a resting agent. A copy stays current while they do not change.
@@ -116,6 +118,18 @@ impl Serving {
             known.synced = Some(*used);
         }
         is_current
+    }
+
+    /// Returns the copies that lack a write and may have a round now, the longest wait first.
+    pub(super) fn written(&self) -> Vec<(EarlyRound, AgentId, NodeId)> {
+        let now: tokio::time::Instant = tokio::time::Instant::now();
+        let mut written: Vec<(EarlyRound, AgentId, NodeId)> = Vec::new();
+        for ((agent, reader), (copy, _)) in &*self.indexes.lock().expect("no holder panics") {
+            let is_due = |round: &EarlyRound| round.earliest <= now && copy.index.has_writes();
+            written.extend(copy.early_round.filter(is_due).map(|it| (it, agent.clone(), *reader)));
+        }
+        written.sort_unstable();
+        written
     }
 
     /// Waits until `bytes` more may be sent for an answer that has sent `sent` bytes. This blocks.

@@ -19,8 +19,9 @@ use tokio::sync::watch;
 use tonic::{Status, transport::Channel};
 
 use crate::homes::{
-    backup_files::BackupFiles, histories::KnownHistories, keeping::KeptCopies, purging::Purges,
-    resting::RestingCopies, serving::Serving, starts::Starts, turns::Turns,
+    backup_files::BackupFiles, demands::Demands, histories::KnownHistories, keeping::KeptCopies,
+    peers::Peers, purging::Purges, resting::RestingCopies, serving::Serving, starts::Starts,
+    turns::Turns,
 };
 
 /// Copies that this node updates at the same time, and long updates besides them.
@@ -51,10 +52,9 @@ struct Known {
 pub(crate) struct NodeHomes {
     store: Homes,
     pub(crate) node: NodeId,
-    identity: Identity,
     known: Mutex<BTreeMap<AgentId, Known>>,
-    /// Connections to the API of other nodes, with their addresses.
-    channels: Mutex<BTreeMap<u64, (String, Channel)>>,
+    peers: Arc<Peers>,
+    pub(crate) demands: Arc<Demands>,
     /// Identifies this boot of this node.
     boot: u64,
     /// Copies that are superseded, with the time since which the leader says so.
@@ -113,8 +113,10 @@ impl NodeHomes {
     ) -> Self {
         let mut boot = DefaultHasher::new();
         (boot_id, node.0).hash(&mut boot);
+        let store: Homes = Homes::new(root).in_cluster(&identity.cluster);
+        let peers: Arc<Peers> = Arc::new(Peers::new(identity));
         let homes = Self {
-            store: Homes::new(root).in_cluster(&identity.cluster),
+            store,
             boot: boot.finish(),
             superseded: Mutex::default(),
             replacing: Mutex::default(),
@@ -123,9 +125,9 @@ impl NodeHomes {
             backup_files: BackupFiles::default(),
             starts: Starts::new(data_dir.join("starts")),
             node,
-            identity,
             known: Mutex::default(),
-            channels: Mutex::default(),
+            demands: Arc::new(Demands::new(peers.clone().asking())),
+            peers,
             kept: KeptCopies::default(),
             serving: Serving::start(),
             resting: RestingCopies::default(),
@@ -283,9 +285,14 @@ impl NodeHomes {
         for (agent, Known { home, origin, copy }) in &known {
             let key = Some(agent_key(agent));
             if let Some(HomeLabel { uid, generation }) = *home {
-                let (agent, report) = (key.clone(), HomeReport::default());
-                let foreign_uid = origin.foreign_uid;
-                reports.push(HomeReport { agent, uid, generation, foreign_uid, ..report });
+                reports.push(HomeReport {
+                    agent: key.clone(),
+                    uid,
+                    generation,
+                    foreign_uid: origin.foreign_uid,
+                    uncopied_answers: self.demands.exceptions(&(agent.clone(), generation)),
+                    ..HomeReport::default()
+                });
             }
             let problem = self.kept.problem(agent);
             if let Some(Copied { label, synced }) = copy {
@@ -300,6 +307,7 @@ impl NodeHomes {
                     bytes: label.bytes,
                     problem,
                     left_out: self.kept.left_out(agent),
+                    uncopied_answers: None,
                 });
             }
         }
@@ -311,15 +319,6 @@ impl NodeHomes {
 
     /// Returns a connection to the API of another node.
     pub(super) fn channel(&self, source: &HomeSource) -> Result<Channel, Status> {
-        let mut channels = self.channels.lock().expect("no holder panics");
-        if let Some((address, channel)) = channels.get(&source.node_id)
-            && *address == source.address
-        {
-            return Ok(channel.clone());
-        }
-        let node = NodeId(source.node_id);
-        let channel = fleet_client::connect_node(&self.identity, node, &source.address)?;
-        channels.insert(source.node_id, (source.address.clone(), channel.clone()));
-        Ok(channel)
+        self.peers.channel(NodeId(source.node_id), &source.address)
     }
 }

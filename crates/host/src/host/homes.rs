@@ -54,8 +54,14 @@ impl Host {
                 state.assignments.agents.contains_key(agent)
                     || task.is_some_and(|it| !self.shared.observed.is_gone(agent, it.revision))
             };
-            homes.keep(request.copies, is_here);
+            if !request.is_undecided {
+                homes.keep(request.copies, is_here);
+                homes.demands.set_keepers(&request.keepers.unwrap_or_default());
+            }
             let assigned = &state.assignments.agents;
+            homes.demands.retain(|(agent, generation)| {
+                assigned.get(agent).is_some_and(|it| it.generation == *generation)
+            });
             // A task without an assignment may still be stopping the purged agent.
             let may_run = |agent: &AgentId, below_uid| {
                 assigned.get(agent).map_or_else(|| is_here(agent), |it| it.uid < below_uid)

@@ -318,6 +318,7 @@ impl Host {
         tokio::spawn(self.clone().remove_old_logs());
         tokio::spawn(self.clone().share_processor());
         tokio::spawn(self.clone().follow_versions());
+        tokio::spawn(self.homes().clone().follow_writes());
         tokio::spawn(self.clone().remove_old_secrets());
         let trimmer = Trimmer {
             memory: self.shared.memory.clone(),

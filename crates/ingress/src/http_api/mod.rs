@@ -14,12 +14,14 @@
 //! - `tasks.rs` answers `/v1/tasks`.
 //! - `chat.rs` answers `/v1/chat/completions` and `/v1/models`. `prompt.rs` reads the request of a
 //!   chat, and `completion.rs` writes its answer.
+//! - `home.rs` answers `/home/sync`.
 //! - `refusal.rs` turns errors into answers.
 //!
 //! This folder may import `backend`.
 
 mod chat;
 mod completion;
+mod home;
 mod prompt;
 mod refusal;
 mod senders;
@@ -51,6 +53,10 @@ const DISCARDING_MAX: Duration = Duration::from_secs(2);
 
 /// Returns whether the entry on loopback leaves a path to [`HttpApi::answer_agent`].
 pub(crate) fn is_for_agents(path: &str) -> bool {
+    path == home::PATH || is_for_both(path)
+}
+
+fn is_for_both(path: &str) -> bool {
     ["/mcp", "/v1/tasks"].iter().any(|route| {
         path.strip_prefix(route).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
     })
@@ -58,7 +64,7 @@ pub(crate) fn is_for_agents(path: &str) -> bool {
 
 /// Returns whether the public entry leaves a path to [`HttpApi::answer_grant`].
 pub(crate) fn is_for_grants(path: &str) -> bool {
-    is_for_agents(path) || path.starts_with("/v1/")
+    is_for_both(path) || path.starts_with("/v1/")
 }
 
 fn json_response(status: StatusCode, value: &Value) -> Response<Body> {
@@ -160,6 +166,9 @@ impl HttpApi {
             Ok(holder) => holder,
             Err(refusal) => return answer(Err(refusal), head, body).await,
         };
+        if head.uri.path() == home::PATH {
+            return self.sync_home(&head, holder).await.unwrap_or_else(Refusal::into_response);
+        }
         let sender = self.admit_agent(&holder.id);
         tokio::select! {
             response = answer(sender, head, body) => response,

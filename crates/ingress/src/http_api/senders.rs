@@ -86,7 +86,7 @@ impl HttpApi {
         client.ok_or_else(|| Refusal::unavailable("this node knows no voter; try again"))
     }
 
-    fn place(&self, sender: String, own_max: usize) -> Result<Place, Refusal> {
+    pub(super) fn place(&self, sender: String, own_max: usize) -> Result<Place, Refusal> {
         let mut open = self.open.lock().expect("no holder panics");
         let why = if open.get(&sender).is_some_and(|own| *own >= own_max) {
             format!("{sender} has {own_max} requests open at this node: wait for one of them")

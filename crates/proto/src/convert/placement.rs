@@ -420,11 +420,32 @@ fn about_change(event: &fleet_core::Event) -> (&'static str, String) {
     }
 }
 
+/// Describes a time without a majority in words.
+fn without_majority(length_ms: u64) -> String {
+    let length: String = match length_ms / 1_000 {
+        seconds @ ..120 => format!("{seconds} s"),
+        seconds @ 120..7_200 => format!("{} min {} s", seconds / 60, seconds % 60),
+        seconds => format!("{} h {} min", seconds / 3_600, seconds / 60 % 60),
+    };
+    format!("the cluster had no majority for at least {length}")
+}
+
+/// Describes a time without a majority, and how many agents it has ended.
+pub fn outage(length_ms: u64, agents: u64) -> String {
+    let effect: String = match agents {
+        0 => String::new(),
+        1 => ", which ended 1 agent".into(),
+        _ => format!(", which ended {agents} agents"),
+    };
+    without_majority(length_ms) + &effect
+}
+
 fn asked_to_leave(why: fleet_core::Cause) -> String {
     format!("asked to leave: {}", cause(why))
 }
 
 /// Returns the stable code of an event and its description in words.
+#[expect(clippy::too_many_lines, reason = "one arm for each kind of event")]
 fn told(state: &State, event: &fleet_core::Event) -> (&'static str, String) {
     match &event.what {
         EventKind::AgentPlaced { generation, evidence: proof } => {
@@ -468,6 +489,10 @@ fn told(state: &State, event: &fleet_core::Event) -> (&'static str, String) {
         }
         EventKind::NodeHeld { lease_ms } => {
             ("NODE_HELD", format!("has leases of {} s for a time", lease_ms / 1_000))
+        }
+        EventKind::Outage { length_ms, agents } => ("MAJORITY_LOST", outage(*length_ms, *agents)),
+        EventKind::AgentEnded { outage_ms } => {
+            ("AGENT_ENDED", format!("ended, because {}", without_majority(*outage_ms)))
         }
         EventKind::HoldEnded => ("HOLD_ENDED", "has leases of the usual length again".into()),
         EventKind::AgentRunsTwice { generation, former, line, .. } => {

@@ -1767,6 +1767,9 @@ pub struct WatchObservedResponse {
     /// Channels of the runtimes in `installed`, for those runtimes that have channels.
     #[prost(message, repeated, tag = "70")]
     pub channels: ::prost::alloc::vec::Vec<InstalledChannels>,
+    /// Tuning of the runtimes in `installed`, for those runtimes that define a tuning.
+    #[prost(message, repeated, tag = "340")]
+    pub tuning: ::prost::alloc::vec::Vec<InstalledTuning>,
 }
 impl ::prost::Name for WatchObservedResponse {
     const NAME: &'static str = "WatchObservedResponse";
@@ -1776,6 +1779,29 @@ impl ::prost::Name for WatchObservedResponse {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "/fleet.internal.host.v1.WatchObservedResponse".into()
+    }
+}
+/// The parts of the tuning that one version of a runtime has on a node.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct InstalledTuning {
+    /// Name of the runtime.
+    #[prost(string, tag = "1")]
+    pub runtime: ::prost::alloc::string::String,
+    /// Version of the runtime.
+    #[prost(string, tag = "2")]
+    pub version: ::prost::alloc::string::String,
+    /// Names of the parts that are installed and fit the version.
+    #[prost(string, repeated, tag = "3")]
+    pub parts: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+impl ::prost::Name for InstalledTuning {
+    const NAME: &'static str = "InstalledTuning";
+    const PACKAGE: &'static str = "fleet.internal.host.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.host.v1.InstalledTuning".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.host.v1.InstalledTuning".into()
     }
 }
 /// The channels that one version of a runtime has on a node.
@@ -1890,6 +1916,9 @@ pub struct Observation {
     /// Reason why the host last replaced an edit of that file, in words.
     #[prost(string, tag = "72")]
     pub config_notice: ::prost::alloc::string::String,
+    /// Parts of the runtime's tuning that the agent needs and that its process has not applied.
+    #[prost(message, repeated, tag = "340")]
+    pub missing_tuning: ::prost::alloc::vec::Vec<super::super::super::v1::MissingTuning>,
     /// True if the agent is gone, and the host has not fetched its HOME from `home_source` yet.
     #[prost(bool, tag = "30")]
     pub has_not_arrived: bool,
@@ -2210,6 +2239,12 @@ pub struct SyncHomesRequest {
     /// `version` of the last report on earlier states that the caller has; 0 for none.
     #[prost(uint64, tag = "50")]
     pub histories_version: u64,
+    /// The keepers of the HOMEs on the called node. A leader of release 0.3.0 names none.
+    #[prost(message, optional, tag = "60")]
+    pub keepers: ::core::option::Option<Keepers>,
+    /// True if a new leader has not chosen keepers yet. The host then ignores `copies` and `keepers`.
+    #[prost(bool, tag = "61")]
+    pub is_undecided: bool,
 }
 impl ::prost::Name for SyncHomesRequest {
     const NAME: &'static str = "SyncHomesRequest";
@@ -2219,6 +2254,49 @@ impl ::prost::Name for SyncHomesRequest {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "/fleet.internal.host.v1.SyncHomesRequest".into()
+    }
+}
+/// The nodes that keep the copies of the HOMEs on one node.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Keepers {
+    /// The keepers that can update a copy on demand.
+    #[prost(message, repeated, tag = "1")]
+    pub nodes: ::prost::alloc::vec::Vec<Keeper>,
+    /// True if an agent without a keeper will soon get one.
+    #[prost(bool, tag = "2")]
+    pub are_available: bool,
+}
+impl ::prost::Name for Keepers {
+    const NAME: &'static str = "Keepers";
+    const PACKAGE: &'static str = "fleet.internal.host.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.host.v1.Keepers".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.host.v1.Keepers".into()
+    }
+}
+/// A node that keeps copies.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Keeper {
+    /// Number of the node.
+    #[prost(uint64, tag = "1")]
+    pub node_id: u64,
+    /// Address of the node's API.
+    #[prost(string, tag = "2")]
+    pub address: ::prost::alloc::string::String,
+    /// The agents whose copies the node keeps.
+    #[prost(message, repeated, tag = "3")]
+    pub agents: ::prost::alloc::vec::Vec<AgentKey>,
+}
+impl ::prost::Name for Keeper {
+    const NAME: &'static str = "Keeper";
+    const PACKAGE: &'static str = "fleet.internal.host.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.host.v1.Keeper".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.host.v1.Keeper".into()
     }
 }
 /// A copy that a host should keep.
@@ -2416,6 +2494,11 @@ pub struct HomeReport {
     /// Paths in HOME that the copy lacks, each with the reason in words.
     #[prost(string, repeated, tag = "9")]
     pub left_out: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Acknowledgements that have left without a copy of this HOME. Absent if there are none.
+    #[prost(message, optional, tag = "60")]
+    pub uncopied_answers: ::core::option::Option<
+        super::super::super::v1::UncopiedAnswers,
+    >,
     /// Uid of the agent in an earlier cluster that made this HOME or copy. `uid` is 0 then.
     #[prost(uint32, tag = "20")]
     pub foreign_uid: u32,

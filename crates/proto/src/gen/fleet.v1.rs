@@ -1780,6 +1780,9 @@ pub struct Agent {
     /// Copies of the agent's HOME on other nodes. Output only.
     #[prost(message, repeated, tag = "18")]
     pub home_copies: ::prost::alloc::vec::Vec<HomeCopy>,
+    /// Acknowledgements that have left before a second node had their cause. Absent if there are none.
+    #[prost(message, optional, tag = "263")]
+    pub uncopied_answers: ::core::option::Option<UncopiedAnswers>,
     /// Identifies the agent's definition. ChangeService.UpdateAgent compares it.
     #[prost(string, tag = "19")]
     pub etag: ::prost::alloc::string::String,
@@ -1804,6 +1807,10 @@ pub struct Agent {
     /// has replaced none. Output only.
     #[prost(string, tag = "72")]
     pub config_notice: ::prost::alloc::string::String,
+    /// Parts of the runtime's tuning that the agent needs and that its process has not applied. Empty
+    /// until the process has been ready. Output only.
+    #[prost(message, repeated, tag = "340")]
+    pub missing_tuning: ::prost::alloc::vec::Vec<MissingTuning>,
     /// True while the agent has no node because no node has a HOME with which the agent may start.
     /// HomeService.AcceptHome ends the wait. Output only.
     #[prost(bool, tag = "30")]
@@ -2004,6 +2011,29 @@ impl ::prost::Name for FromFleet {
         "/fleet.v1.FromFleet".into()
     }
 }
+/// A part of a runtime's tuning that an agent lacks. The server sets all fields.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct MissingTuning {
+    /// Name of the part, such as "stall".
+    #[prost(string, tag = "1")]
+    pub part: ::prost::alloc::string::String,
+    /// Reason why the part is missing, in words.
+    #[prost(string, tag = "2")]
+    pub cause: ::prost::alloc::string::String,
+    /// Effect on the agent and its customers, in words.
+    #[prost(string, tag = "3")]
+    pub consequence: ::prost::alloc::string::String,
+}
+impl ::prost::Name for MissingTuning {
+    const NAME: &'static str = "MissingTuning";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.MissingTuning".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.MissingTuning".into()
+    }
+}
 /// An agent's connection to a chat service. The server sets all fields.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ChannelStatus {
@@ -2083,6 +2113,29 @@ impl ::prost::Name for ChannelStatus {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "/fleet.v1.ChannelStatus".into()
+    }
+}
+/// Acknowledgements that the loss of an agent's node could have undone. The server sets all fields.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct UncopiedAnswers {
+    /// Number of these acknowledgements since the agent came to its node, or the node's daemon started.
+    #[prost(uint64, tag = "1")]
+    pub count: u64,
+    /// Time since the latest one, in milliseconds.
+    #[prost(uint64, tag = "2")]
+    pub age_ms: u64,
+    /// Cause of the latest one, in words.
+    #[prost(string, tag = "3")]
+    pub cause: ::prost::alloc::string::String,
+}
+impl ::prost::Name for UncopiedAnswers {
+    const NAME: &'static str = "UncopiedAnswers";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.UncopiedAnswers".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.UncopiedAnswers".into()
     }
 }
 /// A copy of an agent's HOME. The server sets all fields.
@@ -2713,6 +2766,9 @@ pub struct PlanAgentsResponse {
     /// agents. Absent if no agent would start on another node.
     #[prost(message, optional, tag = "220")]
     pub slowest_loss: ::core::option::Option<SlowestLoss>,
+    /// One sentence for each part of a runtime's tuning that planned agents would lack.
+    #[prost(string, repeated, tag = "340")]
+    pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 impl ::prost::Name for PlanAgentsResponse {
     const NAME: &'static str = "PlanAgentsResponse";
@@ -12127,6 +12183,9 @@ pub struct UpdateFleetAndAgentsResponse {
     /// unfinished after this call. Changes of the values of secrets are left out.
     #[prost(message, repeated, tag = "91")]
     pub unfinished: ::prost::alloc::vec::Vec<Change>,
+    /// One sentence for each part of a runtime's tuning that the named agents would lack.
+    #[prost(string, repeated, tag = "340")]
+    pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 impl ::prost::Name for UpdateFleetAndAgentsResponse {
     const NAME: &'static str = "UpdateFleetAndAgentsResponse";

@@ -139,6 +139,11 @@ pub fn operations() -> Vec<Op> {
         Op::CreateNotifier(CreateNotifier { notifier: notifier() }),
         Op::DeleteNotifier(DeleteNotifier { name: name.clone() }),
         Op::RecordTold(RecordTold { name, salt, told }),
+        Op::RecordOutage(fleet_core::commands::RecordOutage {
+            ended: Timestamp(200_000),
+            length_ms: 120_000,
+            lease_ms: 6_000,
+        }),
     ];
     new.into_iter().chain(with_models).chain(of_notifiers).collect()
 }

@@ -1,6 +1,6 @@
 //! Everything that the listeners need from the host of their own node.
 
-use fleet_host::{Answers, Connection, Host, Running};
+use fleet_host::{Answers, Connection, CopyOutcome, Host, Running};
 use fleet_ingress::KeyHolder;
 use fleet_proto::{
     host::Addressee,
@@ -69,7 +69,17 @@ impl LocalHost for Host {
 
     fn holder_of(&self, key: &str) -> Option<KeyHolder> {
         let holder: fleet_host::KeyHolder = Host::holder_of(self, key)?;
-        Some(KeyHolder { id: holder.id.clone(), lease_ended: holder.lease_ended().boxed() })
+        let host: Host = self.clone();
+        let id: AgentId = holder.id.clone();
+        let copied = async move {
+            let outcome: CopyOutcome = host.copy_barrier(&id)?.pass().await;
+            (outcome != CopyOutcome::Lost).then_some(outcome == CopyOutcome::Copied)
+        };
+        Some(KeyHolder {
+            id: holder.id.clone(),
+            copied: copied.boxed(),
+            lease_ended: holder.lease_ended().boxed(),
+        })
     }
 
     async fn check_leader(&self, addressee: Option<Addressee>) -> Result<(), Status> {

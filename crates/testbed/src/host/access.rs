@@ -116,6 +116,7 @@ impl LocalHost for ScriptedHost {
         Some(KeyHolder {
             id: id.clone(),
             lease_ended: state.lease.clone().cancelled_owned().boxed(),
+            copied: std::future::ready(Some(false)).boxed(),
         })
     }
 

@@ -154,6 +154,11 @@ impl Scrape {
         for (id, usage) in api.meters.on(state, Day::of(clock::now()), None) {
             tokens.with_label_values(&[id.fleet.as_str()]).add(float(usage.total().tokens()));
         }
+        let help: &str = "Acknowledgements without a copy, since the agents came to their nodes.";
+        let uncopied: GaugeVec = self.gauge("fleet_answers_uncopied", help, &["fleet"]);
+        for (id, answers) in api.copies.uncopied() {
+            uncopied.with_label_values(&[id.fleet.as_str()]).add(float(answers.count));
+        }
         let help = "Time of the latest backup of the state; 0 for none.";
         let backed_up = state.cluster().map_or(0, |cluster| cluster.backed_up.0 / 1_000);
         self.single("fleet_backup_timestamp_seconds", help, backed_up);

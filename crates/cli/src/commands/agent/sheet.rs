@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use fleet_proto::{
     convert::files::reference,
-    v1::{Agent, AgentSpec, HomePolicy, ResourceLimits, home_policy::Mode},
+    v1::{Agent, AgentSpec, HomePolicy, ResourceLimits, UncopiedAnswers, home_policy::Mode},
 };
 
 use super::{
@@ -19,6 +19,13 @@ use crate::{
     lookup::display_agent,
     output::{self, age, amount, cores, labels, masked, requests, short},
 };
+
+/// Describes the acknowledgements that have left without a copy.
+fn uncopied(answers: &UncopiedAnswers) -> String {
+    let UncopiedAnswers { count, age_ms, cause } = answers;
+    let noun: &str = if *count == 1 { "answer" } else { "answers" };
+    format!("{count} {noun}, the latest {} s ago, because {cause}", age_ms / 1_000)
+}
 
 /// Returns a command with quotes where a shell needs them, so that it can be typed again.
 fn command_line(words: &[String]) -> String {
@@ -192,6 +199,7 @@ pub fn sheet(agent: &Agent) -> String {
         ("home rule", rule(agent.spec.as_ref().and_then(|spec| spec.home))),
         ("home copies", all_copies(&agent.home_copies)),
         ("not copied", left_out(&agent.home_copies)),
+        ("uncopied", agent.uncopied_answers.as_ref().map(uncopied).unwrap_or_default()),
         ("age", age(agent.create_time.as_ref())),
     ];
     let asked = stated(&agent.spec.clone().unwrap_or_default());

@@ -227,6 +227,7 @@ impl Inner {
             self.orders.keys().chain(choice.orders.keys()).copied().collect();
         called.extend(nodes.into_iter().filter(|it| self.orders.get(it) != choice.orders.get(it)));
         self.orders = choice.orders;
+        called.extend(self.name_keepers(state));
         called
     }
 }

@@ -9,10 +9,12 @@
 //!
 //! This file stores the reports of the hosts. `keepers.rs` chooses the nodes that keep copies,
 //! `histories.rs` lets earlier states follow them, and `handover.rs` tells whether a node may go.
+//! `on_demand.rs` names the keepers to the nodes of their agents.
 
 mod handover;
 mod histories;
 mod keepers;
+mod on_demand;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -27,7 +29,7 @@ use fleet_core::{
 use fleet_home::SourceError;
 use fleet_proto::{
     convert::host::{agent_key, parse_agent},
-    host::{AgentKey, HomeReport, KeptCopy},
+    host::{AgentKey, HomeReport, Keepers, KeptCopy},
 };
 use fleet_runtime::clock;
 use fleet_types::{AgentId, Generation, NodeId, Owner, Timestamp};
@@ -116,6 +118,8 @@ struct Inner {
     awaited: BTreeMap<NodeId, Instant>,
     /// Copies that each node is to keep.
     orders: BTreeMap<NodeId, Vec<KeptCopy>>,
+    /// Keepers of the HOMEs on each node.
+    keepers: BTreeMap<NodeId, Keepers>,
     /// Copies for planned moves, with the times of the first and the last request.
     wishes: BTreeMap<(AgentId, NodeId), (Instant, Instant)>,
     /// Drained nodes, each with the time at which this leader first saw the drain.
@@ -130,11 +134,18 @@ pub struct Copies {
     reports: watch::Sender<u64>,
     /// Signals the first report of a host, which may have the HOMEs of waiting agents.
     first: Notify,
+    /// Signals the loss of a node, after which acknowledgements wait for new keepers.
+    loss: Notify,
 }
 
 impl Default for Copies {
     fn default() -> Self {
-        Self { inner: Mutex::default(), reports: watch::Sender::new(0), first: Notify::new() }
+        Self {
+            inner: Mutex::default(),
+            reports: watch::Sender::new(0),
+            first: Notify::new(),
+            loss: Notify::new(),
+        }
     }
 }
 
@@ -384,6 +395,7 @@ impl Copies {
         };
         // After the limit, older reports must do.
         let _ = tokio::time::timeout(REFRESH_MAX, reports.wait_for(is_new)).await;
+        self.loss.notify_one();
     }
 
     /// Returns whether an agent can move to a node now, because that node has a current copy of its
@@ -440,7 +452,14 @@ pub(super) async fn run(leader: Leader) {
             called.iter().for_each(|node| leader.copies.calls(*node).notify_one());
             !leader.copies.inner().wishes.is_empty()
         };
-        tokio::time::sleep(if has_wishes { WISH_PAUSE } else { LOOK }).await;
+        let has_arrivals: bool =
+            leader.raft.read(|state| leader.copies.inner().ask_for_arrivals(state));
+        if !has_wishes && !has_arrivals {
+            let pause: Duration = LOOK.saturating_sub(WISH_PAUSE);
+            // The timeout is the usual end of this wait.
+            let _ = tokio::time::timeout(pause, leader.copies.loss.notified()).await;
+        }
+        tokio::time::sleep(WISH_PAUSE).await;
     }
 }
 

@@ -218,6 +218,7 @@ impl Session {
             return Ok(());
         }
         let copies = &self.leader.copies;
+        let keepers: Option<fleet_proto::host::Keepers> = copies.keepers_for(self.node);
         let (orders, superseded, purges) = self.leader.raft.read(|state| {
             let purges = self.purges(state);
             (copies.orders(state, self.node), copies.superseded(state, self.node), purges)
@@ -228,6 +229,9 @@ impl Session {
             epoch: self.epoch.0,
             permission_key: permission::key(&self.leader.agent_token_key, self.node),
             copies: orders,
+            // An order of the previous leader could bring purged files back.
+            is_undecided: keepers.is_none() && purges.is_empty(),
+            keepers,
             superseded,
             purges,
             histories_version: copies.histories_version(self.node),

@@ -203,6 +203,7 @@ pub(super) fn put_operation(operation: &core::Operation) -> wire::command::Opera
         }),
         Op::CreateNotifier(o) => Wire::CreateNotifier(notifiers::put_notifier(&o.notifier)),
         Op::DeleteNotifier(o) => Wire::DeleteNotifier(o.name.to_string()),
+        Op::RecordOutage(o) => Wire::RecordOutage(super::events::put_outage(o)),
         Op::RecordTold(o) => Wire::RecordTold(notifiers::put_record_told(o)),
         Op::SubmitTasks(o) => Wire::SubmitTasks(tasks::put_submit(o)),
         Op::StartAttempt(o) => Wire::StartAttempt(tasks::put_start(o)),
@@ -623,6 +624,7 @@ pub(super) fn get_operation(operation: wire::command::Operation) -> Result<core:
         Wire::DeleteNotifier(name) => {
             Op::DeleteNotifier(core::commands::DeleteNotifier { name: parse("notifier", &name)? })
         }
+        Wire::RecordOutage(o) => Op::RecordOutage(super::events::get_outage(o)),
         Wire::RecordTold(o) => Op::RecordTold(notifiers::get_record_told(o)?),
         Wire::SubmitTasks(o) => Op::SubmitTasks(tasks::get_submit(o)?),
         Wire::StartAttempt(o) => Op::StartAttempt(tasks::get_start(o)),

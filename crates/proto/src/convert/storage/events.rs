@@ -1,11 +1,22 @@
 //! Conversions of events to and from their stored form.
 
-use fleet_core::{Event, EventKind};
+use fleet_core::{Event, EventKind, commands::RecordOutage};
 use fleet_types::{AgentId, Epoch, Generation, NodeId, Revision, Timestamp};
 
 use super::{records::*, *};
 use crate::storage as wire;
 
+pub(super) fn put_outage(outage: &RecordOutage) -> wire::RecordOutage {
+    let RecordOutage { ended, length_ms, lease_ms } = *outage;
+    wire::RecordOutage { ended_ms: ended.0, length_ms, lease_ms }
+}
+
+pub(super) fn get_outage(outage: wire::RecordOutage) -> RecordOutage {
+    let wire::RecordOutage { ended_ms, length_ms, lease_ms } = outage;
+    RecordOutage { ended: Timestamp(ended_ms), length_ms, lease_ms }
+}
+
+#[expect(clippy::too_many_lines, reason = "one arm for each kind of event")]
 fn put_kind(kind: &EventKind) -> wire::event_record::What {
     use wire::event_record::What as Wire;
     match kind {
@@ -48,6 +59,10 @@ fn put_kind(kind: &EventKind) -> wire::event_record::What {
             automatic: *cause != fleet_core::RoleCause::Operator,
         }),
         EventKind::NodeHeld { lease_ms } => Wire::NodeHeld(*lease_ms),
+        EventKind::Outage { length_ms, agents } => {
+            Wire::Outage(wire::Outage { length_ms: *length_ms, agents: *agents })
+        }
+        EventKind::AgentEnded { outage_ms } => Wire::AgentEnded(*outage_ms),
         EventKind::HoldEnded => Wire::HoldEnded(true),
         EventKind::AgentRunsTwice { generation, start, former, line } => {
             let (node, former) = former.map_or((0, 0), |(node, of)| (node.0, of.0));
@@ -127,6 +142,8 @@ pub(super) fn get_event(e: wire::EventRecord) -> Result<Event> {
             EventKind::RoleChanged { role, cause: role_cause(w.cause, role, w.automatic)? }
         }
         Wire::NodeHeld(lease_ms) => EventKind::NodeHeld { lease_ms },
+        Wire::Outage(w) => EventKind::Outage { length_ms: w.length_ms, agents: w.agents },
+        Wire::AgentEnded(outage_ms) => EventKind::AgentEnded { outage_ms },
         Wire::HoldEnded(_) => EventKind::HoldEnded,
         Wire::AgentRunsTwice(w) => EventKind::AgentRunsTwice {
             generation: Generation(w.generation),

@@ -1,0 +1,92 @@
+//! No acknowledgement leaves a node before the keeper has the agent's files.
+
+use std::fs;
+
+use cluster_tests::{CALM, Cluster, until};
+
+/// Agent that writes the last part of each request's path into the file `memory`.
+const AGENT: &str = r"
+import http.server, os, pathlib
+class Handler(http.server.BaseHTTPRequestHandler):
+    def do_POST(self):
+        pathlib.Path('memory').write_text(self.path.split('/')[-1])
+        self.send_response(204)
+        self.end_headers()
+http.server.HTTPServer(('127.0.0.1', int(os.environ['PORT_BASE'])), Handler).serve_forever()
+";
+const SYNC: &str = r#"curl -s -XPOST -H "Authorization: Bearer $FLEET_KEY" $FLEET_URL/home/sync"#;
+
+/// Returns a cluster whose agents run on node 1, and whose node 2 makes regular rounds rarely.
+fn with_keeper() -> Cluster {
+    let cluster = Cluster::hosts(2).timers("home_copy_pause_ms = 10000");
+    for host in 1..=2 {
+        cluster.configure(host, "[webhooks]\naddress = \"127.0.0.1:8080\"\n");
+    }
+    let cluster = cluster.form(2, CALM);
+    cluster.ok(&["node", "cordon", "n2"]);
+    cluster.ok(&["fleet", "create", "f"]);
+    let create = ["agent", "create", "f/hook", "--runtime", "exec", "--allow-overcommit"];
+    let options = ["--config", r#"{"probe": {"kind": "tcp"}}"#, "--public-path", "/in/*=0", "--"];
+    cluster.ok(&[&create[..], &options, &["/usr/bin/python3", "-c", AGENT]].concat());
+    cluster
+}
+
+fn copy_of(cluster: &Cluster, agent: &str) -> String {
+    let path = cluster.folder(2, "fleets").join(format!(".homes/{agent}/copy/memory"));
+    fs::read_to_string(path).unwrap_or_default()
+}
+
+fn post(cluster: &Cluster, host: u32, header: &str, word: &str) {
+    let url = format!("http://127.0.0.1:8080/a/f/hook/in/{word}");
+    let mut sender = cluster.spawn_on(host, "curl", &["-fsS", "-XPOST", "-H", header, &url]);
+    assert!(sender.wait().unwrap().success());
+}
+
+#[test]
+fn webhooks_chats_and_polls_wait_for_the_keeper() {
+    let cluster = with_keeper();
+    let create = ["agent", "create", "f/chat", "--runtime", "command", "--allow-overcommit"];
+    cluster.ok(&[&create[..], &["--", "sh"]].concat());
+    for (host, word) in [(1, "one"), (2, "two"), (1, "three")] {
+        post(&cluster, host, "Accept: */*", word);
+        assert_eq!(copy_of(&cluster, "f/hook"), word);
+
+        cluster.ok(&["agent", "send", "f/chat", &format!("printf {word} >~/memory")]);
+        assert_eq!(copy_of(&cluster, "f/chat"), word);
+
+        let poll = format!("printf polled >~/memory; {SYNC}");
+        let said = cluster.ok(&["agent", "exec", "f/hook", "--", "sh", "-c", &poll]);
+        assert_eq!((said.trim(), &*copy_of(&cluster, "f/hook")), (r#"{"copied":true}"#, "polled"));
+    }
+
+    // Regular rounds would need over a minute for these writes.
+    let mut written = 0;
+    let home = cluster.folder(1, "fleets").join("f/hook/memory");
+    fs::write(&home, "0").unwrap();
+    until(15, "eight writes in the copy", || {
+        if copy_of(&cluster, "f/hook") == written.to_string() {
+            written += 1;
+            fs::write(&home, written.to_string()).unwrap();
+        }
+        (written == 8).then_some(())
+    });
+}
+
+#[test]
+fn a_bot_serves_while_its_keeper_hangs_and_the_cluster_says_so() {
+    let mut cluster = with_keeper();
+    cluster.point_at(&[1]);
+    post(&cluster, 1, "Accept: */*", "copied");
+    cluster.signal(2, "STOP");
+    for word in ["first", "second"] {
+        post(&cluster, 1, "X-Slack-Signature: v0=0", word);
+    }
+    assert_eq!(copy_of(&cluster, "f/hook"), "copied");
+    cluster.signal(2, "CONT");
+    until(30, "the exceptions", || {
+        cluster.ok(&["agent", "get", "f/hook"]).contains("2 answers, the latest").then_some(())
+    });
+    let status = cluster.cli(&["status"]);
+    assert!(status.out.contains("the keeper did not confirm the copy in time"), "{status:?}");
+    until(30, "the late copy", || (copy_of(&cluster, "f/hook") == "second").then_some(()));
+}

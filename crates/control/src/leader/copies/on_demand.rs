@@ -1,0 +1,104 @@
+//! Tells hosts which keepers to ask for a copy, and collects the acknowledgements without a copy.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use fleet_core::{Agent, Node, NodeStatus, Schedulable, State, rules::RULES_OF_COPIES_ON_DEMAND};
+use fleet_proto::{
+    host::{HomeReport, Keeper, Keepers},
+    v1::UncopiedAnswers,
+};
+use fleet_runtime::clock;
+use fleet_types::{AgentId, NodeId, Timestamp};
+
+use super::{Copies, Inner, Reported, keepers::source};
+
+/// Time after a placement in which the leader asks often whether the HOME has arrived.
+const ARRIVAL_MS: u64 = 5_000;
+
+fn copies_on_demand(node: &Node) -> bool {
+    node.report.as_ref().is_some_and(|report| report.rules >= RULES_OF_COPIES_ON_DEMAND)
+}
+
+impl Inner {
+    /// Sorts the orders by the nodes of their agents. Returns the nodes whose keepers have changed.
+    pub(super) fn name_keepers(&mut self, state: &State) -> Vec<NodeId> {
+        let up = || state.nodes().values().filter(|node| node.status == NodeStatus::Active);
+        let open: Vec<&Node> = up().filter(|it| it.schedulable != Schedulable::Draining).collect();
+        let are_upgraded: bool = open.iter().copied().all(copies_on_demand);
+        let without_keepers = |node: &Node| {
+            let are_available: bool = are_upgraded && open.iter().any(|it| it.id != node.id);
+            (node.id, Keepers { nodes: Vec::new(), are_available })
+        };
+        let mut named: BTreeMap<NodeId, Keepers> = up().map(without_keepers).collect();
+        for keeper in up().filter(|node| copies_on_demand(node)) {
+            for order in self.orders.get(&keeper.id).into_iter().flatten() {
+                let Some(source) = &order.source else { continue };
+                let Some(keepers) = named.get_mut(&NodeId(source.node_id)) else { continue };
+                match keepers.nodes.last_mut().filter(|last| last.node_id == keeper.id.0) {
+                    Some(last) => last.agents.extend(order.agent.clone()),
+                    None => keepers.nodes.push(Keeper {
+                        node_id: keeper.id.0,
+                        address: keeper.address.api.clone(),
+                        agents: order.agent.iter().cloned().collect(),
+                    }),
+                }
+            }
+        }
+        let previous: BTreeMap<NodeId, Keepers> = std::mem::replace(&mut self.keepers, named);
+        let has_changed = |node: &NodeId| previous.get(node) != self.keepers.get(node);
+        self.keepers.keys().copied().filter(has_changed).collect()
+    }
+
+    /// Asks for reports on the HOMEs that are on their way, because an agent gets a keeper only
+    /// after its HOME has arrived. Returns whether an arrival is likely at any moment.
+    pub(super) fn ask_for_arrivals(&self, state: &State) -> bool {
+        let now: Timestamp = clock::now();
+        let is_awaited = |it: &Agent| !self.has_arrived(it) && source(state, it).is_some();
+        let mut nodes: BTreeSet<NodeId> = BTreeSet::new();
+        let mut is_likely: bool = false;
+        for placement in
+            state.agents().values().filter(|it| is_awaited(it)).flat_map(|it| &it.placement)
+        {
+            nodes.insert(placement.node);
+            is_likely |= now < placement.placed.plus_ms(ARRIVAL_MS);
+        }
+        nodes.into_iter().for_each(|node| self.call(node));
+        is_likely
+    }
+}
+
+impl Reported {
+    /// Returns the acknowledgements without a copy that a report counts, with their present age.
+    fn uncopied(&self, report: &HomeReport) -> Option<UncopiedAnswers> {
+        let answers: UncopiedAnswers = report.uncopied_answers.clone()?;
+        let passed_ms: u64 = u64::try_from(self.at.elapsed().as_millis()).unwrap_or(u64::MAX);
+        Some(UncopiedAnswers { age_ms: answers.age_ms.saturating_add(passed_ms), ..answers })
+    }
+}
+
+impl Copies {
+    /// Returns the keepers of the HOMEs on a node; none if this leader has not chosen them yet.
+    pub(in crate::leader) fn keepers_for(&self, node: NodeId) -> Option<Keepers> {
+        self.inner().keepers.get(&node).cloned()
+    }
+
+    /// Returns the acknowledgements of an agent that have left its present node without a copy.
+    pub fn uncopied_of(&self, agent: &Agent) -> Option<UncopiedAnswers> {
+        let inner: &Inner = &self.inner();
+        let host: &Reported = inner.hosts.get(&agent.placement.as_ref()?.node)?;
+        host.homes.get(&agent.id)?.iter().find_map(|report| host.uncopied(report))
+    }
+
+    /// Returns all agents with acknowledgements that have left without a copy.
+    pub fn uncopied(&self) -> BTreeMap<AgentId, UncopiedAnswers> {
+        let mut all: BTreeMap<AgentId, UncopiedAnswers> = BTreeMap::new();
+        for host in self.inner().hosts.values() {
+            for (id, reports) in &host.homes {
+                all.extend(
+                    reports.iter().filter_map(|it| host.uncopied(it)).map(|it| (id.clone(), it)),
+                );
+            }
+        }
+        all
+    }
+}

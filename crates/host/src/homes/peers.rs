@@ -1,0 +1,53 @@
+//! Connections to the other nodes, for copies of HOMEs.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+use fleet_client::Identity;
+use fleet_proto::home::{UpdateCopyRequest, home_copy_service_client::HomeCopyServiceClient};
+use fleet_types::NodeId;
+use tokio::time::timeout;
+use tonic::{Status, transport::Channel};
+
+use crate::homes::demands::Ask;
+
+/// Time after which a node repeats its call for a round.
+const ROUND_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Connections to the API of other nodes, with their addresses.
+pub(super) struct Peers {
+    identity: Identity,
+    channels: Mutex<BTreeMap<NodeId, (String, Channel)>>,
+}
+
+impl Peers {
+    pub(super) fn new(identity: Identity) -> Self {
+        Self { identity, channels: Mutex::default() }
+    }
+
+    pub(super) fn channel(&self, node: NodeId, address: &str) -> Result<Channel, Status> {
+        let channels: &mut BTreeMap<_, _> = &mut self.channels.lock().expect("no holder panics");
+        if let Some((_, channel)) = channels.get(&node).filter(|(known, _)| known == address) {
+            return Ok(channel.clone());
+        }
+        let channel: Channel = fleet_client::connect_node(&self.identity, node, address)?;
+        channels.insert(node, (address.to_owned(), channel.clone()));
+        Ok(channel)
+    }
+
+    /// Returns the function that asks a keeper for a round.
+    pub(super) fn asking(self: Arc<Self>) -> Ask {
+        Box::new(move |(node, address), (agent, generation)| {
+            let channel: Result<Channel, Status> = self.channel(*node, address);
+            let request: UpdateCopyRequest =
+                UpdateCopyRequest { agent: agent.to_string(), generation: *generation };
+            Box::pin(async move {
+                let Ok(mut keeper) = channel.map(HomeCopyServiceClient::new) else { return false };
+                matches!(timeout(ROUND_TIMEOUT, keeper.update_copy(request)).await, Ok(Ok(_)))
+            })
+        })
+    }
+}
