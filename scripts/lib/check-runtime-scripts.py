@@ -4,6 +4,7 @@ A stand-in takes the place of OpenClaw's checks of databases, so that each answe
 """
 
 import json
+import shutil
 import sqlite3
 import subprocess
 import sys
@@ -13,6 +14,8 @@ from pathlib import Path
 
 NODE = sys.argv[1]
 DEFINITION = tomllib.loads(Path("crates/definition/runtimes/openclaw.toml").read_text())
+TUNING: Path = Path(NODE).parent.resolve() / "tuning"
+PARTS: str = ",".join(sorted(DEFINITION["tuning"]["parts"]))
 
 
 def check_listeners() -> None:
@@ -89,14 +92,9 @@ def check_preflight(home: Path) -> None:
 def check_tuning(folder: Path) -> None:
     """Expects the tuning to find its places in OpenClaw, and to change nothing when it is off."""
     package = Path(NODE).parent / "node_modules/openclaw"
-    for pattern, text in (
-        ("ingress-drain-*.mjs", "state.stallTimer = setTimeout("),
-        ("monitor-polling.runtime-*.mjs", "checkGap > params.thresholdMs * 2"),
-        ("server-maintenance-*.mjs", "if (gapMs >= 75e3) {"),
-        ("server-worker-placement-startup-*.mjs", "setInterval(sweepActivePlacements,"),
-    ):
-        if not any(text in file.read_text() for file in package.glob(f"dist/{pattern}")):
-            sys.exit(f"the tuning does not fit this OpenClaw: dist/{pattern} lacks {text!r}")
+    fitting: str = (TUNING / "fitting").read_text().strip()
+    if fitting != PARTS:
+        sys.exit(f"the runtime defines the parts {PARTS}, but these fit this OpenClaw: {fitting}")
     program = """
     let sweeps = 0;
     setInterval(function sweepActivePlacements() { sweeps += 1; }, 1);
@@ -105,8 +103,8 @@ def check_tuning(folder: Path) -> None:
     """
     config = folder / "tuned.json"
     command = [NODE, f"--import=data:text/javascript,{DEFINITION['script']}", "--eval", program]
-    tuned = DEFINITION["environment"]["GATEWAY_TUNING"]
-    for tuning, keys, sweeps in ((tuned, {}, "false"), ("off", {}, "true"), (tuned, {"cloudWorkers": {}}, "true")):
+    keys: object
+    for tuning, keys, sweeps in ((PARTS, {}, "false"), ("off", {}, "true"), (PARTS, {"cloudWorkers": {}}, "true")):
         config.write_text(json.dumps(keys))
         environment = {"GATEWAY_TUNING": tuning, "OPENCLAW_CONFIG_PATH": str(config), "TMPDIR": str(folder)}
         said = subprocess.check_output([*command, str(package / "openclaw.mjs")], env=environment, text=True)
@@ -125,13 +123,54 @@ def check_stall(folder: Path) -> None:
     setTimeout(() => console.log("works"), 1);
     """)
     preload = folder / "tuning/preload.cjs"
-    preload.parent.mkdir()
-    preload.write_text((Path(NODE).parent / "tuning/preload.cjs").read_text())
-    for tuning, expected in (("stall", ["works", "aborts"]), ("off", ["aborts", "works"])):
-        environment = {"GATEWAY_TUNING": tuning, "FLEET_IDLE": "doze"}
+    shutil.copytree(TUNING, preload.parent, ignore=shutil.ignore_patterns("cache", ".*"))
+    report: Path = folder / "report"
+    # A part applies only if each of its texts occurs once.
+    for tuning, texts, applied, expected in (
+        ("stall,wake,cache,constructor", 1, "stall", ["works", "aborts"]),
+        ("stall", 0, "", ["aborts", "works"]),
+        ("stall", 2, "", ["aborts", "works"]),
+        ("off", 1, "", ["aborts", "works"]),
+    ):
+        poller: Path = module.with_name("monitor-polling.runtime-made-up.mjs")
+        poller.write_text("checkGap > params.thresholdMs * 2;" * texts)
+        environment = {"GATEWAY_TUNING": tuning, "FLEET_IDLE": "doze", "FLEET_TUNING_REPORT": str(report)}
         said = subprocess.check_output([NODE, "--require", str(preload), str(module)], env=environment, text=True)
         if said.split() != expected:
             sys.exit(f"with the tuning {tuning}, a gateway does this after a freeze: {said.split()}")
+        if report.read_text() != f"{applied}\n":
+            sys.exit(f"with the tuning {tuning}, a gateway reports {report.read_text()!r}")
+
+
+def check_scenes(home: Path, tuning: str, expected: dict[str, object]) -> None:
+    """Expects these outcomes of `tuning-scenes.mjs`."""
+    home.mkdir()
+    command: list[str] = ["unshare", "--net", "sh", "-c", 'ip link set lo up && exec "$@"', "sh"]
+    command += ["env", "-i", f"HOME={home}", f"TMPDIR={home}", f"GATEWAY_TUNING={tuning}"]
+    command += ["FLEET_CRASHES=0", "FLEET_KEY=made-up", "FLEET_URL=http://127.0.0.1:7403"]
+    command += [NODE, "--require", str(TUNING / "preload.cjs"), "scripts/lib/tuning-scenes.mjs"]
+    command += [str(TUNING.parent / "node_modules/openclaw/dist")]
+    said: str = subprocess.check_output(command, text=True, timeout=240).splitlines()[-1]
+    if json.loads(said) != expected:
+        sys.exit(f"with the tuning {tuning}, the scenes end with {said} instead of {expected}")
+
+
+WITH_PARTS: dict[str, object] = {
+    "telegram": [
+        *("poll 0", "spool 7", "copy 503", "copy drop", "copy 200"),
+        *("poll 8", "spool 8", "copy 404", "poll 9", "spool 9", "copy hang"),
+    ],
+    "breaker": [False, False, True],
+    "slack": ["copy 200", "ack a", "turn b before its ack", "ack b", "ack c"],
+    "whatsapp": ["2 minutes", "5 days", "after the link", "early", "fresh", "outage", "pairing code"],
+}
+# An OpenClaw that does better than this may no longer need the part.
+WITHOUT_PARTS: dict[str, object] = {
+    "telegram": ["poll 8", "spool 8", "poll 9", "spool 9", "poll 10"],
+    "breaker": [True, True, True],
+    "slack": ["ack a", "ack b", "ack c"],
+    "whatsapp": ["fresh"],
+}
 
 
 check_listeners()
@@ -140,3 +179,5 @@ with tempfile.TemporaryDirectory() as folder:
     check_preflight(Path(folder))
     check_tuning(Path(folder))
     check_stall(Path(folder))
+    check_scenes(Path(folder) / "with", "imports,breaker,slack,telegram,whatsapp", WITH_PARTS)
+    check_scenes(Path(folder) / "without", "imports", WITHOUT_PARTS)

@@ -7,9 +7,6 @@ build_home=$(realpath -m "${FLEET_BUILD_DIR:-${XDG_CACHE_HOME:-${HOME:-/root}/.c
 node_version=${NODE_VERSION:-24.21.0}
 npm_version=11.21.3
 openclaw_version=2026.9.6
-# The files of packaging/runtimes/openclaw/tuning reach into OpenClaw, so only versions that have passed
-# scripts/test-openclaw with them get them.
-openclaw_tuned_versions=(2026.9.6)
 # Channels that every installation gets. OpenClaw itself has Telegram.
 openclaw_plugins=(whatsapp slack discord)
 # Tests keep OpenClaw in the build folder, so that a fresh clone does not install it again.
@@ -87,7 +84,7 @@ build_programs() {
 install_openclaw() {
   install_current openclaw "$1" "$openclaw_version"
   # An edit of the tuning needs no new installation.
-  install_tuning "$1" "$openclaw_version"
+  install_tuning "$1"
 }
 
 # Adds npm, plugins and tuning where an OpenClaw lacks them: complete_openclaw FOLDER VERSION SUMS [PLUGIN...].
@@ -99,19 +96,22 @@ complete_openclaw() {
   for plugin in "${openclaw_plugins[@]}" "${@:4}"; do
     [ -d "$into/node_modules/openclaw/dist/extensions/$plugin" ] || install_plugin "$into" "$version" "$plugin"
   done
-  install_tuning "$into" "$version"
+  install_tuning "$into"
 }
 
-# Adds or replaces the files that make gateways start sooner: install_tuning FOLDER VERSION.
+# Adds or replaces the tuning, and lists the parts that fit in `tuning/fitting`: install_tuning FOLDER.
 #
 # `tuning/build-cache` completes the files on each node.
 install_tuning() {
   local file place
-  [[ " ${openclaw_tuned_versions[*]} " == *" $2 "* ]] || return 0
   for file in "$root"/packaging/runtimes/openclaw/tuning/*; do
     place=$1/tuning/${file##*/}
     cmp -s "$file" "$place" || { install -D -m 755 "$file" "$place.new" && mv -T "$place.new" "$place"; }
   done
+  place=$1/tuning/fitting
+  "$1/node" "$1/tuning/parts.cjs" >"$place.$$" || die "cannot find the parts of the tuning that fit $1"
+  chmod 644 "$place.$$"
+  mv -T "$place.$$" "$place"
 }
 
 # Compares a download with its sum in the file `locked_sums`, or adds the sum there: check_sum PACKAGE FILE.

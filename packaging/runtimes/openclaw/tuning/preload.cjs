@@ -1,23 +1,31 @@
-// Makes a gateway start sooner and idle more quietly. The gateway loads this file in each of its threads.
+// Applies the tuning to a gateway. The gateway loads this file in each of its threads.
 //
-// GATEWAY_TUNING lists the parts that apply:
+// GATEWAY_TUNING lists the wanted parts. `parts.cjs` finds those that fit this OpenClaw, and has
+// the parts that edit modules. This file has the others:
 //
 //   cache    uses the compiled code that `compile.cjs` has stored beside this file
 //   imports  resolves the imports between installed modules with fewer steps
-//   stall    keeps a gateway from dropping a message after it has waited for its turn on a crowded node
 //   sweep    looks after cloud workers every 30 minutes instead of every minute, unless there are any
-//   wake     keeps a gateway with `idle: sleep` from restarting its channels each time that it wakes
+//
+// The host reads the names of the applied parts from the file FLEET_TUNING_REPORT.
 "use strict";
 const fs = require("node:fs");
 const modules = require("node:module");
 const path = require("node:path");
 const { pathToFileURL } = require("node:url");
 const threads = require("node:worker_threads");
+const { PARTS, findFitting } = require("./parts.cjs");
 
 // Some threads have an environment of their own.
-if (threads.isMainThread) threads.setEnvironmentData(__filename, { ...process.env });
-const ENVIRONMENT = threads.getEnvironmentData(__filename);
-const PARTS = new Set((ENVIRONMENT.GATEWAY_TUNING ?? "").toLowerCase().split(/[\s,]+/));
+if (threads.isMainThread) {
+  const wanted = (process.env.GATEWAY_TUNING ?? "").toLowerCase().split(/[\s,]+/);
+  threads.setEnvironmentData(__filename, [{ ...process.env }, findFitting(wanted)]);
+  // A child process that loads this file must not report for the gateway.
+  delete process.env.FLEET_TUNING_REPORT;
+}
+const [ENVIRONMENT, APPLIED] = threads.getEnvironmentData(__filename);
+// Key under which a thread finds the URL of its first module.
+const ENTRY = `${__filename} entry`;
 const PACKAGES = `${pathToFileURL(path.resolve(__dirname, "../node_modules"))}/`;
 const DIST = `${PACKAGES}openclaw/dist/`;
 const SWEEP_PAUSE_MS = 30 * 60_000;
@@ -26,7 +34,7 @@ const SWEEP_PAUSE_MS = 30 * 60_000;
 function useCache() {
   const stored = path.join(__dirname, "cache");
   const links = path.join(ENVIRONMENT.TMPDIR ?? "/tmp", "shared-compile-cache");
-  if (!fs.existsSync(stored)) return;
+  if (!fs.existsSync(stored)) throw new Error(`run ${__dirname}/build-cache as root`);
   if (threads.isMainThread) {
     fs.rmSync(links, { recursive: true, force: true });
     fs.mkdirSync(links);
@@ -78,46 +86,39 @@ function resolve(specifier, context, next) {
   return { ...resolved, shortCircuit: true };
 }
 
-// Replaces a text in the modules of OpenClaw whose names begin with `prefix`.
-function replaceIn(prefix, text, replacement) {
+/**
+ * Edits the modules of OpenClaw as they load.
+ * @returns {void}
+ */
+function editModules() {
+  const used = [...APPLIED].filter(([name]) => !PARTS[name].isUsed || PARTS[name].isUsed(ENVIRONMENT));
+  const edits = used.flatMap(([, edits]) => edits).filter((edit) => edit.to !== undefined);
+  const byUrl = Map.groupBy(edits, (edit) => pathToFileURL(edit.file).href);
+  // A hook slows every import down, so other threads get it only if their first module has edits.
+  if (threads.isMainThread ? byUrl.size === 0 : !byUrl.has(threads.getEnvironmentData(ENTRY))) return;
+  globalThis[Symbol.for("gateway-tuning")] = require("./helpers.cjs");
+  /** @type {import("node:module").LoadHookSync} */
   const load = (url, context, next) => {
     const loaded = next(url, context);
-    if (!url.startsWith(`${DIST}${prefix}`)) return loaded;
-    return { ...loaded, source: String(loaded.source).replace(text, replacement) };
+    if (!byUrl.has(url)) return loaded;
+    let source = String(loaded.source);
+    for (const { text, to } of byUrl.get(url)) source = source.replace(text, to);
+    return { ...loaded, source };
   };
   modules.registerHooks({ load });
 }
 
-// After a gap of 75 s in its timers, a gateway restarts its channels, and would do that just when the message
-// arrives for which the host has woken it. A sleeping gateway has no connection that the gap could have broken.
-function keepChannelsAtWake() {
-  replaceIn("server-maintenance-", "if (gapMs >= 75e3) {", "if (false) {");
-}
-
-// A gateway restarts Telegram and aborts its answers after 2 minutes without a poll, unless its own timers have
-// stood still for 4 minutes. The host's freezes cause gaps between these limits, so a gap of 1 minute counts, too.
-function excuseShortStalls() {
-  replaceIn("monitor-polling.runtime-", "checkGap > params.thresholdMs * 2", "checkGap > params.thresholdMs / 2");
-}
-
-// Works like `setTimeout`, but a freeze of any length counts as one step. The text of this function becomes part of a
-// module of OpenClaw, so the function can use nothing else of this file.
-function setTimeoutOfRunningTime(callback, limitMs) {
-  const stepMs = Math.min(limitMs, 1000);
-  let leftMs = limitMs;
-  const timer = setInterval(() => {
-    leftMs -= stepMs;
-    if (leftMs > 0) return;
-    clearInterval(timer);
-    callback();
-  }, stepMs);
-  return timer;
-}
-
-// A gateway aborts a message whose answer has not begun after 5 minutes, and then skips its own second attempt as a
-// duplicate. Time in a freeze must not count, because the message would be lost.
-function keepMessagesThroughFreezes() {
-  replaceIn("ingress-drain-", "state.stallTimer = setTimeout(", `state.stallTimer = (${setTimeoutOfRunningTime})(`);
+/**
+ * Tells the host which parts apply. The line break tells an empty list from a missing report.
+ * @param {string} file
+ * @returns {void}
+ */
+function report(file) {
+  try {
+    fs.writeFileSync(file, `${[...APPLIED.keys()].join(",")}\n`);
+  } catch (error) {
+    console.error(`the gateway cannot report its tuning: ${error.message}`);
+  }
 }
 
 // OpenClaw states the options of its threads, which therefore do not inherit this file.
@@ -125,6 +126,7 @@ function preloadInThreads() {
   threads.Worker = class Worker extends threads.Worker {
     constructor(file, options = {}) {
       const execArgv = [...(options.execArgv ?? []), "--require", __filename];
+      threads.setEnvironmentData(ENTRY, options.eval ? "" : String(file));
       super(file, options.eval ? options : { ...options, execArgv });
     }
   };
@@ -155,15 +157,15 @@ function slowSweep() {
 }
 
 try {
-  if (PARTS.has("cache")) useCache();
+  if (APPLIED.has("cache")) useCache();
 } catch (error) {
+  APPLIED.delete("cache");
   console.error(`the gateway starts without the node's compile cache: ${error.message}`);
 }
-if (PARTS.has("imports")) modules.registerHooks({ resolve });
-if (PARTS.has("sweep") && threads.isMainThread) slowSweep();
-if (PARTS.has("wake") && threads.isMainThread && ENVIRONMENT.FLEET_IDLE === "sleep") keepChannelsAtWake();
-if (PARTS.has("stall") && threads.isMainThread && ENVIRONMENT.FLEET_IDLE) {
-  excuseShortStalls();
-  keepMessagesThroughFreezes();
+if (APPLIED.has("imports")) modules.registerHooks({ resolve });
+editModules();
+if (threads.isMainThread) {
+  if (APPLIED.has("sweep")) slowSweep();
+  if (APPLIED.size > 0) preloadInThreads();
+  if (ENVIRONMENT.FLEET_TUNING_REPORT) report(ENVIRONMENT.FLEET_TUNING_REPORT);
 }
-if ((PARTS.has("cache") || PARTS.has("imports")) && threads.isMainThread) preloadInThreads();

@@ -1,0 +1,123 @@
+// Functions that the edited modules of OpenClaw call. `parts.cjs` has the edits.
+"use strict";
+// This file loads before OpenClaw, which may later redirect `request` to the owner's proxy.
+const { Agent, request } = require("node:http");
+const { setTimeout: sleep } = require("node:timers/promises");
+
+const { FLEET_URL, FLEET_KEY } = process.env;
+const COPY_WAIT_MS = 30_000;
+const COPY_RETRY_MS = 250;
+// Slack expects an acknowledgement within 3 s.
+const SLACK_WAIT_MS = 2000;
+// The spool of WhatsApp remembers ids for 7 days, so an older message could get a second answer.
+const WHATSAPP_AGE_MAX_MS = 6 * 24 * 3_600_000;
+
+/**
+ * Asks the node to copy the HOME, and returns whether the node's answer is final.
+ * @param {AbortSignal} signal
+ * @returns {Promise<boolean>}
+ */
+function requestCopy(signal) {
+  const headers = { authorization: `Bearer ${FLEET_KEY}` };
+  const options = { method: "POST", headers, agent: new Agent(), signal };
+  return new Promise((resolve) => {
+    const call = request(`${FLEET_URL}/home/sync`, options, (response) => {
+      response.resume();
+      // A daemon of an earlier release answers with 4xx.
+      resolve(response.statusCode < 500);
+    });
+    call.on("error", () => resolve(false)).end();
+  });
+}
+
+/**
+ * Waits until another node has the HOME, the node gives up, `limitMs` have passed or `stop` aborts.
+ * @param {AbortSignal | undefined} stop
+ * @param {number} limitMs
+ * @returns {Promise<void>}
+ */
+async function awaitCopy(stop, limitMs = COPY_WAIT_MS) {
+  if (!FLEET_URL) return;
+  const timeout = AbortSignal.timeout(limitMs);
+  const signal = stop ? AbortSignal.any([stop, timeout]) : timeout;
+  while (!signal.aborted) {
+    if (await requestCopy(signal)) return;
+    await sleep(COPY_RETRY_MS, undefined, { signal }).catch(() => {});
+  }
+  if (timeout.aborted) {
+    console.error(`no copy of the HOME after ${limitMs} ms; the gateway acknowledges without one`);
+  }
+}
+
+/**
+ * Returns a Slack event whose `ack` returns at once, and acknowledges after the copy.
+ * @param {{ ack: () => Promise<void> }} event
+ * @returns {{ ack: () => Promise<void> }}
+ */
+function withAckAfterCopy(event) {
+  const ack = async () => {
+    awaitCopy(undefined, SLACK_WAIT_MS)
+      .then(() => event.ack())
+      .catch((error) => console.error(`cannot acknowledge an event of Slack: ${error.message}`));
+  };
+  return { ...event, ack };
+}
+
+/**
+ * Returns the time from which on WhatsApp's messages get answers, in milliseconds since 1970.
+ * @param {import("baileys").WASocket} socket
+ * @param {typeof import("baileys").proto} proto
+ * @returns {number}
+ */
+function endOfHistoryMs(socket, proto) {
+  const nowMs = Date.now();
+  try {
+    // The phone signs the time of the link. Stored credentials have these bytes in Base64.
+    const details = Buffer.from(socket.authState.creds.account.details, "base64");
+    const linkedAtMs = Number(proto.ADVDeviceIdentity.decode(details).timestamp) * 1000;
+    if (!linkedAtMs) throw new Error("the credentials have no timestamp");
+    return Math.min(nowMs, Math.max(linkedAtMs, nowMs - WHATSAPP_AGE_MAX_MS));
+  } catch (error) {
+    console.error(`WhatsApp skips older messages, because the link has no time: ${error.message}`);
+    return nowMs;
+  }
+}
+
+/**
+ * Collects the messages of a WhatsApp socket, and returns a function that emits them again.
+ * @param {import("baileys").WASocket} socket
+ * @returns {() => void}
+ */
+function collectMessages({ ev: events }) {
+  /** @type {object[]} */
+  const batches = [];
+  /** @param {object} batch */
+  const collect = (batch) => batches.push(batch);
+  events.on("messages.upsert", collect);
+  return () => {
+    events.off("messages.upsert", collect);
+    for (const batch of batches.splice(0)) events.emit("messages.upsert", batch);
+  };
+}
+
+/**
+ * Works like `setTimeout`, but a freeze of any length counts as one step.
+ * @param {() => void} callback
+ * @param {number} limitMs
+ * @returns {NodeJS.Timeout}
+ */
+function setTimeoutOfRunningTime(callback, limitMs) {
+  const stepMs = Math.min(limitMs, 1000);
+  let leftMs = limitMs;
+  const timer = setInterval(() => {
+    leftMs -= stepMs;
+    if (leftMs > 0) return;
+    clearInterval(timer);
+    callback();
+  }, stepMs);
+  return timer;
+}
+
+module.exports = {
+  awaitCopy, collectMessages, endOfHistoryMs, setTimeoutOfRunningTime, withAckAfterCopy,
+};

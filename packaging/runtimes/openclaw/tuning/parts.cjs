@@ -1,0 +1,175 @@
+// Lists the parts of the tuning with their edits of OpenClaw, and finds the parts that fit.
+//
+// `node parts.cjs` prints the names of the parts that fit the installation beside this file.
+// Each part also needs an entry in `tuning.parts` of crates/definition/runtimes/openclaw.toml.
+"use strict";
+const fs = require("node:fs");
+const modules = require("node:module");
+const path = require("node:path");
+
+/**
+ * @typedef {object} Edit
+ * @property {string} prefix beginning of a module's path below `dist`
+ * @property {string} text text that the module must contain
+ * @property {string} [to] replacement, in which `$&` stands for the text; none to change nothing
+ *
+ * @typedef {object} Part
+ * @property {Edit[]} edits the part applies only if all of these fit
+ * @property {(environment: NodeJS.ProcessEnv) => unknown} [isUsed] false to skip the edits
+ */
+
+const DIST = path.resolve(__dirname, "../node_modules/openclaw/dist");
+// Edited modules reach the exports of `helpers.cjs` through this expression.
+const HELPERS = 'globalThis[Symbol.for("gateway-tuning")]';
+const POLLER = "telegram-ingress-worker.runtime";
+const WHATSAPP = "extensions/whatsapp/dist/.setup/monitor-";
+
+/** @type {Record<string, Part>} */
+const PARTS = {
+  // A gateway starts no channel after three unclean ends in 5 minutes. Only the host can tell a
+  // crash from a fence, a power loss or a HOME that was copied while the gateway ran.
+  breaker: {
+    isUsed: (environment) => environment.FLEET_CRASHES,
+    edits: [{
+      prefix: "gateway-boot-lifecycle-",
+      text: "uncleanBoots: uncleanRow?.count ?? 0,",
+      to: "uncleanBoots: Math.min(uncleanRow?.count ?? 0, Number(process.env.FLEET_CRASHES)),",
+    }],
+  },
+
+  cache: { edits: [{ prefix: "../openclaw", text: "OPENCLAW_PACKAGED_COMPILE_CACHE_RESPAWNED" }] },
+
+  imports: { edits: [] },
+
+  // Only the receiver of socket mode has a client. In HTTP mode, the node holds the response.
+  slack: {
+    edits: [
+      { prefix: "extensions/slack/dist/.setup/provider-", text: "function isSlackEventCallback(" },
+      {
+        prefix: "extensions/slack/dist/.setup/provider-",
+        text: "receiver.init({ processEvent: acceptReceiverEvent });",
+        to: `receiver.init({ processEvent: (event) => acceptReceiverEvent(
+          receiver.client && isSlackEventCallback(event.body)
+            ? ${HELPERS}.withAckAfterCopy(event) : event) });`,
+      },
+    ],
+  },
+
+  stall: {
+    isUsed: (environment) => environment.FLEET_IDLE,
+    edits: [
+      // A gateway restarts Telegram and aborts its answers after 2 minutes without a poll, unless
+      // its own timers have stood still for 4 minutes. The host's freezes cause gaps between these
+      // limits, so a gap of 1 minute counts, too.
+      {
+        prefix: "monitor-polling.runtime-",
+        text: "checkGap > params.thresholdMs * 2",
+        to: "checkGap > params.thresholdMs / 2",
+      },
+      // A gateway aborts a message whose answer has not begun after 5 minutes, and then skips its
+      // own second attempt as a duplicate. Time in a freeze must not count, because the message
+      // would be lost.
+      {
+        prefix: "ingress-drain-",
+        text: "state.stallTimer = setTimeout(",
+        to: `state.stallTimer = ${HELPERS}.setTimeoutOfRunningTime(`,
+      },
+    ],
+  },
+
+  sweep: {
+    edits: [
+      { prefix: "server-worker-placement-startup-", text: "setInterval(sweepActivePlacements," },
+    ],
+  },
+
+  // Telegram forgets all updates below the offset of a poll. Turns start from the spool in another
+  // thread, so the wait for the copy delays no answer to those updates.
+  telegram: {
+    edits: [
+      // The stored offset may be ahead of the copy. A poll without an offset confirms nothing, so
+      // a new poller need not wait for a new keeper. The spool drops repeated updates.
+      {
+        prefix: POLLER,
+        text: "let lastUpdateId = options.initialUpdateId;",
+        to: "let lastUpdateId = null; let copiedOffset = null;",
+      },
+      { prefix: POLLER, text: "const stopController = new AbortController();" },
+      {
+        prefix: POLLER,
+        text: "const offset = lastUpdateId === null ? null : lastUpdateId + 1;",
+        to: `$& if (offset !== copiedOffset) await ${HELPERS}.awaitCopy(stopController.signal);
+          if (stopController.signal.aborted) break;
+          copiedOffset = offset;`,
+      },
+    ],
+  },
+
+  // After a gap of 75 s in its timers, a gateway restarts its channels, and would do that just when
+  // the message arrives for which the host has woken it. A sleeping gateway has no connection that
+  // the gap could have broken.
+  wake: {
+    isUsed: (environment) => environment.FLEET_IDLE === "sleep",
+    edits: [{ prefix: "server-maintenance-", text: "if (gapMs >= 75e3) {", to: "if (false) {" }],
+  },
+
+  // The plugin takes messages from before `connectedAtMs` for history. It marks them as read, and
+  // sends neither an answer nor a code for pairing.
+  whatsapp: {
+    edits: [
+      { prefix: WHATSAPP, text: "completedTtlMs: 6048e5," },
+      { prefix: WHATSAPP, text: "import { DisconnectReason,", to: "$& proto as baileysProto," },
+      {
+        prefix: WHATSAPP,
+        text: "const { sock } = options;\n\tconst connectedAtMs = Date.now();",
+        to: `const { sock } = options;
+          const connectedAtMs = ${HELPERS}.endOfHistoryMs(sock, baileysProto);`,
+      },
+      // The plugin has another limit after a reconnect.
+      {
+        prefix: WHATSAPP,
+        text: "return msgTsMs < (options.appendReplyWindow &&",
+        to: "if (msgTsMs >= connectedAtMs) return false; $&",
+      },
+      { prefix: WHATSAPP, text: ": connectedAtMs - APPEND_RECENT_GRACE_MS" },
+      // WhatsApp sends the waiting messages at once, while the plugin still sets itself up.
+      {
+        prefix: WHATSAPP,
+        text: "async function attachWebInboxToSocket(options) {",
+        to: `$& const replayEarlyMessages = ${HELPERS}.collectMessages(options.sock);`,
+      },
+      { prefix: WHATSAPP, text: "groupMetadata.start();", to: "$& replayEarlyMessages();" },
+    ],
+  },
+};
+
+/**
+ * Returns the parts among `names` that fit, each with its edits and the files of these edits.
+ * @param {string[]} names
+ * @returns {Map<string, (Edit & { file: string })[]>}
+ */
+function findFitting(names) {
+  /** @type {Record<string, string[]>} */
+  const listings = {};
+  /** @type {Record<string, string>} */
+  const sources = {};
+  /** @param {Edit} edit */
+  const locate = (edit) => {
+    const { dir, base } = path.parse(path.join(DIST, edit.prefix));
+    listings[dir] ??= fs.existsSync(dir) ? fs.readdirSync(dir) : [];
+    const named = listings[dir].filter((name) => name.startsWith(base) && /\.m?js$/.test(name));
+    const places = named.map((name) => path.join(dir, name)).flatMap((file) => {
+      sources[file] ??= fs.readFileSync(file, "utf8");
+      return sources[file].split(edit.text).slice(1).map(() => file);
+    });
+    // A text that occurs twice may mean something else at one of its places.
+    const fits = edit.to === undefined ? places.length > 0 : places.length === 1;
+    return fits ? { ...edit, file: fs.realpathSync(places[0]) } : undefined;
+  };
+  const known = modules.registerHooks ? names.filter((name) => Object.hasOwn(PARTS, name)) : [];
+  const located = known.map((name) => [name, PARTS[name].edits.map(locate)]);
+  return new Map(located.filter(([, edits]) => edits.every(Boolean)));
+}
+
+module.exports = { PARTS, findFitting };
+if (require.main === module) console.log([...findFitting(Object.keys(PARTS)).keys()].join(","));

@@ -1,0 +1,202 @@
+// Plays scenes with OpenClaw's own modules, and prints the outcome of each scene as JSON.
+//
+// Usage: node --require tuning/preload.cjs tuning-scenes.mjs DIST
+//
+// `check-runtime-scripts.py` runs this file with and without the tuning, in a network of its own.
+// One server at FLEET_URL stands in for the node and for Telegram.
+import { EventEmitter, once } from "node:events";
+import { globSync, readFileSync } from "node:fs";
+import { createServer } from "node:http";
+import { createRequire, registerHooks } from "node:module";
+import { json } from "node:stream/consumers";
+
+const DIST = process.argv[2];
+const DAY_S = 86_400;
+const events = new EventEmitter();
+
+/**
+ * Imports a function of OpenClaw, even if its module does not export the function.
+ * @param {string} pattern
+ * @param {string} name
+ * @returns {Promise<Function>}
+ */
+async function load(pattern, name) {
+  const files = globSync(`${DIST}/${pattern}`);
+  const file = files.find((it) => readFileSync(it, "utf8").match(`(function|const) ${name}\\b`));
+  const hook = registerHooks({
+    load(url, context, next) {
+      const loaded = next(url, context);
+      if (!url.endsWith(file)) return loaded;
+      return { ...loaded, source: `${loaded.source}\nexport { ${name} as forScene };` };
+    },
+  });
+  const exported = await import(file);
+  hook.deregister();
+  return Object.values(exported).find((it) => it.name === name);
+}
+
+/** @type {string[]} Steps of the present scene. */
+let steps = [];
+/** @type {(number | "drop" | "hang")[]} The node's next answers. */
+let answers = [];
+/** @type {{ update_id: number }[]} Updates that no poll has confirmed. */
+let updates = [];
+
+/** @param {string} step */
+function note(step) {
+  steps.push(step);
+  events.emit(step);
+}
+
+const server = createServer(async (request, response) => {
+  if (request.url === "/home/sync") {
+    const isAgent = request.headers.authorization === `Bearer ${process.env.FLEET_KEY}`;
+    const answer = isAgent && request.method === "POST" ? answers.shift() : 401;
+    note(`copy ${answer}`);
+    if (answer === "drop") request.socket.destroy();
+    else if (answer !== "hang") response.writeHead(answer).end("{}");
+    return;
+  }
+  const { offset = 0 } = await json(request);
+  note(`poll ${offset}`);
+  updates = updates.filter((update) => update.update_id >= offset);
+  if (updates.length > 0) response.end(JSON.stringify({ ok: true, result: updates.slice(0, 1) }));
+});
+
+/**
+ * Starts the polling thread after a restart, in which update 7 was stored and never copied.
+ * @returns {Promise<string[]>}
+ */
+async function telegram() {
+  const create = await load("telegram-ingress-worker-*.mjs", "createTelegramIngressWorker");
+  updates = [7, 8, 9].map((id) => ({ update_id: id }));
+  answers = [503, "drop", 200, 404, "hang"];
+  const poller = create({ token: "1:a", apiRoot: process.env.FLEET_URL, initialUpdateId: 7 });
+  poller.onMessage(({ type, requestId, update }) => {
+    if (type !== "update") return;
+    note(`spool ${update.update_id}`);
+    poller.ackSpooledUpdate(requestId, { ok: true, updateId: update.update_id });
+  });
+  await Promise.race([once(events, "copy hang"), once(events, "poll 10"), poller.task()]);
+  await poller.stop();
+  await poller.task();
+  return steps;
+}
+
+/**
+ * Returns whether the breaker trips after four unclean ends, of which 0, 2 or 3 were crashes.
+ * @returns {Promise<boolean[]>}
+ */
+async function breaker() {
+  const boot = await load("gateway-boot-lifecycle-*.mjs", "recordGatewayBootStart");
+  const inspect = await load("gateway-boot-lifecycle-*.mjs", "inspectGatewayCrashLoopBreaker");
+  for (let count = 0; count < 4; count += 1) boot();
+  return ["0", "2", "3"].map((crashes) => {
+    process.env.FLEET_CRASHES = crashes;
+    return inspect().tripped;
+  });
+}
+
+/**
+ * Opens a spool in OpenClaw's database.
+ * @param {string} channelId
+ * @returns {Promise<object>}
+ */
+async function openSpool(channelId) {
+  return (await load("ingress-queue-*.mjs", "createChannelIngressQueue"))({ channelId });
+}
+
+/**
+ * Sends two events in socket mode, the second while the node hangs, and a third in HTTP mode.
+ * @returns {Promise<string[]>}
+ */
+async function slack() {
+  const create = await load("extensions/slack/dist/.setup/provider-*", "createSlackDurableIngress");
+  const ingress = create({ queue: await openSpool("slack") });
+  answers = [200, "hang"];
+  ingress.start();
+  for (const [id, client] of [["a", {}], ["b", {}], ["c", undefined]]) {
+    const body = { type: "event_callback", event_id: id, event: { type: "message", channel: id } };
+    const done = Promise.all([once(events, `ack ${id}`), once(events, "turn")]);
+    const init = (app) => app.processEvent({ body, ack: async () => note(`ack ${id}`) });
+    const processEvent = async () => {
+      if (id === "b" && !steps.includes("ack b")) note("turn b before its ack");
+      events.emit("turn");
+    };
+    ingress.wrapReceiver({ client, init }).init({ processEvent });
+    await done;
+  }
+  await ingress.stop();
+  // The turn and the request for the copy run side by side.
+  return steps.filter((step) => step !== "copy hang");
+}
+
+/**
+ * Connects the plugin to a socket with waiting messages, and notes those that get an answer.
+ * @param {number} linkAgeS
+ * @param {Record<string, number>} agesS age of each message by its text
+ * @param {object} options further options of the plugin
+ * @returns {Promise<void>}
+ */
+async function connectWhatsApp(linkAgeS, agesS, options = {}) {
+  const attach = await load("extensions/whatsapp/dist/.setup/monitor-*", "attachWebInboxToSocket");
+  const baileys = createRequire(`${DIST}/extensions/whatsapp/`)("baileys");
+  const { BufferJSON, makeEventBuffer, proto } = baileys;
+  const nowS = Math.floor(Date.now() / 1000);
+  const details = proto.ADVDeviceIdentity.encode({ timestamp: nowS - linkAgeS }).finish();
+  const account = proto.ADVSignedDeviceIdentity.create({ details });
+  const creds = JSON.parse(JSON.stringify({ account }, BufferJSON.replacer), BufferJSON.reviver);
+  const ev = makeEventBuffer({ debug() {}, trace() {}, warn() {} });
+  /** @param {[string, number]} entry */
+  const send = ([id, ageS]) => {
+    const key = { id, remoteJid: `${id === "stranger" ? 15550003 : 15550002}@s.whatsapp.net` };
+    const message = { key, messageTimestamp: nowS - ageS, message: { conversation: id } };
+    ev.emit("messages.upsert", { type: "append", messages: [message] });
+  };
+  const sock = {
+    ev,
+    authState: { creds },
+    user: { id: "15550001@s.whatsapp.net" },
+    sendPresenceUpdate: async () => send(["early", 1]),
+    sendMessage: async () => note("pairing code"),
+    groupFetchAllParticipating: async () => ({}),
+    readMessages: async () => {},
+    end() {},
+  };
+  const inbox = await attach({
+    sock,
+    cfg: { channels: { whatsapp: { allowFrom: ["+15550002"] } } },
+    accountId: "default",
+    authDir: process.env.HOME,
+    socketTiming: {},
+    durableInboundQueue: await openSpool("whatsapp"),
+    onMessage: async (message) => note(message.payload.body),
+    ...options,
+  });
+  Object.entries(agesS).forEach(send);
+  await inbox.close();
+}
+
+/** @returns {Promise<string[]>} */
+async function whatsapp() {
+  const setRuntime = await load("extensions/whatsapp/dist/.setup/runtime-*", "setWhatsAppRuntime");
+  const sdk = await import(`${DIST}/plugin-sdk/channel-ingress-runtime.js`);
+  const ingress = { resolveStable: sdk.resolveStableChannelMessageIngress };
+  setRuntime({ channel: { inbound: { ingress } } });
+  const waiting = { "8 days": 8 * DAY_S, "5 days": 5 * DAY_S, "2 minutes": 120, fresh: 1 };
+  await connectWhatsApp(30 * DAY_S, { ...waiting, stranger: 120 });
+  // WhatsApp repeats the messages after a reconnect.
+  const appendReplyWindow = { afterMs: Date.now(), untilMs: Infinity, maxAgeMs: 60_000 };
+  await connectWhatsApp(30 * DAY_S, { ...waiting, outage: 3600 }, { appendReplyWindow });
+  await connectWhatsApp(300, { "before the link": 600, "after the link": 200 });
+  return steps.toSorted();
+}
+
+await once(server.listen(new URL(process.env.FLEET_URL).port, "127.0.0.1"), "listening");
+/** @type {Record<string, unknown[]>} */
+const outcomes = {};
+for (const scene of [telegram, breaker, slack, whatsapp]) {
+  steps = [];
+  outcomes[scene.name] = await scene();
+}
+process.stdout.write(`${JSON.stringify(outcomes)}\n`, () => process.exit(0));
