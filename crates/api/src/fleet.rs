@@ -37,6 +37,8 @@ pub(super) struct FleetDefaults {
     pub(super) shared: Shared,
     /// Names of the variables in `shared`.
     pub(super) variables: BTreeSet<String>,
+    /// The same variables with their values.
+    pub(super) environment: Vec<(String, String)>,
     pub(super) models: Models,
 }
 
@@ -56,7 +58,8 @@ impl FleetDefaults {
         let defaults = Self {
             shared,
             models: parse_models(&fleet)?,
-            variables: fleet.environment.into_keys().collect(),
+            variables: fleet.environment.keys().cloned().collect(),
+            environment: fleet.environment.into_iter().collect(),
             wants,
             ports: convert::parse_ports("fleet.ports", fleet.ports)?,
             priority: fleet.priority,
@@ -72,7 +75,8 @@ impl FleetDefaults {
         let (config, wants) = (fleet.config.clone(), fleet.wants.clone());
         let secrets = fleet.secrets.clone();
         let bundle = state.bundle(name, &fleet.shared.environment).into_iter();
-        let variables = bundle.flat_map(|it| &it.environment).map(|(name, _)| name.clone());
+        let environment: Vec<(String, String)> =
+            bundle.flat_map(|it| &it.environment).cloned().collect();
         Some(Self {
             config,
             wants,
@@ -81,7 +85,8 @@ impl FleetDefaults {
             secrets,
             shared: fleet.shared.clone(),
             models: fleet.models.clone(),
-            variables: variables.collect(),
+            variables: environment.iter().map(|(name, _)| name.clone()).collect(),
+            environment,
         })
     }
 }

@@ -75,6 +75,11 @@ pub struct Rule {
     when: Value,
     /// Key of the account with the reason. The rule fits only if the key has a text.
     why: Option<String>,
+    /// Text that the reason must contain.
+    #[serde(default)]
+    containing: String,
+    /// Words that replace the reason.
+    message: Option<String>,
     state: RuleState,
 }
 
@@ -90,7 +95,7 @@ enum RuleState {
 
 impl Rule {
     /// Returns the state of an account and its reason; none if the rule does not fit.
-    fn judge<'a>(&self, account: &'a Value) -> Option<(State, &'a str)> {
+    fn judge<'a>(&'a self, account: &'a Value) -> Option<(State, &'a str)> {
         let why = match &self.why {
             Some(key) => account.get(key)?.as_str().filter(|why| !why.is_empty())?,
             None => "",
@@ -102,7 +107,8 @@ impl Rule {
             RuleState::Failing => State::Failing,
             RuleState::Off => State::Off,
         };
-        contains(account, &self.when).then_some((state, why))
+        let fits: bool = contains(account, &self.when) && why.contains(&self.containing);
+        fits.then_some((state, self.message.as_deref().unwrap_or(why)))
     }
 }
 
@@ -240,6 +246,17 @@ mod tests {
             );
         }
         assert!(table.advice_for_unknown("matrix", &installed).contains("--plugin NAME"));
+    }
+
+    #[test]
+    fn a_tripped_breaker_fails_the_channel_with_its_cause() {
+        let runtimes = Runtimes::load(&[], &BTreeMap::new()).unwrap();
+        let channels = runtimes.get(&"openclaw".parse().unwrap()).unwrap().channels.as_ref();
+        let account = json!({"lastError": "gateway restart-loop breaker tripped: 3 unclean"});
+        let answer = json!({"payload": {"channels": {"line": {"accounts": {"default": account}}}}});
+        let found = channels.unwrap().states(&answer, &json!({})).remove(0);
+        assert_eq!(found.state(), State::Failing);
+        assert!(found.message.contains("agent logs"), "{}", found.message);
     }
 
     #[test]

@@ -116,6 +116,8 @@ pub struct Definition {
     /// Treatment of agents that have nothing to do.
     #[serde(default)]
     pub idle: super::idle::IdleTable,
+    /// Changes to the runtime's program on which the cluster relies.
+    pub tuning: Option<super::tuning::Tuning>,
     /// Rules for copies of agents' HOMEs.
     #[serde(default)]
     pub home: HomeTable,

@@ -5,7 +5,8 @@
 //! assignment of one agent: `template.rs` fills in the variables, and `config_merge.rs` merges the
 //! configurations. `versions.rs` finds the installed versions of a runtime. `own_place.rs` lists
 //! the variables that an agent cannot set itself. `idle.rs` says how agents doze and sleep.
-//! `runner.rs` makes agents of command-line programs.
+//! `runner.rs` makes agents of command-line programs. `tuning.rs` lists the changes to a runtime's
+//! program on which the cluster relies.
 //!
 //! Four files concern the configuration. `config_ports.rs` puts the agent's ports into it,
 //! `own_settings.rs` keeps the keys that the agent wrote, `directives.rs` reads the keys that are
@@ -28,6 +29,7 @@ mod references;
 pub mod registry;
 mod runner;
 pub mod template;
+pub mod tuning;
 pub mod versions;
 
 pub use registry::Runtimes;

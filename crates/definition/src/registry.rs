@@ -66,6 +66,7 @@ fn parse(text: &Text) -> Result<(RuntimeName, Definition), RuntimeError> {
     let value = |why: String| RuntimeError::Value { origin: text.name.clone(), why };
     let mut definition: Definition = toml::document(text)?.decode()?;
     runner::complete(&mut definition).map_err(value)?;
+    crate::tuning::complete(&mut definition).map_err(value)?;
     let name =
         definition.name.parse().map_err(|e: fleet_types::InvalidName| value(e.to_string()))?;
     if !definition.ports.is_power_of_two() || definition.ports > PORT_BLOCK_MAX {

@@ -103,8 +103,14 @@ fn about_node(
     installed: &mut watch::Receiver<Software>,
 ) -> Result<WatchObservedResponse, Status> {
     let unused = ports.borrow_and_update().iter().map(|block| port_block(*block)).collect();
-    let Software { runtimes: installed, channels } = installed.borrow_and_update().clone();
-    Ok(WatchObservedResponse { unused, installed, channels, ..WatchObservedResponse::default() })
+    let Software { runtimes: installed, channels, tuning } = installed.borrow_and_update().clone();
+    Ok(WatchObservedResponse {
+        unused,
+        installed,
+        channels,
+        tuning,
+        ..WatchObservedResponse::default()
+    })
 }
 
 /// Asks a watcher that was too slow to watch again, which begins with a full list.

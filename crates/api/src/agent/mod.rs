@@ -28,7 +28,9 @@ mod plan;
 mod retry;
 mod serving;
 mod slowest_loss;
+mod tuning;
 mod versions;
+mod webhooks;
 
 use fleet_control::auth::caller::Caller;
 use fleet_core::{

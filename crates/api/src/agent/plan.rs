@@ -1,7 +1,7 @@
 //! `AgentService.PlanAgents`, which shows the result of creating fleets and agents together,
 //! without creating them.
 
-use std::slice;
+use std::{collections::BTreeMap, slice};
 
 use fleet_core::{
     Admission, AgentDraft, CreateAll, CreateFleet, Rejection, State, check_create_all,
@@ -30,6 +30,8 @@ pub(super) struct ParsedFleets {
     new: Vec<CreateFleet>,
     /// The agents that are to be made, by fleet.
     agents: Vec<(FleetName, Vec<ParsedAgent>)>,
+    /// The settings that each fleet gives its agents.
+    defaults: BTreeMap<FleetName, FleetDefaults>,
     /// The files and variables to store first, for each fleet that has new ones.
     pub(super) bundles: Vec<Vec<Bundle>>,
     /// Says whether all voters can read agents with a version.
@@ -224,6 +226,7 @@ impl Api {
                     }
                 }
             }
+            parsed.defaults.extend(name.clone().map(|name| (name, defaults)));
             parsed.agents.extend(name.map(|name| (name, agents)));
         }
         (parsed, refused)
@@ -241,7 +244,9 @@ impl Api {
         let is_there = |name: &FleetName, _: &PlannedFleet| {
             self.raft.read(|state| state.fleets().contains_key(name))
         };
-        let (parsed, mut refused) = self.read_fleets(request.fleets, is_there);
+        let (mut parsed, mut refused) = self.read_fleets(request.fleets, is_there);
+        let defaults: BTreeMap<FleetName, FleetDefaults> = std::mem::take(&mut parsed.defaults);
+        let mut warnings: Vec<String> = Vec::new();
         let mut slowest_loss = None;
         let agents = self.raft.read(|state| {
             let op = parsed.place(&mut Planner::beside_moves(state), admission);
@@ -249,6 +254,11 @@ impl Api {
             if op.fleets.is_empty() && op.agents.is_empty() {
                 return Vec::new();
             }
+            let planned = drafts(&op).filter_map(|(fleet, draft)| {
+                let id: AgentId = AgentId { fleet: fleet.clone(), agent: draft.name.clone() };
+                Some((id, &draft.spec, defaults.get(fleet)?))
+            });
+            warnings = self.tuning_warnings(state, planned);
             let admitted = check_create_all(state, &op)
                 .and_then(|()| LossCheck::new(state).admit(drafts(&op), admission));
             if let Err(refusal) = admitted {
@@ -257,12 +267,7 @@ impl Api {
             drafts(&op).map(|(fleet, draft)| planned_agent(state, fleet, draft)).collect()
         });
         if refused.is_empty() {
-            return Ok(PlanAgentsResponse {
-                agents,
-                refusals: Vec::new(),
-                slowest_loss,
-                warnings: Vec::new(),
-            });
+            return Ok(PlanAgentsResponse { agents, refusals: Vec::new(), slowest_loss, warnings });
         }
         if !request.list_refusals {
             return Err(first(refused));

@@ -212,14 +212,14 @@ impl ChangeService for Api {
             trial_seconds: request.trial_seconds,
             ..Options::default()
         };
-        let Updated { effects, fleet_fields, number: change_number, unfinished } =
+        let Updated { effects, fleet_fields, number: change_number, unfinished, warnings } =
             self.update(fleet, request.agents.clone(), &request, options).await?;
         let response = UpdateFleetAndAgentsResponse {
             effects,
             fleet_fields,
             change_number,
             unfinished,
-            warnings: Vec::new(),
+            warnings,
         };
         Ok(Response::new(response))
     }

@@ -53,6 +53,8 @@ pub(super) struct Updated {
     pub(super) number: u64,
     /// Earlier changes that still have parts of the stated definitions.
     pub(super) unfinished: Vec<v1::Change>,
+    /// Parts of the tuning that the named agents would lack, in words.
+    pub(super) warnings: Vec<String>,
 }
 
 /// Reads a version of a definition; none if the caller does not care.
@@ -251,6 +253,7 @@ impl Api {
             effects: effects.into_iter().map(convert::effect).collect(),
             fleet_fields,
             number: 0,
+            warnings: Vec::new(),
             unfinished: self
                 .show_changes(state, &rehearsed.draft, |it| earlier.contains(&it.number)),
         };
@@ -316,6 +319,9 @@ impl Api {
         self.check_config(&op)?;
         self.check_secrets(&op)?;
         self.raft.read(|state| models::check_change(state, &op))?;
+        let id = |it: &ChangedAgent| AgentId { fleet: name.clone(), agent: it.name.clone() };
+        let named = op.agents.iter().map(|it| (id(it), &it.spec, &defaults));
+        updated.warnings = self.raft.read(|state| self.tuning_warnings(state, named));
         audit::name_changes(&name, &updated.fleet_fields, &updated.effects);
         let operation = Operation::ChangeFleet(op);
         // A dry run never reaches the proposer.

@@ -82,6 +82,7 @@ pub async fn upgrade(
         fleet_mask: None,
     };
     let answer = call!(client, ChangeServiceClient::update_fleet_and_agents, request).await?;
+    crate::output::warn(&answer.warnings);
     let lines = effect::lines(&answer.effects).into_iter();
     let lines = lines.chain(effect::replaced_homes(&answer.effects));
     let stated = ["spec.version".to_owned()];

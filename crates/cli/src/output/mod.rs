@@ -170,6 +170,13 @@ pub fn some_of(names: &[String]) -> String {
     }
 }
 
+/// Prints the warnings of a response to standard error.
+pub fn warn(warnings: &[String]) {
+    for warning in warnings {
+        eprintln!("warning: {warning}");
+    }
+}
+
 /// Returns the memory and the cores that a node reserves for an agent.
 pub fn requests(requests: Option<Resources>) -> String {
     let requests = requests.unwrap_or_default();

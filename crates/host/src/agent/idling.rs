@@ -5,7 +5,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use fleet_definition::idle::IdleMode;
+use fleet_definition::{idle::IdleMode, tuning::Treatment};
 use fleet_process::Child;
 use fleet_proto::v1::channel_status::State as ChannelState;
 use fleet_supervision::State;
@@ -105,7 +105,7 @@ impl Idling {
 }
 
 impl Task {
-    fn idle_mode(&self) -> IdleMode {
+    pub(super) fn idle_mode(&self) -> IdleMode {
         self.plan.as_ref().map_or(IdleMode::Stay, |plan| plan.idle)
     }
 
@@ -242,6 +242,9 @@ impl Task {
 
     /// Returns why the dozing agent cannot sleep, as far as the host knows without asking it.
     fn sleep_obstacle(&self) -> Option<String> {
+        if let Some(part) = self.part_missing_for(Treatment::Sleep) {
+            return Some(format!("it lacks the tuning {part}"));
+        }
         if let Some(name) = &self.idling.dialing_channel {
             return Some(format!("its channel {name} keeps a connection"));
         }

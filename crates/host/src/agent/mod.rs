@@ -13,6 +13,7 @@
 //! - `update.rs` gives the running agent new settings.
 //! - `edits.rs` watches the keys that the agent writes into its configuration.
 //! - `customers.rs` follows the agent's channels and tries each change, with `exchange.rs`.
+//! - `tuning.rs` reads which parts of the runtime's tuning the process has applied.
 //! - `served.rs` remembers in HOME which channels a change must keep up.
 //! - `idling.rs` lets an idle agent doze, sleep and wake, with `sleep.rs`.
 //! - `status.rs` reports the result.
@@ -35,6 +36,7 @@ mod sleep;
 mod start;
 pub(crate) mod start_key;
 mod status;
+mod tuning;
 mod update;
 
 use std::{fs::File, future::Future, pin::Pin, sync::Arc, time::Duration};
@@ -181,6 +183,9 @@ pub(crate) struct Task {
     customers: Customers,
     edits: Edits,
     idling: Idling,
+    tuned: tuning::Tuned,
+    /// Number of ends in the crash history that the agent itself has caused.
+    own_crashes: usize,
 }
 
 /// Returns the event for the result of a liveness probe.
@@ -254,6 +259,8 @@ impl Task {
             customers: Customers::default(),
             edits: Edits::default(),
             idling: Idling::new(rest),
+            tuned: tuning::Tuned::default(),
+            own_crashes: 0,
         }
     }
 
@@ -311,6 +318,7 @@ impl Task {
                 seen = finished(&mut self.edits.watch) => { self.edited(seen); None }
                 lives = finished(&mut self.liveness_probe) => lives.map(liveness),
                 step = finished(&mut self.idling.work) => { self.idled(step); None }
+                parts = finished(&mut self.tuned.reading) => { self.take_tuning(parts); None }
                 size = finished(&mut self.home_scan) => self.home_scanned(size),
                 updated = finished(&mut self.updating) => {
                     self.updated(updated);
@@ -350,6 +358,7 @@ impl Task {
 
     /// Starts the probes, scans and updates that are due.
     fn begin_due_work(&mut self) {
+        self.read_tuning_next();
         self.idle_next();
         if !self.idling.rest.phase().takes_calls() {
             return;
@@ -440,7 +449,10 @@ impl Task {
     /// Passes an event to the supervision table and carries out the resulting actions.
     fn handle(&mut self, event: Event) {
         let was = (self.life.state(), self.life.message().to_owned());
+        self.own_crashes += usize::from(self.is_own_crash(&event));
         let actions = self.life.on(event, boot_ms(), rand::random());
+        // A healthy run or a requested restart clears the history.
+        self.own_crashes = self.own_crashes.min(self.life.past().crashes_ms.len());
         let now = self.life.state();
         if was.0 != now {
             let message = self.life.message();
@@ -535,6 +547,7 @@ impl Task {
                     id: self.id.clone(),
                     assignment: self.assignment.clone(),
                     number: self.starts + 1,
+                    crashes: self.own_crashes,
                     repair: self.is_repair,
                     group: self.group.clone(),
                     limited: self.limited.take(),

@@ -104,6 +104,7 @@ impl Task {
         (self.updating, self.update) = (None, None);
         self.customers.end_process();
         self.edits.end_process();
+        self.tuned = super::tuning::Tuned::default();
         self.old_mounts = child.as_mut().and_then(Child::take_mounts);
         child.iter().for_each(|child| self.class.launcher.forget(child));
         if child.as_ref().is_some_and(|child| !child.was_told_of()) {
@@ -136,6 +137,12 @@ impl Task {
             Err(code) if self.was_hindered(child.as_ref(), code) => Exit::Hindered,
             Err(code) => Exit::Code(code),
         }))
+    }
+
+    /// Returns whether an event is an exit that neither the host nor the node has caused.
+    pub(super) fn is_own_crash(&self, event: &Event) -> bool {
+        matches!(self.life.state(), State::Starting | State::Ready | State::Unready)
+            && matches!(event, Event::Exited(Exit::Code(_) | Exit::Signal(_) | Exit::MemoryLimit))
     }
 
     /// Returns the event for the end of the time that the supervision table waits for.

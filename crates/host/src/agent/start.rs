@@ -87,6 +87,8 @@ pub(crate) struct Start {
     pub(crate) assignment: Arc<Assignment>,
     /// Number of this start since the agent was assigned to the node, from 1.
     pub(crate) number: u32,
+    /// Number of recent ends that the agent itself has caused.
+    pub(crate) crashes: usize,
     /// True if the agent has refused its state, and asks for its repair.
     pub(crate) repair: bool,
     pub(crate) group: Group,
@@ -190,7 +192,8 @@ pub(crate) async fn launch(
     class: Arc<ClassContext>,
     start: Start,
 ) -> Result<Launched, Refusal> {
-    let Start { id, assignment, number, repair, group, limited, log, used_version } = start;
+    let Start { id, assignment, number, crashes, repair, group, limited, log, used_version } =
+        start;
     let of_node = |why: String| Refusal::new(Fault::Node, why);
     // The group is usually empty and can be recreated at once.
     let renewed = match group.renew() {
@@ -225,6 +228,9 @@ pub(crate) async fn launch(
         let needs_check = state.fit_home(&id, &assignment, &installed.version)?;
         let mut prepared = state.context.prepare(&id, &assignment, &installed, repair)?;
         prepared.launch.environment.extend(secret_environment(&state, &assignment)?);
+        if state.context.definition(&assignment)?.tuning.is_some() {
+            super::tuning::prepare(&mut prepared.launch, crashes);
+        }
         prepared.preflight = prepared.preflight.filter(|_| needs_check);
         give_files(&state, &assignment, &prepared.plan.home)?;
         state.homes.note_start(&id, &assignment)?;

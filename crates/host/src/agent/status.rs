@@ -69,7 +69,7 @@ impl Task {
             update: update.into(),
             refusal,
             channels: self.customers.channels(),
-            missing_tuning: Vec::new(),
+            missing_tuning: self.missing_tuning(),
             own_config_keys: self.edits.keys.clone(),
             config_notice: self.edits.notice.clone(),
         };

@@ -231,6 +231,7 @@ impl Task {
             id: self.id.clone(),
             assignment: from.clone(),
             number: 0,
+            crashes: 0,
             repair: std::mem::take(&mut self.edits.are_refused),
             group: self.group.clone(),
             limited: None,

@@ -3,7 +3,10 @@
 use std::time::Duration;
 
 use fleet_definition::Runtimes;
-use fleet_proto::{host::InstalledChannels, v1::InstalledRuntime};
+use fleet_proto::{
+    host::{InstalledChannels, InstalledTuning},
+    v1::InstalledRuntime,
+};
 use tokio::sync::watch;
 
 use crate::host::Host;
@@ -18,6 +21,8 @@ pub struct Software {
     pub runtimes: Vec<InstalledRuntime>,
     /// The channels of each version.
     pub channels: Vec<InstalledChannels>,
+    /// The tuning of each version.
+    pub tuning: Vec<InstalledTuning>,
 }
 
 /// Returns the runtimes of this node with their versions and channels. This blocks.
@@ -28,7 +33,11 @@ pub(super) fn find(runtimes: &Runtimes) -> Software {
         versions,
     };
     let channels = runtimes.installed_channels();
-    Software { runtimes: available.into_iter().map(installed).collect(), channels }
+    Software {
+        runtimes: available.into_iter().map(installed).collect(),
+        channels,
+        tuning: runtimes.installed_tuning(),
+    }
 }
 
 impl Host {

@@ -5,8 +5,7 @@
 //! others have just read. In both cases none finishes.
 //!
 //! Choice: the agents that began first keep their turn until they are done, and the host freezes
-//! the others for most of the time. Each freeze is short, because a gateway drops the message on
-//! which it works when its channel has stood still for two minutes.
+//! the others for most of the time. Each freeze is short, so that a gateway keeps its connections.
 //! A sleeper with work stands in the same queue, and sleeps until its turn.
 
 use std::{
@@ -14,6 +13,8 @@ use std::{
     sync::Arc,
     time::{Duration, Instant},
 };
+
+use fleet_process::FREEZE_MAX;
 
 use crate::node::{
     memory::Memory,
@@ -44,10 +45,8 @@ const CPU_TIME_MAX: Duration = Duration::from_secs(60);
 /// Time in turns and pauses after which a turn ends. Without this limit, an agent that always
 /// computes a little would never be trimmed and never sleep again.
 const SERVED_MAX: Duration = Duration::from_secs(600);
-/// Longest time for which a waiting agent stays frozen.
-const FREEZE_MAX: Duration = Duration::from_secs(12);
 /// Time for which a waiting agent runs between two freezes, so that it keeps its connections.
-const BREAK: Duration = Duration::from_millis(1_500);
+const BREAK: Duration = fleet_process::BREAK_MAX;
 
 /// State of an agent that reads much of its memory back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -170,7 +169,7 @@ fn is_watched(rest: &Rest, takes_sleepers: bool) -> bool {
         Phase::Asleep => now.is_wanted && takes_sleepers,
         Phase::FallingAsleep => false,
     };
-    now.floor_bytes.is_some() && may_work
+    now.floor_bytes.is_some() && now.may_freeze && may_work
 }
 
 impl Counters {
@@ -328,6 +327,15 @@ mod tests {
     }
 
     #[test]
+    fn a_dozer_that_must_not_be_frozen_takes_no_turns() {
+        let rest = Rests::default().add(&"f/a".parse().unwrap(), None, None);
+        for may_freeze in [true, false] {
+            rest.change(|it| (it.floor_bytes, it.may_freeze) = (Some(1), may_freeze));
+            assert_eq!(is_watched(&rest, true), may_freeze);
+        }
+    }
+
+    #[test]
     fn a_turn_stays_with_its_agent_and_the_next_goes_to_a_called_agent() {
         let start = Instant::now();
         let mut workers = workers(5, start);
@@ -357,7 +365,7 @@ mod tests {
             } else {
                 ran_at = now;
             }
-            assert!(now - ran_at < Duration::from_secs(15));
+            assert!(now - ran_at <= FREEZE_MAX);
         }
         assert!(frozen_rounds > 170, "{frozen_rounds}");
     }

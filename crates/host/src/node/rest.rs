@@ -65,6 +65,8 @@ pub(crate) struct Resting {
     /// Memory that the node leaves to the dozing agent, in bytes; none while the agent must keep
     /// all its memory.
     pub(crate) floor_bytes: Option<u64>,
+    /// False if the agent would lose messages in the freezes of a crowded node.
+    pub(crate) may_freeze: bool,
     pub(crate) paging: Paging,
     /// Time since which the agent has work, and waits for its turn or for its wake.
     pub(crate) waits_since: Option<Instant>,
@@ -175,6 +177,7 @@ impl Rests {
             is_wanted: false,
             obstacle: String::new(),
             floor_bytes: None,
+            may_freeze: true,
             paging: Paging::Quiet,
             waits_since: None,
         });

@@ -19,6 +19,7 @@ use tonic::Status;
 use super::{
     config_text, files, models,
     placement::{self, Stated},
+    webhooks,
 };
 use crate::{error::invalid_field, resource, v1};
 
@@ -376,6 +377,7 @@ pub fn agent_spec(spec: &core::AgentSpec) -> v1::AgentSpec {
         secrets: spec.secrets.iter().map(ToString::to_string).collect(),
         files: files::reference(&spec.files),
         public_paths: public_paths(spec),
+        stored_paths: spec.stored_paths.to_vec(),
         version: exact_version(spec),
         model: spec.model.clone(),
         tokens_per_day: spec.tokens_per_day,
@@ -489,6 +491,7 @@ pub fn agent(state: &core::State, agent: &core::Agent) -> v1::Agent {
     let pending_fields = super::change::pending_fields(state, agent);
     v1::Agent {
         sleep_obstacle: String::new(),
+        webhooks: None,
         name: resource::agent(&agent.id),
         spec: Some(agent_spec(agent.wanted())),
         desired_state: desired_state(agent.desired).into(),
@@ -634,6 +637,7 @@ pub fn parse_agent_spec(
         idle: placement::parse_idle(spec.idle)?,
         description: super::tasks::parse_description(&spec.description)?,
         public_paths,
+        stored_paths: webhooks::parse_stored_paths(&spec.stored_paths)?,
         ports,
         labels: parse_labels("agent.spec.labels", spec.labels)?,
         limits,
@@ -711,12 +715,7 @@ fn parse_public_paths(
     check_words(field, paths.keys())?;
     let parse = |(path, port): (&String, &u32)| {
         let invalid = |why: String| invalid_field("PATH_INVALID", field, path, why);
-        let is_whole = path.starts_with('/') && path.chars().all(|it| it.is_ascii_graphic());
-        let above = path.strip_suffix("/*").unwrap_or(path);
-        if !is_whole || above.contains(['*', '?', '#', '%', ';', '\\']) {
-            let why = "write a path like /hooks/agent, or /hooks/* for everything below /hooks";
-            return Err(invalid(why.into()));
-        }
+        webhooks::check_path(field, path)?;
         match u16::try_from(*port).ok().filter(|port| *port < ports) {
             Some(port) => Ok((path.clone(), port)),
             None => Err(invalid(format!(
@@ -728,7 +727,7 @@ fn parse_public_paths(
     paths.iter().map(parse).collect()
 }
 
-fn check_words<'a>(
+pub(super) fn check_words<'a>(
     field: &str,
     words: impl ExactSizeIterator<Item = &'a String>,
 ) -> Result<(), Status> {

@@ -4,7 +4,10 @@ use std::collections::BTreeMap;
 
 use fleet_proto::{
     convert::files::reference,
-    v1::{Agent, AgentSpec, HomePolicy, ResourceLimits, UncopiedAnswers, home_policy::Mode},
+    v1::{
+        Agent, AgentSpec, HomePolicy, ResourceLimits, UncopiedAnswers, WebhookStatus,
+        home_policy::Mode,
+    },
 };
 
 use super::{
@@ -72,6 +75,7 @@ fn stated(spec: &AgentSpec) -> Vec<(&'static str, String)> {
         secrets,
         files,
         public_paths,
+        stored_paths,
         labels: own_labels,
         node_labels,
         requests: requested,
@@ -106,6 +110,7 @@ fn stated(spec: &AgentSpec) -> Vec<(&'static str, String)> {
         ("own secrets", secrets.join(", ")),
         ("files", output::files(files.as_ref())),
         ("public paths", public.join(" ")),
+        ("stored paths", stored_paths.join(" ")),
         ("model", model.clone()),
         ("budget", budget(*tokens_per_day)),
         ("network", network_name(spec.network()).into()),
@@ -172,6 +177,37 @@ fn channels(agent: &Agent) -> String {
     lines.collect::<Vec<_>>().join("; ")
 }
 
+/// Returns the counts of an agent's webhooks, with the last failure and the last loss.
+fn webhooks(status: &WebhookStatus) -> String {
+    let counts: [(u64, &str); 6] = [
+        (status.waiting.into(), "waiting"),
+        (status.delivered, "delivered late"),
+        (status.dropped, "dropped"),
+        (status.expired, "expired"),
+        (status.refused, "refused"),
+        (status.failed, "failed"),
+    ];
+    let counts: Vec<String> = counts
+        .iter()
+        .filter(|it| it.0 > 0)
+        .map(|(count, name)| format!("{count} {name}"))
+        .collect();
+    let mut lines: Vec<String> = vec![counts.join(", ")];
+    if let Some(time) = &status.oldest_time {
+        lines.push(format!("the oldest has waited for {}", age(Some(time))));
+    }
+    if let Some(time) = &status.last_failure_time {
+        lines.push(format!("last failure {} ago: {}", age(Some(time)), status.last_failure));
+    }
+    if let Some(time) = &status.last_loss_time {
+        lines.push(format!("last loss {} ago: {}", age(Some(time)), status.last_loss));
+    }
+    if status.copies == 1 {
+        lines.push("stored on one machine only, because only one node votes".into());
+    }
+    lines.join(&format!("\n{:13}", "")).trim_start().to_owned()
+}
+
 /// Returns a line for each known fact about an agent.
 pub fn sheet(agent: &Agent) -> String {
     let placement = agent.placement.clone().unwrap_or_default();
@@ -186,6 +222,7 @@ pub fn sheet(agent: &Agent) -> String {
         ("rest", idle::rest(agent.load, &agent.sleep_obstacle)),
         ("message", message(agent)),
         ("channels", channels(agent)),
+        ("webhooks", agent.webhooks.as_ref().map(webhooks).unwrap_or_default()),
         ("desired", short(agent.desired_state().as_str_name())),
         ("node", placement.node_display_name),
         ("ports", ports),
@@ -214,6 +251,9 @@ pub fn sheet(agent: &Agent) -> String {
     lines.push(("hidden", output::hidden(agent.values_hidden)));
     lines.push(("from fleet", from_fleet(agent)));
     lines.push(("not in force", pending(agent)));
+    for it in &agent.missing_tuning {
+        lines.push(("lacks tuning", format!("{}: {} ({})", it.part, it.consequence, it.cause)));
+    }
     lines.push(("own config", agent.own_config_keys.join(" ")));
     lines.push(("edit undone", agent.config_notice.clone()));
     output::sheet(&lines)

@@ -184,6 +184,7 @@ async fn rehearse(
                 async move { service(channel).plan_agents(request).await }
             })
             .await?;
+        crate::output::warn(&answer.warnings);
         faults.extend(answer.refusals.iter().map(|refusal| Fault::refused(refusal, &by_name)));
         slowest_loss = answer
             .slowest_loss

@@ -114,6 +114,7 @@ pub(super) async fn rehearse(client: &Client, compared: &Compared) -> Result<Upd
             UpdateFleetAndAgentsRequest { validate_only: true, ..request(compared, agents) };
         let named: BTreeSet<String> = request.agents.iter().map(|it| it.name.clone()).collect();
         let answer = call(client, request).await?;
+        crate::output::warn(&answer.warnings);
         update.fleet_fields = answer.fleet_fields;
         let is_known = |new: &Change| update.unfinished.iter().any(|it| it.number == new.number);
         let new: Vec<Change> = answer.unfinished.into_iter().filter(|it| !is_known(it)).collect();

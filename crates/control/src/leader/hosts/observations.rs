@@ -10,7 +10,7 @@ use std::{
 use fleet_core::{self as core, Agent, Desired, scheduler::change::Progress};
 use fleet_proto::{
     convert::api::agent_state,
-    host::{InstalledChannels, Observation, Pace},
+    host::{InstalledChannels, InstalledTuning, Observation, Pace},
     v1::{self, agent::State},
 };
 use fleet_types::{AgentId, FleetName, NodeId};
@@ -26,6 +26,8 @@ pub struct Observed {
     paces: Mutex<BTreeMap<NodeId, BTreeMap<String, Pace>>>,
     /// The channels that are installed on each node.
     channels: Mutex<BTreeMap<NodeId, Vec<InstalledChannels>>>,
+    /// The tuning that is installed on each node.
+    tuning: Mutex<BTreeMap<NodeId, Vec<InstalledTuning>>>,
     /// The nodes that do not answer the leader's calls, with the time of the first failure and the
     /// last reason.
     unreachable: Mutex<BTreeMap<NodeId, (Instant, String)>>,
@@ -75,6 +77,7 @@ impl Observed {
         self.unreachable.lock().expect("no holder panics").clear();
         self.unknown.lock().expect("no holder panics").clear();
         self.channels.lock().expect("no holder panics").clear();
+        self.tuning.lock().expect("no holder panics").clear();
         self.progress.lock().expect("no holder panics").clear();
     }
 
@@ -116,6 +119,7 @@ impl Observed {
         self.reported.lock().expect("no holder panics").remove(&node);
         self.unreachable.lock().expect("no holder panics").remove(&node);
         self.channels.lock().expect("no holder panics").remove(&node);
+        self.tuning.lock().expect("no holder panics").remove(&node);
     }
 
     /// Notes that a node answered a call, or why it did not.
@@ -135,6 +139,30 @@ impl Observed {
         let long =
             unreachable.iter().filter(|(_, (since, _))| since.elapsed() >= UNREACHABLE_AFTER);
         long.map(|(node, (_, why))| (*node, why.clone())).collect()
+    }
+
+    /// Notes the tuning that is installed on a node.
+    pub(crate) fn note_tuning(&self, node: NodeId, tuning: Vec<InstalledTuning>) {
+        self.tuning.lock().expect("no holder panics").insert(node, tuning);
+    }
+
+    /// Returns the nodes that have a version of a runtime without a part of its tuning.
+    ///
+    /// Without a `version`, every version counts. Nodes of earlier releases report no tuning, and
+    /// do not count.
+    pub fn nodes_without_tuning(
+        &self,
+        runtime: &str,
+        version: Option<&str>,
+        part: &str,
+    ) -> Vec<NodeId> {
+        let lacks = |it: &InstalledTuning| {
+            it.runtime == runtime
+                && version.is_none_or(|version| it.version == version)
+                && !it.parts.iter().any(|name| name == part)
+        };
+        let nodes = self.tuning.lock().expect("no holder panics");
+        nodes.iter().filter(|(_, all)| all.iter().any(lacks)).map(|(node, _)| *node).collect()
     }
 
     /// Notes the channels that are installed on a node.
@@ -271,6 +299,7 @@ impl Observed {
                 shown.double_run = said.double_run;
                 shown.running_version = said.version;
                 shown.channels = said.channels;
+                shown.missing_tuning = said.missing_tuning;
                 shown.own_config_keys = said.own_config_keys;
                 shown.config_notice = said.config_notice;
             }

@@ -170,6 +170,7 @@ impl Session {
                     self.record_reports(&report.observations).await;
                     if report.observations.is_empty() {
                         self.leader.observed.note_channels(self.node, report.channels);
+                        self.leader.observed.note_tuning(self.node, report.tuning);
                         // The first empty report follows the reports on all agents of
                         // the host, so step 2 is complete.
                         if let Some(heard) = heard.take() {

@@ -1,0 +1,183 @@
+//! Describes the tuning of a runtime: changes to its program on which the cluster relies.
+//!
+//! An installation lists the parts that fit its version, which is enough for plans. Each process
+//! reports the parts that it has applied, and the host follows that report.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs,
+    path::Path,
+};
+
+use fleet_proto::host::InstalledTuning;
+use serde::Deserialize;
+
+use crate::{
+    Runtimes, definition::Definition, idle::IdleMode, template::Variables, versions::Installed,
+};
+
+/// Names of parts.
+pub type PartNames = BTreeSet<String>;
+
+/// The table `tuning` of a runtime definition.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Tuning {
+    /// Environment variable that lists the wanted parts.
+    pub variable: String,
+    /// File on the node that lists the parts that fit the installation.
+    installed: String,
+    /// Advice for a node that lacks a part.
+    pub advice: String,
+    /// An earlier tuning, which writes neither a list nor a report.
+    unreported: Option<Unreported>,
+    /// The parts by name.
+    pub parts: BTreeMap<String, Part>,
+}
+
+/// Parts that an installation of `version` has if `file` exists.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Unreported {
+    file: String,
+    version: String,
+    parts: PartNames,
+}
+
+/// One part of a tuning.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Part {
+    /// Effect of the part's absence, in words.
+    pub without: String,
+    /// Channel without which an agent does not need the part.
+    channel: Option<String>,
+    /// Treatment that the host withholds from an agent without the part.
+    pub needed_for: Option<Treatment>,
+}
+
+/// A treatment of agents that is safe only with some parts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Treatment {
+    /// A crowded node freezes the agent until its turn.
+    Freeze,
+    /// The idle agent sleeps.
+    Sleep,
+}
+
+impl Part {
+    /// Returns whether an agent with this treatment and these channels needs the part.
+    pub fn is_needed(&self, idle: IdleMode, channels: &[&str]) -> bool {
+        let is_treated: bool = match self.needed_for {
+            None => true,
+            Some(Treatment::Freeze) => idle != IdleMode::Stay,
+            Some(Treatment::Sleep) => idle == IdleMode::Sleep,
+        };
+        is_treated && self.channel.as_deref().is_none_or(|channel| channels.contains(&channel))
+    }
+}
+
+impl Tuning {
+    /// Returns the known parts in a list with commas or white space.
+    pub fn parse(&self, list: &str) -> PartNames {
+        let names = list.split(|c: char| c == ',' || c.is_whitespace()).map(str::to_lowercase);
+        names.filter(|name| self.parts.contains_key(name)).collect()
+    }
+
+    /// Returns the wanted parts. `stated` is the owner's value of the variable.
+    pub fn wanted(&self, stated: Option<&str>) -> PartNames {
+        stated.map_or_else(|| self.parts.keys().cloned().collect(), |list| self.parse(list))
+    }
+
+    /// Says why a part is missing that the owner has switched off.
+    pub fn switched_off(&self) -> String {
+        format!("{} leaves the part out", self.variable)
+    }
+
+    /// Returns the parts that a process of an installation has without a report. This blocks.
+    pub fn find_unreported(&self, installed: &Installed) -> PartNames {
+        let is_there = |earlier: &&Unreported| {
+            let file: Result<String, String> =
+                Variables::node(&installed.variables).fill(&earlier.file);
+            earlier.version == installed.version && file.is_ok_and(|it| Path::new(&it).exists())
+        };
+        self.unreported.as_ref().filter(is_there).map(|it| it.parts.clone()).unwrap_or_default()
+    }
+
+    /// Returns the parts that an installation has and that fit its version. This blocks.
+    pub fn find_installed(&self, installed: &Installed) -> PartNames {
+        let file: Option<String> = Variables::node(&installed.variables).fill(&self.installed).ok();
+        let list: Option<String> = file.and_then(|file| fs::read_to_string(file).ok());
+        list.map_or_else(|| self.find_unreported(installed), |list| self.parse(&list))
+    }
+}
+
+/// Makes all parts the default of the tuning's variable.
+pub(crate) fn complete(definition: &mut Definition) -> Result<(), String> {
+    let Some(tuning) = &definition.tuning else { return Ok(()) };
+    if let Some(name) = tuning.parts.keys().find(|name| !tuning.parse(name).contains(*name)) {
+        return Err(format!("tuning.parts: write {name:?} as one word in lower case"));
+    }
+    let all: String = Vec::from_iter(tuning.wanted(None)).join(",");
+    match definition.environment.insert(tuning.variable.clone(), all) {
+        None => Ok(()),
+        Some(_) => Err(format!("remove environment.{}, because tuning sets it", tuning.variable)),
+    }
+}
+
+impl Runtimes {
+    /// Returns the parts of each installed version of the runtimes with a tuning. This blocks.
+    pub fn installed_tuning(&self) -> Vec<InstalledTuning> {
+        let mut found: Vec<InstalledTuning> = Vec::new();
+        for definition in self.names().filter_map(|name| self.get(name)) {
+            let Some(tuning) = &definition.tuning else { continue };
+            found.extend(self.installed(definition).0.into_iter().map(|it| InstalledTuning {
+                runtime: definition.name.clone(),
+                parts: tuning.find_installed(&it).into_iter().collect(),
+                version: it.version,
+            }));
+        }
+        found
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn of_openclaw() -> Tuning {
+        let runtimes = Runtimes::load(&[], &BTreeMap::new()).unwrap();
+        runtimes.get(&"openclaw".parse().unwrap()).unwrap().tuning.clone().unwrap()
+    }
+
+    #[test]
+    fn an_installation_has_no_parts_or_those_of_the_last_release_or_those_of_its_list() {
+        let folder = tempfile::tempdir().unwrap();
+        let package = folder.path().join("node_modules/openclaw");
+        fs::create_dir_all(&package).unwrap();
+        let parts = |version: &str| {
+            let variables = [("openclaw".into(), package.display().to_string())].into();
+            let installed = Installed { version: version.into(), variables };
+            Vec::from_iter(of_openclaw().find_installed(&installed)).join(" ")
+        };
+        assert_eq!(parts("2026.9.6"), "");
+        fs::create_dir(folder.path().join("tuning")).unwrap();
+        fs::write(folder.path().join("tuning/preload.cjs"), "").unwrap();
+        assert_eq!(parts("2026.9.6"), "cache imports stall sweep wake");
+        assert_eq!(parts("2026.9.7"), "");
+        fs::write(folder.path().join("tuning/fitting"), "telegram,unknown,wake\n").unwrap();
+        assert_eq!(parts("2026.9.6"), "telegram wake");
+    }
+
+    #[test]
+    fn an_agent_needs_the_parts_of_its_channels_and_of_its_rest() {
+        let parts = of_openclaw().parts;
+        let needed = |idle, channels: &[&str]| {
+            ["stall", "wake", "whatsapp"].map(|name| parts[name].is_needed(idle, channels))
+        };
+        assert_eq!(needed(IdleMode::Stay, &["whatsapp"]), [false, false, true]);
+        assert_eq!(needed(IdleMode::Doze, &["telegram"]), [true, false, false]);
+        assert_eq!(needed(IdleMode::Sleep, &[]), [true, true, false]);
+    }
+}
