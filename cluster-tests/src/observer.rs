@@ -87,6 +87,13 @@ impl Observer {
         answer.recv().unwrap()
     }
 
+    fn status(&self) -> Option<ClusterStatus> {
+        let get = |link: Link| async {
+            ClusterServiceClient::new(link).get_cluster_status(GetClusterStatusRequest {}).await
+        };
+        self.call(get).ok()?.status
+    }
+
     fn agent(&self, name: &str) -> Result<Value, Status> {
         let name: String = format!("fleets/{}", name.replace('/', "/agents/"));
         let get = move |link: Link| {
@@ -115,10 +122,13 @@ impl Cluster {
 
     /// Returns the status of the cluster, or `None` if no node answers now.
     pub fn status(&self) -> Option<ClusterStatus> {
-        let get = |link: Link| async {
-            ClusterServiceClient::new(link).get_cluster_status(GetClusterStatusRequest {}).await
-        };
-        self.observer.call(get).ok()?.status
+        self.observer.status()
+    }
+
+    /// Returns [`Cluster::status`] for another thread, with a connection of its own.
+    pub fn status_reader(&self) -> impl Fn() -> Option<ClusterStatus> + Send + use<> {
+        let observer: Observer = Observer::new(&format!("{}s", self.prefix), self.context());
+        move || observer.status()
     }
 
     /// Returns the agents of all fleets as JSON, or `None` if no node answers now.

@@ -4,19 +4,23 @@
 //! executed at the same time. A seed determines the faults and their times, but not how the machine
 //! reacts to them.
 //!
-//! With `--homes`, the faults aim at the agents' files instead; see `homes.rs`.
+//! With `--homes`, the faults aim at the agents' files instead; see `homes.rs`. With `--customers`,
+//! the answers to numbered messages count; see `customers`.
 #![allow(
     clippy::print_stderr,
     clippy::print_stdout,
     reason = "the verdict goes to standard output"
 )]
 
+mod customers;
 mod homes;
 mod losses;
 
 use std::{
     collections::BTreeMap,
+    fmt::Debug,
     fs,
+    path::{self, PathBuf},
     process::{Child, Command, Stdio},
     thread,
     time::{Duration, Instant},
@@ -55,6 +59,12 @@ struct Args {
     /// Cut the power, empty disks and create agents again, and check the HOME at every start
     #[arg(long)]
     homes: bool,
+    /// Send numbered messages while one node at a time fails, and count the answers
+    #[arg(long, conflicts_with_all = ["homes", "agents"])]
+    customers: bool,
+    /// Folder with the programs under test [default: the folder of this program]
+    #[arg(long, value_name = "FOLDER", value_parser = folder_of_programs)]
+    programs: Option<PathBuf>,
     /// Seed that determines the faults and their times [default: random]
     #[arg(long)]
     seed: Option<u64>,
@@ -67,6 +77,24 @@ struct Args {
     /// Name of a deliberate mistake that the test must detect; see fleet-mutants
     #[arg(long)]
     mutant: Option<String>,
+    #[command(flatten)]
+    shop: customers::Options,
+}
+
+impl Args {
+    /// Returns whether a run has had enough faults.
+    fn is_over(&self, count: u32, started: Instant) -> bool {
+        match self.faults {
+            Some(faults) => count >= faults,
+            None => started.elapsed() >= Duration::from_secs(60 * self.minutes),
+        }
+    }
+}
+
+fn folder_of_programs(text: &str) -> Result<PathBuf> {
+    let folder: PathBuf = path::absolute(text)?;
+    ensure!(folder.join("fleet-cluster").is_file(), "{} has no fleet-cluster", folder.display());
+    Ok(folder.canonicalize()?)
 }
 
 #[derive(Clone, Copy, ValueEnum)]
@@ -231,10 +259,7 @@ fn torment(
 ) -> Result<BTreeMap<Fault, u32>> {
     let (mut counts, mut going, started) = (BTreeMap::new(), Vec::<Going>::new(), Instant::now());
     let (_, w) = args.profile.of_cluster();
-    let is_over = |counts: &BTreeMap<Fault, u32>| match args.faults {
-        Some(faults) => counts.values().sum::<u32>() >= faults,
-        None => started.elapsed() >= Duration::from_secs(60 * args.minutes),
-    };
+    let is_over = |counts: &BTreeMap<Fault, u32>| args.is_over(counts.values().sum(), started);
     let mut next = started;
     let mut emptied = started;
     while !is_over(&counts) || !going.is_empty() {
@@ -269,18 +294,24 @@ fn torment(
     Ok(counts)
 }
 
-fn print_counts(counts: &BTreeMap<Fault, u32>) {
+fn print_counts(counts: &BTreeMap<impl Debug, u32>) {
     println!("\n| fault | times |\n|---|---|");
     counts.iter().for_each(|(fault, times)| println!("| {fault:?} | {times} |"));
 }
 
 fn main() -> Result<()> {
     let args = Args::parse();
-    cluster_tests::use_binary(&std::env::current_exe()?.with_file_name("fleet-cluster"));
+    cluster_tests::use_binary(&match &args.programs {
+        Some(folder) => folder.join("fleet-cluster"),
+        None => std::env::current_exe()?.with_file_name("fleet-cluster"),
+    });
     let seed = args.seed.unwrap_or_else(rand::random);
     println!("seed {seed}");
     let mut rng = ChaCha8Rng::seed_from_u64(seed);
     let mutant = args.mutant.clone().map(|mutant| &*mutant.leak());
+    if args.customers {
+        return customers::run(&args, &mut rng, mutant).with_context(|| format!("seed {seed}"));
+    }
     if args.homes {
         return homes::run(&args, &mut rng, mutant).with_context(|| format!("seed {seed}"));
     }

@@ -1,0 +1,128 @@
+"""A Telegram bot that stores each message before it acknowledges the message.
+
+The agent `polling` polls, and any other agent takes webhooks. At each start, the bot answers the
+stored messages that have no answer yet.
+"""
+
+import http.client
+import http.server
+import json
+import os
+import threading
+import time
+from typing import Any, BinaryIO
+
+AGENT: str = os.environ["FLEET_AGENT"]
+TELEGRAM: str = "10.87.0.254:8087"
+POLL_S: int = 3
+RETRY_PAUSE_S: float = 0.2
+SYNC_PATIENCE_S: float = 30
+# A fault in this time hits a message that is acknowledged and has no answer yet.
+THINKING_S: float = 0.5
+
+
+def post(host: str, path: str, body: str, headers: dict[str, str], timeout_s: float) -> Any:
+    """Returns the JSON of a success, False after a refusal, and None after any other failure."""
+    connection: http.client.HTTPConnection = http.client.HTTPConnection(host, timeout=timeout_s)
+    try:
+        connection.request("POST", path, body.encode(), headers)
+        response: http.client.HTTPResponse = connection.getresponse()
+        if response.status == 200:
+            return json.load(response)
+        return False if response.status < 500 else None
+    except (OSError, http.client.HTTPException):
+        return None
+    finally:
+        connection.close()
+
+
+def telegram(method: str, **parameters: object) -> Any:
+    """Repeats a call until Telegram accepts the call, and returns the result."""
+    path: str = f"/bot1000:{AGENT}/{method}"
+    while not (answer := post(TELEGRAM, path, json.dumps(parameters), {}, POLL_S + 2)):
+        time.sleep(RETRY_PAUSE_S)
+    return answer["result"]
+
+
+def await_copy() -> None:
+    """Waits until another node has the HOME, as docs/guides/messages.md asks."""
+    node: str = os.environ["FLEET_URL"].removeprefix("http://")
+    headers: dict[str, str] = {"Authorization": f"Bearer {os.environ['FLEET_KEY']}"}
+    end: float = time.monotonic() + SYNC_PATIENCE_S
+    while post(node, "/home/sync", "", headers, SYNC_PATIENCE_S) is None and time.monotonic() < end:
+        time.sleep(RETRY_PAUSE_S)
+
+
+class Journal:
+    """A file with a line like `Q17 C3` for each message, and `A17` for each sent answer."""
+
+    def __init__(self, file: BinaryIO) -> None:
+        self.lock: threading.Lock = threading.Lock()
+        self.file: BinaryIO = file
+        file.seek(0)
+        content: bytes = file.read()
+        # A power loss can leave half a line.
+        whole: int = content.rfind(b"\n") + 1
+        file.truncate(whole)
+        self.lines: set[str] = set(content[:whole].decode().splitlines())
+        for line in list(self.lines):
+            if line.startswith("Q") and f"A{line.split()[0][1:]}" not in self.lines:
+                threading.Timer(THINKING_S, self.answer, [line]).start()
+
+    def add(self, line: str) -> bool:
+        """Stores a line durably, and returns whether the line is new."""
+        with self.lock:
+            is_new: bool = line not in self.lines
+            if is_new:
+                self.file.write(f"{line}\n".encode())
+                self.lines.add(line)
+        os.fsync(self.file.fileno())
+        return is_new
+
+    def accept(self, update: dict[str, Any]) -> None:
+        text: str = update["message"]["text"]
+        if self.add(text):
+            threading.Timer(THINKING_S, self.answer, [text]).start()
+
+    def answer(self, text: str) -> None:
+        question, customer, *wishes = text.split()
+        words: list[str] = [f"A{question[1:]}"]
+        if "recall" in wishes:
+            with self.lock:
+                words += [f"R{it[0][1:]}" for it in map(str.split, self.lines) if customer in it]
+        telegram("sendMessage", chat_id=int(customer[1:]), text=" ".join(words))
+        self.add(words[0])
+
+
+def poll(journal: Journal) -> None:
+    offset: int = 0
+    while True:
+        updates: list[dict[str, Any]] = telegram("getUpdates", offset=offset, timeout=POLL_S)
+        for update in updates:
+            journal.accept(update)
+        if updates:
+            await_copy()
+            offset = updates[-1]["update_id"] + 1
+
+
+def listen(journal: Journal) -> None:
+    class Handler(http.server.BaseHTTPRequestHandler):
+        def do_POST(self) -> None:
+            journal.accept(json.loads(self.rfile.read(int(self.headers["content-length"]))))
+            self.send_response(200)
+            self.send_header("content-length", "0")
+            self.end_headers()
+
+    class Server(http.server.ThreadingHTTPServer):
+        request_queue_size: int = 128
+
+    server: Server = Server(("127.0.0.1", int(os.environ["PORT_BASE"])), Handler)
+    # The node gives a webhook with Telegram's secret header more time for its copy.
+    secret: str = "" if AGENT == "stored" else "made-up"
+    telegram("setWebhook", url=f"https://10.87.0.1:8443/a/shop/{AGENT}/in", secret_token=secret)
+    server.serve_forever()
+
+
+with open(os.path.expanduser("~/journal"), "a+b", buffering=0) as journal_file:
+    os.fsync(os.open(os.environ["HOME"], os.O_RDONLY))
+    (poll if AGENT == "polling" else listen)(Journal(journal_file))

@@ -1,0 +1,50 @@
+// Stands in for a model provider with the streaming format of OpenAI.
+//
+// The model knows only its prompt, so its replies show which messages the agent remembers.
+import { setTimeout as sleep } from "node:timers/promises";
+
+import { report } from "./wire.mjs";
+
+/** @typedef {{role: string, content: string | {text?: string}[] | null}} Entry */
+
+/** Length of a turn, which is long enough for a fault to hit the turn. */
+const THINKING_MS = 3000;
+
+/**
+ * Returns the different numbers that a pattern finds in the entries of one role.
+ * @type {(entries: Entry[], role: string, pattern: RegExp) => string[]}
+ */
+function numbers(entries, role, pattern) {
+  const parts = entries.filter((entry) => entry.role === role).flatMap((it) => it.content ?? []);
+  const text = parts.map((part) => part.text ?? part).join("\n");
+  return [...new Set(Array.from(text.matchAll(pattern), ([, number]) => number))];
+}
+
+/** @type {(entries: Entry[]) => string} */
+function reply(entries) {
+  const asked = numbers(entries, "user", /\bQ(\d+) C\d/g);
+  const recall = numbers(entries, "user", /\bQ(\d+) C\d+ recall/g).at(-1);
+  // A recall answers no earlier message, so that a dropped turn stays unanswered.
+  if (recall) return [`A${recall}`, ...asked.map((number) => `R${number}`)].join(" ");
+  const answered = numbers(entries, "assistant", /\bA(\d+)\b/g);
+  const open = asked.filter((number) => !answered.includes(number));
+  return open.map((number) => `A${number}`).join(" ") || "NO_REPLY";
+}
+
+/** @type {import("./wire.mjs").Handler} */
+export async function complete(_path, { messages, model }, response) {
+  const content = reply(messages);
+  report("model", { content });
+  await sleep(THINKING_MS);
+  const usage = { prompt_tokens: 1, completion_tokens: 1, total_tokens: 2 };
+  const chunks = [
+    { choices: [{ index: 0, delta: { role: "assistant", content } }] },
+    { choices: [{ index: 0, delta: {}, finish_reason: "stop" }], usage },
+  ];
+  response.writeHead(200, { "content-type": "text/event-stream" });
+  for (const chunk of chunks) {
+    const event = { id: "reply", object: "chat.completion.chunk", model, ...chunk };
+    response.write(`data: ${JSON.stringify(event)}\n\n`);
+  }
+  response.end("data: [DONE]\n\n");
+}

@@ -1,0 +1,126 @@
+// Connects the stand-ins with the cluster and with the judge.
+import { once } from "node:events";
+import { createServer } from "node:http";
+import { request } from "node:https";
+import { text as readText } from "node:stream/consumers";
+import { createSecureContext } from "node:tls";
+
+/**
+ * @typedef {{nodes: string[], certificate: string, token: string}} Settings
+ * @typedef {{channel: string, customer: number, number: number, text: string}} Message
+ * @typedef {{status: number, headers: object, body: string, began: number}} Response
+ *   The status is 0 without a complete response, and the body then names the error.
+ * @typedef {(path: string, body: any, response: import("node:http").ServerResponse)
+ *   => Promise<void>} Handler
+ */
+
+const OWN_ADDRESS = "10.87.0.254";
+const ENTRY_PORT = 8443;
+const CONNECT_TIMEOUT_MS = 1000;
+
+/** @type {Settings} */
+export const settings = { nodes: [], certificate: "", token: "" };
+/** @type {Map<string, Promise<void>>} */
+const queues = new Map();
+/** @type {import("node:tls").SecureContext | undefined} */
+let secureContext;
+
+/**
+ * Tells the judge about an event.
+ * @param {string} kind
+ * @param {object} details
+ * @returns {void}
+ */
+export function report(kind, details) {
+  console.log(JSON.stringify({ kind, ...details }));
+}
+
+/**
+ * Reports the acknowledgement of a delivery.
+ * @param {number} number
+ * @param {number} began `performance.now()` at the delivery
+ * @returns {void}
+ */
+export function acknowledge(number, began) {
+  report("acknowledged", { number, ms: Math.round(performance.now() - began) });
+}
+
+/**
+ * Delivers a message after the earlier messages of its customer.
+ * @param {Message} message
+ * @param {() => Promise<void>} deliver
+ * @returns {void}
+ */
+export function inOrder({ channel, customer }, deliver) {
+  const key = `${channel} ${customer}`;
+  queues.set(key, (queues.get(key) ?? Promise.resolve()).then(deliver));
+}
+
+/**
+ * Answers requests that have JSON bodies.
+ * @param {number} port
+ * @param {Handler} handle
+ * @returns {Promise<void>}
+ */
+export async function serve(port, handle) {
+  const server = createServer(async (incoming, response) => {
+    try {
+      await handle(incoming.url, JSON.parse((await readText(incoming)) || "{}"), response);
+    } catch (error) {
+      report("bad request", { port, error: String(error) });
+      response.destroy();
+    }
+  });
+  // A bot keeps its connection between two polls.
+  server.keepAliveTimeout = 75_000;
+  await once(server.listen(port, OWN_ADDRESS), "listening");
+}
+
+/**
+ * Posts to one node. `isSent` is false if the node cannot have seen the request.
+ * @param {import("node:https").RequestOptions} options
+ * @param {object} body
+ * @returns {Promise<Response & {isSent: boolean}>}
+ */
+async function postToNode(options, body) {
+  secureContext ??= createSecureContext({ ca: settings.certificate });
+  const result = { status: 0, headers: {}, body: "", began: performance.now(), isSent: false };
+  const outgoing = request({ ...options, port: ENTRY_PORT, agent: false, secureContext });
+  const timer = setTimeout(() => outgoing.destroy(new Error("no connection")), CONNECT_TIMEOUT_MS);
+  outgoing.on("socket", (socket) => {
+    socket.on("connect", () => clearTimeout(timer));
+    socket.on("secureConnect", () => (result.isSent = true));
+  });
+  // An error after the head of the response shows when the body is read.
+  outgoing.on("error", () => clearTimeout(timer));
+  try {
+    const [response] = await once(outgoing.end(JSON.stringify(body)), "response");
+    const { statusCode: status, headers } = response;
+    return { ...result, status, headers, body: await readText(response) };
+  } catch (error) {
+    return { ...result, body: error.message };
+  }
+}
+
+/**
+ * Posts to a name that has the addresses of all nodes, and uses the first address that connects.
+ * @param {number} number the message that the request carries
+ * @param {string} path
+ * @param {Record<string, string>} ownHeaders
+ * @param {object} body
+ * @param {number} timeoutMs
+ * @returns {Promise<Response>}
+ */
+export async function post(number, path, ownHeaders, body, timeoutMs) {
+  const { nodes } = settings;
+  const headers = { "content-type": "application/json", ...ownHeaders };
+  const signal = AbortSignal.timeout(timeoutMs);
+  const first = Math.floor(Math.random() * nodes.length);
+  for (let tried = 1; ; tried += 1) {
+    const host = nodes[(first + tried) % nodes.length];
+    const response = await postToNode({ method: "POST", host, path, headers, signal }, body);
+    const { status } = response;
+    report("posted", { number, host, status, error: status === 200 ? undefined : response.body });
+    if (response.isSent || tried === nodes.length) return response;
+  }
+}

@@ -1,0 +1,77 @@
+// The world outside the cluster in `cargo xtask chaos --customers`: Telegram, a model provider,
+// the customers of the HTTP entry, and a sender of webhooks that never repeats.
+//
+// Input and output are JSON lines. The first line of the input has the `Settings`, and each further
+// line is a `Message` to send. The judge counts these reports, and only logs the others:
+//
+//   {"kind": "acknowledged", "number", "ms"}           the sender has forgotten the message
+//   {"kind": "given up", "number"}                     the sender has stopped trying
+//   {"kind": "text", "channel", "customer", "text"}    a customer has received a text
+import { createInterface } from "node:readline";
+import { setTimeout as sleep } from "node:timers/promises";
+
+import { complete } from "./model.mjs";
+import { answerBot, sendOnce, sendUpdate } from "./telegram.mjs";
+import { acknowledge, inOrder, post, report, serve, settings } from "./wire.mjs";
+
+/** @typedef {import("./wire.mjs").Message} Message */
+
+const TELEGRAM_PORT = 8087;
+const MODEL_PORT = 8088;
+const CHAT_TIMEOUT_MS = 120_000;
+/** Pauses of a client library before it repeats a request, as in the libraries of OpenAI. */
+const CLIENT_PAUSES_MS = [500, 1000];
+/** Pauses of a customer who has read an error, and asks again. */
+const CUSTOMER_PAUSES_MS = [1000, 2000, 4000, 8000, 16_000];
+
+/**
+ * Sends a chat's message as a client library does, and returns the last response.
+ * @param {Message} message
+ * @returns {Promise<import("./wire.mjs").Response>}
+ */
+async function callEntry({ customer, number, text }) {
+  const messages = [{ role: "user", content: text }];
+  const body = { model: "shop/chat", user: `customer-${customer}`, messages };
+  const headers = { authorization: `Bearer ${settings.token}` };
+  for (let attempt = 0; ; attempt += 1) {
+    const response = await post(number, "/v1/chat/completions", headers, body, CHAT_TIMEOUT_MS);
+    const mayRepeat = response.status === 0 || response.headers["x-should-retry"] === "true";
+    if (!mayRepeat || attempt === CLIENT_PAUSES_MS.length) return response;
+    await sleep(CLIENT_PAUSES_MS[attempt]);
+  }
+}
+
+/**
+ * Asks until the customer has a reply or has lost patience.
+ * @param {Message} message
+ * @returns {Promise<void>}
+ */
+async function chat(message) {
+  const { channel, customer, number } = message;
+  for (const pause of [0, ...CUSTOMER_PAUSES_MS]) {
+    await sleep(pause);
+    const { status, body, began } = await callEntry(message);
+    const text = status === 200 ? JSON.parse(body).choices[0].message.content : `${status} ${body}`;
+    report("text", { channel, customer, text });
+    if (status === 200) return acknowledge(number, began);
+  }
+  report("given up", { number });
+}
+
+/** @type {Record<string, (message: Message) => unknown>} */
+const SENDERS = {
+  polling: sendUpdate,
+  webhook: sendUpdate,
+  chat: (message) => inOrder(message, () => chat(message)),
+  stored: sendOnce,
+};
+
+await serve(TELEGRAM_PORT, answerBot);
+await serve(MODEL_PORT, complete);
+report("listening", {});
+for await (const line of createInterface({ input: process.stdin })) {
+  const order = JSON.parse(line);
+  if (order.nodes) Object.assign(settings, order);
+  else SENDERS[order.channel](order);
+}
+process.exit(0);

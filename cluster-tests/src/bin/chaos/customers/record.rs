@@ -1,0 +1,125 @@
+//! Everything that the customers and the operator have seen. Pure.
+//!
+//! A customer writes `Q17`, and the answer is `A17`. The last message of a conversation asks the
+//! agent to recall the conversation, and the answer adds `R5` for each remembered message.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+
+use clap::ValueEnum;
+
+/// A way in which messages reach an agent.
+///
+/// Each channel has its own agent, so that the copies for one channel hide no loss in another.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
+pub enum Channel {
+    /// The agent polls Telegram
+    Polling,
+    /// Telegram posts each message until the answer is 2xx
+    Webhook,
+    /// A customer calls the HTTP entry, and asks again after an error
+    Chat,
+    /// A sender that never repeats posts to a stored path
+    Stored,
+}
+
+impl Channel {
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Polling => "polling",
+            Self::Webhook => "webhook",
+            Self::Chat => "chat",
+            Self::Stored => "stored",
+        }
+    }
+
+    pub fn agent(self) -> String {
+        format!("shop/{}", self.name())
+    }
+}
+
+/// A channel, and the number of a customer of that channel.
+pub type Conversation = (Channel, u64);
+
+/// One message of a customer. Points in time count from the start of the run.
+#[derive(Debug)]
+pub struct Message {
+    pub conversation: Conversation,
+    pub sent: Duration,
+    /// Time from the delivery that was acknowledged until its acknowledgement.
+    pub acknowledged_after: Option<Duration>,
+    /// True if the sender has stopped trying, without an acknowledgement.
+    pub is_given_up: bool,
+    pub answers: Vec<Duration>,
+}
+
+/// One answer of `status`, which counts until the next answer.
+pub struct StatusSample {
+    pub at: Duration,
+    /// Channels whose trouble a listed problem could explain.
+    pub named: Vec<Channel>,
+}
+
+#[derive(Default)]
+pub struct Record {
+    /// The index of a message is its number.
+    pub messages: Vec<Message>,
+    /// Numbers of the messages that each conversation has recalled.
+    pub recalled: BTreeMap<Conversation, BTreeSet<usize>>,
+    /// Texts that answer no message of their reader, each with its frequency.
+    pub error_texts: BTreeMap<(Channel, String), usize>,
+    pub samples: Vec<StatusSample>,
+}
+
+/// Returns the numbers of all words like `A17`.
+fn numbers(text: &str, letter: char) -> impl Iterator<Item = usize> {
+    text.split_whitespace().filter_map(move |word| word.strip_prefix(letter)?.parse().ok())
+}
+
+impl Record {
+    /// Adds a message, and returns its number.
+    pub fn send(&mut self, conversation: Conversation, sent: Duration) -> usize {
+        self.messages.push(Message {
+            conversation,
+            sent,
+            acknowledged_after: None,
+            is_given_up: false,
+            answers: Vec::new(),
+        });
+        self.messages.len() - 1
+    }
+
+    /// Adds a text that a customer has received.
+    pub fn receive(&mut self, conversation: Conversation, text: &str, at: Duration) {
+        let mut is_answer: bool = false;
+        for number in numbers(text, 'A') {
+            if let Some(message) = self.messages.get_mut(number)
+                && message.conversation == conversation
+            {
+                message.answers.push(at);
+                is_answer = true;
+            }
+        }
+        if !is_answer {
+            *self.error_texts.entry((conversation.0, text.to_owned())).or_default() += 1;
+            return;
+        }
+        for number in numbers(text, 'R') {
+            self.recalled.entry(conversation).or_default().insert(number);
+        }
+    }
+
+    /// Returns whether a channel has answered a message with the number `first` or a later one.
+    pub fn has_served(&self, channel: Channel, first: usize) -> bool {
+        let later: &[Message] = &self.messages[first..];
+        later.iter().any(|it| it.conversation.0 == channel && !it.answers.is_empty())
+    }
+
+    /// Returns the number of messages that may still get their answer or their acknowledgement.
+    pub fn open(&self) -> usize {
+        let is_done = |it: &Message| !it.answers.is_empty() && it.acknowledged_after.is_some();
+        self.messages.iter().filter(|it| !it.is_given_up && !is_done(it)).count()
+    }
+}

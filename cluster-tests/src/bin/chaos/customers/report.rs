@@ -1,0 +1,79 @@
+//! Prints the figures of a run, and saves its logs.
+
+use std::{fs, path::PathBuf, process};
+
+use anyhow::Result;
+use cluster_tests::binary;
+
+use super::{NODES, record::Channel, run::Run, verdict::Verdict};
+
+/// Most different error texts that a run prints.
+const TEXTS_MAX: usize = 30;
+
+fn verdicts(run: &Run) -> Vec<Verdict> {
+    let judge = |channel: &Channel| {
+        Verdict::new(&run.world.record(), *channel, run.traits.usual_wait, run.world.now())
+    };
+    run.channels.iter().map(judge).collect()
+}
+
+/// Returns the totals so far. Forgotten messages show only at the end of a run.
+pub fn totals(run: &Run) -> String {
+    let verdicts: Vec<Verdict> = verdicts(run);
+    let sum = |count: fn(&Verdict) -> usize| verdicts.iter().map(count).sum::<usize>();
+    format!(
+        "{} messages, {} not answered yet, {} answered twice, {} error texts",
+        sum(|it| it.sent),
+        sum(|it| it.unanswered.len()),
+        sum(|it| it.answered_twice),
+        sum(|it| it.error_texts)
+    )
+}
+
+fn print_row(title: &str, cells: impl Iterator<Item = String>) {
+    println!("| {title} | {} |", cells.collect::<Vec<String>>().join(" | "));
+}
+
+/// Prints the figures of all channels, and returns the broken promises.
+pub fn print_verdicts(run: &Run) -> Vec<String> {
+    let verdicts: Vec<Verdict> = verdicts(run);
+    crate::print_counts(&run.faults);
+    println!();
+    print_row("", run.channels.iter().map(|it| it.name().to_owned()));
+    print_row("---", run.channels.iter().map(|_| "---".to_owned()));
+    let hits = |channel: &Channel| run.hits.get(channel).unwrap_or(&0).to_string();
+    print_row("faults of the agent's node", run.channels.iter().map(hits));
+    for (row, (title, _)) in Verdict::default().figures().into_iter().enumerate() {
+        print_row(title, verdicts.iter().map(|it| it.figures().swap_remove(row).1));
+    }
+    println!();
+    for ((channel, text), times) in run.world.record().error_texts.iter().take(TEXTS_MAX) {
+        println!("{}, {times} times: {text:.200}", channel.name());
+    }
+    let mut broken: Vec<String> = Vec::new();
+    for (channel, verdict) in run.channels.iter().zip(&verdicts) {
+        let name: &str = channel.name();
+        broken.extend(verdict.broken_promises().iter().map(|it| format!("{name}: {it}")));
+    }
+    broken
+}
+
+/// Saves the timeline, the events, and the logs of daemons and agents.
+pub fn save_logs(run: &Run, folder: Option<PathBuf>) -> Result<()> {
+    let folder: PathBuf = folder
+        .unwrap_or_else(|| binary().with_file_name(format!("failed/customers-{}", process::id())));
+    fs::create_dir_all(&folder)?;
+    fs::write(folder.join("timeline.log"), run.world.timeline())?;
+    for node in 1..=NODES {
+        fs::write(folder.join(format!("h{node}.log")), run.cluster.log(node))?;
+    }
+    fs::write(folder.join("events.log"), run.cluster.cli(&["events", "--since", "30d"]).out)?;
+    for channel in &run.channels {
+        let agent: String = channel.agent();
+        let sheet: String = run.cluster.cli(&["agent", "get", &agent]).out;
+        let log: String = run.cluster.cli(&["agent", "logs", &agent, "--lines", "2000"]).out;
+        fs::write(folder.join(format!("{}.log", channel.name())), sheet + &log)?;
+    }
+    println!("the timeline and the logs are in {}", folder.display());
+    Ok(())
+}

@@ -1,0 +1,329 @@
+//! The course of a run: first answers, measurements, faults, and the recall of all conversations.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs::{self, Metadata},
+    os::unix::fs::{MetadataExt, chown},
+    path::PathBuf,
+    sync::{
+        Arc,
+        mpsc::{self, Receiver, RecvTimeoutError, Sender},
+    },
+    thread,
+    time::{Duration, Instant},
+};
+
+use anyhow::{Context, Result};
+use clap::ValueEnum;
+use cluster_tests::Cluster;
+use fleet_proto::v1::{Problem, node::State};
+use rand::{Rng, seq::SliceRandom};
+use rand_chacha::ChaCha8Rng;
+use serde_json::Value;
+
+use super::{
+    NODES,
+    faults::Fault,
+    record::{Channel, Conversation},
+    report,
+    shop::{self, Traits},
+    verdict::median,
+    world::World,
+};
+use crate::Args;
+
+/// Pause between two questions to the cluster.
+const API_PAUSE: Duration = Duration::from_millis(200);
+/// Pause between two looks at the record or at a file.
+const LOCAL_PAUSE: Duration = Duration::from_millis(10);
+/// Longest time between a message, or its acknowledgement, and the fault.
+const AIM: Duration = Duration::from_secs(1);
+/// Time without progress after which open messages count as unanswered. Telegram may take 60 s for
+/// an attempt, and as long for its pause.
+const SETTLING: Duration = Duration::from_secs(130);
+
+pub struct Run<'a> {
+    pub world: Arc<World>,
+    pub cluster: Cluster,
+    pub traits: Traits,
+    pub channels: Vec<Channel>,
+    pub faults: BTreeMap<Fault, u32>,
+    /// Number of faults that have hit the node of each channel's agent.
+    pub hits: BTreeMap<Channel, u32>,
+    args: &'a Args,
+    /// The customer who wrote last.
+    customer: u64,
+}
+
+/// Calls `look` until it returns a value, for `limit` at most.
+fn poll<T>(limit: Duration, pause: Duration, mut look: impl FnMut() -> Option<T>) -> Option<T> {
+    let began: Instant = Instant::now();
+    loop {
+        let found: Option<T> = look();
+        if found.is_some() || began.elapsed() > limit {
+            return found;
+        }
+        thread::sleep(pause);
+    }
+}
+
+fn node_of(agent: &Value) -> Option<u32> {
+    agent["placement"]["nodeDisplayName"].as_str()?.strip_prefix('n')?.parse().ok()
+}
+
+/// Returns whether an agent is ready, and another node has its HOME from after a time.
+fn is_safe(agent: &Value, since: Instant) -> bool {
+    let is_new = |copy: &Value| {
+        let age_ms: u128 = copy["ageMs"].as_str().and_then(|it| it.parse().ok()).unwrap_or(0);
+        age_ms < since.elapsed().as_millis() && copy["problem"].as_str().is_none_or(str::is_empty)
+    };
+    agent["state"] == "STATE_READY"
+        && agent["homeCopies"].as_array().is_some_and(|copies| copies.iter().any(is_new))
+}
+
+impl<'a> Run<'a> {
+    pub fn new(cluster: Cluster, args: &'a Args) -> Result<Self> {
+        let traits: Traits = args.shop.runtime.traits();
+        let chosen: &[Channel] = &args.shop.channels;
+        let mut channels: Vec<Channel> =
+            if chosen.is_empty() { traits.channels } else { chosen }.to_vec();
+        channels.sort();
+        channels.dedup();
+        Ok(Self {
+            world: shop::open(&cluster, &traits, &channels)?,
+            cluster,
+            traits,
+            channels,
+            faults: BTreeMap::new(),
+            hits: BTreeMap::new(),
+            args,
+            customer: 0,
+        })
+    }
+
+    /// Performs the run. Fails if the cluster does not recover.
+    pub fn perform(&mut self, rng: &mut ChaCha8Rng) -> Result<()> {
+        self.await_safety(Instant::now())?;
+        let mut standing: Vec<Problem> =
+            self.wait("the status", API_PAUSE, || self.cluster.status())?.problems;
+        standing.retain(|problem| !problem.subject.contains("/agents/"));
+        self.world.watch_status(standing, self.cluster.status_reader());
+        self.await_service()?;
+        if self.args.shop.measure > 0 {
+            self.channels.iter().try_for_each(|channel| self.measure(*channel, rng))?;
+        }
+        let flow: Sender<()> = self.start_flow();
+        self.torment(rng)?;
+        drop(flow);
+        self.settle();
+        self.recall()
+    }
+
+    fn wait<T>(&self, event: &str, pause: Duration, look: impl FnMut() -> Option<T>) -> Result<T> {
+        let limit: Duration = self.traits.healing;
+        poll(limit, pause, look).with_context(|| format!("waited {limit:?} in vain for {event}"))
+    }
+
+    /// Returns the node of each channel's agent.
+    fn placements(&self) -> Option<BTreeMap<Channel, u32>> {
+        let agents: Vec<Value> = self.cluster.agents()?;
+        let place = |channel: &Channel| {
+            let name: String = format!("fleets/shop/agents/{}", channel.name());
+            Some((*channel, node_of(agents.iter().find(|agent| agent["name"] == name)?)?))
+        };
+        self.channels.iter().map(place).collect()
+    }
+
+    /// Waits until the cluster can lose any node again.
+    fn await_safety(&self, since: Instant) -> Result<()> {
+        self.wait("active nodes, and ready agents with copies", API_PAUSE, || {
+            (self.cluster.nodes()?.iter().all(|node| node.state() == State::Active && node.votes)
+                && self.cluster.agents()?.iter().all(|agent| is_safe(agent, since)))
+            .then_some(())
+        })
+    }
+
+    /// Lets the next customer of each channel write, and returns the numbers of the messages.
+    fn send_round(&mut self) -> Result<BTreeMap<Channel, usize>> {
+        self.customer = self.customer % self.traits.customers + 1;
+        let send = |it: &Channel| Ok((*it, self.world.send((*it, self.customer), false)?));
+        self.channels.iter().map(send).collect()
+    }
+
+    /// Waits until each channel has answered a new message.
+    fn await_service(&self) -> Result<()> {
+        let first: usize = self.world.record().messages.len();
+        for channel in &self.channels {
+            self.world.send(self.tester(*channel), false)?;
+        }
+        self.channels.iter().try_for_each(|channel| {
+            self.wait(&format!("an answer by {}", channel.name()), LOCAL_PAUSE, || {
+                self.world.record().has_served(*channel, first).then_some(())
+            })
+        })
+    }
+
+    /// Returns the conversation of the customer who writes only between faults.
+    fn tester(&self, channel: Channel) -> Conversation {
+        (channel, self.traits.customers + 1)
+    }
+
+    /// Lets customers write at a steady rate, until the returned value is dropped.
+    fn start_flow(&self) -> Sender<()> {
+        let (flow, ended): (Sender<()>, Receiver<()>) = mpsc::channel();
+        let rate: u32 = self.args.shop.rate.unwrap_or(self.traits.rate);
+        let Some(round) = Duration::from_secs(60).checked_div(rate) else { return flow };
+        let pause: Duration = round.div_f64(self.channels.len() as f64);
+        let conversations: Vec<Conversation> = (1..=self.traits.customers)
+            .flat_map(|customer| self.channels.iter().map(move |channel| (*channel, customer)))
+            .collect();
+        let world: Arc<World> = self.world.clone();
+        thread::spawn(move || {
+            for conversation in conversations.into_iter().cycle() {
+                let is_due: bool = ended.recv_timeout(pause) == Err(RecvTimeoutError::Timeout);
+                if !is_due || world.send(conversation, false).is_err() {
+                    return;
+                }
+            }
+        });
+        flow
+    }
+
+    /// Prints how long acknowledgements take, and how soon a write during a turn is in the copy.
+    fn measure(&self, channel: Channel, rng: &mut ChaCha8Rng) -> Result<()> {
+        let mut acknowledgements: Vec<Duration> = Vec::new();
+        let mut copies: Vec<Duration> = Vec::new();
+        for _ in 0..self.args.shop.measure {
+            let node: u32 = self.wait("placements", API_PAUSE, || self.placements())?[&channel];
+            let number: usize = self.world.send(self.tester(channel), false)?;
+            acknowledgements.push(self.wait("an acknowledgement", LOCAL_PAUSE, || {
+                self.world.record().messages[number].acknowledged_after
+            })?);
+            // The write follows the acknowledgement, so that nobody asks for its copy.
+            thread::sleep(AIM.mul_f64(rng.random()));
+            copies.push(self.time_copy(channel, node, &format!("mark-{number}"))?);
+            self.wait("an answer", LOCAL_PAUSE, || {
+                self.world.record().has_served(channel, number).then_some(())
+            })?;
+        }
+        self.world.note(&format!("acknowledgements {acknowledgements:?}, copies {copies:?}"));
+        println!(
+            "{}, medians: acknowledged after {} ms; a write is in the copy after {} ms",
+            channel.name(),
+            median(acknowledgements).as_millis(),
+            median(copies).as_millis()
+        );
+        Ok(())
+    }
+
+    /// Writes a file into an agent's HOME, and returns the time until a copy has the file.
+    fn time_copy(&self, channel: Channel, node: u32, file: &str) -> Result<Duration> {
+        let home: PathBuf = self.cluster.folder(node, "fleets").join(channel.agent());
+        let owner: Metadata = fs::metadata(&home)?;
+        fs::write(home.join(file), file)?;
+        chown(home.join(file), Some(owner.uid()), Some(owner.gid()))?;
+        let written: Instant = Instant::now();
+        let copy: String = format!(".homes/{}/copy/{file}", channel.agent());
+        let has_file = |keeper: u32| {
+            let path: PathBuf = self.cluster.folder(keeper, "fleets").join(&copy);
+            keeper != node && fs::read_to_string(path).is_ok_and(|content| content == file)
+        };
+        self.wait("a copy", LOCAL_PAUSE, || (1..=NODES).any(has_file).then(|| written.elapsed()))
+    }
+
+    /// Injects faults for as long as the arguments say. All kinds occur equally often.
+    fn torment(&mut self, rng: &mut ChaCha8Rng) -> Result<()> {
+        let args: &Args = self.args;
+        let began: Instant = Instant::now();
+        let only: &[Fault] = &args.shop.only;
+        let mut kinds: Vec<Fault> =
+            if only.is_empty() { Fault::value_variants() } else { only }.to_vec();
+        let mut count: u32 = 0;
+        while !args.is_over(count, began) || self.world.record().messages.len() < args.shop.messages
+        {
+            let turn: usize = count as usize % kinds.len();
+            if turn == 0 {
+                kinds.shuffle(rng);
+            }
+            let node: u32 = self.inject(kinds[turn], count as usize, rng)?;
+            count += 1;
+            let seconds: f64 = self.world.now().as_secs_f64();
+            let totals: String = report::totals(self);
+            eprintln!("{seconds:7.1} s  fault {count}, {:?} of n{node}: {totals}", kinds[turn]);
+        }
+        Ok(())
+    }
+
+    /// Injects a fault just after a message, and waits for the recovery. Returns the node.
+    fn inject(&mut self, fault: Fault, count: usize, rng: &mut ChaCha8Rng) -> Result<u32> {
+        let placements: BTreeMap<Channel, u32> =
+            self.wait("placements", API_PAUSE, || self.placements())?;
+        let target: Channel = self.channels[count % self.channels.len()];
+        // Some faults hit a node that may be only keeper, entry or leader, and some end early.
+        let varies: bool = self.args.shop.only.is_empty();
+        let is_anywhere: bool = varies && rng.random_ratio(1, 4);
+        let is_brief: bool = varies && rng.random_ratio(1, 4);
+        let node: u32 = if is_anywhere { rng.random_range(1..=NODES) } else { placements[&target] };
+
+        let number: usize = self.send_round()?[&target];
+        // A slow agent would otherwise never be hit between its acknowledgement and its answer.
+        if rng.random_ratio(2, 3) {
+            let acknowledgement = || self.world.record().messages[number].acknowledged_after;
+            poll(self.traits.usual_wait, LOCAL_PAUSE, acknowledgement);
+        }
+        // The square favours the first moments, in which no regular copy has the message yet.
+        thread::sleep(AIM.mul_f64(rng.random::<f64>().powi(2)));
+        self.world.note(&format!("fault {fault:?} of n{node} begins; agents: {placements:?}"));
+        fault.begin(&mut self.cluster, node, &self.args.shop)?;
+        *self.faults.entry(fault).or_default() += 1;
+        for (channel, _) in placements.iter().filter(|(_, own)| **own == node) {
+            *self.hits.entry(*channel).or_default() += 1;
+        }
+
+        let fence: Duration = self.args.profile.of_cluster().1;
+        let lasts: bool = fault.moves_agents() && !is_brief && !is_anywhere;
+        if lasts {
+            self.wait(&format!("the agents to leave n{node}"), API_PAUSE, || {
+                self.placements()?.values().all(|own| *own != node).then_some(())
+            })?;
+            // The node stays away, because its HOMEs could otherwise make up for an old copy.
+            self.await_service()?;
+        } else if fault.moves_agents() {
+            thread::sleep(fence.mul_f64(rng.random_range(0.05..1.5)));
+        }
+        fault.end(&mut self.cluster, node)?;
+        let ended: Instant = Instant::now();
+        self.world.note(&format!("fault {fault:?} of n{node} has ended"));
+        if !lasts {
+            self.await_service()?;
+        }
+        self.await_safety(ended)?;
+        Ok(node)
+    }
+
+    /// Waits for the open messages, for as long as their number falls.
+    fn settle(&self) {
+        let mut open: usize = usize::MAX;
+        while open > 0 {
+            let fewer = || Some(self.world.record().open()).filter(|now| *now < open);
+            open = poll(SETTLING, API_PAUSE, fewer).unwrap_or(0);
+        }
+    }
+
+    /// Asks each conversation for the messages that it remembers.
+    fn recall(&self) -> Result<()> {
+        let customers: BTreeSet<u64> =
+            self.world.record().messages.iter().map(|it| it.conversation.1).collect();
+        for customer in customers {
+            for channel in &self.channels {
+                self.world.send((*channel, customer), true)?;
+            }
+            let has_recalled =
+                |it: &Channel| self.world.record().recalled.contains_key(&(*it, customer));
+            self.wait(&format!("the recall of customer {customer}"), LOCAL_PAUSE, || {
+                self.channels.iter().all(has_recalled).then_some(())
+            })?;
+        }
+        Ok(())
+    }
+}

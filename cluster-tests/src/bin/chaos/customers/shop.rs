@@ -1,0 +1,151 @@
+//! Sets up the cluster and the agents that serve the customers.
+//!
+//! A further runtime needs a variant of [`Runtime`] and a manifest in `agents/customers`.
+
+use std::{env, fs, path::PathBuf, process::Command, sync::Arc, time::Duration};
+
+use anyhow::{Context, Result, ensure};
+use clap::ValueEnum;
+use cluster_tests::{Cluster, Said, read_checkout};
+use rcgen::{CertifiedKey, KeyPair};
+use serde_json::{Value, json};
+
+use super::{NODES, Options, record::Channel, world::World};
+
+#[derive(Clone, Copy, ValueEnum)]
+pub enum Runtime {
+    /// Small programs that store each message before they acknowledge it
+    Cheap,
+    /// Real gateways, from the installation that FLEET_OPENCLAW names
+    Openclaw,
+}
+
+/// The properties of a runtime on which a run depends.
+pub struct Traits {
+    manifest: &'static str,
+    /// Default for `--channels`.
+    pub channels: &'static [Channel],
+    /// Default for `--rate`.
+    pub rate: u32,
+    /// Number of customers of each channel, who write in turn.
+    pub customers: u64,
+    /// Longest wait for an answer that counts as service.
+    pub usual_wait: Duration,
+    /// Longest time until agents serve again, on a busy machine.
+    pub healing: Duration,
+}
+
+impl Runtime {
+    pub fn traits(self) -> Traits {
+        match self {
+            Self::Cheap => Traits {
+                manifest: "cheap.yaml",
+                channels: &[Channel::Polling, Channel::Webhook, Channel::Chat, Channel::Stored],
+                rate: 100,
+                customers: 6,
+                usual_wait: Duration::from_secs(2),
+                healing: Duration::from_secs(180),
+            },
+            Self::Openclaw => Traits {
+                manifest: "openclaw.yaml",
+                channels: &[Channel::Polling, Channel::Webhook],
+                rate: 0,
+                // Few customers write twice, because the model would then also answer a message
+                // whose turn the gateway has dropped.
+                customers: 32,
+                usual_wait: Duration::from_secs(20),
+                healing: Duration::from_secs(900),
+            },
+        }
+    }
+
+    /// Puts the runtime where agents can read it, and returns the nodes' settings for it.
+    fn install(self, cluster: &Cluster) -> Result<String> {
+        match self {
+            Self::Cheap => {
+                let program: String = read_checkout("cluster-tests/agents/customers/bot.py");
+                fs::write(cluster.shared().join("bot.py"), program)?;
+                Ok(String::new())
+            }
+            Self::Openclaw => {
+                let source: String = env::var("FLEET_OPENCLAW")
+                    .context("set FLEET_OPENCLAW to the folder with node and node_modules")?;
+                let folder: PathBuf = cluster.shared().join("openclaw");
+                fs::create_dir(&folder)?;
+                // The cluster unmounts everything in its folder when it is dropped.
+                let mut mount: Command = Command::new("mount");
+                mount.args(["-o", "bind,ro", &source]).arg(&folder);
+                ensure!(mount.status()?.success(), "FLEET_OPENCLAW: cannot mount {source}");
+                let node: PathBuf = folder.join("node");
+                let package: PathBuf = folder.join("node_modules/openclaw");
+                Ok(format!("[runtime_variables]\nnode = {node:?}\nopenclaw = {package:?}\n"))
+            }
+        }
+    }
+}
+
+fn addresses() -> Vec<String> {
+    (1..=NODES).map(|node| format!("10.87.0.{node}")).collect()
+}
+
+/// Forms a cluster in which every node receives webhooks and chats.
+pub fn form(mut cluster: Cluster, options: &Options, profile: &str) -> Result<Cluster> {
+    if !options.keep_page_cache {
+        cluster = cluster.on_disks();
+    }
+    let made: CertifiedKey<KeyPair> = rcgen::generate_simple_self_signed(addresses())?;
+    let certificate: PathBuf = cluster.shared().join("certificate.pem");
+    let key: PathBuf = cluster.shared().join("key.pem");
+    fs::write(&certificate, made.cert.pem())?;
+    fs::write(&key, made.signing_key.serialize_pem())?;
+    let settings: String = format!(
+        "{}[webhooks]\naddress = \"0.0.0.0:8443\"\napi = true\n\
+         certificate = {certificate:?}\nkey = {key:?}\n",
+        options.runtime.install(&cluster)?
+    );
+    for node in 1..=NODES {
+        cluster.configure(node, &settings);
+        if let Some(folder) = &options.upgrade_from {
+            cluster.install(node, &folder.join("fleet-cluster"));
+        }
+    }
+    Ok(cluster.form(NODES, profile))
+}
+
+/// Runs a command of the operator, who waits out the elections of a busy machine.
+pub fn operate(cluster: &Cluster, args: &[&str], input: &str) -> Result<String> {
+    let said: Said = cluster.cli_with(&[&["--connect-timeout", "2m"], args].concat(), input);
+    ensure!(said.code == 0, "{}: {}", args.join(" "), said.err);
+    Ok(said.out)
+}
+
+/// Starts the stand-ins, and creates the agent of each channel.
+pub fn open(cluster: &Cluster, traits: &Traits, channels: &[Channel]) -> Result<Arc<World>> {
+    let text: String =
+        read_checkout(&format!("cluster-tests/agents/customers/{}", traits.manifest));
+    let text: String = text.replace("$SHARED", &cluster.shared().to_string_lossy());
+    let mut manifest: Value = serde_yaml_ng::from_str(&text)?;
+    let offered: Value = manifest["fleets"]["shop"]["agents"].take();
+    operate(cluster, &["fleet", "create", "shop"], "")?;
+    for name in channels.iter().map(|channel| channel.name()) {
+        let agent: &Value = offered.get(name).with_context(|| format!("no agent for {name}"))?;
+        manifest["fleets"]["shop"]["agents"][name] = agent.clone();
+    }
+    for secret in manifest["fleets"]["shop"]["secrets"].as_array().into_iter().flatten() {
+        let name: &str = secret.as_str().context("a secret has no name")?;
+        // The stand-in for Telegram finds the channel in the bot's token.
+        let is_token: bool = Channel::from_str(name, false).is_ok();
+        let value: String = if is_token { format!("1000:{name}") } else { "made-up".into() };
+        operate(cluster, &["secret", "set", &format!("shop/{name}")], &value)?;
+    }
+    let grant: [&str; 8] =
+        ["access", "grant", "app", "--role", "caller", "--fleet", "shop", "--token"];
+    let settings: Value = json!({
+        "nodes": addresses(),
+        "certificate": fs::read_to_string(cluster.shared().join("certificate.pem"))?,
+        "token": operate(cluster, &grant, "")?.trim(),
+    });
+    let world: Arc<World> = World::start(cluster, &settings)?;
+    operate(cluster, &["apply", "-", "--no-wait"], &manifest.to_string())?;
+    Ok(world)
+}

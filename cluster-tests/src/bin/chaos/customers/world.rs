@@ -1,0 +1,196 @@
+//! Drives the stand-ins outside the cluster, and records their reports and the cluster's status.
+//!
+//! `agents/customers/world.mjs` describes the lines that both sides exchange.
+
+use std::{
+    io::{BufRead, BufReader, Write},
+    process::{Child, ChildStdin, ChildStdout, Stdio},
+    sync::{Arc, Mutex, MutexGuard, Weak},
+    thread,
+    time::{Duration, Instant},
+};
+
+use anyhow::{Context, Result, ensure};
+use clap::ValueEnum;
+use cluster_tests::{Cluster, checkout};
+use fleet_proto::v1::{ClusterStatus, Problem, problem::Severity};
+use serde_json::{Value, json};
+
+use super::record::{Channel, Conversation, Record, StatusSample};
+
+const STATUS_PAUSE: Duration = Duration::from_millis(500);
+/// Time after which the command `status` reports that no node answers.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(10);
+
+pub struct World {
+    began: Instant,
+    record: Mutex<Record>,
+    /// All reports, faults and changes of the status, for the diagnosis of a failed run.
+    timeline: Mutex<String>,
+    /// The stand-ins end when this pipe closes.
+    orders: Mutex<ChildStdin>,
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().expect("no thread of the judge panics")
+}
+
+/// Returns whether a problem could tell an operator why a channel does not serve.
+fn concerns(problem: &Problem, channel: Channel) -> bool {
+    let agent: Option<&str> = problem.subject.split_once("/agents/").map(|(_, agent)| agent);
+    problem.severity() != Severity::Hint && agent.is_none_or(|agent| agent == channel.name())
+}
+
+impl World {
+    /// Starts the stand-ins, and waits until they listen.
+    pub fn start(cluster: &Cluster, settings: &Value) -> Result<Arc<Self>> {
+        let mut child: Child = cluster
+            .command_at_switch("node")
+            .arg(checkout("cluster-tests/agents/customers/world.mjs"))
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .spawn()
+            .context("the stand-ins need Node.js: install the package nodejs")?;
+        let mut orders: ChildStdin = child.stdin.take().context("no input")?;
+        let mut reports: BufReader<ChildStdout> =
+            BufReader::new(child.stdout.take().context("no output")?);
+        writeln!(orders, "{settings}")?;
+        ensure!(reports.read_line(&mut String::new())? > 0, "the stand-ins have not started");
+        let world: Arc<Self> = Arc::new(Self {
+            began: Instant::now(),
+            record: Mutex::default(),
+            timeline: Mutex::default(),
+            orders: Mutex::new(orders),
+        });
+        let weak: Weak<Self> = Arc::downgrade(&world);
+        thread::spawn(move || {
+            for line in reports.lines().map_while(Result::ok) {
+                let Some(world) = weak.upgrade() else { break };
+                world.note(&line);
+                world.take_report(&line);
+            }
+            child.wait()
+        });
+        Ok(world)
+    }
+
+    pub fn now(&self) -> Duration {
+        self.began.elapsed()
+    }
+
+    pub fn record(&self) -> MutexGuard<'_, Record> {
+        lock(&self.record)
+    }
+
+    pub fn timeline(&self) -> String {
+        lock(&self.timeline).clone()
+    }
+
+    /// Adds a line to the timeline.
+    pub fn note(&self, line: &str) {
+        lock(&self.timeline).push_str(&format!("{:8.3} {line}\n", self.now().as_secs_f64()));
+    }
+
+    /// Records a report, or returns `None` if the report serves only the timeline.
+    fn take_report(&self, line: &str) -> Option<()> {
+        let report: Value = serde_json::from_str(line).ok()?;
+        let number = || usize::try_from(report["number"].as_u64()?).ok();
+        let mut record: MutexGuard<Record> = self.record();
+        match report["kind"].as_str()? {
+            "acknowledged" => {
+                let after: Duration = Duration::from_millis(report["ms"].as_u64()?);
+                record.messages.get_mut(number()?)?.acknowledged_after = Some(after);
+            }
+            "given up" => record.messages.get_mut(number()?)?.is_given_up = true,
+            "text" => {
+                let channel: Channel =
+                    Channel::from_str(report["channel"].as_str()?, false).ok()?;
+                let conversation: Conversation = (channel, report["customer"].as_u64()?);
+                record.receive(conversation, report["text"].as_str()?, self.now());
+            }
+            _ => return None,
+        }
+        Some(())
+    }
+
+    /// Lets a customer write the next message, and returns its number.
+    pub fn send(&self, conversation: Conversation, is_recall: bool) -> Result<usize> {
+        let mut orders: MutexGuard<ChildStdin> = lock(&self.orders);
+        let number: usize = self.record().send(conversation, self.now());
+        let (channel, customer): Conversation = conversation;
+        let wish: &str = if is_recall { " recall" } else { "" };
+        let text: String = format!("Q{number} C{customer}{wish}");
+        let order: Value = json!({"channel": channel.name(), "customer": customer, "number": number, "text": text});
+        self.note(&order.to_string());
+        orders.write_all(format!("{order}\n").as_bytes()).context("the stand-ins have ended")?;
+        Ok(number)
+    }
+
+    /// Samples the status for as long as the world exists.
+    ///
+    /// The `standing` problems never count, because a missing backup explains no later outage.
+    pub fn watch_status(
+        self: &Arc<Self>,
+        standing: Vec<Problem>,
+        read: impl Fn() -> Option<ClusterStatus> + Send + 'static,
+    ) {
+        let weak: Weak<Self> = Arc::downgrade(self);
+        let is_new = move |problem: &Problem| {
+            !standing.iter().any(|it| it.reason == problem.reason && it.subject == problem.subject)
+        };
+        thread::spawn(move || {
+            let mut answered: Instant = Instant::now();
+            let mut previous: Vec<String> = Vec::new();
+            while weak.strong_count() > 0 {
+                let problems: Option<Vec<Problem>> = match read() {
+                    Some(status) => {
+                        answered = Instant::now();
+                        Some(status.problems.into_iter().filter(&is_new).collect())
+                    }
+                    None => (answered.elapsed() > STATUS_TIMEOUT).then(|| {
+                        vec![Problem { reason: "no answer".into(), ..Problem::default() }]
+                    }),
+                };
+                if let (Some(world), Some(problems)) = (weak.upgrade(), problems) {
+                    world.take_problems(&problems, &mut previous);
+                }
+                thread::sleep(STATUS_PAUSE);
+            }
+        });
+    }
+
+    fn take_problems(&self, problems: &[Problem], previous: &mut Vec<String>) {
+        let mut named: Vec<Channel> = Channel::value_variants().to_vec();
+        named.retain(|channel| problems.iter().any(|it| concerns(it, *channel)));
+        self.record().samples.push(StatusSample { at: self.now(), named });
+        let reasons: Vec<String> =
+            problems.iter().map(|it| format!("{} {}", it.reason, it.subject)).collect();
+        if reasons != *previous {
+            let messages: Vec<&str> = problems.iter().map(|it| it.message.as_str()).collect();
+            self.note(&format!("status {reasons:?} {messages:?}"));
+            *previous = reasons;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn hints_and_problems_of_other_agents_explain_nothing() {
+        for (subject, severity, expected) in [
+            ("fleets/shop/agents/chat", Severity::Warning, true),
+            ("fleets/shop/agents/polling", Severity::Critical, false),
+            ("nodes/1", Severity::Warning, true),
+            ("nodes/1", Severity::Hint, false),
+        ] {
+            let problem = Problem {
+                subject: subject.into(),
+                severity: severity.into(),
+                ..Problem::default()
+            };
+            assert_eq!(concerns(&problem, Channel::Chat), expected, "{problem:?}");
+        }
+    }
+}
