@@ -1841,6 +1841,10 @@ pub struct Agent {
     /// this field.
     #[prost(string, tag = "220")]
     pub sleep_obstacle: ::prost::alloc::string::String,
+    /// Stored and failed webhooks. Absent if the agent has no stored path and no such request. Output
+    /// only.
+    #[prost(message, optional, tag = "270")]
+    pub webhooks: ::core::option::Option<WebhookStatus>,
 }
 /// Nested message and enum types in `Agent`.
 pub mod agent {
@@ -1986,6 +1990,56 @@ impl ::prost::Name for Agent {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "/fleet.v1.Agent".into()
+    }
+}
+/// The stored and the failed webhooks of an agent. The counts begin with the agent's creation.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct WebhookStatus {
+    /// Stored requests that wait for the agent now.
+    #[prost(uint32, tag = "1")]
+    pub waiting: u32,
+    /// Time at which the oldest waiting request was stored.
+    #[prost(message, optional, tag = "2")]
+    pub oldest_time: ::core::option::Option<::prost_types::Timestamp>,
+    /// Stored requests that the agent accepted.
+    #[prost(uint64, tag = "3")]
+    pub delivered: u64,
+    /// Stored requests that the agent rejected, or failed too often.
+    #[prost(uint64, tag = "4")]
+    pub dropped: u64,
+    /// Stored requests that became too old.
+    #[prost(uint64, tag = "5")]
+    pub expired: u64,
+    /// Requests for any path that the cluster answered with 503.
+    #[prost(uint64, tag = "6")]
+    pub refused: u64,
+    /// Requests for any path whose sender got no answer of the agent, or a 5xx of the agent.
+    #[prost(uint64, tag = "7")]
+    pub failed: u64,
+    /// Reason for the last refused or failed request, in words.
+    #[prost(string, tag = "8")]
+    pub last_failure: ::prost::alloc::string::String,
+    /// Time of that request.
+    #[prost(message, optional, tag = "9")]
+    pub last_failure_time: ::core::option::Option<::prost_types::Timestamp>,
+    /// The last dropped or expired request with the reason, in words.
+    #[prost(string, tag = "10")]
+    pub last_loss: ::prost::alloc::string::String,
+    /// Time of that loss.
+    #[prost(message, optional, tag = "11")]
+    pub last_loss_time: ::core::option::Option<::prost_types::Timestamp>,
+    /// Number of machines that have a request before its sender gets 202; 0 without stored paths.
+    #[prost(uint32, tag = "12")]
+    pub copies: u32,
+}
+impl ::prost::Name for WebhookStatus {
+    const NAME: &'static str = "WebhookStatus";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.WebhookStatus".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.WebhookStatus".into()
     }
 }
 /// The variables, secrets and files that an agent has from its fleet.
@@ -2280,6 +2334,13 @@ pub struct AgentSpec {
         ::prost::alloc::string::String,
         u32,
     >,
+    /// Public paths whose requests the cluster stores while the agent is away, at most 64.
+    ///
+    /// The sender then gets 202, and the agent gets the requests later: unchanged, in order and at
+    /// least once. An ending "/\*" stands for everything below. Each path must be public, by
+    /// `public_paths` or by the agent's runtime.
+    #[prost(string, repeated, tag = "270")]
+    pub stored_paths: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// Files that the agent gets in its HOME. They win over files of the fleet with the same paths.
     ///
     /// A change restarts the agent.
@@ -16139,7 +16200,7 @@ pub struct Headroom {
     /// Amount that all agents together reserve.
     #[prost(uint64, tag = "2")]
     pub asked: u64,
-    /// Amount that all nodes except the largest have together.
+    /// Amount that the open nodes have together, without lost nodes and without the largest node.
     #[prost(uint64, tag = "3")]
     pub has: u64,
     /// Amount that further agents may reserve.
@@ -16196,8 +16257,17 @@ pub struct ClusterStatus {
     #[prost(uint32, tag = "8")]
     pub agents: u32,
     /// Current problems, the most urgent first. Empty if there are none.
+    ///
+    /// Each subject has its own problems. The list has at most 100 problems of one reason, which the
+    /// fleets share evenly.
     #[prost(message, repeated, tag = "9")]
     pub problems: ::prost::alloc::vec::Vec<Problem>,
+    /// Numbers of the problems that `problems` has no room for, by reason.
+    #[prost(btree_map = "string, uint32", tag = "210")]
+    pub unlisted_problems: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        u32,
+    >,
     /// Time at which the cluster was created.
     #[prost(message, optional, tag = "10")]
     pub create_time: ::core::option::Option<::prost_types::Timestamp>,
@@ -16259,8 +16329,7 @@ pub struct Problem {
     /// Advice on how to solve the problem.
     #[prost(string, tag = "3")]
     pub action: ::prost::alloc::string::String,
-    /// Resource name of the node, fleet, agent, grant or notifier; empty for the whole cluster. A
-    /// problem that sums up several of them names the first.
+    /// Resource name of the node, fleet, agent, grant or notifier; empty for the whole cluster.
     #[prost(string, tag = "210")]
     pub subject: ::prost::alloc::string::String,
     /// The problem in a few words, which never quote an agent.
@@ -16982,7 +17051,7 @@ pub struct Event {
     /// One of AGENT_PLACED, AGENT_PENDING, AGENT_EVICTED, AGENT_KEPT, AGENT_DELETED, HOME_LEFT_BEHIND,
     /// HOME_COPY_USED, HOME_ACCEPTED, HOME_LOST,
     /// AGENT_CHANGED, CHANGE_STOPPED, AGENT_RUNS_TWICE,
-    /// AGENT_RESTARTED, AGENT_PARKED, NODE_ADMITTED,
+    /// AGENT_RESTARTED, AGENT_PARKED, AGENT_ENDED, MAJORITY_LOST, NODE_ADMITTED,
     /// NODE_REGISTERED, NODE_FENCED, NODE_SCHEDULING, NODE_REMOVED, NODE_HELD, HOLD_ENDED,
     /// ROLE_CHANGED, PORTS_QUARANTINED or PORTS_RELEASED.
     #[prost(string, tag = "4")]
@@ -17603,6 +17672,10 @@ pub struct GetCallerResponse {
     /// The caller's grant. Absent for the holder of a certificate.
     #[prost(message, optional, tag = "3")]
     pub grant: ::core::option::Option<Grant>,
+    /// Newest version of the apply rules that the leader knows; 0 before version 10. A leader ignores
+    /// the fields of later versions, such as `AgentSpec.stored_paths` of version 10.
+    #[prost(uint32, tag = "270")]
+    pub leader_rules: u32,
 }
 impl ::prost::Name for GetCallerResponse {
     const NAME: &'static str = "GetCallerResponse";
@@ -20392,8 +20465,8 @@ pub struct WatchResponse {
     /// Time on the leader's clock.
     #[prost(message, optional, tag = "3")]
     pub time: ::core::option::Option<::prost_types::Timestamp>,
-    /// The status, if it has changed. It names up to 100 agents with problems. `applied_index` is 0, and
-    /// a node has a `lease_age` only while it is late.
+    /// The status, if it has changed. `applied_index` is 0, and a node has a `lease_age` only while it
+    /// is late.
     #[prost(message, optional, tag = "4")]
     pub status: ::core::option::Option<ClusterStatus>,
     /// Agents that are new or have changed.
