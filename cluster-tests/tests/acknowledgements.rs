@@ -17,12 +17,17 @@ http.server.HTTPServer(('127.0.0.1', int(os.environ['PORT_BASE'])), Handler).ser
 const SYNC: &str = r#"curl -s -XPOST -H "Authorization: Bearer $FLEET_KEY" $FLEET_URL/home/sync"#;
 
 /// Returns a cluster whose agents run on node 1, and whose node 2 makes regular rounds rarely.
-fn with_keeper() -> Cluster {
+fn with_keeper(profile: &str, role: &str) -> Cluster {
     let cluster = Cluster::hosts(2).timers("home_copy_pause_ms = 10000");
-    for host in 1..=2 {
-        cluster.configure(host, "[webhooks]\naddress = \"127.0.0.1:8080\"\n");
-    }
-    let cluster = cluster.form(2, CALM);
+    let made = rcgen::generate_simple_self_signed(["example.com".to_owned()]).unwrap();
+    let pem = cluster.shared().join("both.pem");
+    fs::write(&pem, made.cert.pem() + &made.signing_key.serialize_pem()).unwrap();
+    let listener = format!("address = \"127.0.0.1:8443\"\ncertificate = {pem:?}\nkey = {pem:?}");
+    (1..=2).for_each(|host| cluster.configure(host, &format!("[webhooks]\n{listener}\n")));
+    let mut cluster = cluster.form(1, profile);
+    assert_eq!(cluster.join(2, &cluster.token(&["--role", role])).code, 0);
+    cluster.start(2);
+    until(30, "the keeper", || cluster.log(2).contains("this node is ready").then_some(()));
     cluster.ok(&["node", "cordon", "n2"]);
     cluster.ok(&["fleet", "create", "f"]);
     let create = ["agent", "create", "f/hook", "--runtime", "exec", "--allow-overcommit"];
@@ -36,19 +41,19 @@ fn copy_of(cluster: &Cluster, agent: &str) -> String {
     fs::read_to_string(path).unwrap_or_default()
 }
 
-fn post(cluster: &Cluster, host: u32, header: &str, word: &str) {
-    let url = format!("http://127.0.0.1:8080/a/f/hook/in/{word}");
-    let mut sender = cluster.spawn_on(host, "curl", &["-fsS", "-XPOST", "-H", header, &url]);
-    assert!(sender.wait().unwrap().success());
+fn is_accepted(cluster: &Cluster, host: u32, header: &str, word: &str) -> bool {
+    let url = format!("https://127.0.0.1:8443/a/f/hook/in/{word}");
+    let mut sender = cluster.spawn_on(host, "curl", &["-fksS", "-XPOST", "-H", header, &url]);
+    sender.wait().unwrap().success()
 }
 
 #[test]
 fn webhooks_chats_and_polls_wait_for_the_keeper() {
-    let cluster = with_keeper();
+    let cluster = with_keeper(CALM, "worker");
     let create = ["agent", "create", "f/chat", "--runtime", "command", "--allow-overcommit"];
     cluster.ok(&[&create[..], &["--", "sh"]].concat());
     for (host, word) in [(1, "one"), (2, "two"), (1, "three")] {
-        post(&cluster, host, "Accept: */*", word);
+        assert!(is_accepted(&cluster, host, "Accept: */*", word));
         assert_eq!(copy_of(&cluster, "f/hook"), word);
 
         cluster.ok(&["agent", "send", "f/chat", &format!("printf {word} >~/memory")]);
@@ -74,12 +79,12 @@ fn webhooks_chats_and_polls_wait_for_the_keeper() {
 
 #[test]
 fn a_bot_serves_while_its_keeper_hangs_and_the_cluster_says_so() {
-    let mut cluster = with_keeper();
+    let mut cluster = with_keeper(CALM, "worker");
     cluster.point_at(&[1]);
-    post(&cluster, 1, "Accept: */*", "copied");
+    assert!(is_accepted(&cluster, 1, "Accept: */*", "copied"));
     cluster.signal(2, "STOP");
     for word in ["first", "second"] {
-        post(&cluster, 1, "X-Slack-Signature: v0=0", word);
+        assert!(is_accepted(&cluster, 1, "X-Slack-Signature: v0=0", word));
     }
     assert_eq!(copy_of(&cluster, "f/hook"), "copied");
     cluster.signal(2, "CONT");
@@ -89,4 +94,16 @@ fn a_bot_serves_while_its_keeper_hangs_and_the_cluster_says_so() {
     let status = cluster.cli(&["status"]);
     assert!(status.out.contains("the keeper did not confirm the copy in time"), "{status:?}");
     until(30, "the late copy", || (copy_of(&cluster, "f/hook") == "second").then_some(()));
+}
+
+#[test]
+fn a_node_that_is_cut_off_acknowledges_nothing() {
+    let cluster = with_keeper("default", "voter");
+    cluster.wait_active(2);
+    assert!(is_accepted(&cluster, 1, "Accept: */*", "copied"));
+    cluster.cut(1);
+    // This sender's limit for the copy ends seconds before the lease.
+    assert!(!is_accepted(&cluster, 1, "X-Line-Signature: 0", "doomed"));
+    let home = cluster.folder(1, "fleets").join("f/hook/memory");
+    assert_eq!(fs::read_to_string(home).unwrap(), "doomed", "the agent has accepted the request");
 }
