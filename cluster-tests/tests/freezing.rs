@@ -12,6 +12,7 @@ use std::{
     },
     path::Path,
     process::{Child, ChildStdin, ChildStdout, Command, Stdio},
+    time::Duration,
 };
 
 use cluster_tests::{binary, until};
@@ -25,6 +26,8 @@ use tempfile::TempDir;
 
 /// Environment variable with the control group that [`stand_in_for_a_daemon`] freezes.
 const FREEZES: &str = "FLEET_TEST_FREEZES";
+/// A limit for freezes that no test reaches, so that only the tested cause thaws a group.
+const HOUR: Duration = Duration::from_secs(3_600);
 
 /// A process in a control group of its own. The process sends back every line.
 struct Echo {
@@ -113,7 +116,7 @@ fn a_frozen_process_stands_still_and_goes_on_afterwards() {
 #[test]
 fn a_freezer_thaws_when_it_is_told_dropped_or_in_a_panic() {
     let (mut frozen, mut other) = (Echo::start("held"), Echo::start("free"));
-    let freezer = || Freezer::new(frozen.group.clone(), Thawer::default());
+    let freezer = || Freezer::new(frozen.group.clone(), Thawer::default().with_freeze_max(HOUR));
     let [told, dropped, panics] = [(); 3].map(|()| freezer());
     for _ in 0..2 {
         told.freeze().unwrap();
@@ -200,7 +203,7 @@ fn stand_in_for_a_daemon(group: &str) -> ! {
     let _inheritable = dup(std::io::stdin()).unwrap();
     tracing_subscriber::fmt().with_writer(std::io::stderr).init();
     let group = Group::root().unwrap().at(group);
-    let freezer = Freezer::new(group, Thawer::start());
+    let freezer = Freezer::new(group, Thawer::start().with_freeze_max(HOUR));
     // The process that outlives this one has to know that only the last freeze matters.
     freezer.freeze().unwrap();
     freezer.thaw();
@@ -254,5 +257,27 @@ fn agents_are_frozen_beside_an_older_launcher_too() {
     let log = daemon.kill();
     assert!(log.lines().count() == 1 && log.contains("exit status: 125"), "{log}");
     frozen.group.thaw().unwrap();
+    frozen.goes_on();
+}
+
+#[test]
+fn the_limit_ends_a_freeze_for_all_holders_and_wakes_no_sleeper() {
+    let (mut frozen, mut other) = (Echo::start("limited"), Echo::start("free-limited"));
+    let thawer = Thawer::default().with_freeze_max(Duration::from_millis(200));
+    let [crowd, copy] = [(); 2].map(|()| Freezer::new(frozen.group.clone(), thawer.clone()));
+    let expire = || {
+        for holder in [&crowd, &copy] {
+            until(5, "the end of the break", || holder.hold().unwrap().then_some(()));
+        }
+        until(5, "the limit", || (!crowd.is_holding() && !copy.is_holding()).then_some(()));
+    };
+    expire();
+    frozen.ask();
+    frozen.goes_on();
+    frozen.group.sleep(b"note", &thawer).unwrap();
+    expire();
+    until(5, "the sleep", || frozen.is_frozen().then_some(()));
+    frozen.stands_still(&mut other);
+    frozen.group.wake(&thawer).unwrap();
     frozen.goes_on();
 }

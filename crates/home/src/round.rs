@@ -222,10 +222,13 @@ impl<'a> Reading<'a> {
         let (changes, hard_links) = (self.draft.changes(), self.hard_links.clone());
         let next = self.next.clone();
         self.tracking.recent = Marks::default();
+        agent.await_break();
         let began = Instant::now();
         let passed = Frozen::new(agent).and_then(|_frozen| {
             self.outbox.hold(limit);
-            self.pass(may_walk)
+            self.pass(may_walk)?;
+            let expired = || SourceError::Freeze(io::Error::other("the freeze reached its limit"));
+            agent.is_holding().then_some(()).ok_or_else(expired)
         });
         self.frozen += began.elapsed();
         if passed.is_ok() {

@@ -3,7 +3,7 @@
 use std::{io, num::NonZeroUsize, path::Path, time::Duration};
 
 use fleet_proto::home::Change;
-use fleet_types::limits::HOME_ENTRIES_MAX;
+use fleet_types::limits::{FREEZE_SECONDS_MAX, HOME_ENTRIES_MAX};
 use rustix::time::{ClockId, clock_gettime};
 
 use crate::{
@@ -20,8 +20,15 @@ pub(crate) const FILE_BYTES_MAX: u64 = 1 << 40;
 
 /// Stops an agent's processes for a moment, so that its files do not change while they are read.
 pub trait Freezer {
+    /// Waits until the agent has run for long enough since its previous freeze.
+    fn await_break(&self) {}
     /// Stops all processes of the agent, and returns when they stand still.
     fn freeze(&self) -> io::Result<()>;
+    /// Returns whether the processes have stood still ever since `freeze`. The node ends a freeze
+    /// after [`FREEZE_SECONDS_MAX`], which another holder may have used up.
+    fn is_holding(&self) -> bool {
+        true
+    }
     /// Lets the processes continue. Follows each call of `freeze`, even one that failed.
     fn thaw(&self);
     /// Returns the ids of the agent's processes, whose open and mapped files have to be read.
@@ -79,7 +86,7 @@ impl Default for Limits {
         Self {
             entries: HOME_ENTRIES_MAX,
             frozen: Duration::from_millis(250),
-            frozen_long: Duration::from_secs(5),
+            frozen_long: Duration::from_secs(FREEZE_SECONDS_MAX),
             sweep_rounds: NonZeroUsize::new(120),
         }
     }

@@ -95,6 +95,16 @@ impl fleet_home::Freezer for Standstill<'_> {
         frozen.insert(freezer).freeze_within(self.stopping).map_err(io::Error::other)
     }
 
+    fn await_break(&self) {
+        if let Some(freezer) = self.host.freezer(self.agent) {
+            freezer.await_break();
+        }
+    }
+
+    fn is_holding(&self) -> bool {
+        self.frozen.borrow().as_ref().is_none_or(Freezer::is_holding)
+    }
+
     fn thaw(&self) {
         self.frozen.take();
     }

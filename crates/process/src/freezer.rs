@@ -1,8 +1,8 @@
 //! Freezes the processes of a control group: for some milliseconds, so that their files can be
 //! copied while none of them changes, or for as long as their agent sleeps.
 //!
-//! A group is thawed when its last copy has ended and it has no note of sleep. The note is an
-//! extended attribute of the group, so that it outlasts the daemon and ends with the group.
+//! A group is thawed when its freeze ends (`freezes.rs`) and it has no note of sleep. The note is
+//! an extended attribute of the group, so that it outlasts the daemon and ends with the group.
 
 use std::{
     fs::{self, File},
@@ -22,6 +22,7 @@ use walkdir::WalkDir;
 use crate::{
     Thawer,
     cgroup::{Group, GroupError, unless_missing},
+    freezes::Hold,
 };
 
 /// Longest time to wait until all processes of a group are frozen, unless the caller names one.
@@ -49,7 +50,8 @@ impl Group {
     /// the process waits for a disk. The group is then thawed.
     pub fn freeze(&self) -> Result<(), GroupError> {
         let mut switch = self.open_switch()?;
-        self.freeze_by(&switch, FREEZE).inspect_err(|_| {
+        switch.write_all(b"1").map_err(self.error())?;
+        self.await_frozen(FREEZE).inspect_err(|_| {
             // This write fails only if the group is gone.
             let _ = switch.write_all(b"0");
         })
@@ -80,7 +82,7 @@ impl Group {
             return Err(self.error()(io::ErrorKind::FileTooLarge.into()));
         }
         let mut switch = self.open_switch()?;
-        let _holders = thawer.holders();
+        let _freezes = thawer.freezes();
         // Only the thawer could end a freeze without a note, so it must know the group first.
         thawer.note(self);
         switch.write_all(b"1").map_err(self.error())?;
@@ -96,28 +98,26 @@ impl Group {
     /// # Errors
     /// When the group is not writable.
     pub fn wake(&self, thawer: &Thawer) -> Result<(), GroupError> {
-        let holders = thawer.holders();
+        let freezes = thawer.freezes();
         thawer.note(self);
         match removexattr(self.path(), SLEEP_NOTE) {
             Ok(()) | Err(rustix::io::Errno::NODATA | rustix::io::Errno::NOENT) => {}
             Err(error) => return Err(self.error()(error.into())),
         }
-        if !holders.contains_key(self.path()) {
+        if !freezes.is_frozen(self) {
             self.thaw()?;
             thawer.forget(self);
         }
         Ok(())
     }
 
-    fn open_switch(&self) -> Result<File, GroupError> {
+    pub(crate) fn open_switch(&self) -> Result<File, GroupError> {
         File::options().write(true).open(self.path().join(SWITCH)).map_err(self.error())
     }
 
-    /// Freezes the group through its open `switch`. The caller thaws the group, also after an
-    /// error.
-    fn freeze_by(&self, mut switch: &File, limit: Duration) -> Result<(), GroupError> {
+    /// Waits until all processes stand still. The caller thaws the group, also after an error.
+    fn await_frozen(&self, limit: Duration) -> Result<(), GroupError> {
         let events = self.open_events()?;
-        switch.write_all(b"1").map_err(self.error())?;
         let end = Instant::now() + limit;
         while !self.reread(&events, "frozen 1")? {
             if Instant::now() >= end {
@@ -156,61 +156,12 @@ pub fn thaw_all(parent: &Group) {
 }
 
 /// Freezes a control group and thaws the group again in any case: after an error, when this value
-/// is dropped, and when this process dies.
+/// is dropped, after [`crate::FREEZE_MAX`], and when this process dies.
 pub struct Freezer {
     group: Group,
     thawer: Thawer,
     /// `None` while the group is not frozen.
-    frozen: Mutex<Option<Frozen>>,
-}
-
-/// A group that is frozen, or may be, until this value is dropped.
-struct Frozen {
-    group: Group,
-    thawer: Thawer,
-    /// Stays open so that thawing needs no new file descriptor, because this process may have none
-    /// left.
-    switch: File,
-}
-
-impl Frozen {
-    fn new(group: &Group, thawer: &Thawer, limit: Option<Duration>) -> Result<Self, GroupError> {
-        let switch = group.open_switch()?;
-        *thawer.holders().entry(group.path().to_owned()).or_default() += 1;
-        thawer.note(group);
-        let frozen = Self { group: group.clone(), thawer: thawer.clone(), switch };
-        // Dropping `frozen` after an error thaws the group.
-        match limit {
-            Some(limit) => group.freeze_by(&frozen.switch, limit)?,
-            None => (&frozen.switch).write_all(b"1").map_err(group.error())?,
-        }
-        Ok(frozen)
-    }
-}
-
-impl Drop for Frozen {
-    fn drop(&mut self) {
-        let mut holders = self.thawer.holders();
-        let others = holders.remove(self.group.path()).unwrap_or(1) - 1;
-        if others > 0 {
-            holders.insert(self.group.path().to_owned(), others);
-        }
-        if others > 0 || self.group.sleep_note().is_some() {
-            return;
-        }
-        // The open switch fails if the agent has got a new group, which another copy may have
-        // frozen.
-        let thawed =
-            self.switch.write_all(b"0").or_else(|_| fs::write(self.group.path().join(SWITCH), "0"));
-        match unless_missing(thawed) {
-            Ok(()) => self.thawer.forget(&self.group),
-            // The thawer still knows the group and thaws it at the latest when this process ends.
-            Err(error) => {
-                let group = self.group.path().display();
-                tracing::error!(%group, %error, "a control group stays frozen");
-            }
-        }
-    }
+    frozen: Mutex<Option<Hold>>,
 }
 
 impl Freezer {
@@ -226,12 +177,12 @@ impl Freezer {
         &self.group
     }
 
-    fn frozen(&self) -> MutexGuard<'_, Option<Frozen>> {
+    fn frozen(&self) -> MutexGuard<'_, Option<Hold>> {
         // A panic of another holder leaves a value that is still right.
         self.frozen.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Freezes the group, see [`Group::freeze`]. A frozen group stays frozen.
+    /// Freezes the group after its break, see [`Group::freeze`]. A frozen group stays frozen.
     ///
     /// # Errors
     /// When [`Group::freeze`] fails. The group is then thawed.
@@ -244,23 +195,34 @@ impl Freezer {
     /// # Errors
     /// When the group is missing, or a process does not freeze in time. The group is then thawed.
     pub fn freeze_within(&self, limit: Duration) -> Result<(), GroupError> {
-        self.begin(Some(limit))
+        while !self.hold()? {
+            self.await_break();
+        }
+        self.group.await_frozen(limit).inspect_err(|_| self.thaw())
     }
 
-    /// Like [`Freezer::freeze`], but does not wait until the processes stand still.
+    /// Like [`Freezer::freeze`], but never waits. Returns false during the group's break.
     ///
     /// # Errors
     /// When the group is missing.
-    pub fn hold(&self) -> Result<(), GroupError> {
-        self.begin(None)
+    pub fn hold(&self) -> Result<bool, GroupError> {
+        let frozen: &mut Option<Hold> = &mut self.frozen();
+        if !frozen.as_ref().is_some_and(Hold::is_intact) {
+            *frozen = Hold::take(&self.group, &self.thawer)?;
+        }
+        Ok(frozen.is_some())
     }
 
-    fn begin(&self, limit: Option<Duration>) -> Result<(), GroupError> {
-        let mut frozen = self.frozen();
-        if frozen.is_none() {
-            *frozen = Some(Frozen::new(&self.group, &self.thawer, limit)?);
-        }
-        Ok(())
+    /// Blocks until the break after the group's previous freeze is over.
+    pub fn await_break(&self) {
+        let left: Duration = self.thawer.freezes().break_left(&self.group);
+        std::thread::sleep(left);
+    }
+
+    /// Returns whether this freezer has frozen the group, and the limit has not ended the freeze.
+    #[must_use]
+    pub fn is_holding(&self) -> bool {
+        self.frozen().as_ref().is_some_and(Hold::is_intact)
     }
 
     /// Returns the ids of all processes in the group and below it.

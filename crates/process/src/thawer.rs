@@ -4,13 +4,13 @@
 //! kernel closes the pipe when the daemon dies, and keeps what the daemon wrote before.
 
 use std::{
-    collections::{HashMap, HashSet},
+    collections::HashSet,
     ffi::{OsStr, OsString},
     io::{self, BufRead, PipeWriter, Write},
     os::unix::ffi::{OsStrExt, OsStringExt},
-    path::PathBuf,
     process::{Command, ExitCode, Stdio},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
 };
 
 use nix::{
@@ -19,7 +19,7 @@ use nix::{
 };
 use rustix::{io::ioctl_fionbio, process::setpriority_process};
 
-use crate::Group;
+use crate::{Group, freezes::Freezes};
 
 /// Argument that makes `fleet-launch` call [`thaw_at_the_end`].
 pub const THAW: &str = "thaw";
@@ -40,8 +40,7 @@ const END: u8 = 0;
 pub struct Thawer {
     /// `None` if there is no such process.
     pipe: Arc<Mutex<Option<PipeWriter>>>,
-    /// For each frozen group, the number of copies that need the group frozen.
-    holders: Arc<Mutex<HashMap<PathBuf, usize>>>,
+    freezes: Arc<Mutex<Freezes>>,
 }
 
 impl Thawer {
@@ -54,12 +53,19 @@ impl Thawer {
         let pipe = start().inspect_err(|error| {
             tracing::warn!(%error, "if this daemon dies, only the next one thaws agents");
         });
-        Self { pipe: Arc::new(Mutex::new(pipe.ok())), holders: Arc::default() }
+        Self { pipe: Arc::new(Mutex::new(pipe.ok())), freezes: Arc::default() }
     }
 
-    /// Locks the numbers of copies. The holder of this lock alone may thaw a group.
-    pub(crate) fn holders(&self) -> MutexGuard<'_, HashMap<PathBuf, usize>> {
-        self.holders.lock().unwrap_or_else(PoisonError::into_inner)
+    /// Replaces [`crate::FREEZE_MAX`] before the first freeze. Only tests need another limit.
+    #[must_use]
+    pub fn with_freeze_max(self, limit: Duration) -> Self {
+        self.freezes().limit = limit;
+        self
+    }
+
+    /// Locks the table of freezes. The holder of this lock alone may thaw a group.
+    pub(crate) fn freezes(&self) -> MutexGuard<'_, Freezes> {
+        self.freezes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Makes sure that `group` is thawed if this process dies from now on.

@@ -180,6 +180,11 @@ pub const WATCHERS_MAX: usize = 256;
 /// Longest time for which a call waits until its sleeping agent has woken, in seconds.
 pub const WAKE_SECONDS_MAX: u64 = 240;
 
+/// Longest time for which an agent that is not asleep stays frozen, in seconds.
+///
+/// The client of WhatsApp hangs up when its keepalive timer is 5 s late.
+pub const FREEZE_SECONDS_MAX: u64 = 4;
+
 /// Most memory that a resting agent should have, in multiples of its requested memory.
 pub const RESTING_REQUESTS_MAX: u64 = 3;
 
@@ -221,3 +226,20 @@ pub const DESCRIPTION_BYTES_MAX: usize = 500;
 pub const SCHEDULES_MAX: usize = 4_096;
 /// Maximum length of the prompt of a schedule, in bytes.
 pub const SCHEDULE_TEXT_BYTES_MAX: usize = 16 << 10;
+
+/// Maximum size of a stored webhook with its path and headers, in bytes.
+pub const WEBHOOK_BYTES_MAX: usize = 64 << 10;
+/// Size with which a smaller webhook counts, in bytes, so that limits of size also limit numbers.
+pub const WEBHOOK_BYTES_MIN: usize = 4 << 10;
+/// Maximum size of the stored webhooks of one agent, in bytes.
+pub const AGENT_WEBHOOKS_BYTES_MAX: usize = 4 << 20;
+/// Maximum size of the stored webhooks of one fleet, in bytes.
+pub const FLEET_WEBHOOKS_BYTES_MAX: usize = 32 << 20;
+/// Maximum size of all stored webhooks, in bytes. Every voter holds them in memory.
+pub const WEBHOOKS_BYTES_MAX: usize = 64 << 20;
+/// Time after which a stored webhook expires, in milliseconds.
+pub const WEBHOOKS_KEPT_MS: u64 = 24 * 3_600 * 1_000;
+/// Maximum rate at which the cluster stores the webhooks of one agent, in bytes a second.
+pub const AGENT_WEBHOOKS_RATE_MAX: usize = 80 << 10;
+/// Maximum rate at which the cluster stores webhooks, in bytes a second.
+pub const WEBHOOKS_RATE_MAX: usize = 400 << 10;

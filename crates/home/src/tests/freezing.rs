@@ -220,3 +220,32 @@ fn a_round_that_has_sent_much_freezes_for_longer_instead_of_failing() {
     assert_eq!((calls.frozen.get(), data_bytes(&messages)), (2, 17 << 20));
     fixture.assert_equal();
 }
+
+/// Counts the freezes, of which the first expires before its pass is over.
+struct ExpiresOnce(Cell<u32>);
+
+impl Freezer for ExpiresOnce {
+    fn freeze(&self) -> io::Result<()> {
+        self.0.set(self.0.get() + 1);
+        Ok(())
+    }
+
+    fn is_holding(&self) -> bool {
+        self.0.get() > 1
+    }
+
+    fn thaw(&self) {}
+
+    fn processes(&self) -> io::Result<Vec<u32>> {
+        Ok(Vec::new())
+    }
+}
+
+#[test]
+fn a_pass_that_outlasts_its_freeze_is_repeated() {
+    let mut fixture = Fixture::new();
+    fixture.write("a", "text");
+    let agent = ExpiresOnce(Cell::new(0));
+    fixture.read(Some(&agent)).unwrap();
+    assert_eq!(agent.0.get(), 2);
+}

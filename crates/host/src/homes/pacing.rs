@@ -79,7 +79,7 @@ mod tests {
     fn an_older_copy_may_freeze_its_agent_for_longer() {
         let frozen =
             |age_s: Option<u32>| Pacing::new(None).limits(age_s.map(|s| SECOND * s)).frozen;
-        let expected = [SECOND / 4, SECOND * 2, SECOND * 5, SECOND * 5];
+        let expected = [SECOND / 4, SECOND * 2, SECOND * 4, SECOND * 4];
         assert_eq!([Some(5), Some(10), Some(30), None].map(frozen), expected);
     }
 }
