@@ -1,8 +1,12 @@
 //! Agents delegate through MCP, and programs reach agents through the public entry.
 
-use std::{fs, io::Write, process::Stdio};
+use std::{
+    fs,
+    io::Write,
+    process::{Command, Stdio},
+};
 
-use cluster_tests::{CALM, Cluster};
+use cluster_tests::{CALM, Cluster, until};
 use serde_json::{Value, json};
 
 use crate::{
@@ -95,9 +99,9 @@ fn an_agent_delegates_to_another_node_where_the_called_fleet_allows_it() {
     assert_has(&post("${FLEET_KEY}0"), "authentication_error");
 }
 
-/// Creates a cluster of one node, whose public listener has the setting `api`.
-fn with_entry() -> Cluster {
-    let cluster = Cluster::hosts(1);
+/// Creates a cluster whose first node has a public listener with the setting `api`.
+fn with_entry(nodes: u32) -> Cluster {
+    let cluster = Cluster::hosts(nodes);
     let made = rcgen::generate_simple_self_signed(["10.87.0.1".into()]).unwrap();
     let certificate = cluster.shared().join("certificate.pem");
     let key = cluster.shared().join("key.pem");
@@ -107,28 +111,58 @@ fn with_entry() -> Cluster {
         "[webhooks]\naddress = \"0.0.0.0:8443\"\ncertificate = {certificate:?}\nkey = {key:?}\n"
     );
     cluster.configure(1, &format!("{entry}api = true\n"));
-    cluster.form(1, CALM)
+    cluster.form(nodes, CALM)
+}
+
+/// Returns the command that sends a chat to `shop/web`.
+fn chat_command(cluster: &Cluster, token: &str, text: &str, is_streamed: bool) -> Command {
+    let messages = json!([{"role": "user", "content": text}]);
+    let body = json!({
+        "model": "shop/web",
+        "user": "Bob@example.com",
+        "stream": is_streamed,
+        "messages": messages,
+    });
+    let mut curl = cluster.command_at_switch("curl");
+    curl.args(["-sSi", "--noproxy", "*", "--max-time", "60", "--cacert"]);
+    curl.arg(cluster.shared().join("certificate.pem"));
+    curl.args(["-H", &format!("Authorization: Bearer {}", token.trim())]);
+    curl.args(["-H", "Content-Type: application/json", "-d", &body.to_string()]);
+    curl.arg("https://10.87.0.1:8443/v1/chat/completions");
+    curl
+}
+
+#[test]
+fn a_chat_outlives_the_daemon_of_its_agent_and_a_waiting_command_stays_calm() {
+    let mut cluster = with_entry(3);
+    cluster.point_at(&[1]);
+    let (turns, go) = (cluster.shared().join("turns"), cluster.shared().join("go"));
+    let script =
+        format!("echo >>{turns:?}; until [ -e {go:?} ]; do sleep 0.2; done; echo finished");
+    apply(&cluster, &json!({"shop": {"agents": {"web": agent(&["/bin/sh", "-c", &script])}}}));
+    bring(&cluster, "shop/web", 2);
+    let token = cluster.ok(&["access", "grant", "app", "--role", "caller", "--token"]);
+    let chat = chat_command(&cluster, &token, "hi", false).stdout(Stdio::piped()).spawn().unwrap();
+    until(20, "the turn", || turns.exists().then_some(()));
+    cluster.end(2, "KILL");
+
+    let send = ["agent", "send", "shop/web", "hi", "--timeout", "1s", "--connect-timeout", "1s"];
+    let waited = cluster.cli(&send);
+    assert!(waited.code == 7 && !waited.err.contains("unknown"), "{waited:?}");
+
+    cluster.start(2);
+    fs::write(go, "").unwrap();
+    assert_has(&String::from_utf8(chat.wait_with_output().unwrap().stdout).unwrap(), "finished");
+    assert_eq!(fs::read_to_string(turns).unwrap(), "\n", "the repeat has the same request id");
 }
 
 #[test]
 fn a_chat_gets_the_output_and_the_failure_of_a_real_program() {
-    let cluster = with_entry();
+    let cluster = with_entry(1);
     apply(&cluster, &json!({"shop": {"agents": {"web": agent(&SHOUTING)}}}));
     let token = cluster.ok(&["access", "grant", "app", "--role", "caller", "--token"]);
     let chat = |text: &str, is_streamed: bool| {
-        let messages = json!([{"role": "user", "content": text}]);
-        let body = json!({
-            "model": "shop/web",
-            "user": "Bob@example.com",
-            "stream": is_streamed,
-            "messages": messages,
-        });
-        let mut curl = cluster.command_at_switch("curl");
-        curl.args(["-sSi", "--noproxy", "*", "--max-time", "60", "--cacert"]);
-        curl.arg(cluster.shared().join("certificate.pem"));
-        curl.args(["-H", &format!("Authorization: Bearer {}", token.trim())]);
-        curl.args(["-H", "Content-Type: application/json", "-d", &body.to_string()]);
-        curl.arg("https://10.87.0.1:8443/v1/chat/completions");
+        let mut curl = chat_command(&cluster, &token, text, is_streamed);
         String::from_utf8(curl.output().unwrap().stdout).unwrap()
     };
     assert_has(&chat("hello", false), "HELLO");

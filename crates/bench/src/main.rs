@@ -5,6 +5,7 @@
 #![allow(clippy::print_stderr, clippy::print_stdout, reason = "figures go to standard output")]
 
 mod batch;
+mod callers;
 mod density;
 mod etcd;
 mod failover;
@@ -26,7 +27,7 @@ mod tasks;
 mod tls;
 mod workers;
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 use clap::{Parser, ValueEnum};
@@ -41,6 +42,8 @@ enum What {
     Failover,
     /// Time from the death of a node to the start of its agents on other nodes
     NodeLost,
+    /// Longest wait of a hundred chats over HTTP while a node loses its power
+    Callers,
     /// Number of live nodes that are fenced when the network loses and delays packets
     FalseFences,
     /// Time that agents still execute after their lease has expired
@@ -76,6 +79,9 @@ enum What {
 struct Args {
     /// Benchmarks to run [default: all but false-fences]
     what: Vec<What>,
+    /// Folder with the programs to measure [default: the folder of this program]
+    #[arg(long, value_name = "FOLDER")]
+    programs: Option<PathBuf>,
     /// Duration of the load for each number of clients, in seconds
     #[arg(long, default_value_t = 3)]
     seconds: u64,
@@ -116,7 +122,13 @@ struct Args {
 
 fn main() -> Result<()> {
     let args = Args::parse();
-    let binary = std::env::current_exe()?.with_file_name("fleet-cluster");
+    let binary: PathBuf = match &args.programs {
+        Some(folder) => folder
+            .join("fleet-cluster")
+            .canonicalize()
+            .with_context(|| format!("--programs: {} has no fleet-cluster", folder.display()))?,
+        None => std::env::current_exe()?.with_file_name("fleet-cluster"),
+    };
     // Leave out the benchmark that takes an hour.
     let all = What::value_variants().iter().copied().filter(|what| *what != What::FalseFences);
     let what = if args.what.is_empty() { all.collect() } else { args.what.clone() };
@@ -142,6 +154,7 @@ fn main() -> Result<()> {
             What::Growth => growth::run()?,
             What::Imbalance => imbalance::run()?,
             What::Restart => restart::run(&binary, args.agents)?,
+            What::Callers => callers::run(&binary)?,
             What::Tasks => tasks::run(&binary)?,
             What::Reach => reach::run(&binary)?,
             What::Homes => homes::run(&binary, &args.homes)?,

@@ -1,6 +1,7 @@
 //! The connection of a command to its cluster, and waiting for results.
 
 use std::{
+    error::Error,
     path::{Path, PathBuf},
     sync::OnceLock,
     time::Duration,
@@ -8,7 +9,7 @@ use std::{
 
 use anyhow::{Context as _, Result};
 pub use fleet_client::request_id;
-use fleet_client::{Client, Context, ContextError, Link};
+use fleet_client::{Client, Context, ContextError, Link, OUTCOME_WARNING, with_unknown_outcome};
 use fleet_proto::v1::{ListNodesRequest, Role, node_service_client::NodeServiceClient};
 use tonic::{Response, Status};
 
@@ -126,20 +127,6 @@ pub async fn learn_members(global: &Global) {
     let _ = tokio::time::timeout(LEARNING, learnt).await;
 }
 
-/// Returns the addresses of the nodes in the context file that accept no connection.
-pub async fn silent_nodes(global: &Global) -> Result<Vec<String>> {
-    let context = context(global, Path::new(CONFIG))?;
-    let mut addresses =
-        if context.members.is_empty() { context.endpoints } else { context.members };
-    addresses.sort();
-    let if_silent = |address: String| async move {
-        let connected = tokio::time::timeout(LEARNING, tokio::net::TcpStream::connect(&address));
-        (!matches!(connected.await, Ok(Ok(_)))).then_some(address)
-    };
-    let silent = futures::future::join_all(addresses.into_iter().map(if_silent)).await;
-    Ok(silent.into_iter().flatten().collect())
-}
-
 /// Seconds after which a waiting command first prints its progress.
 const PROGRESS_FIRST: u64 = 5;
 /// Seconds between later progress messages.
@@ -147,20 +134,34 @@ const PROGRESS_EVERY: u64 = 30;
 
 /// Calls `look` until it returns a result or `seconds` are over. Prints from time to time what the
 /// command waits for, because a silent command looks as if it hung.
+///
+/// The warning about a call with an unknown outcome appears only if the wait fails, because the
+/// user has nothing to decide before.
 pub async fn wait_for<T, F>(seconds: u64, what: &str, mut look: impl FnMut() -> F) -> Result<T>
 where
     F: Future<Output = Result<Result<T, String>>>,
 {
     let begin = tokio::time::Instant::now();
     let mut said = 0;
+    let mut warning: &str = "";
     loop {
-        let last = match look().await? {
-            Ok(found) => return Ok(found),
-            Err(last) => last,
+        let last = match look().await {
+            Ok(Ok(found)) => return Ok(found),
+            Ok(Err(last)) => last,
+            Err(error) => match error.downcast_ref::<Status>() {
+                Some(status) if !warning.is_empty() && status.source().is_none() => {
+                    return Err(with_unknown_outcome(status).into());
+                }
+                _ => return Err(error),
+            },
         };
+        if last.contains(OUTCOME_WARNING) {
+            warning = OUTCOME_WARNING;
+        }
+        let last: String = last.replace(OUTCOME_WARNING, "");
         let waited = begin.elapsed().as_secs();
         if waited >= seconds {
-            return Err(TimedOut(format!("{what} after {seconds} s: {last}")).into());
+            return Err(TimedOut(format!("{what} after {seconds} s: {last}{warning}")).into());
         }
         let next = if said == 0 { PROGRESS_FIRST } else { said + PROGRESS_EVERY };
         if waited >= next {
@@ -201,3 +202,25 @@ macro_rules! call {
     };
 }
 pub(crate) use call;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_failed_wait_warns_of_an_earlier_call_with_an_unknown_outcome() {
+        for is_refused in [false, true] {
+            let mut looks = 0;
+            let look = || {
+                looks += 1;
+                std::future::ready(match looks {
+                    1 => Ok(Err(format!("silent{OUTCOME_WARNING}"))),
+                    _ if is_refused => Err(Status::failed_precondition("stopped").into()),
+                    _ => Ok(Err::<(), _>("starting".into())),
+                })
+            };
+            let said = crate::exit::describe(&wait_for(1, "away", look).await.unwrap_err());
+            assert_eq!(said.matches(OUTCOME_WARNING).count(), 1, "{said}");
+        }
+    }
+}

@@ -1,17 +1,8 @@
 //! Calls the public API through any node that answers.
 
-use std::{
-    error::Error,
-    future::Future,
-    iter::successors,
-    sync::{
-        Arc,
-        atomic::{AtomicUsize, Ordering},
-    },
-    time::Duration,
-};
+use std::{error::Error, future::Future, iter::successors, time::Duration};
 
-use fleet_proto::error::{is_outcome_unknown, reason};
+use fleet_proto::error::{is_outcome_unknown, metadata, reason};
 use tonic::{Code, Status};
 
 use crate::{
@@ -20,6 +11,7 @@ use crate::{
     context::Context,
     grant::{Link, with_token},
     identity::Identity,
+    liveness::Liveness,
 };
 
 /// Longest time that one attempt may take, unless the caller allows more.
@@ -29,12 +21,15 @@ const PAUSE: Duration = Duration::from_millis(200);
 /// Most endpoints that an error message names.
 const NAMED_MAX: usize = 8;
 
+/// The end of the message of a failed call that may have taken effect.
+pub const OUTCOME_WARNING: &str = ". It is unknown whether the cluster has carried out the call, \
+    and it may still do so: look at the result before you repeat the call";
+
 /// A client for the public API, which knows several endpoints of the cluster.
 #[derive(Clone)]
 pub struct Client {
     channels: Vec<(String, Link)>,
-    /// Position of the endpoint that answered last. The next call tries this endpoint first.
-    answered: Arc<AtomicUsize>,
+    liveness: Liveness,
     patience: Duration,
     attempt: Duration,
 }
@@ -53,8 +48,15 @@ fn broke_off(status: &Status) -> bool {
 /// Returns whether a failed attempt has certainly changed nothing.
 fn had_no_effect(status: &Status) -> bool {
     let mut causes = successors(status.source(), |cause| (*cause).source());
-    let is_refused =
-        matches!(reason(status).as_deref(), Some("NO_LEADER" | "NOT_LEADER" | "OVERLOADED"));
+    let is_refused: bool = match reason(status).as_deref() {
+        // The named node did not answer. Earlier releases do not say whether the call was sent.
+        Some("AGENT_AWAY") if metadata(status, "node").is_some() => {
+            metadata(status, "outcome").is_some_and(|outcome| outcome == "none")
+        }
+        Some("NO_LEADER" | "NOT_LEADER" | "OVERLOADED") => true,
+        Some("AGENT_AWAY" | "AGENT_MOVED" | "AGENT_WAKING" | "AGENT_NOT_NOW") => true,
+        _ => false,
+    };
     let is_certificate_refused = status.source().is_some() && !broke_off(status);
     is_refused && !is_outcome_unknown(status)
         || is_certificate_refused
@@ -62,12 +64,9 @@ fn had_no_effect(status: &Status) -> bool {
 }
 
 /// Returns an error with the same code and reason, whose message says that the outcome is unknown.
-fn with_unknown_outcome(status: &Status) -> Status {
-    let message = format!(
-        "{}. It is unknown whether the cluster has carried out the call, and it may still do so: \
-         look at the result before you repeat the call",
-        status.message()
-    );
+pub fn with_unknown_outcome(status: &Status) -> Status {
+    let message: String =
+        format!("{}{OUTCOME_WARNING}", status.message().trim_end_matches(OUTCOME_WARNING));
     let details = status.details().to_vec().into();
     Status::with_details_and_metadata(status.code(), message, details, status.metadata().clone())
 }
@@ -118,16 +117,16 @@ impl Client {
             }
         }
         let channels = known.into_iter().map(open).collect::<Result<_, Status>>()?;
-        Ok(Self { channels, answered: Arc::default(), patience, attempt: ATTEMPT })
+        Ok(Self { channels, liveness: Liveness::default(), patience, attempt: ATTEMPT })
     }
 
-    /// Returns a client for open connections. `answered` may be shared with other clients.
+    /// Returns a client for open connections. `liveness` may be shared with other clients.
     pub(crate) fn over(
         channels: Vec<(String, Link)>,
-        answered: Arc<AtomicUsize>,
+        liveness: Liveness,
         patience: Duration,
     ) -> Self {
-        Self { channels, answered, patience, attempt: ATTEMPT }
+        Self { channels, liveness, patience, attempt: ATTEMPT }
     }
 
     /// Returns a client that tries each endpoint once, for a caller that repeats calls itself.
@@ -145,7 +144,7 @@ impl Client {
     /// Returns the endpoint that answered last. Before the first answer, this is the one tried
     /// first.
     pub fn endpoint(&self) -> Option<&str> {
-        let (address, _) = self.channels.get(self.answered.load(Ordering::Relaxed))?;
+        let (address, _) = self.channels.get(self.liveness.answered_last())?;
         Some(address)
     }
 
@@ -156,14 +155,8 @@ impl Client {
     /// # Errors
     /// When the context names no endpoint.
     pub fn channel(&self) -> Result<Link, Status> {
-        let answered = self.channels.get(self.answered.load(Ordering::Relaxed));
+        let answered = self.channels.get(self.liveness.answered_last());
         answered.map(|(_, channel)| channel.clone()).ok_or_else(|| out_of_reach(&[]))
-    }
-
-    /// Returns all endpoints with their positions, beginning at position `first`.
-    fn from(&self, first: usize) -> impl Iterator<Item = (usize, &(String, Link))> {
-        let all = self.channels.iter().enumerate();
-        all.clone().skip(first).chain(all.take(first))
     }
 
     /// Makes a call, and retries on the next endpoint when one cannot serve it.
@@ -199,7 +192,10 @@ impl Client {
 
     /// Repeats a call until an endpoint answers. Sets `may_have_arrived` if the last answer leaves
     /// open whether an attempt has taken effect.
-    async fn attempts<T, F>(
+    ///
+    /// # Errors
+    /// As [`Client::call`].
+    pub async fn attempts<T, F>(
         &self,
         mut call: impl FnMut(Link) -> F,
         may_have_arrived: &mut bool,
@@ -211,12 +207,22 @@ impl Client {
         loop {
             // An error from an endpoint explains more than silence, so it is returned first.
             let (mut answered, mut silent) = (None, Vec::new());
-            let first = self.answered.load(Ordering::Relaxed);
-            for (position, (address, channel)) in self.from(first) {
-                let attempt = tokio::time::timeout(self.attempt, call(channel.clone())).await;
+            for position in self.liveness.order(self.channels.len()) {
+                let (address, channel) = &self.channels[position];
+                // The cause of the refusal may end while the call waits for a dead node.
+                if answered.is_some() && self.liveness.is_silent(position) {
+                    self.liveness.probe(position, channel.clone());
+                    continue;
+                }
+                // The box keeps the futures of all callers small.
+                let attempt =
+                    tokio::time::timeout(self.attempt, Box::pin(call(channel.clone()))).await;
+                let has_answered: bool =
+                    attempt.as_ref().is_ok_and(|it| !it.as_ref().is_err_and(broke_off));
+                self.liveness.set_silent(position, !has_answered);
                 let status = match attempt {
                     Ok(Ok(answer)) => {
-                        self.answered.store(position, Ordering::Relaxed);
+                        self.liveness.prefer(position);
                         return Ok(answer.into_inner());
                     }
                     Ok(Err(status)) => status,
@@ -268,6 +274,22 @@ mod tests {
         let said = with_unknown_outcome(&refusal("NO_LEADER"));
         assert_eq!((said.code(), reason(&said).as_deref()), (Code::Unavailable, Some("NO_LEADER")));
         assert!(said.message().starts_with("no leader. It is unknown whether"), "{said}");
+    }
+
+    #[test]
+    fn an_absent_agent_has_not_acted_unless_its_node_may_have_got_the_call() {
+        let is_certain = |metadata: &[(&str, &str)]| {
+            had_no_effect(&fleet_proto::error::status(
+                Code::Unavailable,
+                "AGENT_AWAY",
+                "",
+                metadata,
+            ))
+        };
+        assert!(is_certain(&[("subject", "f/a")]));
+        assert!(is_certain(&[("node", "n3"), ("outcome", "none")]));
+        assert!(!is_certain(&[("node", "n3"), ("outcome", "unknown")]));
+        assert!(!is_certain(&[("node", "n3")]));
     }
 
     #[test]

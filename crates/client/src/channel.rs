@@ -14,11 +14,10 @@ use tonic::{
 
 use crate::{
     certificate_errors,
+    connector::Connector,
     identity::{Identity, member_name, node_name},
 };
 
-/// Longest time that connecting may take.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time without traffic after which the connection is probed.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(2);
 /// Longest time that a probe may stay unanswered before the connection is closed.
@@ -36,25 +35,16 @@ const STREAM_BYTES: u32 = 1024 * 1024;
 /// The same for connections that carry bytes of agents, whose readers may stand still for long.
 const STREAM_OF_AGENTS_BYTES: u32 = 128 * 1024;
 
-fn endpoint(
-    identity: &Identity,
-    address: &HostPort,
-    name: String,
-    stream_bytes: u32,
-) -> Result<Endpoint, Status> {
+fn connector(identity: &Identity, name: String) -> Result<Connector, Status> {
+    Connector::new(identity, name).map_err(|why| {
+        Status::invalid_argument(format!("certificate and key cannot be used: {why}"))
+    })
+}
+
+fn endpoint(address: &HostPort, stream_bytes: u32) -> Result<Endpoint, Status> {
     let endpoint = Endpoint::from_shared(format!("https://{address}"))
         .map_err(|e| Status::invalid_argument(format!("{address} cannot be called: {e}")))?;
     let endpoint = endpoint
-        .tls_config(identity.client_tls(name).timeout(CONNECT_TIMEOUT))
-        .map_err(|e| {
-            let causes = successors(Some(&e as &dyn Error), |e| (*e).source());
-            let causes: Vec<String> = causes.map(ToString::to_string).collect();
-            let why = causes.join(": ");
-            Status::invalid_argument(format!("certificate and key cannot be used: {why}"))
-        })?
-        .connect_timeout(CONNECT_TIMEOUT)
-        .tcp_nodelay(true)
-        .tcp_keepalive(Some(Duration::from_secs(30)))
         .http2_keep_alive_interval(KEEPALIVE_INTERVAL)
         .keep_alive_timeout(KEEPALIVE_TIMEOUT)
         .keep_alive_while_idle(true)
@@ -71,7 +61,7 @@ fn open(
     name: String,
     stream_bytes: u32,
 ) -> Result<Channel, Status> {
-    Ok(endpoint(identity, address, name, stream_bytes)?.connect_lazy())
+    Ok(connector(identity, name)?.into_channel(endpoint(address, stream_bytes)?))
 }
 
 /// Runs the tasks of a connection until the token is cancelled.
@@ -119,9 +109,10 @@ pub fn connect_for_one_call(
 ) -> Result<(Channel, DropGuard), Status> {
     let address = identity.route(node, parse(address)?);
     let name = node_name(&identity.cluster, node);
-    let endpoint = endpoint(identity, &address, name, STREAM_OF_AGENTS_BYTES)?;
+    let endpoint = endpoint(&address, STREAM_OF_AGENTS_BYTES)?;
     let closed = CancellationToken::new();
-    let channel = endpoint.executor(UntilCancelled(closed.clone())).connect_lazy();
+    let channel =
+        connector(identity, name)?.into_channel(endpoint.executor(UntilCancelled(closed.clone())));
     Ok((channel, closed.drop_guard()))
 }
 

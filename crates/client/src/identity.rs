@@ -1,9 +1,16 @@
 //! The certificate and key with which a caller or a server proves its identity.
 
-use std::net::IpAddr;
+use std::{net::IpAddr, sync::Arc};
 
 use fleet_types::{ClusterId, Host, HostPort, NodeId};
-use tonic::transport::{Certificate, ClientTlsConfig, ServerTlsConfig};
+use rustls::{
+    ClientConfig, ConfigBuilder, RootCertStore,
+    client::WantsClientCert,
+    crypto::ring,
+    pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject},
+};
+use tonic::transport::{Certificate, ServerTlsConfig};
+use tower::BoxError;
 
 /// The certificate and key of one side of a connection, and the CA that both sides trust.
 #[derive(Clone)]
@@ -48,6 +55,11 @@ pub fn node_name(cluster: &ClusterId, node: NodeId) -> String {
     format!("node-{node}.{cluster}.fleet")
 }
 
+fn certificates(pem: &str) -> Result<Vec<CertificateDer<'static>>, &'static str> {
+    let all = CertificateDer::pem_slice_iter(pem.as_bytes());
+    all.collect::<Result<_, _>>().map_err(|_| "a certificate is not in the format PEM")
+}
+
 impl Identity {
     /// Returns the address at which to call `node`, which the cluster knows at `address`.
     ///
@@ -59,17 +71,26 @@ impl Identity {
         }
     }
 
-    fn pair(&self) -> tonic::transport::Identity {
-        tonic::transport::Identity::from_pem(&self.certificate_pem, &self.key_pem)
-    }
-
-    /// Returns the TLS settings for calling a server whose certificate must contain `name`.
-    pub(crate) fn client_tls(&self, name: String) -> ClientTlsConfig {
-        let tls = ClientTlsConfig::new()
-            .ca_certificate(Certificate::from_pem(&self.ca_pem))
-            .domain_name(name);
+    /// Returns the TLS settings for calling a node. Only the cluster's CA is trusted.
+    pub(crate) fn client_tls(&self) -> Result<ClientConfig, BoxError> {
+        let mut roots: RootCertStore = RootCertStore::empty();
+        roots.add_parsable_certificates(certificates(&self.ca_pem)?);
+        let builder: ConfigBuilder<ClientConfig, WantsClientCert> =
+            ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
+                .with_safe_default_protocol_versions()?
+                .with_root_certificates(roots);
         // The holder of a grant has no certificate.
-        if self.key_pem.is_empty() { tls } else { tls.identity(self.pair()) }
+        let mut config: ClientConfig = if self.key_pem.is_empty() {
+            builder.with_no_client_auth()
+        } else {
+            // The parser's own error could quote a line of the key.
+            let key: PrivateKeyDer<'static> =
+                PrivateKeyDer::from_pem_slice(self.key_pem.as_bytes())
+                    .map_err(|_| "the private key is not in the format PEM")?;
+            builder.with_client_auth_cert(certificates(&self.certificate_pem)?, key)?
+        };
+        config.alpn_protocols.push(b"h2".into());
+        Ok(config)
     }
 
     /// Returns the TLS settings for a server.

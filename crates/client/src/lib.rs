@@ -14,17 +14,19 @@ pub mod addresses;
 mod api;
 mod certificate_errors;
 mod channel;
+mod connector;
 mod context;
 mod grant;
 pub mod identity;
 mod join;
+mod liveness;
 pub mod outbound;
 pub mod private_file;
 mod relay;
 pub mod sessions;
 mod token;
 
-pub use api::Client;
+pub use api::{Client, OUTCOME_WARNING, with_unknown_outcome};
 pub use certificate_errors::is_refused_by_clock;
 pub use channel::{
     STREAMS_MAX, cause, connect_any_member, connect_for_one_call, connect_node, connect_to_agents,

@@ -3,10 +3,7 @@
 //! The connections show the node's certificate. A [`Relay`] hands them out only together with a
 //! [`Sender`], so that the voters never take such a call for the node's own.
 
-use std::{
-    sync::{Arc, atomic::AtomicUsize},
-    time::Duration,
-};
+use std::time::Duration;
 
 use fleet_proto::v1::Member;
 use fleet_types::{AgentId, NodeId};
@@ -17,6 +14,7 @@ use crate::{
     channel::connect_to_agents,
     grant::{Bearer, GrantToken},
     identity::Identity,
+    liveness::Liveness,
 };
 
 /// The one for whom a node calls.
@@ -31,8 +29,8 @@ pub enum Sender<'a> {
 /// The connections of a node to the voters.
 pub struct Relay {
     channels: Vec<(String, Channel)>,
-    /// Position of the voter that answered last, for any sender.
-    answered: Arc<AtomicUsize>,
+    /// Shared by the clients of all senders.
+    liveness: Liveness,
 }
 
 impl Relay {
@@ -50,7 +48,9 @@ impl Relay {
         let own = identity.own.as_ref().map_or(0, |own| own.node.0);
         let spread = usize::try_from(own).unwrap_or(0) % voters.len().max(1);
         let first = voters.iter().position(|voter| voter.node_id == own).unwrap_or(spread);
-        Ok(Self { channels, answered: Arc::new(first.into()) })
+        let liveness: Liveness = Liveness::default();
+        liveness.prefer(first);
+        Ok(Self { channels, liveness })
     }
 
     /// Returns a client whose calls have the rights of `sender`.
@@ -63,6 +63,6 @@ impl Relay {
         let link = |(address, channel): &(String, Channel)| {
             (address.clone(), InterceptedService::new(channel.clone(), bearer.clone()))
         };
-        Client::over(self.channels.iter().map(link).collect(), self.answered.clone(), patience)
+        Client::over(self.channels.iter().map(link).collect(), self.liveness.clone(), patience)
     }
 }

@@ -26,7 +26,8 @@ pub struct Node {
     pub public: Client,
     pub(crate) daemon: Embedded,
     pub(crate) ports: Ports,
-    identity: Identity,
+    /// The node's certificate and key.
+    pub identity: Identity,
     host: ScriptedHost,
 }
 

@@ -3,33 +3,20 @@
 //! A session stays with one member of a group, even while that member is away, because no other
 //! member has its memory. The choice depends only on names, so all nodes make the same choice.
 
-use std::time::Duration;
-
-use fleet_client::{Client, request_id, sessions::claim_to_session};
+use fleet_client::{Client, sessions::claim_to_session};
 use fleet_mcp::tasks::{self, parse_group};
 use fleet_proto::{
-    error::reason,
     resource::{lengthened, shortened},
-    v1::{Recipient, SendMessageRequest, access_service_client::AccessServiceClient},
+    v1::Recipient,
 };
-use fleet_types::{Group, limits};
+use fleet_types::Group;
 use http::{StatusCode, request::Parts};
 use hyper::body::Bytes;
 use rand::seq::IteratorRandom;
 use serde_json::{Value, json};
-use tokio::time::{Instant, sleep, timeout};
-use tonic::{Code, Status};
+use tokio::time::Instant;
 
-use super::{Answer, completion::Turn, header, json_response, prompt::Prompt, refusal::Refusal};
-
-/// Longest time for which a request waits for an agent that is away.
-const AWAY_MAX: Duration = Duration::from_secs(60);
-/// Longest time for one attempt to reach an agent, which may have to wake first.
-const ATTEMPT: Duration = Duration::from_secs(limits::WAKE_SECONDS_MAX + 10);
-/// Pause between two attempts to reach an agent.
-const PAUSE: Duration = Duration::from_millis(500);
-/// Longest time for which an answer holds its status back, in case the agent refuses the message.
-const FIRST_PART_WAIT: Duration = Duration::from_secs(10);
+use super::{Answer, delivery::deliver, header, json_response, prompt::Prompt, refusal::Refusal};
 
 fn as_model(name: &str, description: &str) -> Value {
     let fleet = name.split('/').next();
@@ -84,7 +71,7 @@ fn choose<'a>(members: &'a [Recipient], session: Option<&str>) -> Option<&'a Rec
 }
 
 /// Returns the resource name of the agent that gets a message.
-async fn addressee(client: &Client, prompt: &Prompt) -> Result<String, Refusal> {
+pub(super) async fn addressee(client: &Client, prompt: &Prompt) -> Result<String, Refusal> {
     if prompt.to.single().is_some() {
         return Ok(lengthened("agents", &prompt.to.to_string()));
     }
@@ -92,69 +79,13 @@ async fn addressee(client: &Client, prompt: &Prompt) -> Result<String, Refusal> 
     Ok(choose(&members, prompt.session.as_deref()).map(|it| it.name.clone()).unwrap_or_default())
 }
 
-/// Returns whether an error proves that the agent has not acted on the message.
-fn is_undelivered(error: &Status) -> bool {
-    error.code() == Code::Unavailable && reason(error).is_some()
-}
-
-/// Sends a message through the first voter that answers.
-async fn send(client: &Client, request: &SendMessageRequest) -> Result<Turn, Status> {
-    let call = |link| async move {
-        let client = AccessServiceClient::new(link);
-        let mut client = client.max_decoding_message_size(4 * limits::MESSAGE_BYTES_MAX);
-        client.send_message(request.clone()).await
-    };
-    let mut rest = client.with_attempt(ATTEMPT).without_patience().call(call).await?;
-    let first = match timeout(FIRST_PART_WAIT, rest.message()).await {
-        Ok(Err(error)) if reason(&error).as_deref() == Some("AGENT_NOT_NOW") => return Err(error),
-        Ok(first) => Some(first),
-        Err(_) => None,
-    };
-    Ok(Turn::new(shortened(&request.name), first, rest))
-}
-
-/// Delivers a message, and waits for an agent that is away.
-async fn deliver(client: &Client, prompt: &Prompt) -> Result<Turn, Refusal> {
-    let end = Instant::now() + AWAY_MAX;
-    let mut request = SendMessageRequest {
-        name: addressee(client, prompt).await?,
-        text: prompt.text.clone(),
-        // A request with its own history must not see the conversation of another request.
-        session: prompt.session.clone().unwrap_or_else(|| format!("once.{}", request_id())),
-        to: String::new(),
-        request_id: request_id(),
-    };
-    let mut may_have_arrived = false;
-    loop {
-        let error = match send(client, &request).await {
-            Ok(turn) => return Ok(turn),
-            Err(error) => error,
-        };
-        may_have_arrived |= !is_undelivered(&error);
-        if error.code() != Code::Unavailable || Instant::now() >= end {
-            let refusal = Refusal::from(error);
-            return Err(if may_have_arrived { refusal.without_repetition() } else { refusal });
-        }
-        if reason(&error).as_deref() == Some("AGENT_NOT_NOW") {
-            // The agent has not acted, but may answer the same id with the same refusal.
-            request.request_id = request_id();
-        }
-        sleep(PAUSE).await;
-        if prompt.session.is_none()
-            && !may_have_arrived
-            && let Ok(name) = addressee(client, prompt).await
-        {
-            request.name = name;
-        }
-    }
-}
-
 pub(super) async fn complete(client: &Client, head: &Parts, body: Bytes) -> Answer {
     let began = Instant::now();
     let prompt = Prompt::read(&body, header(head, "fleet-session")?)?;
     drop(body);
-    let turn = deliver(client, &prompt).await?;
-    if prompt.is_streamed { turn.into_stream() } else { turn.into_whole(began).await }
+    let is_streamed: bool = prompt.is_streamed;
+    let turn = deliver(client, prompt).await?;
+    if is_streamed { turn.into_stream() } else { turn.into_whole(began).await }
 }
 
 #[cfg(test)]

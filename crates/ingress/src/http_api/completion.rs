@@ -5,12 +5,9 @@
 use std::time::Duration;
 
 use fleet_client::request_id;
-use fleet_proto::{
-    error::reason,
-    v1::{SendMessageResponse, send_message_response::Part},
-};
+use fleet_proto::v1::send_message_response::Part;
 use fleet_runtime::clock;
-use futures::{StreamExt, stream};
+use futures::{StreamExt, stream, stream::BoxStream};
 use http::{
     HeaderValue, Response, StatusCode,
     header::{CACHE_CONTROL, CONTENT_TYPE},
@@ -19,7 +16,6 @@ use http_body_util::{BodyExt, StreamBody};
 use hyper::body::{Bytes, Frame};
 use serde_json::{Value, json};
 use tokio::time::{Instant, timeout, timeout_at};
-use tonic::{Status, Streaming};
 
 use super::{Answer, Error, json_response, refusal::Refusal};
 
@@ -31,7 +27,8 @@ const SILENCE_MAX: Duration = Duration::from_secs(15);
 /// Most bytes that pass before the complete reply.
 const DELTAS_BYTES_MAX: usize = 1 << 20;
 
-type Received = Result<Option<SendMessageResponse>, Status>;
+/// The parts of a reply. The stream has no end, so readers stop at the whole reply or an error.
+type Parts = BoxStream<'static, Result<Part, Refusal>>;
 
 /// A message that an agent works on.
 pub(super) struct Turn {
@@ -40,9 +37,7 @@ pub(super) struct Turn {
     id: String,
     /// Time of the delivery, in seconds since 1970.
     created: u64,
-    /// The answer that was read already.
-    first: Option<Received>,
-    rest: Streaming<SendMessageResponse>,
+    parts: Parts,
     /// The text that the stream has had so far.
     shown: String,
 }
@@ -59,34 +54,14 @@ fn missing(shown: &str, reply: &str) -> String {
 }
 
 impl Turn {
-    pub(super) fn new(
-        agent: String,
-        first: Option<Received>,
-        rest: Streaming<SendMessageResponse>,
-    ) -> Self {
+    pub(super) fn new(agent: String, parts: Parts) -> Self {
         let id = format!("chatcmpl-{}", request_id());
-        Self { agent, id, created: clock::now().0 / 1_000, first, rest, shown: String::new() }
-    }
-
-    fn failure(&self, error: Option<Status>) -> Refusal {
-        if let Some(error) = error.filter(|error| reason(error).is_some()) {
-            return Refusal::from(error).without_repetition();
-        }
-        let why = format!("the reply of agent {} was lost, and it may have acted", self.agent);
-        Refusal::new(StatusCode::BAD_GATEWAY, "REPLY_LOST", why)
+        Self { agent, id, created: clock::now().0 / 1_000, parts, shown: String::new() }
     }
 
     /// Returns the next part of the reply. Nothing is lost if the caller stops waiting.
     async fn next(&mut self) -> Result<Part, Refusal> {
-        let received = match self.first.take() {
-            Some(first) => first,
-            None => self.rest.message().await,
-        };
-        match received {
-            Ok(Some(answer)) => Ok(answer.part.unwrap_or(Part::Delta(String::new()))),
-            Ok(None) => Err(self.failure(None)),
-            Err(error) => Err(self.failure(Some(error))),
-        }
+        self.parts.next().await.expect("the stream has no end")
     }
 
     fn object(&self, kind: &str, choice: &Value) -> Value {
@@ -136,11 +111,7 @@ impl Turn {
     }
 
     /// Passes the reply on while the agent writes it.
-    pub(super) fn into_stream(mut self) -> Answer {
-        // An early error still gets a status of its own.
-        if let Some(Err(error)) = self.first.take_if(|first| first.is_err()) {
-            return Err(self.failure(Some(error)));
-        }
+    pub(super) fn into_stream(self) -> Answer {
         let opening = self.event(&json!({"role": "assistant", "content": ""}), None);
         let rest = stream::unfold(Some(self), |turn| async { Some(turn?.events().await) });
         let frames = stream::iter([opening]).chain(rest);

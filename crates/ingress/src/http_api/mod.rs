@@ -13,7 +13,7 @@
 //! - `senders.rs` finds out who sends a request, and limits the requests of each sender.
 //! - `tasks.rs` answers `/v1/tasks`.
 //! - `chat.rs` answers `/v1/chat/completions` and `/v1/models`. `prompt.rs` reads the request of a
-//!   chat, and `completion.rs` writes its answer.
+//!   chat, `delivery.rs` gets the reply, and `completion.rs` writes the answer.
 //! - `home.rs` answers `/home/sync`.
 //! - `refusal.rs` turns errors into answers.
 //!
@@ -21,6 +21,7 @@
 
 mod chat;
 mod completion;
+mod delivery;
 mod home;
 mod prompt;
 mod refusal;

@@ -26,7 +26,7 @@ use fleet_control::auth::{
 use fleet_core::model::GrantRole;
 use fleet_host::Answers;
 use fleet_proto::{
-    error::{invalid_field, reason, status},
+    error::{invalid_field, is_outcome_unknown, reason, status},
     host::route_service_server::RouteServiceServer,
     resource,
     v1::{
@@ -74,7 +74,7 @@ enum Answering {
 }
 
 /// Marks a call as forwarded, so that the called node answers it itself.
-fn forwarded<T>(message: T) -> Request<T> {
+pub(crate) fn forwarded<T>(message: T) -> Request<T> {
     let mut request = Request::new(message);
     request.metadata_mut().insert(HOPS_HEADER, tonic::metadata::MetadataValue::from_static("1"));
     request
@@ -94,10 +94,19 @@ fn explained(refusal: Status, place: &Place) -> Status {
                 place.api_address,
                 fleet_client::cause(&refusal)
             );
-            status(Code::Unavailable, "AGENT_AWAY", why, &[("node", node)])
+            let outcome: &str = if never_sent(&refusal) { "none" } else { "unknown" };
+            status(Code::Unavailable, "AGENT_AWAY", why, &[("node", node), ("outcome", outcome)])
         }
         _ => refusal,
     }
+}
+
+/// Gives a broken connection the code `UNAVAILABLE`, for a call that is safe to repeat.
+fn repeatable(error: Status) -> Status {
+    if error.code() == Code::Unavailable || std::error::Error::source(&error).is_none() {
+        return error;
+    }
+    Status::unavailable(fleet_client::cause(&error))
 }
 
 /// Returns a stream of requests that begins with `first`, and a sender for the other requests.
@@ -153,7 +162,14 @@ impl Agents {
         let mut attempt = 1;
         loop {
             let (answering, place) = self.answering(&id, is_forwarded).await?;
-            let refusal = match call(id.clone(), answering).await {
+            let answer: Result<T, Status> = tokio::select! {
+                biased;
+                answer = call(id.clone(), answering) => answer,
+                error = self.routes.fenced(&id, NodeId(place.node_id)), if !is_forwarded => {
+                    Err(error)
+                }
+            };
+            let refusal = match answer {
                 Ok(answer) => return Ok(answer),
                 Err(refusal) => explained(refusal, &place),
             };
@@ -170,6 +186,28 @@ impl Agents {
             tokio::time::sleep(PAUSE).await;
         }
     }
+
+    /// Passes on the reply from another node, until the connection breaks or the node is fenced.
+    fn relay_reply(
+        &self,
+        id: AgentId,
+        place: Place,
+        answers: Streaming<SendMessageResponse>,
+    ) -> Answers<SendMessageResponse> {
+        let parts = stream::try_unfold(
+            (answers, self.routes.clone(), id, place),
+            |(mut answers, routes, id, place)| async move {
+                let next: Result<Option<SendMessageResponse>, Status> = tokio::select! {
+                    biased;
+                    next = answers.message() => next,
+                    error = routes.fenced(&id, NodeId(place.node_id)) => Err(error),
+                };
+                let next: Option<SendMessageResponse> = next.map_err(|it| lost(&id, &place, it))?;
+                Ok(next.map(|part| (part, (answers, routes, id, place))))
+            },
+        );
+        Box::pin(parts)
+    }
 }
 
 /// Adds the services to the listener of the public API.
@@ -184,13 +222,14 @@ pub fn add_services(listener: &mut RoutesBuilder, agents: &Agents) {
 }
 
 /// Returns the refusal for a reply that broke off between two nodes.
-fn lost(id: &AgentId, error: Status) -> Status {
+fn lost(id: &AgentId, place: &Place, error: Status) -> Status {
     if reason(&error).is_some() {
         return error;
     }
     let cause = fleet_client::cause(&error);
     let why = format!("the node of agent {id} is gone, and its reply with it: {cause}");
-    status(Code::Aborted, "REPLY_LOST", why, &[("subject", &id.to_string())])
+    let node: &str = &place.node_display_name;
+    status(Code::Aborted, "REPLY_LOST", why, &[("subject", &id.to_string()), ("node", node)])
 }
 
 /// Returns the error for a command whose connection broke between two nodes.
@@ -283,7 +322,8 @@ impl AccessService for Agents {
                 };
                 let part = Some(open_connection_request::Part::Start(start.clone()));
                 let (requests, accepted) = requests(OpenConnectionRequest { part });
-                let answers = client.open_connection(forwarded(requests)).await?;
+                let answers =
+                    client.open_connection(forwarded(requests)).await.map_err(repeatable)?;
                 Ok(Begun::There(answers.into_inner().boxed(), accepted))
             };
             begun.boxed()
@@ -339,13 +379,12 @@ impl AccessService for Agents {
         let message = &message;
         let send = |id: AgentId, answering| {
             let sent = async move {
-                let Answering::There(mut client, _) = answering else {
+                let Answering::There(mut client, place) = answering else {
                     return self.host.send_message(&id, message.clone()).await;
                 };
-                let answers = client.send_message(forwarded(message.clone())).await?.into_inner();
-                let answers = answers.map(move |answer| answer.map_err(|error| lost(&id, error)));
-                let answers: Answers<SendMessageResponse> = Box::pin(answers);
-                Ok(answers)
+                let answers: Response<Streaming<SendMessageResponse>> =
+                    client.send_message(forwarded(message.clone())).await.map_err(repeatable)?;
+                Ok(self.relay_reply(id, place, answers.into_inner()))
             };
             sent.boxed()
         };
@@ -364,7 +403,7 @@ impl AccessService for Agents {
                     let tools = self.host.list_tools(&id, request.clone()).await?;
                     return Ok(Response::new(ListToolsResponse { tools }));
                 };
-                client.list_tools(forwarded(request.clone())).await
+                client.list_tools(forwarded(request.clone())).await.map_err(repeatable)
             };
             listed.boxed()
         };
@@ -402,16 +441,24 @@ impl AccessService for Agents {
         let request = &request;
         let invoke = |id: AgentId, answering| {
             let invoked = async move {
-                let Answering::There(mut client, _) = answering else {
+                let Answering::There(mut client, place) = answering else {
                     let result_json = self.host.invoke_tool(&id, request.clone()).await?;
                     return Ok(Response::new(InvokeToolResponse { result_json }));
                 };
                 let invoked = client.invoke_tool(forwarded(request.clone())).await;
                 // A tool that may have run must not run again by itself.
-                invoked.map_err(|error| if never_sent(&error) { error } else { lost(&id, error) })
+                invoked.map_err(
+                    |error| if never_sent(&error) { error } else { lost(&id, &place, error) },
+                )
             };
             invoked.boxed()
         };
-        self.reach(&request.name, &headers, invoke).await
+        self.reach(&request.name, &headers, invoke).await.map_err(|error| {
+            if !is_outcome_unknown(&error) {
+                return error;
+            }
+            let subject: String = resource::shortened(&request.name);
+            status(Code::Aborted, "REPLY_LOST", error.message(), &[("subject", &subject)])
+        })
     }
 }

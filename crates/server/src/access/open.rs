@@ -23,7 +23,7 @@ use tonic::{
     transport::Channel,
 };
 
-use super::{Agents, Answering, forwarded};
+use super::{Agents, Answering, forwarded, repeatable};
 
 /// Most bytes in one message between two nodes.
 const PART_BYTES: usize = 64 * 1024;
@@ -100,7 +100,7 @@ async fn carried(
     if is_through_voter {
         requests.metadata_mut().insert(ROUTE_HEADER, MetadataValue::from_static("1"));
     }
-    let mut answers = node.open_connection(requests).await?.into_inner();
+    let mut answers = node.open_connection(requests).await.map_err(repeatable)?.into_inner();
     tokio::spawn(async move {
         while let Ok(Some(answer)) = answers.message().await {
             if let Some(open_connection_response::Part::Data(data)) = answer.part

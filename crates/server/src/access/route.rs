@@ -7,15 +7,17 @@
 
 use std::{
     collections::BTreeMap,
+    error::Error,
     sync::{
         Arc, Mutex,
         atomic::{AtomicUsize, Ordering},
     },
+    time::Duration,
 };
 
 use fleet_client::{Identity, connect_for_one_call, connect_to_agents};
 use fleet_control::proposer::not_leader;
-use fleet_core::{Desired, Lifecycle, Rejection, State};
+use fleet_core::{Desired, Lifecycle, Rejection, State, model::NodeStatus};
 use fleet_proto::{
     convert::host::{agent_key, parse_agent},
     error::{from_rejection, reason, status},
@@ -34,6 +36,8 @@ use tonic::{Code, Request, Response, Status, transport::Channel};
 /// Connections to each node. Every open connection to an agent occupies one of the limited number
 /// of streams of a connection.
 const LINKS: usize = 8;
+/// Pause between two checks whether the node of an open call was fenced.
+const FENCE_POLL: Duration = Duration::from_millis(250);
 
 /// The node of an agent.
 pub(super) type Place = FindAgentResponse;
@@ -112,7 +116,7 @@ impl Routes {
     }
 
     /// Returns one of the connections to a node.
-    pub(super) fn link(&self, node: NodeId, address: &str) -> Result<Channel, Status> {
+    pub(crate) fn link(&self, node: NodeId, address: &str) -> Result<Channel, Status> {
         let turn = self.turn.fetch_add(1, Ordering::Relaxed) % LINKS;
         let mut links = self.links.lock().expect("no holder panics");
         if let Some((at, channel)) = links.get(&(node, turn))
@@ -143,7 +147,33 @@ impl Routes {
     async fn ask(&self, node: NodeId, address: &str, id: &AgentId) -> Result<Place, Status> {
         let mut client = RouteServiceClient::new(self.link(node, address)?);
         let request = FindAgentRequest { agent: Some(agent_key(id)) };
-        Ok(client.find_agent(request).await?.into_inner())
+        match client.find_agent(request).await {
+            Ok(place) => Ok(place.into_inner()),
+            // The caller may repeat its call, because nothing was sent to the agent.
+            Err(broken) if broken.source().is_some() => {
+                let cause: String = fleet_client::cause(&broken);
+                let why: String = format!("the voter at {address} does not answer ({cause})");
+                Err(status(Code::Unavailable, "NO_LEADER", why, &[]))
+            }
+            Err(refusal) => Err(refusal),
+        }
+    }
+
+    /// Returns an error for an open call once a fence has taken the agent from `node`.
+    ///
+    /// Never returns on a worker, which knows no fences and relies on the connection's keepalive.
+    pub(super) async fn fenced(&self, id: &AgentId, node: NodeId) -> Status {
+        let Some(raft) = &self.raft else { return std::future::pending().await };
+        let has_lost_agent = |state: &State| {
+            state.nodes().get(&node).is_some_and(|it| it.status == NodeStatus::Fenced)
+                && place(state, id).is_none_or(|it| it.node_id != node.0)
+        };
+        loop {
+            tokio::time::sleep(FENCE_POLL).await;
+            if raft.read(has_lost_agent) {
+                return Status::unavailable("the node has lost its lease");
+            }
+        }
     }
 
     /// Returns the node of an agent.
@@ -168,7 +198,13 @@ impl Routes {
             let place = turn % members.len();
             let member = &members[place];
             match self.ask(NodeId(member.node_id), &member.api_address, id).await {
-                Err(status) if status.code() == Code::Unavailable => last = status,
+                // `AGENT_AWAY` comes from the leader, so no other voter knows more.
+                Err(status)
+                    if status.code() == Code::Unavailable
+                        && reason(&status).as_deref() != Some("AGENT_AWAY") =>
+                {
+                    last = status;
+                }
                 answer => {
                     self.voter.store(place, Ordering::Relaxed);
                     return answer;

@@ -3,12 +3,15 @@
 
 mod api;
 mod bad_input;
+mod callers;
 mod delegation;
 mod fencing;
 mod grants;
 mod harness;
+mod health;
 mod http_api;
 mod models;
 mod schedules;
+mod stored_webhooks;
 mod tasks;
 mod webhooks;

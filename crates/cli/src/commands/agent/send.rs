@@ -89,7 +89,7 @@ async fn begin(
         let request = current.lock().expect("no holder panics").clone();
         let mut answers = match call!(client, AccessServiceClient::send_message, request).await {
             Ok(answers) => answers,
-            // The agent has not seen the message, and may be on its way to another node.
+            // The agent may be on its way to another node. The repeat has the same request id.
             Err(status) if status.code() == Code::Unavailable => {
                 return Ok(Err(status.message().into()));
             }
