@@ -109,3 +109,63 @@ fn a_lost_node_is_one_message_and_one_at_its_end() {
     cluster.ok(&["notify", "delete", "heartbeat"]);
     assert_eq!(cluster.cli(&["notify", "test", "heartbeat"]).code, 4);
 }
+
+#[test]
+fn a_time_without_a_majority_is_told_meanwhile_and_afterwards() {
+    let timers = "notify_after_ms = 3000, notify_calm_ms = 3000";
+    let mut cluster = Cluster::hosts(3).timers(timers).form(3, "default");
+    let file = cluster.shared().join("requests");
+    let program = ["-c", include_str!("../agents/targets.py"), file.to_str().unwrap()];
+    let _targets = Running(cluster.spawn_at_switch("python3", &program));
+    cluster.ok(&["fleet", "create", "f"]);
+    cluster.create_sleeper("f/a");
+    until(30, "the target", || {
+        let added = cluster.cli_with(&["notify", "add", "webhook"], &format!("{TARGETS}/hook"));
+        (added.code == 0).then_some(())
+    });
+    let wait_told = |cluster: &Cluster, text: &str, count: usize| {
+        until(30, text, || (requests(cluster, "hook", text).len() >= count).then_some(()));
+        assert_eq!(requests(cluster, "hook", text).len(), count, "{text}");
+    };
+    let leader = cluster.leader();
+    let others = [leader % 3 + 1, (leader + 1) % 3 + 1];
+
+    // A voter that is only cut off withdraws its alarm, and the cluster records no outage.
+    let route = |verb: &str| {
+        for peer in [leader, others[1]].map(|host| format!("10.87.0.{host}/32")) {
+            let said = cluster.shell(others[0], &format!("ip route {verb} blackhole {peer}"));
+            assert_eq!(said.code, 0, "{said:?}");
+        }
+    };
+    route("add");
+    wait_told(&cluster, &format!("or n{} is cut off", others[0]), 1);
+    route("del");
+    wait_told(&cluster, &format!("Over: n{} reaches no majority", others[0]), 1);
+    cluster.wait_ready_anywhere("f/a", 30);
+    assert!(!cluster.ok(&["events"]).contains("MAJORITY_LOST"));
+
+    others.iter().for_each(|host| cluster.power_off(*host));
+    let alarm = format!("Problem: n{leader} reaches no majority");
+    wait_told(&cluster, &alarm, 1);
+    for host in others {
+        cluster.mend(host);
+        cluster.start(host);
+    }
+    wait_told(&cluster, "s, which ended 1 agent", 1);
+    cluster.wait_active(3);
+    cluster.wait_ready_anywhere("f/a", 30);
+    // This change is committed after the record of the last message.
+    cluster.ok(&["fleet", "create", "later"]);
+
+    (1..=3).for_each(|host| cluster.power_off(host));
+    // The outage must outlast a lease by the time that a restarted voter cannot vouch for.
+    std::thread::sleep(std::time::Duration::from_secs(12));
+    for host in 1..=3 {
+        cluster.mend(host);
+        cluster.start(host);
+    }
+    wait_told(&cluster, "Over: the cluster had no majority for at least", 2);
+    let events = cluster.ok(&["events", "--agent", "f/a"]);
+    assert_eq!(events.matches("ended, because the cluster had no majority").count(), 2, "{events}");
+    wait_told(&cluster, &alarm, 1);
+}

@@ -45,7 +45,7 @@ groups:
           command: "fleet-cluster agent list {{ $labels.fleet }}"
           guide: docs/guides/agent-down.md
       - alert: FleetCustomersUnserved
-        expr: max by (reason) (fleet_problems{reason=~"AGENT_CHANNEL_DOWN|BUDGET_SPENT|ROUTE_BROKEN|MODEL_ENTRY_DOWN|WEBHOOKS_DOWN|NODE_COPIED"}) > 0
+        expr: max by (reason) (fleet_problems{reason=~"AGENT_NOT_SERVING|AGENT_CHANNEL_DOWN|BUDGET_SPENT|ROUTE_BROKEN|MODEL_ENTRY_DOWN|WEBHOOKS_DOWN|NODE_COPIED"}) > 0
         for: 5m
         labels: { severity: critical }
         annotations:

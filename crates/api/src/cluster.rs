@@ -25,7 +25,7 @@ use tonic::{Code, Request, Response, Status};
 
 use super::{
     Api, backup, idempotency,
-    status::{agent_counts::AgentCounts, problems},
+    status::{agent_counts::AgentCounts, listing, problems},
     task,
 };
 
@@ -117,10 +117,13 @@ impl Api {
             .chain(problems::of_budgets(&self.budgets(state, caller)))
             .chain(self.uncopied_problems(state, caller))
             .chain(task::overview::problems(state, caller))
+            .chain(crate::status::webhook_problems::find(state, caller))
             .collect()
     }
 
-    /// Returns the status. A caller with some fleets gets only their agents and problems.
+    /// Returns the status with all problems, which [`listing::shorten`] must limit for an answer.
+    ///
+    /// A caller with some fleets gets only their agents and problems.
     pub(super) fn status(
         &self,
         state: &State,
@@ -134,9 +137,8 @@ impl Api {
         let is_whole = !caller.is_limited();
         let mut problems = if is_whole { self.cluster_problems(state, moves) } else { Vec::new() };
         problems.extend(self.fleet_problems(state, caller));
-        problems.extend(counts.problems);
         problems.iter_mut().for_each(|problem| problems::complete(state, problem));
-        self.board.date(&mut problems);
+        problems.extend(counts.problems);
         ClusterStatus {
             cluster_id: cluster.map(|c| c.id.to_string()).unwrap_or_default(),
             profile: cluster.map(|c| c.profile.to_string()).unwrap_or_default(),
@@ -176,7 +178,9 @@ impl ClusterService for Api {
 
         self.linearize().await?;
         let counts = self.count_agents(caller.clone()).await?;
-        let status = self.raft.read(|state| self.status(state, counts, &caller));
+        let mut status = self.raft.read(|state| self.status(state, counts, &caller));
+        listing::shorten(&mut status);
+        self.board.date(&mut status.problems);
         Ok(Response::new(GetClusterStatusResponse { status: Some(status) }))
     }
 
@@ -238,13 +242,17 @@ impl ClusterService for Api {
             let limit = limit.unwrap_or_else(|| free_moves(state, &self.observed));
             rebalance::moves(state, limit)
         });
-        self.bring_homes(&planned).await;
+        let is_done: bool = self.is_done(&request.request_id, &request).await?;
+        let due: &[rebalance::Move] = if is_done { &[] } else { &planned };
+        let ready: Vec<rebalance::Move> = self.prepare_moves(due, request.wait_for_idle).await?;
+        let planned: usize = due.len();
         let (chosen, moves) = tokio::sync::oneshot::channel();
         let observed = self.observed.clone();
         let build: fleet_control::proposer::Build = Box::new(move |draft| {
             let state = draft.planner.state();
             let limit = limit.unwrap_or_else(|| free_moves(state, &observed));
-            let moves = rebalance::moves(state, limit);
+            let mut moves = rebalance::moves(state, limit);
+            moves.retain(|it| ready.contains(it));
             let evict = rebalance::carry_out(state, &moves, Cause::Operator);
             // A caller that hung up does not want the answer.
             let _ = chosen.send(shown(state, &moves));
@@ -255,7 +263,8 @@ impl ClusterService for Api {
             Outcome::Repeated(begun) => self.raft.read(|state| begun_at(state, begun)),
             _ => moves.await.unwrap_or_default(),
         };
-        Ok(Response::new(StartRebalanceResponse { moves }))
+        let moves_waiting: u32 = convert::count(planned.saturating_sub(moves.len()));
+        Ok(Response::new(StartRebalanceResponse { moves, moves_waiting }))
     }
 }
 

@@ -22,6 +22,7 @@ mod files;
 mod fleet;
 mod grant;
 mod home;
+mod interruption;
 mod join;
 mod models;
 mod node;
@@ -177,9 +178,10 @@ impl Api {
     }
 }
 
-/// Starts the tasks that watch the cluster whenever this node leads.
+/// Starts the tasks that watch the cluster while this node leads, or hears no leader.
 pub fn start_watching(api: &Arc<Api>, timers: fleet_runtime::Timers) {
     tokio::spawn(overview::keep_current(api.clone()));
+    tokio::spawn(notifier::watch_majority(api.clone(), timers));
     tokio::spawn(notifier::keep_telling(api.clone(), timers));
 }
 

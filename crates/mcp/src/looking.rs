@@ -6,10 +6,11 @@ use fleet_client::Client;
 use fleet_proto::{
     inspect::without_values,
     json::to_json,
+    problems::{fold, key, likewise},
     resource::lengthened,
     v1::{
-        ExplainAgentRequest, ExplainAgentResponse, GetClusterStatusRequest, ListUsageRequest,
-        TailAgentLogsRequest, agent_service_client::AgentServiceClient,
+        ClusterStatus, ExplainAgentRequest, ExplainAgentResponse, GetClusterStatusRequest,
+        ListUsageRequest, Problem, TailAgentLogsRequest, agent_service_client::AgentServiceClient,
         cluster_service_client::ClusterServiceClient, usage_service_client::UsageServiceClient,
     },
 };
@@ -61,15 +62,33 @@ fn agent_name(arguments: &Arguments) -> Result<String, Refusal> {
     name.ok_or_else(|| Refusal(format!("agent: {group} is a group; name one of its agents")))
 }
 
+/// Folds the problems of a status, so that one fleet does not fill the answer.
+fn folded(status: ClusterStatus) -> ClusterStatus {
+    let entry = |(first, others): (&Problem, Vec<&Problem>)| {
+        let mut first: Problem = first.clone();
+        if !others.is_empty() {
+            first.message += &format!("; {}", likewise(others.iter().map(|it| &it.subject)));
+        }
+        first
+    };
+    ClusterStatus {
+        problems: fold(&status.problems, key).into_iter().map(entry).collect(),
+        ..status
+    }
+}
+
 pub(crate) async fn status(client: &Client) -> Outcome {
     let request = GetClusterStatusRequest {};
     let answer = call!(client.call, ClusterServiceClient::get_cluster_status, request).await?;
-    let mut status = to_json("fleet.v1.ClusterStatus", &answer.status.unwrap_or_default());
+    let mut status = to_json("fleet.v1.ClusterStatus", &folded(answer.status.unwrap_or_default()));
     let nodes = status["nodes"].as_array_mut().into_iter().flatten();
     for node in nodes.filter_map(Value::as_object_mut) {
         node.retain(|field, _| ["name", "displayName", "role", "state"].contains(&field.as_str()));
     }
-    Ok(lines(status, &["problems", "leader", "agentsByState", "nodes", "taskCounts"]))
+    Ok(lines(
+        status,
+        &["problems", "unlistedProblems", "leader", "agentsByState", "nodes", "taskCounts"],
+    ))
 }
 
 pub(crate) async fn explain(client: &Client, arguments: &Arguments) -> Outcome {

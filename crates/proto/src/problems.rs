@@ -74,6 +74,9 @@ pub const KINDS: &[ProblemKind] = &[
     kind("HOME_UNKEPT", Warning, "the HOME of {} has no copy", "agent get {}"),
     kind("ANSWERS_UNCOPIED", Warning, "{} answers without a copy", "agent get {}"),
     kind("TASKS_WAITING", Warning, "tasks of {} may miss their deadline", "task list {}"),
+    kind("WEBHOOKS_FAILING", Warning, "the webhooks of {} keep failing", "agent get {}"),
+    kind("WEBHOOKS_WAITING", Warning, "stored webhooks wait for {}", "agent get {}"),
+    kind("WEBHOOKS_LOST", Warning, "{} has lost stored webhooks", "agent get {}"),
     kind("SCHEDULE_FAILING", Warning, "the schedule {} submits no tasks", "schedule get {}"),
     kind("BUDGET_LOW", Warning, "{} has nearly spent its budget", "usage"),
     kind("NOTIFIER_FAILING", Warning, "notifications to {} fail", "notify test {}"),
@@ -104,6 +107,9 @@ pub fn fleet_of(subject: &str) -> &str {
 /// Most problems of one reason in one fleet that a display shows one by one.
 const UNFOLDED_MAX: usize = 3;
 
+/// A reason, a fleet, and whether the subjects are parts of that fleet.
+type Group<'a> = (&'a str, &'a str, bool);
+
 /// Folds the many agents or schedules of one fleet that have the same problem, for a display.
 ///
 /// Returns each problem to show, with the problems that it stands for besides itself. `key`
@@ -113,11 +119,11 @@ pub fn fold<'a, T>(
     problems: impl IntoIterator<Item = &'a T>,
     key: impl Fn(&'a T) -> (&'a str, &'a str),
 ) -> Vec<(&'a T, Vec<&'a T>)> {
-    let mut groups: BTreeMap<(&str, &str, bool), Vec<(usize, &T)>> = BTreeMap::new();
+    let mut groups: BTreeMap<Group<'_>, Vec<(usize, &T)>> = BTreeMap::new();
     for (position, problem) in problems.into_iter().enumerate() {
         let (reason, subject) = key(problem);
         let is_in_fleet: bool = subject.matches('/').count() > 1;
-        let group: (&str, &str, bool) = (reason, fleet_of(subject), is_in_fleet);
+        let group: Group<'_> = (reason, fleet_of(subject), is_in_fleet);
         groups.entry(group).or_default().push((position, problem));
     }
     let mut shown: BTreeMap<usize, (&T, Vec<&T>)> = BTreeMap::new();

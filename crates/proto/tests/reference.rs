@@ -31,9 +31,14 @@ const INTERNAL_REASONS: &[&str] = &["CLUSTER_EXISTS", "NOT_STOPPING", "STALE_GEN
 const OTHER_CODES: &[&str] = &[
     PROBLEMS,
     MEMORY_PROBLEMS,
+    WEBHOOK_PROBLEMS,
     TASK_PROBLEMS,
+    COPY_PROBLEMS,
     "crates/core/src/model/schedule.rs",
     "crates/proto/src/problems.rs",
+    "crates/api/src/status/listing.rs",
+    "crates/api/src/status/notifier/endings.rs",
+    "crates/api/src/status/notifier/outages.rs",
     "crates/api/src/status/notifier/news.rs",
     "crates/api/src/status/notifier/telling.rs",
     "crates/api/src/status/notifier/message.rs",
@@ -44,6 +49,10 @@ const OTHER_CODES: &[&str] = &[
 const PROBLEMS: &str = "crates/api/src/status/problems.rs";
 /// The file that finds the problems about memory and swap.
 const MEMORY_PROBLEMS: &str = "crates/api/src/status/memory_problems.rs";
+/// The file that finds the problems about webhooks.
+const WEBHOOK_PROBLEMS: &str = "crates/api/src/status/webhook_problems.rs";
+/// The file that finds the problems about answers without a copy.
+const COPY_PROBLEMS: &str = "crates/api/src/status/uncopied.rs";
 /// The file that finds the problems about tasks and schedules.
 const TASK_PROBLEMS: &str = "crates/api/src/task/overview.rs";
 /// The file that names the events. Its other codes are reasons of errors.
@@ -168,7 +177,7 @@ fn the_page_of_the_api_names_the_status_codes() {
 #[test]
 fn the_page_of_problems_lists_every_problem() {
     let page = read("docs/reference/problems.md");
-    let source = [PROBLEMS, MEMORY_PROBLEMS, TASK_PROBLEMS]
+    let source = [PROBLEMS, MEMORY_PROBLEMS, WEBHOOK_PROBLEMS, TASK_PROBLEMS, COPY_PROBLEMS]
         .map(|path| without_tests(&read(path)).to_owned());
     assert_same("problems.md", &first_column(&page), &codes(&source.concat(), '"'));
     let described = fleet_proto::problems::KINDS.iter().map(|kind| kind.reason).collect();
@@ -294,6 +303,23 @@ fn the_page_of_limits_has_the_numbers_of_the_code() {
         ),
         row("callers of a fleet, description of an agent", &[CALLERS_MAX, DESCRIPTION_BYTES_MAX]),
         row("schedules of a cluster", &[SCHEDULES_MAX]),
+        row(
+            "size and age of a stored webhook",
+            &[WEBHOOK_BYTES_MAX as u64, WEBHOOKS_KEPT_MS / 1_000],
+        ),
+        row(
+            "stored webhooks of an agent, of a fleet and of a cluster",
+            &[
+                AGENT_WEBHOOKS_BYTES_MAX,
+                FLEET_WEBHOOKS_BYTES_MAX,
+                WEBHOOKS_BYTES_MAX,
+                WEBHOOK_BYTES_MIN,
+            ],
+        ),
+        row(
+            "webhooks stored in a second for an agent, and in a cluster",
+            &[AGENT_WEBHOOKS_RATE_MAX, WEBHOOKS_RATE_MAX],
+        ),
         row("records in a page of a list", &[PAGE_SIZE_MAX, PAGE_SIZE_DEFAULT]),
         row("request ids that the cluster remembers", &[REQUESTS_REMEMBERED_MAX]),
         row(

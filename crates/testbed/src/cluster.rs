@@ -61,6 +61,11 @@ fn observe_process() {
 
 /// Runs a test on a new cluster of one node. A panic in any task fails the test.
 pub fn run(test: impl AsyncFnOnce(&mut Testbed)) {
+    run_with(|_| {}, test);
+}
+
+/// Does [`run`] with other settings of the first node.
+pub fn run_with(configure: fn(&mut Config), test: impl AsyncFnOnce(&mut Testbed)) {
     static OBSERVING: Once = Once::new();
     OBSERVING.call_once(observe_process);
     HAS_PANICKED.set(false);
@@ -68,7 +73,7 @@ pub fn run(test: impl AsyncFnOnce(&mut Testbed)) {
     let folder: TempDir =
         TempDir::new_in("/dev/shm").or_else(|_| TempDir::new()).expect("a folder");
     run_paused(Box::pin(async {
-        let mut bed: Testbed = Testbed::form(folder.path()).await;
+        let mut bed: Testbed = Testbed::form(folder.path(), configure).await;
         timeout(TEST_MAX, Box::pin(test(&mut bed))).await.expect("the test ends within an hour");
         assert!(!HAS_PANICKED.get(), "a task has panicked");
         for node in &bed.nodes {
@@ -89,13 +94,13 @@ fn prepare(folder: &Path, number: usize) -> (DataDir, Ports, Place) {
 }
 
 impl Testbed {
-    async fn form(folder: &Path) -> Self {
+    async fn form(folder: &Path, configure: fn(&mut Config)) -> Self {
         let (data, ports, place) = prepare(folder, 1);
         let context: Context = setup::init(&data, &place, LeaseProfile::Default).expect("init");
         let operator: Identity = context.identity(folder).expect("the operator's keys");
         let admin: Channel = connect_any_member(&operator, &place.address.api).expect("an address");
         let world: Arc<World> = Arc::default();
-        let first: Node = Node::start(&data, ports, world.clone(), |_| {}).await;
+        let first: Node = Node::start(&data, ports, world.clone(), configure).await;
         let bed: Self = Self { folder: folder.to_owned(), world, nodes: vec![first], admin };
         bed.wait_joined(Role::Voter).await;
         bed
@@ -151,6 +156,16 @@ impl Testbed {
         self.with_script(agent, |it| {
             it.reaction = Some(Arc::new(move |message| react(message).boxed()))
         });
+    }
+
+    /// Changes all further reports on an agent, for example to keep the agent in one state.
+    pub fn amend_reports(&self, agent: &str, amend: fn(&mut fleet_proto::host::Observation)) {
+        self.with_script(agent, |it| it.amendment = Some(amend));
+    }
+
+    /// Lets the host report that an agent does `work`, or is idle if the text is empty.
+    pub fn set_work(&self, agent: &str, work: &str) {
+        self.with_script(agent, |it| it.work = work.into());
     }
 
     /// Lets `server` answer on the port of an agent with this offset.

@@ -26,7 +26,7 @@ mod script;
 mod time;
 
 pub use calls::{agent_name, agent_request, task_request};
-pub use cluster::{Testbed, run};
+pub use cluster::{Testbed, run, run_with};
 pub use node::Node;
 pub use script::{Message, Outcome};
-pub use time::within;
+pub use time::{jump, within};

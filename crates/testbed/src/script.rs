@@ -6,6 +6,7 @@ use std::{
     sync::{Arc, Mutex},
 };
 
+use fleet_proto::host::Observation;
 use fleet_types::AgentId;
 use futures::future::BoxFuture;
 
@@ -44,6 +45,10 @@ pub(crate) struct Script {
     pub(crate) reaction: Option<Reaction>,
     /// The servers behind the agent's ports, by the offset of the port.
     pub(crate) ports: BTreeMap<u32, SocketAddr>,
+    /// Changes each report of the host on the agent.
+    pub(crate) amendment: Option<fn(&mut Observation)>,
+    /// The work that the host reports to the leader; empty for an idle agent.
+    pub(crate) work: String,
     pub(crate) received: Vec<Message>,
 }
 

@@ -6,24 +6,24 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     ops::Bound,
+    sync::Arc,
 };
 
-use fleet_control::{auth::caller::Caller, leader::Observed};
+use fleet_control::{auth::caller::Caller, leader::Observed, lease::table::Leases};
 use fleet_core::{Desired, State};
 use fleet_proto::v1::Problem;
-use fleet_types::{AgentId, FleetName, SecretName};
+use fleet_types::{AgentId, FleetName, NodeId, SecretName};
 use tonic::Status;
 
-use super::{overview::Facts, problems};
+use super::{
+    absences::{Absences, silent_nodes},
+    overview::Facts,
+    problems,
+};
 use crate::Api;
 
 /// Agents in a page. Reading a page takes less than a millisecond.
 const PAGE: usize = 500;
-/// Most agents whose problems are listed one by one; further agents are only counted.
-const NAMED_MAX: usize = 5;
-
-/// The same for readers that show more than a few lines.
-const WATCHED_MAX: usize = 100;
 
 /// The numbers of agents, with their problems.
 #[derive(Default)]
@@ -32,11 +32,12 @@ pub(crate) struct AgentCounts {
     pub(crate) by_state: BTreeMap<String, u32>,
     /// The problems of the agents.
     pub(crate) problems: Vec<Problem>,
-    more: usize,
     /// Secrets without a value that running agents are to get.
     missing_secrets: BTreeSet<(FleetName, SecretName)>,
-    /// Most agents whose problems are listed.
-    named_max: usize,
+    absences: Arc<Absences>,
+    leases: Arc<Leases>,
+    /// The nodes that have been silent for long.
+    silent: BTreeSet<NodeId>,
     /// The facts about each agent, in the order of the names; none if nobody has asked for them.
     pub(crate) facts: Option<Vec<(AgentId, Facts)>>,
 }
@@ -63,17 +64,13 @@ impl AgentCounts {
                 Some(count) => *count += 1,
                 None => drop(self.by_state.insert(name.to_owned(), 1)),
             }
-            let problem = problems::of_agent(state, observed, agent);
+            let absence: Option<String> =
+                self.absences.note(observed, &self.leases, &self.silent, agent, seen_state);
+            let problem = problems::of_agent(state, observed, agent, absence);
             if let Some(facts) = &mut self.facts {
                 facts.push((id.clone(), Facts::of(agent, seen_state, problem.as_ref(), observed)));
             }
-            match problem {
-                Some(problem) if self.problems.len() < self.named_max => {
-                    self.problems.push(problem)
-                }
-                Some(_) => self.more += 1,
-                None => {}
-            }
+            self.problems.extend(problem);
             if agent.desired == Desired::Running {
                 let missing = state.missing_secrets(agent);
                 self.missing_secrets.extend(missing.map(|name| (id.fleet.clone(), name.clone())));
@@ -93,28 +90,33 @@ fn take(
     while let Some(last) = next(&mut counts, after) {
         after = Bound::Excluded(last);
     }
-    if counts.more > 0 {
-        counts.problems.push(problems::of_more(counts.more));
-    }
-    counts.problems.extend(problems::of_secrets(&counts.missing_secrets));
+    counts.absences.prune();
+    counts.problems.extend(counts.missing_secrets.iter().map(problems::of_secret));
+    // These problems name no node, so apply need not wait while they are completed.
+    let no_nodes: State = State::default();
+    counts.problems.iter_mut().for_each(|problem| problems::complete(&no_nodes, problem));
     counts
 }
 
 impl Api {
     /// Counts the agents that a caller sees, on a thread for blocking work.
     pub(crate) async fn count_agents(&self, caller: Caller) -> Result<AgentCounts, Status> {
-        self.count(AgentCounts { named_max: NAMED_MAX, ..AgentCounts::default() }, caller).await
+        self.count(AgentCounts::default(), caller).await
     }
 
-    /// Counts like [`Api::count_agents`], and also returns more problems and the facts about each
-    /// agent.
+    /// Counts like [`Api::count_agents`], and also returns the facts about each agent.
     pub(crate) async fn survey_agents(&self, caller: Caller) -> Result<AgentCounts, Status> {
         let facts = Some(Vec::new());
-        self.count(AgentCounts { named_max: WATCHED_MAX, facts, ..AgentCounts::default() }, caller)
-            .await
+        self.count(AgentCounts { facts, ..AgentCounts::default() }, caller).await
     }
 
     async fn count(&self, empty: AgentCounts, caller: Caller) -> Result<AgentCounts, Status> {
+        let empty: AgentCounts = AgentCounts {
+            absences: self.board.absences.clone(),
+            leases: self.leases.clone(),
+            silent: self.raft.read(|state| silent_nodes(state, &self.leases)),
+            ..empty
+        };
         let (raft, observed) = (self.raft.clone(), self.observed.clone());
         let next = move |counts: &mut AgentCounts, after| {
             raft.read(|state| counts.page(state, &observed, &caller, after))
@@ -137,15 +139,12 @@ mod tests {
         for agents in [0, 1, PAGE - 1, PAGE, PAGE + 1, 3 * PAGE] {
             let state = State::restore((0..agents).map(agent).map(Box::new).map(Record::Agent));
             let observed = Observed::default();
-            let counts = take(
-                AgentCounts { named_max: NAMED_MAX, ..AgentCounts::default() },
-                |counts, after| counts.page(&state, &observed, &Caller::Certificate, after),
-            );
+            let counts = take(AgentCounts::default(), |counts, after| {
+                counts.page(&state, &observed, &Caller::Certificate, after)
+            });
             let counted = counts.by_state.get(AgentState::Pending.as_str_name());
             assert_eq!(counted.map_or(0, |count| *count as usize), agents);
-            let named = agents.min(NAMED_MAX);
-            assert_eq!(counts.problems.len(), named + usize::from(agents > NAMED_MAX));
-            assert_eq!(counts.more, agents - named);
+            assert_eq!(counts.problems.len(), agents);
         }
     }
 }

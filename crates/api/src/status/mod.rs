@@ -3,14 +3,20 @@
 //! Read `problems.rs` first, which finds the problems that `status` lists.
 //!
 //! - `memory_problems.rs` finds the problems about memory and swap.
+//! - `webhook_problems.rs` finds the problems about webhooks.
+//! - `absences.rs` finds the agents that have not served for long.
+//! - `listing.rs` limits the problems in an answer.
 //! - `remedies.rs` says what to do about the things that a node lacks.
 //! - `agent_counts.rs` counts the agents in each state.
 //! - `overview/` serves the stream of changes and the metrics, and `notifier/` tells of problems.
 
+mod absences;
 pub(crate) mod agent_counts;
+pub(crate) mod listing;
 pub(crate) mod memory_problems;
 pub(crate) mod notifier;
 pub(crate) mod overview;
 pub(crate) mod problems;
 pub(crate) mod remedies;
 mod uncopied;
+pub(crate) mod webhook_problems;

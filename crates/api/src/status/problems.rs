@@ -1,6 +1,6 @@
 //! Finds the problems of the cluster, and says what to do about each of them.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use fleet_control::{
     auth::caller::Caller,
@@ -205,44 +205,43 @@ pub(crate) fn of_target(backups: &Backups, now: Timestamp) -> Vec<Problem> {
 }
 
 /// Describes the running changes that make no progress.
-pub(crate) fn of_stalled_changes(observed: &Observed, caller: &Caller) -> Option<Problem> {
-    let mut stalled = observed.stalled_changes();
-    stalled.retain(|((fleet, _), _)| caller.sees(fleet));
-    let ((fleet, number), progress) = stalled.first()?;
-    let (seconds, why) = (progress.stalled_ms / 1_000, &progress.waits_for);
-    let more = and_more_changes(stalled.len() - 1);
-    let message = format!(
-        "change {number} of fleet {fleet} has made no progress for {seconds} s: {why}{more}"
-    );
-    let action = format!(
-        "repair the cause, or `fleet-cluster change undo {fleet} {number}`; otherwise the change \
-         stops by itself"
-    );
-    Some(about_fleet(fleet, problem("CHANGE_STALLED", message, &action)))
-}
-
-fn and_more_changes(count: usize) -> String {
-    if count == 0 { String::new() } else { format!(" (and {count} more changes)") }
+pub(crate) fn of_stalled_changes(observed: &Observed, caller: &Caller) -> Vec<Problem> {
+    let stalled = observed.stalled_changes().into_iter();
+    let seen = stalled.filter(|((fleet, _), _)| caller.sees(fleet));
+    let problems = seen.map(|((fleet, number), progress)| {
+        let (seconds, why) = (progress.stalled_ms / 1_000, &progress.waits_for);
+        let message =
+            format!("change {number} of fleet {fleet} has made no progress for {seconds} s: {why}");
+        let action = format!(
+            "repair the cause, or `fleet-cluster change undo {fleet} {number}`; otherwise the \
+             change stops by itself"
+        );
+        about_fleet(&fleet, problem("CHANGE_STALLED", message, &action))
+    });
+    problems.collect()
 }
 
 /// Describes the changes that have stopped.
-pub(crate) fn of_changes(state: &State, caller: &Caller) -> Option<Problem> {
+pub(crate) fn of_changes(state: &State, caller: &Caller) -> Vec<Problem> {
     let has_stopped = |change: &Rollout| change.state == ChangeState::Stopped;
     let mut stopped = Vec::new();
     let fleets = state.fleets().values().filter(|fleet| caller.sees(&fleet.name));
     for fleet in fleets.filter(|fleet| state.has_change(fleet, has_stopped)) {
         let rollouts = state.rollouts(fleet);
         let changes = rollouts.list.iter().filter(|change| has_stopped(change));
-        stopped.extend(changes.map(|change| (&fleet.name, change.number, change.why.clone())));
+        stopped.extend(changes.map(|change| stopped_change(&fleet.name, change)));
     }
-    let (fleet, number, why) = stopped.first()?;
-    let more = and_more_changes(stopped.len() - 1);
-    let message = format!("change {number} of fleet {fleet} has stopped: {why}{more}");
+    stopped
+}
+
+fn stopped_change(fleet: &FleetName, change: &Rollout) -> Problem {
+    let Rollout { number, why, .. } = change;
+    let message = format!("change {number} of fleet {fleet} has stopped: {why}");
     let action = &format!(
         "correct the definition, or go on with `fleet-cluster change resume {fleet} {number}`, or go \
          back with `fleet-cluster change undo {fleet} {number}`"
     );
-    Some(about_fleet(fleet, problem("CHANGE_STOPPED", message, action)))
+    about_fleet(fleet, problem("CHANGE_STOPPED", message, action))
 }
 
 fn unstable_node(node: &Node, why: &Instability) -> Problem {
@@ -421,9 +420,24 @@ fn channel_down(agent: &Agent, said: &Observation) -> Option<(&'static str, Stri
     Some(("AGENT_CHANNEL_DOWN", format!("agent {}: {message}", agent.id), action))
 }
 
-/// Returns the problem of an agent, if it has one.
-pub(crate) fn of_agent(state: &State, observed: &Observed, agent: &Agent) -> Option<Problem> {
-    agent_problem(state, observed, agent).map(|found| about(resource::agent(&agent.id), found))
+/// Returns the most urgent problem of an agent. `absence` says why the agent has not served for
+/// long.
+pub(crate) fn of_agent(
+    state: &State,
+    observed: &Observed,
+    agent: &Agent,
+    absence: Option<String>,
+) -> Option<Problem> {
+    let not_serving = |why: String| {
+        let message: String = format!("agent {} is out of service: {why}", agent.id);
+        let action: &str = "`fleet-cluster agent get` and `fleet-cluster agent logs` show its \
+                            progress; if many agents wait, add cores or nodes";
+        problem("AGENT_NOT_SERVING", message, action)
+    };
+    agent_problem(state, observed, agent)
+        .or_else(|| absence.map(not_serving))
+        .or_else(|| super::memory_problems::of_agent(observed, agent))
+        .map(|found| about(resource::agent(&agent.id), found))
 }
 
 fn agent_problem(state: &State, observed: &Observed, agent: &Agent) -> Option<Problem> {
@@ -455,8 +469,7 @@ fn agent_problem(state: &State, observed: &Observed, agent: &Agent) -> Option<Pr
     };
     match observed.report_on(agent, trouble).flatten() {
         Some((reason, message, action)) => Some(problem(reason, message, action)),
-        None => unknown(state, observed, agent)
-            .or_else(|| super::memory_problems::of_agent(observed, agent)),
+        None => unknown(state, observed, agent),
     }
 }
 
@@ -475,9 +488,6 @@ pub(crate) fn of_own_address(state: &State, own: NodeId, why: &str) -> Option<Pr
     let action = "give the machine that address again, or open the port";
     Some(about_node(node.id, problem("NODE_UNREACHABLE", message, action)))
 }
-
-/// Most blocked ports, and most wrong clocks, that `status` lists.
-const LINKS_MAX: usize = 20;
 
 /// Returns a node as messages name it; none if the node was removed.
 fn called(state: &State, id: NodeId) -> Option<String> {
@@ -504,7 +514,7 @@ pub(crate) fn of_ports(state: &State, found: &Findings) -> Vec<Problem> {
         let action = "allow TCP to that port in the firewalls of the nodes and between them";
         Some(about_node(link.to, problem("PORT_BLOCKED", message, action)))
     });
-    problems.take(LINKS_MAX).collect()
+    problems.collect()
 }
 
 /// Describes the nodes whose clocks differ from those of most nodes.
@@ -525,7 +535,7 @@ pub(crate) fn of_clocks(state: &State, found: &Findings) -> Vec<Problem> {
     });
     let action = "compare `timedatectl` on the nodes, and turn on time synchronisation; until then, \
                   the times of events, tokens, backups and copies of HOMEs may be wrong";
-    let messages = refusing.chain(differing).take(LINKS_MAX);
+    let messages = refusing.chain(differing);
     messages
         .map(|(node, message)| about_node(node, problem("CLOCKS_DIFFER", message, action)))
         .collect()
@@ -533,58 +543,44 @@ pub(crate) fn of_clocks(state: &State, found: &Findings) -> Vec<Problem> {
 
 /// Describes agents that would lose more than some seconds of work with their nodes.
 pub(crate) fn of_copies(lagging: &Lagging) -> Vec<Problem> {
-    let count = |agents: &[AgentId]| match agents {
-        [] => None,
-        [agent] => Some(format!("agent {agent}")),
-        [first, rest @ ..] => Some(format!("agent {first} and {} more", rest.len())),
-    };
     let action =
         "`fleet-cluster agent get` says why; a full disk, say, or a HOME with very many files";
-    let behind = count(&lagging.behind).map(|agents| {
-        let message =
-            format!("{agents}: the copy of HOME is more than 30 s old, so a lost node costs more");
-        about(resource::agent(&lagging.behind[0]), problem("HOME_BEHIND", message, action))
-    });
-    let without = count(&lagging.without).map(|agents| {
-        let message = format!("{agents}: no other node has a copy of HOME");
-        about(resource::agent(&lagging.without[0]), problem("HOME_UNKEPT", message, action))
-    });
-    behind.into_iter().chain(without).collect()
+    let describe = |agent: &AgentId, reason: &str, what: &str| {
+        about(resource::agent(agent), problem(reason, format!("agent {agent}: {what}"), action))
+    };
+    let old: &str = "the copy of HOME is more than 30 s old, so a lost node costs more";
+    let none: &str = "no other node has a copy of HOME";
+    let behind = lagging.behind.iter().map(|agent| describe(agent, "HOME_BEHIND", old));
+    behind.chain(lagging.without.iter().map(|agent| describe(agent, "HOME_UNKEPT", none))).collect()
 }
 
-/// Describes the secrets without a value that running agents are to get.
-pub(crate) fn of_secrets(missing: &BTreeSet<(FleetName, SecretName)>) -> Option<Problem> {
-    let (fleet, name) = missing.first()?;
-    let more = match missing.len() - 1 {
-        0 => String::new(),
-        more => format!(" (and {more} more; see `fleet-cluster secret list`)"),
-    };
-    let message = format!("agents are to get the secret {fleet}/{name}, which has no value{more}");
+/// Describes a secret without a value that running agents are to get.
+pub(crate) fn of_secret((fleet, name): &(FleetName, SecretName)) -> Problem {
+    let message = format!("agents are to get the secret {fleet}/{name}, which has no value");
     let action =
         format!("`fleet-cluster secret set {fleet}/{name}`, or remove the name from `secrets`");
-    Some(about_fleet(fleet, problem("SECRET_MISSING", message, &action)))
-}
-
-fn and_more(count: usize) -> String {
-    if count == 0 { String::new() } else { format!(" (and {count} more)") }
+    about_fleet(fleet, problem("SECRET_MISSING", message, &action))
 }
 
 /// Time before the end of a grant from which on `status` warns, in milliseconds. It is one week.
 const GRANT_WARNING_MS: u64 = 7 * 24 * 3_600 * 1_000;
 
 /// Warns of grants that expire soon. A grant for less than four weeks is meant to expire.
-pub(crate) fn of_grants(state: &State, now: Timestamp) -> Option<Problem> {
-    let mut ending = state.grants().values().filter_map(|grant| {
+pub(crate) fn of_grants(state: &State, now: Timestamp) -> Vec<Problem> {
+    let ending = state.grants().values().filter_map(|grant| {
         let expires =
             grant.expires.filter(|at| *at > grant.created.plus_ms(4 * GRANT_WARNING_MS))?;
         (now < expires && expires <= now.plus_ms(GRANT_WARNING_MS))
             .then_some((&grant.name, expires))
     });
-    let (name, expires) = ending.next()?;
-    let hours = (expires.0 - now.0) / 3_600_000;
-    let message = format!("the grant {name} expires in {hours} hours{}", and_more(ending.count()));
-    let action = format!("give its holder a new grant, then `fleet-cluster access revoke {name}`");
-    Some(about(format!("grants/{name}"), problem("GRANT_EXPIRES", message, &action)))
+    let problems = ending.map(|(name, expires)| {
+        let hours = (expires.0 - now.0) / 3_600_000;
+        let message = format!("the grant {name} expires in {hours} hours");
+        let action =
+            format!("give its holder a new grant, then `fleet-cluster access revoke {name}`");
+        about(format!("grants/{name}"), problem("GRANT_EXPIRES", message, &action))
+    });
+    problems.collect()
 }
 
 /// Describes the nodes whose agents cannot call their model routes.
@@ -600,11 +596,11 @@ pub(crate) fn of_entries(state: &State, down: &BTreeMap<NodeId, String>) -> Vec<
 
 /// Describes the routes that lack their key, a running agent or a working provider, in
 /// fleets that have agents.
-pub(crate) fn of_routes(state: &State, meters: &Meters, caller: &Caller) -> Option<Problem> {
+pub(crate) fn of_routes(state: &State, meters: &Meters, caller: &Caller) -> Vec<Problem> {
     let fleets = state.fleets().values().filter(|it| caller.sees(&it.name));
     let routes =
         fleets.flat_map(|fleet| fleet.models.routes.iter().map(move |route| (fleet, route)));
-    let mut broken = routes.filter_map(|(fleet, (name, route))| {
+    let broken = routes.filter_map(|(fleet, (name, route))| {
         state.fleet_agents(&fleet.name).next()?;
         let (lack, action) = match (&route.secret, &route.provider) {
             (Some(secret), _) if !state.has_value(fleet, secret) => {
@@ -622,14 +618,16 @@ pub(crate) fn of_routes(state: &State, meters: &Meters, caller: &Caller) -> Opti
                 )
             }
             _ => {
-let (node, why) = meters.failing(state, &format!("{}/{name}", fleet.name))?;
-let action = "check the route's address and key, and the provider; the next good call ends this";
-(format!("no working provider on {}: {why}", called(state, node)?), action.into())
-}
-}; Some((&fleet.name, format!("route {name} of fleet {} has {lack}", fleet.name), action))
+                let (node, why) = meters.failing(state, &format!("{}/{name}", fleet.name))?;
+                let action = "check the route's address and key, and the provider; the next good \
+                              call ends this";
+                (format!("no working provider on {}: {why}", called(state, node)?), action.into())
+            }
+        };
+        let message: String = format!("route {name} of fleet {} has {lack}", fleet.name);
+        Some(about_fleet(&fleet.name, problem("ROUTE_BROKEN", message, &action)))
     });
-    let (fleet, message, action) = broken.next()?;
-    Some(about_fleet(fleet, problem("ROUTE_BROKEN", message + &and_more(broken.count()), &action)))
+    broken.collect()
 }
 
 /// Share of a budget from which on `status` warns, in percent.
@@ -637,24 +635,16 @@ const BUDGET_WARNING_PERCENT: u128 = 80;
 
 /// Describes the budgets that are spent, and those that are nearly spent.
 pub(crate) fn of_budgets(budgets: &[Budget]) -> Vec<Problem> {
-    let percent = |it: &Budget| u128::from(it.used) * 100 / u128::from(it.tokens_per_day);
-    let kinds = [
-        ("BUDGET_SPENT", 100..=u128::MAX, "its calls to models are refused until 00:00 UTC"),
-        (
-            "BUDGET_LOW",
-            BUDGET_WARNING_PERCENT..=99,
-            "its calls to models will be refused at the end",
-        ),
-    ];
-    let describe = |(reason, range, effect): (&str, std::ops::RangeInclusive<u128>, &str)| {
-        let mut found = budgets.iter().filter(|it| range.contains(&percent(it)));
-        let Budget { fleet, agent, used, tokens_per_day } = found.next()?;
+    let describe = |Budget { fleet, agent, used, tokens_per_day }: &Budget| {
+        let (reason, effect) = match u128::from(*used) * 100 / u128::from(*tokens_per_day) {
+            ..BUDGET_WARNING_PERCENT => return None,
+            100.. => ("BUDGET_SPENT", "its calls to models are refused until 00:00 UTC"),
+            _ => ("BUDGET_LOW", "its calls to models will be refused at the end"),
+        };
         let (kind, name) =
             agent.as_ref().map_or(("fleet", fleet.to_string()), |it| ("agent", it.to_string()));
-        let more = and_more(found.count());
-        let message = format!(
-            "{kind} {name} has used {used} of {tokens_per_day} tokens today, and {effect}{more}"
-        );
+        let message =
+            format!("{kind} {name} has used {used} of {tokens_per_day} tokens today, and {effect}");
         let action = format!(
             "look for a loop with `fleet-cluster usage {fleet}`, or raise the budget with \
              `fleet-cluster {kind} update {name} --tokens-per-day`"
@@ -662,7 +652,7 @@ pub(crate) fn of_budgets(budgets: &[Budget]) -> Vec<Problem> {
         let subject = agent.as_ref().map_or_else(|| resource::fleet(fleet), resource::agent);
         Some(about(subject, problem(reason, message, &action)))
     };
-    kinds.into_iter().filter_map(describe).collect()
+    budgets.iter().filter_map(describe).collect()
 }
 
 /// Sums up the agents with problems that are not listed one by one.

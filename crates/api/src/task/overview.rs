@@ -21,7 +21,7 @@ use crate::status::problems::problem;
 const NEWEST: usize = 20;
 /// Number of the newest tasks among which a grant with fleets finds its own.
 const SEARCHED_MAX: usize = 5_000;
-/// Most schedules in the status, and most problems about schedules.
+/// Most schedules in the status.
 const SCHEDULES_MAX: usize = 50;
 /// Time for which the status names a time that a schedule has missed, in milliseconds.
 const MISSED_SHOWN_MS: u64 = 24 * 3_600 * 1_000;
@@ -44,20 +44,13 @@ pub(crate) fn next_schedules(state: &State, caller: &Caller) -> Vec<v1::Schedule
     schedules.into_iter().take(SCHEDULES_MAX).map(|it| convert::schedule(it)).collect()
 }
 
-/// Describes the agents of a fleet whose attempts keep failing, without the words of the agents.
-fn of_failing_tasks(state: &State, fleet: &FleetName) -> Option<Problem> {
-    let now = clock::now();
-    let failing = state.fleet_agents(fleet).filter_map(|agent| state.failing_task(agent, now));
-    let failing: Vec<&Task> = failing.collect();
-    let Task { id, agent, agent_failures, reason, .. } = failing.first()?;
+/// Describes an agent whose attempts keep failing, without the words of the agent.
+fn of_failing_tasks(state: &State, agent: &Agent, now: Timestamp) -> Option<Problem> {
+    let Task { id, agent, agent_failures, reason, .. } = state.failing_task(agent, now)?;
+    let fleet: &FleetName = &agent.fleet;
     let why = reason.map_or("", |reason| convert::task_reason(reason).1);
-    let mut message =
-        format!("the last {agent_failures} attempts of agent {agent} have failed: {why}");
-    let mut subject = resource::agent(agent);
-    if failing.len() > 1 {
-        message.push_str(&format!("; the tasks of {} agents of its fleet fail", failing.len()));
-        subject = resource::fleet(fleet);
-    }
+    let message = format!("the last {agent_failures} attempts of agent {agent} have failed: {why}");
+    let subject = resource::agent(agent);
     let action = format!(
         "`fleet-cluster task get {fleet}/{id}` has the error; if a change is the cause, \
          `fleet-cluster change undo {fleet}` takes it back"
@@ -81,21 +74,16 @@ fn endangered_task<'a>(
     is_old.then_some((task, "still waits after half of the time until its deadline"))
 }
 
-/// Describes the tasks of a fleet that may miss their deadline.
-fn of_waiting_tasks(state: &State, fleet: &FleetName) -> Option<Problem> {
-    let now = clock::now();
-    let mut endangered = state.fleet_agents(fleet).filter_map(|it| endangered_task(state, it, now));
-    let (Task { id, agent, .. }, why) = endangered.next()?;
-    let mut message = format!("task {fleet}/{id} of agent {agent} {why}");
-    let others = endangered.count();
-    if others > 0 {
-        message.push_str(&format!("; the tasks of {} agents of its fleet wait", others + 1));
-    }
+/// Describes an agent whose tasks may miss their deadline.
+fn of_waiting_tasks(state: &State, agent: &Agent, now: Timestamp) -> Option<Problem> {
+    let (Task { id, agent, .. }, why) = endangered_task(state, agent, now)?;
+    let fleet: &FleetName = &agent.fleet;
+    let message = format!("task {fleet}/{id} of agent {agent} {why}");
     let action = format!(
         "`fleet-cluster task get {fleet}/{id}` says why the task waits; start its agent, give the \
          work to more agents, or cancel the task"
     );
-    Some(Problem { subject: resource::fleet(fleet), ..problem("TASKS_WAITING", message, &action) })
+    Some(Problem { subject: resource::agent(agent), ..problem("TASKS_WAITING", message, &action) })
 }
 
 /// Describes a schedule whose latest time has no task, unless the previous task was still open.
@@ -128,8 +116,11 @@ fn of_schedule(schedule: &Schedule) -> Option<Problem> {
 /// Returns the problems with the tasks and the schedules that a caller sees.
 pub(crate) fn problems(state: &State, caller: &Caller) -> Vec<Problem> {
     let fleets = state.task_counts().keys().filter(|fleet| caller.sees(fleet));
-    let of_tasks = fleets.flat_map(|it| [of_failing_tasks(state, it), of_waiting_tasks(state, it)]);
+    let now: Timestamp = clock::now();
+    let agents = fleets.flat_map(|fleet| state.fleet_agents(fleet));
+    let of_tasks =
+        agents.flat_map(|it| [of_failing_tasks(state, it, now), of_waiting_tasks(state, it, now)]);
     let schedules = state.schedules().iter().filter(|((fleet, _), _)| caller.sees(fleet));
-    let of_schedules = schedules.filter_map(|(_, it)| of_schedule(it)).take(SCHEDULES_MAX);
+    let of_schedules = schedules.filter_map(|(_, it)| of_schedule(it));
     of_tasks.flatten().chain(of_schedules).collect()
 }

@@ -46,7 +46,7 @@ struct Supervisor {
 impl Supervisor {
     fn report(&self, state: State, pid: u32) {
         let order: Arc<Assignment> = self.orders.borrow().clone();
-        let observation: Observation = Observation {
+        let mut observation: Observation = Observation {
             fleet: order.fleet.clone(),
             agent: order.agent.clone(),
             uid: order.uid,
@@ -58,6 +58,9 @@ impl Supervisor {
             gone: state == State::Stopped,
             ..Observation::default()
         };
+        if let Some(amend) = self.host.world.scripts.with(&self.id, |script| script.amendment) {
+            amend(&mut observation);
+        }
         self.host.observed.report(&self.id, observation);
     }
 

@@ -5,16 +5,22 @@
 use fleet_core::model::ToldProblem;
 use fleet_proto::{
     convert::api::timestamp,
+    problems::{fold, key, likewise},
     v1::{NotifierTarget, Problem, notifier::Kind},
 };
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
+
+use super::news;
 
 /// Longest text, in units of UTF-16. Discord takes 2,000, and the others take more.
 const TEXT_MAX: usize = 1_900;
 
 /// Most characters of the description of one problem.
 const DESCRIPTION_MAX: usize = 400;
+
+/// Most open problems, and most ended problems, that a request to a webhook lists.
+const LISTED_MAX: usize = 1_000;
 
 /// A message for any kind of target.
 pub(super) struct Message {
@@ -31,6 +37,17 @@ fn description(problem: &Problem) -> String {
     problem.message.chars().filter(|it| !it.is_control()).take(DESCRIPTION_MAX).collect()
 }
 
+fn heading<'a>(
+    kind: &str,
+    title: &str,
+    others: impl ExactSizeIterator<Item = &'a String>,
+) -> String {
+    match others.len() {
+        0 => format!("{kind}: {title}"),
+        _ => format!("{kind}: {title}; {}", likewise(others)),
+    }
+}
+
 impl Message {
     /// Returns the message without problems, which shows that a target works.
     pub(super) fn test(cluster: String) -> Self {
@@ -38,15 +55,17 @@ impl Message {
     }
 
     fn text(&self) -> String {
-        let open = self.open.iter().map(|problem| {
+        let open = fold(&self.open, key).into_iter().map(|(problem, others)| {
             let parts = [
-                format!("Problem: {}", problem.title),
+                heading("Problem", &problem.title, others.iter().map(|it| &it.subject)),
                 description(problem),
                 problem.command.clone(),
             ];
             parts.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join("\n")
         });
-        let over = self.over.iter().map(|told| format!("Over: {}", told.title));
+        let over = fold(&self.over, news::identity).into_iter().map(|(told, others)| {
+            heading("Over", &told.title, others.iter().map(|it| &it.subject))
+        });
         let paragraphs: Vec<String> = open.chain(over).collect();
         let mut text = format!("fleet-cluster {}", self.cluster);
         if paragraphs.is_empty() {
@@ -79,14 +98,22 @@ impl Message {
             let since = timestamp(*since).to_string();
             json!({"reason": reason, "subject": subject, "title": title, "since": since})
         });
-        let open: Vec<Value> = open.collect();
-        let over: Vec<Value> = over.collect();
+        let open: Vec<Value> = open.take(LISTED_MAX).collect();
+        let over: Vec<Value> = over.take(LISTED_MAX).collect();
+        let unlisted: usize = self.open.len() + self.over.len() - open.len() - over.len();
         let identity = |it: &Value| format!("{} {} {}", it["reason"], it["subject"], it["since"]);
         let identities = [&open, &over].map(|list| list.iter().map(identity).collect::<String>());
         // Each test is a message of its own.
         let salt: u64 = if open.is_empty() && over.is_empty() { rand::random() } else { 0 };
         let id = const_hex::encode(&Sha256::digest(format!("{identities:?}{salt}"))[..8]);
-        json!({"id": id, "cluster": self.cluster, "text": self.text(), "open": open, "over": over})
+        json!({
+            "id": id,
+            "cluster": self.cluster,
+            "text": self.text(),
+            "open": open,
+            "over": over,
+            "unlisted": unlisted,
+        })
     }
 
     /// Returns the body for a target; none for a heartbeat.

@@ -1,13 +1,17 @@
 //! `fleet.v1.NotifierService`, and the task that tells notifiers of problems.
 //!
 //! - `news.rs` decides what a target must hear; it is pure.
+//! - `endings.rs` decides whether a problem that has vanished is really over.
+//! - `outages.rs` tells of a time without a majority, meanwhile and afterwards.
 //! - `message.rs` writes a message in the format of a target.
 //! - `delivery.rs` sends a message, and remembers the result.
 //! - `telling.rs` runs one loop for each notifier.
 
 mod delivery;
+mod endings;
 mod message;
 mod news;
+mod outages;
 mod telling;
 
 pub use delivery::Deliveries;
@@ -15,7 +19,7 @@ use fleet_control::auth::sealing::{Sealed, hide_target, open_target, seal_target
 use fleet_core::{
     Operation, Rejection, State,
     commands::{CreateNotifier, DeleteNotifier},
-    model::Notifier,
+    model::{Notifier, ToldProblem},
     rules::RULES_OF_NOTIFIERS,
 };
 use fleet_proto::{
@@ -30,6 +34,7 @@ use fleet_proto::{
     },
 };
 use fleet_types::{NotifierName, Timestamp, limits::NOTIFIER_URL_BYTES_MAX};
+pub(crate) use outages::watch_majority;
 pub(crate) use telling::keep_telling;
 use tonic::{Code, Request, Response, Status};
 
@@ -90,9 +95,14 @@ impl Api {
         }
     }
 
-    async fn send_test(&self, notifier: &Notifier) -> Result<(), Status> {
+    /// Returns a message of this cluster. A message without problems is a test.
+    fn message(&self, open: Vec<v1::Problem>, over: Vec<ToldProblem>) -> Message {
         let cluster = self.raft.read(|state| state.cluster().map(|it| it.id.to_string()));
-        let message = Message::test(cluster.unwrap_or_default());
+        Message { cluster: cluster.unwrap_or_default(), open, over }
+    }
+
+    async fn send_test(&self, notifier: &Notifier) -> Result<(), Status> {
+        let message = self.message(Vec::new(), Vec::new());
         let sent = self.deliveries.send(&self.secrets.agent_token_key, notifier, &message).await;
         sent.map_err(|failure| not_delivered(&failure))
     }

@@ -3,10 +3,13 @@
 //! One cause often raises several problems within some seconds. So when one problem is due, all
 //! that are half way there go into the same message.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use fleet_core::model::ToldProblem;
-use fleet_proto::v1::{Problem, problem::Severity};
+use fleet_proto::{
+    problems,
+    v1::{Problem, problem::Severity},
+};
 use fleet_types::Timestamp;
 
 const HOUR_MS: u64 = 3_600_000;
@@ -17,11 +20,8 @@ const FIRST_REMINDER_MS: u64 = 4 * HOUR_MS;
 /// Time between other reminders, in milliseconds.
 const REMINDER_MS: u64 = 24 * HOUR_MS;
 
-/// Most open problems that a notifier remembers.
-const TOLD_MAX: usize = 500;
-
 /// The reason and the subject of a problem.
-type Key = (String, String);
+pub(super) type Key = (String, String);
 
 /// The times for which a problem must last, and must be gone, in milliseconds.
 #[derive(Clone, Copy)]
@@ -54,12 +54,13 @@ pub(super) fn start_of(problem: &Problem) -> Timestamp {
     Timestamp(u64::try_from(milliseconds).unwrap_or(0))
 }
 
-fn key(told: &ToldProblem) -> Key {
+pub(super) fn key(told: &ToldProblem) -> Key {
     (told.reason.clone(), told.subject.clone())
 }
 
-fn is_same(told: &ToldProblem, problem: &Problem) -> bool {
-    told.reason == problem.reason && told.subject == problem.subject
+/// Returns the reason and the subject of a told problem.
+pub(super) fn identity(told: &ToldProblem) -> (&str, &str) {
+    (&told.reason, &told.subject)
 }
 
 /// Returns for how long an open problem has waited for a message, and for how long it must.
@@ -88,14 +89,18 @@ fn due<T>(items: Vec<(T, (u64, u64))>) -> Vec<T> {
 
 impl Editor {
     /// Returns the next message; none if nothing is due.
+    ///
+    /// `may_last` says whether a told problem may still exist although `problems` lacks it.
     pub(super) fn news(
         &mut self,
-        problems: &[Problem],
+        problems: &[&Problem],
         told: &[ToldProblem],
+        may_last: impl Fn(&ToldProblem) -> bool,
         patience: Patience,
         now: Timestamp,
     ) -> Option<News> {
-        let absent = told.iter().filter(|told| !problems.iter().any(|it| is_same(told, it)));
+        let present: BTreeSet<(&str, &str)> = problems.iter().copied().map(problems::key).collect();
+        let absent = told.iter().filter(|it| !present.contains(&identity(it)) && !may_last(it));
         let absent: Vec<&ToldProblem> = absent.collect();
         let since = |told: &ToldProblem| self.gone.get(&key(told)).copied().unwrap_or(now);
         self.gone = absent.iter().map(|told| (key(told), since(told))).collect();
@@ -103,18 +108,26 @@ impl Editor {
             |told: &ToldProblem| (now.0.saturating_sub(self.gone[&key(told)].0), patience.calm_ms);
         let over = due(absent.into_iter().map(|told| (told.clone(), calm(told))).collect());
 
-        let known = |problem: &Problem| told.iter().find(|told| is_same(told, problem));
+        let by_key: BTreeMap<(&str, &str), &ToldProblem> =
+            told.iter().map(|it| (identity(it), it)).collect();
+        let known = |problem: &Problem| by_key.get(&problems::key(problem)).copied();
         let serious = problems.iter().filter(|it| it.severity() != Severity::Hint);
-        let tellable = serious.filter(|it| told.len() < TOLD_MAX || known(it).is_some());
-        let waiting = tellable.map(|it| (it.clone(), wait(it, known(it), patience.after_ms, now)));
-        let mut open = due(waiting.collect());
+        let waiting = serious.map(|it| (*it, wait(it, known(it), patience.after_ms, now)));
+        let mut open: Vec<Problem> = due(waiting.collect()).into_iter().cloned().collect();
+        // The problems of a fleet have no description in a message, so two of them look the same.
+        open.dedup_by(|a, b| {
+            a.subject.starts_with("fleets/") && problems::key(a) == problems::key(b)
+        });
         open.sort_by_key(|problem| std::cmp::Reverse(problem.severity));
         if open.is_empty() && over.is_empty() {
             return None;
         }
 
         let mut after: BTreeMap<Key, ToldProblem> =
-            told.iter().filter(|it| !over.contains(it)).map(|it| (key(it), it.clone())).collect();
+            told.iter().map(|it| (key(it), it.clone())).collect();
+        for ended in &over {
+            after.remove(&key(ended));
+        }
         for problem in &open {
             let Problem { reason, subject, title, .. } = problem.clone();
             let since = known(problem).map_or_else(|| start_of(problem), |told| told.since);
@@ -148,7 +161,8 @@ mod tests {
                 problem
             });
             let problems: Vec<Problem> = problems.collect();
-            if let Some(news) = editor.news(&problems, &told, patience, Timestamp(second * 1_000)) {
+            let (problems, now) = (Vec::from_iter(&problems), Timestamp(second * 1_000));
+            if let Some(news) = editor.news(&problems, &told, |_| false, patience, now) {
                 sent.push((second, news.open.len(), news.over.len()));
                 told = news.told;
             }

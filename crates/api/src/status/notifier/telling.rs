@@ -6,21 +6,27 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use fleet_control::auth::sealing::open_target;
-use fleet_core::{Operation, commands::RecordTold, model::Notifier};
+use fleet_core::{
+    Operation,
+    commands::RecordTold,
+    model::{Notifier, ToldProblem},
+};
 use fleet_proto::v1::{Problem, notifier::Kind};
 use fleet_runtime::{Timers, clock};
 use fleet_types::{NodeId, Timestamp};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{
+    endings::{Endings, Present},
     message::Message,
-    news::{Editor, Patience, start_of},
+    news::{Editor, News, Patience, start_of},
+    outages::Reports,
 };
 use crate::Api;
 
 /// Pause between two looks at the problems, and at the notifiers.
-const POLL: Duration = Duration::from_secs(1);
+pub(super) const POLL: Duration = Duration::from_secs(1);
 
 /// Shortest pause between two messages. Telegram takes 20 messages a minute for a group.
 const PAUSE_MIN: Duration = Duration::from_secs(3);
@@ -33,6 +39,33 @@ const ASKED_MAX: Duration = Duration::from_secs(3_600);
 
 /// Time by which a takeover may precede the survey that finds the lost node, in milliseconds.
 const SURVEY_LAG_MS: u64 = 10_000;
+
+/// Most told problems in the replicated state. A new leader tells further problems again.
+const STORED_MAX: usize = 1_000;
+
+/// A pause is at least this many times as long as a look at the problems, which limits the share of
+/// a core that very many problems take.
+const PAUSE_PER_LOOK: u32 = 30;
+
+/// The growing pause after failed messages to one target.
+#[derive(Default)]
+pub(super) struct Backoff(Duration);
+
+impl Backoff {
+    /// Sends a message once, and returns whether the target has it. Pauses after a failure.
+    pub(super) async fn send(&mut self, api: &Api, notifier: &Notifier, message: &Message) -> bool {
+        let Err(failure) =
+            api.deliveries.send(&api.secrets.agent_token_key, notifier, message).await
+        else {
+            self.0 = Duration::ZERO;
+            return true;
+        };
+        tracing::warn!(notifier = %notifier.name, why = failure.why, "a notification failed");
+        self.0 = (self.0 * 2).clamp(PAUSE_MIN, RETRY_MAX);
+        sleep(failure.pause.map_or(self.0, |asked| asked.clamp(PAUSE_MIN, ASKED_MAX))).await;
+        false
+    }
+}
 
 /// Adds to the problem of a lost node how its agents are.
 fn add_takeover(api: &Api, problem: &mut Problem) {
@@ -53,32 +86,46 @@ async fn beat(api: &Api, notifier: &Notifier, pause: Duration) -> ! {
     }
 }
 
-async fn tell(api: &Api, mut notifier: Notifier, patience: Patience) -> ! {
+async fn tell(api: &Api, mut notifier: Notifier, patience: Patience, timers: &Timers) -> ! {
     let mut editor = Editor::default();
-    let mut retry = PAUSE_MIN;
+    let mut reports: Reports = Reports::take_from(&mut notifier);
+    let mut endings: Endings = Endings::new(&notifier.told, timers);
+    let mut backoff: Backoff = Backoff::default();
+    let mut pause: Duration = POLL;
+    let own: String = format!("notifiers/{}", notifier.name);
     loop {
-        sleep(POLL).await;
-        let Some(status) = api.board.status() else { continue };
-        let mut problems = status.problems.clone();
-        // Word of its own failure would reach a target only when the failure is over.
-        problems.retain(|problem| problem.subject != format!("notifiers/{}", notifier.name));
-        let Some(mut news) = editor.news(&problems, &notifier.told, patience, clock::now()) else {
+        sleep(pause).await;
+        let Some(all) = api.board.problems() else {
+            // A time in which the leader sees nothing is no time without problems.
+            editor = Editor::default();
             continue;
         };
+        let began: Instant = Instant::now();
+        let present: Present<'_> = endings.note(&all);
+        // Word of its own failure would reach a target only when the failure is over.
+        let problems: Vec<&Problem> = all.iter().filter(|it| it.subject != own).collect();
+        let may_last = |told: &ToldProblem| endings.may_last(api, &present, told);
+        let news: Option<News> =
+            editor.news(&problems, &notifier.told, may_last, patience, clock::now());
+        let outages: Vec<ToldProblem> = api.raft.read(|state| reports.due(state, patience));
+        pause = POLL.max(began.elapsed() * PAUSE_PER_LOOK);
+        let mut news: News = match news {
+            Some(news) => news,
+            None if outages.is_empty() => continue,
+            None => News { told: notifier.told.clone(), ..News::default() },
+        };
         news.open.iter_mut().for_each(|problem| add_takeover(api, problem));
-        let message =
-            Message { cluster: status.cluster_id.clone(), open: news.open, over: news.over };
-        if let Err(failure) =
-            api.deliveries.send(&api.secrets.agent_token_key, &notifier, &message).await
-        {
-            tracing::warn!(notifier = %notifier.name, why = failure.why, "a notification failed");
-            sleep(failure.pause.map_or(retry, |asked| asked.clamp(PAUSE_MIN, ASKED_MAX))).await;
-            retry = RETRY_MAX.min(retry * 2);
+        let message: Message = api.message(news.open, [outages.clone(), news.over].concat());
+        if !backoff.send(api, &notifier, &message).await {
             continue;
         }
-        retry = PAUSE_MIN;
         notifier.told = news.told;
-        let Notifier { name, salt, told, .. } = notifier.clone();
+        reports.latest = outages.last().cloned().or(reports.latest.take());
+        // The problems of nodes come first, so that many agents do not push them out.
+        notifier.told.sort_by_key(|told| told.subject.contains("/agents/"));
+        let told: Vec<ToldProblem> =
+            reports.latest.iter().chain(&notifier.told).take(STORED_MAX).cloned().collect();
+        let (name, salt) = (notifier.name.clone(), notifier.salt.clone());
         let record = Operation::RecordTold(RecordTold { name, salt, told });
         if let Err(status) = api.proposer.submit(record).await {
             tracing::debug!(%status, "the next leader may repeat a notification");
@@ -94,7 +141,7 @@ async fn serve(api: Arc<Api>, notifier: Notifier, timers: Timers) {
         Some(Kind::Heartbeat) => {
             beat(&api, &notifier, Duration::from_millis(patience.after_ms)).await
         }
-        _ => tell(&api, notifier, patience).await,
+        _ => tell(&api, notifier, patience, &timers).await,
     }
 }
 

@@ -15,12 +15,14 @@ use fleet_proto::{
     convert::api::timestamp,
     problems::KINDS,
     resource,
-    v1::{AgentLoad, AgentSummary, ClusterStatus, Problem, agent::State},
+    v1::{AgentLoad, AgentSummary, ClusterStatus, Problem, agent::State, problem::Severity},
 };
 use fleet_runtime::clock;
 use fleet_types::{AgentId, NodeId, Timestamp, limits::WATCHERS_MAX};
 use prometheus::{HistogramOpts, HistogramVec};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, watch};
+
+use crate::status::{absences::Absences, listing};
 
 /// Most removed agents that the board remembers. A reader that is further behind gets a snapshot.
 const REMOVED_MAX: usize = 2_000;
@@ -88,6 +90,20 @@ impl Facts {
     }
 }
 
+/// Marks the agents that run well, but have another critical problem, such as a spent budget.
+fn mark_troubled(agents: &mut AllFacts, problems: &[Problem]) {
+    let critical = problems.iter().filter(|it| it.severity() == Severity::Critical);
+    for problem in critical.filter(|it| it.subject.contains("/agents/")) {
+        if let Ok(id) = resource::parse_agent("subject", &problem.subject)
+            && let Ok(position) = agents.binary_search_by(|(known, _)| known.cmp(&id))
+            && agents[position].1.problem.is_empty()
+            && let Some(kind) = KINDS.iter().find(|kind| kind.reason == problem.reason)
+        {
+            agents[position].1.problem = kind.reason;
+        }
+    }
+}
+
 /// An agent on the board.
 struct Row {
     facts: Facts,
@@ -131,6 +147,8 @@ struct Picture {
     /// False while a quorum does not confirm that this node leads.
     is_current: bool,
     status: Arc<ClusterStatus>,
+    /// The problems of `status`, and those that it has no room for.
+    all_problems: Arc<Vec<Problem>>,
     rows: BTreeMap<AgentId, Row>,
     removed: VecDeque<(u64, AgentId)>,
     /// Number of the last survey whose removals are forgotten in part.
@@ -155,6 +173,8 @@ pub struct Board {
     surveys: watch::Sender<()>,
     readers: Arc<Semaphore>,
     new_reader: Notify,
+    /// The agents that do not serve.
+    pub(in crate::status) absences: Arc<Absences>,
     /// The times for which agents were away, by cause.
     pub(super) away_seconds: HistogramVec,
 }
@@ -174,6 +194,7 @@ impl Default for Board {
             surveys: watch::Sender::new(()),
             readers: Arc::new(Semaphore::new(WATCHERS_MAX)),
             new_reader: Notify::new(),
+            absences: Arc::default(),
             away_seconds,
         }
     }
@@ -187,6 +208,7 @@ impl Board {
     /// Forgets the picture.
     pub(super) fn clear(&self) {
         *self.picture() = Picture::default();
+        self.absences.clear();
         self.surveys.send_replace(());
     }
 
@@ -242,7 +264,8 @@ impl Board {
     }
 
     /// Takes over the result of a survey.
-    pub(super) fn update(&self, mut status: ClusterStatus, agents: AllFacts) {
+    pub(super) fn update(&self, mut status: ClusterStatus, mut agents: AllFacts) {
+        mark_troubled(&mut agents, &status.problems);
         let now = clock::now();
         let mut guard = self.picture();
         if guard.now.term != status.term {
@@ -284,6 +307,7 @@ impl Board {
         picture.problems.retain(|(_, subject), (_, last)| {
             *last == now || subject.contains("/agents/") && last.plus_ms(PROBLEM_GAP_MS) > now
         });
+        picture.all_problems = Arc::new(listing::shorten(&mut status));
         // These figures always change, and each reader would get the whole status again.
         status.nodes.iter_mut().for_each(|node| node.memory = None);
         if *picture.status != status {
@@ -307,6 +331,12 @@ impl Board {
     pub(crate) fn status(&self) -> Option<Arc<ClusterStatus>> {
         let picture = self.picture();
         picture.is_current.then(|| picture.status.clone())
+    }
+
+    /// Returns all problems, however many there are; none unless this node leads.
+    pub(crate) fn problems(&self) -> Option<Arc<Vec<Problem>>> {
+        let picture = self.picture();
+        picture.is_current.then(|| picture.all_problems.clone())
     }
 
     /// Returns how many agents of a node were placed elsewhere since a time: those that are ready,

@@ -1,7 +1,7 @@
 //! Groups events by their cause.
 //!
-//! The events of one log entry have one cause if the entry fences a node, or if they are of one
-//! kind.
+//! The events of one log entry have one cause if the entry fences a node or records an outage, or
+//! if they are of one kind.
 
 use std::mem::discriminant;
 
@@ -44,11 +44,13 @@ fn takeover(state: &State, event: &Event) -> Option<Takeover> {
 
 /// Returns the happenings of one log entry.
 fn of_entry(state: &State, events: &[&Event]) -> Vec<Happening> {
-    let is_fence = |event: &&&Event| matches!(event.what, EventKind::NodeFenced { .. });
-    let fence = events.iter().find(is_fence);
+    let is_cause = |event: &&&Event| {
+        matches!(event.what, EventKind::NodeFenced { .. } | EventKind::Outage { .. })
+    };
+    let common = events.iter().find(is_cause);
     let mut causes: Vec<(&Event, u32)> = Vec::new();
     for event in events {
-        let cause = fence.filter(|_| event.agent.is_some()).unwrap_or(event);
+        let cause = common.filter(|_| event.agent.is_some()).unwrap_or(event);
         let is_same = |known: &Event| {
             known.serial == cause.serial
                 || cause.agent.is_some() && discriminant(&known.what) == discriminant(&cause.what)

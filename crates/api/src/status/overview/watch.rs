@@ -28,7 +28,7 @@ use super::{
     board::{Position, Round},
     happenings,
 };
-use crate::Api;
+use crate::{Api, status::listing};
 
 /// Most agents in a response.
 const AGENTS_MAX: usize = 2_000;
@@ -78,7 +78,12 @@ impl Reader {
         let latest = match &self.status {
             _ if !self.caller.is_limited() => round.status.clone(),
             Some((_, at)) if at.elapsed() < LIMITED_PAUSE && round.after > 0 => return Ok(None),
-            _ => Arc::new(self.api.survey(&self.caller).await?.0),
+            _ => {
+                let mut status: ClusterStatus = self.api.survey(&self.caller).await?.0;
+                listing::shorten(&mut status);
+                self.api.board.date(&mut status.problems);
+                Arc::new(status)
+            }
         };
         let previous = self.status.replace((latest.clone(), Instant::now()));
         let is_known = round.after > 0 && previous.is_some_and(|(sent, _)| sent == latest);

@@ -1,0 +1,196 @@
+//! The status names each subject that is in trouble, and notifiers tell the truth about each.
+
+use std::time::Duration;
+
+use fleet_proto::{
+    host::Observation,
+    v1::{
+        self, ChannelStatus, ClusterStatus, Fleet, GrantRole, ModelRoute, NotifierTarget, Role,
+        agent::State, channel_status, cluster_service_client::ClusterServiceClient, model_route,
+        node_service_client::NodeServiceClient, notifier::Kind,
+        notifier_service_client::NotifierServiceClient,
+    },
+};
+use fleet_testbed::{Testbed, agent_name, agent_request, http::Server, run, run_with, within};
+use hyper::Response;
+use serde_json::Value;
+use tokio::time::sleep;
+
+async fn pass(seconds: u64) {
+    sleep(Duration::from_secs(seconds)).await;
+}
+
+async fn status(bed: &Testbed) -> ClusterStatus {
+    let mut client = ClusterServiceClient::new(bed.admin());
+    let answer = client.get_cluster_status(v1::GetClusterStatusRequest {}).await;
+    answer.unwrap().into_inner().status.unwrap()
+}
+
+async fn create(bed: &Testbed, agent: &str, amend: fn(&mut Observation)) {
+    bed.amend_reports(agent, amend);
+    bed.agents().create_agent(agent_request(agent, |_| {})).await.unwrap();
+}
+
+async fn restart(bed: &Testbed, agent: &str, amend: fn(&mut Observation)) {
+    bed.amend_reports(agent, amend);
+    let request = v1::RestartAgentRequest { name: agent_name(agent), ..Default::default() };
+    bed.agents().restart_agent(request).await.unwrap();
+}
+
+async fn add_notifier(bed: &Testbed) -> Server {
+    let server = Server::start(|_| Response::new(String::new())).await;
+    let url = format!("http://{}/", server.address);
+    let target = Some(NotifierTarget { kind: Kind::Webhook.into(), url, ..Default::default() });
+    let request =
+        v1::CreateNotifierRequest { notifier_id: "n".into(), target, ..Default::default() };
+    NotifierServiceClient::new(bed.admin()).create_notifier(request).await.unwrap();
+    server
+}
+
+/// Returns the titles in the list `open` or `over` of all messages so far.
+fn titles(target: &Server, list: &str) -> Vec<String> {
+    let bodies = target.requests().into_iter().map(|it| serde_json::from_str::<Value>(it.body()));
+    let entries = bodies.flat_map(|body| body.unwrap()[list].as_array().unwrap().clone());
+    entries.map(|it| it["title"].as_str().unwrap().to_owned()).collect()
+}
+
+fn notify_soon(config: &mut fleet_runtime::Config) {
+    config.timers.notify_after_ms = 4_000;
+    config.timers.notify_calm_ms = 10_000;
+}
+
+fn unready(report: &mut Observation) {
+    report.set_state(State::Unready);
+}
+
+fn connecting(report: &mut Observation) {
+    let state = channel_status::State::Connecting.into();
+    report.channels = vec![ChannelStatus { name: "slack".into(), state, ..Default::default() }];
+}
+
+#[test]
+fn no_fleet_hides_another_and_over_is_true() {
+    run_with(notify_soon, async |bed| {
+        let target = add_notifier(bed).await;
+        let route = ModelRoute {
+            api: model_route::Api::Openai.into(),
+            url: format!("http://{}/v1", target.address),
+            secret: "unset".into(),
+            ..Default::default()
+        };
+        for fleet in ["bravo", "delta", "acme"] {
+            let models = [("main".into(), route.clone())].into();
+            bed.create_fleet_with(fleet, Fleet { models, ..Fleet::default() }).await;
+            create(bed, &format!("{fleet}/bot"), unready).await;
+            pass(8).await;
+            let open = titles(&target, "open");
+            assert!(open.contains(&format!("a model route of {fleet} is broken")), "{open:?}");
+        }
+        restart(bed, "bravo/bot", |report| report.set_state(State::CrashLooping)).await;
+        restart(bed, "acme/bot", |report| report.set_state(State::Unknown)).await;
+        restart(bed, "delta/bot", |_| {}).await;
+        pass(20).await;
+        assert_eq!(titles(&target, "over"), ["delta/bot is not ready"]);
+    });
+}
+
+#[test]
+fn an_answer_is_bounded_and_a_notifier_hears_of_every_agent() {
+    run_with(notify_soon, async |bed| {
+        let target = add_notifier(bed).await;
+        bed.create_fleet("big").await;
+        bed.create_fleet("small").await;
+        for agent in (0..110).map(|it| format!("big/a{it}")).chain(["small/bot".into()]) {
+            create(bed, &agent, unready).await;
+        }
+        pass(8).await;
+        let whole = status(bed).await;
+        assert_eq!(whole.problems.len(), 101);
+        assert_eq!(whole.unlisted_problems["AGENT_UNREADY"], 11);
+        assert_eq!(whole.problems[99].subject, "fleets/small/agents/bot");
+        assert_eq!(whole.problems[100].reason, "AGENTS_UNWELL");
+        assert_eq!((titles(&target, "open").len(), target.requests().len()), (111, 2));
+        let body = target.requests()[1].body().clone();
+        assert!(body.contains("and 104 more") && body.contains("Problem: small/bot"), "{body}");
+
+        let token = bed.grant("customer", GrantRole::Viewer, &["small"]).await;
+        let mut client = ClusterServiceClient::new(bed.node(1).with_token(&token));
+        let own = client.get_cluster_status(v1::GetClusterStatusRequest {}).await.unwrap();
+        let own = own.into_inner().status.unwrap();
+        assert_eq!((&own.problems[..], own.unlisted_problems.len()), (&whole.problems[99..100], 0));
+    });
+}
+
+#[test]
+fn every_long_absence_is_named_within_a_minute() {
+    run(async |bed| {
+        bed.create_fleet("f").await;
+        create(bed, "f/connecting", connecting).await;
+        create(bed, "f/flapping", |_| {}).await;
+        create(bed, "f/mixed", |report| report.set_state(State::Stopping)).await;
+        create(bed, "f/ordinary", |report| report.set_state(State::Starting)).await;
+        create(bed, "f/queued", |report| report.set_state(State::Provisioning)).await;
+        create(bed, "f/starting", |report| report.set_state(State::Starting)).await;
+        create(bed, "f/stopping", |report| report.set_state(State::Stopping)).await;
+        bed.create_agent("f/stopped").await;
+        bed.stop_agent("f/stopped").await;
+        for second in (0..55).step_by(5) {
+            assert!(second > 40 || status(bed).await.problems.is_empty(), "after {second} s");
+            if second == 30 {
+                restart(bed, "f/ordinary", |_| {}).await;
+                restart(bed, "f/mixed", connecting).await;
+            }
+            restart(bed, "f/flapping", |report| report.set_state(State::Starting)).await;
+            pass(2).await;
+            restart(bed, "f/flapping", |_| {}).await;
+            pass(3).await;
+        }
+        let named = Vec::from_iter(status(bed).await.problems.into_iter().map(|it| it.title));
+        let absent = ["connecting", "flapping", "mixed", "queued", "starting", "stopping"];
+        assert_eq!(named, absent.map(|name| format!("f/{name} is out of service")));
+        for name in absent {
+            restart(bed, &format!("f/{name}"), |_| {}).await;
+        }
+        pass(2).await;
+        assert_eq!(
+            status(bed).await.problems.len(),
+            1,
+            "only the flapping agent must prove itself"
+        );
+        pass(15).await;
+        assert_eq!(status(bed).await.problems, []);
+    });
+}
+
+#[test]
+fn a_lost_node_is_no_room() {
+    run(async |bed| {
+        bed.join(Role::Worker).await;
+        let room = async |bed: &Testbed| {
+            Vec::from_iter(status(bed).await.headroom.iter().map(|it| it.has))
+        };
+        let of_two = room(bed).await;
+        bed.join(Role::Worker).await;
+        assert_ne!(room(bed).await, of_two);
+        bed.node(3).fall_silent();
+        within(15, "the fence", async || bed.problem("NODE_FENCED").await).await;
+        assert_eq!(room(bed).await, of_two);
+    });
+}
+
+#[test]
+fn an_agent_on_a_silent_node_with_a_hold_is_named() {
+    run(async |bed| {
+        bed.join(Role::Worker).await;
+        bed.create_fleet("f").await;
+        bed.create_agent("f/a").await;
+        bed.bring("f/a", 2).await;
+        let (name, lease) = (bed.node(2).name(), Duration::from_secs(600).try_into().ok());
+        let hold = v1::HoldNodeRequest { name, lease, ..Default::default() };
+        NodeServiceClient::new(bed.admin()).hold_node(hold).await.unwrap();
+        bed.node(2).fall_silent();
+        pass(50).await;
+        let problems = status(bed).await.problems;
+        assert!(problems.iter().any(|it| it.reason.starts_with("AGENT_")), "{problems:?}");
+    });
+}
