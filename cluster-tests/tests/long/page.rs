@@ -98,6 +98,49 @@ fn the_page_follows_a_takeover_to_its_end() {
 }
 
 #[test]
+fn the_page_calls_no_agent_ready_without_a_majority() {
+    let mut cluster = Cluster::formed(3, "default");
+    cluster.ok(&["fleet", "create", "f"]);
+    cluster.create_sleeper("f/a");
+    let (_web, link) = serve_page(&cluster, &cluster.context());
+    let mut browser = Browser::start(&cluster, &[]);
+    browser.open(&link);
+    browser.wait_for("1 agent is ready");
+    let assert_explained = |browser: &mut Browser, silent: &str| {
+        for text in ["Strict agents have stopped", silent, "fleet-cluster recover"] {
+            browser.wait_for(text);
+        }
+        let claims = "/ready|well/.test(document.title + document.body.innerText)";
+        assert_eq!(browser.value(claims), false);
+    };
+
+    (1..=2).for_each(|host| cluster.power_off(host));
+    assert_explained(&mut browser, "n1 (10.87.0.1:7400), n2 (10.87.0.2:7400)");
+    inspect(&mut browser, "no-majority");
+    let (_late, link) = serve_page(&cluster, &cluster.context());
+    browser.open(&link);
+    assert_explained(&mut browser, "10.87.0.1:7400, 10.87.0.2:7400");
+    let top = cluster.cli(&["top", "--connect-timeout", "1"]);
+    assert!(top.code == 3 && top.err.contains("Strict agents have stopped"), "{top:?}");
+
+    for host in 1..=2 {
+        cluster.mend(host);
+        cluster.start(host);
+    }
+    browser.wait_for("which ended 1 agent");
+    browser.wait_for("1 agent is ready");
+    let failing = "fleets: {g: {agents: {b: {runtime: exec, command: [/bin/false], count: 8}}}}";
+    cluster.cli_with(&["apply", "-f", "-", "--no-wait"], failing);
+    browser.wait_for("Likewise b");
+    inspect(&mut browser, "after-outage");
+    browser.value("location.hash = 'problems'");
+    until(30, "all problems", || {
+        (browser.value("!document.querySelector('.map')") == true).then_some(())
+    });
+    browser.wait_for("Likewise b");
+}
+
+#[test]
 fn the_page_lists_tasks_and_schedules_without_their_texts() {
     let cluster = Cluster::formed(1, "default");
     cluster.ok(&["fleet", "create", "shop"]);

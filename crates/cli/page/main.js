@@ -4,7 +4,8 @@ import { agentScreen } from "./agent.js";
 import { cluster, follow, logIn, nodeOf } from "./cluster.js";
 import { clock, command, element, refill, showAges } from "./dom.js";
 import { nodeScreen } from "./node.js";
-import { nowScreen, searchScreen, verdict } from "./now.js";
+import { nowScreen, problemsScreen, searchScreen, verdict } from "./now.js";
+import { explainSilences, showSilence } from "./silence.js";
 
 // Pause between two readings of what the stream lacks, such as a log.
 const POLL_MS = 3000;
@@ -18,6 +19,7 @@ let current = null;
 function screenOf(place) {
   if (/^agents\/[a-z0-9-]+\/[a-z0-9-]+$/.test(place)) return agentScreen(place.slice("agents/".length));
   if (/^nodes\/\d+$/.test(place)) return nodeScreen(place);
+  if (place === "problems") return problemsScreen();
   const query = place.startsWith("find/") ? new URLSearchParams(`q=${place.slice("find/".length)}`).get("q") : "";
   if (document.activeElement !== search) search.value = query;
   return query ? searchScreen(query) : nowScreen();
@@ -51,6 +53,7 @@ function show(changed) {
   document.body.classList.toggle("stale", Boolean(failure));
   refill(document.querySelector("#connection"), !failure && `live from ${nodeOf(status.leader)?.displayName}`);
   document.title = `${failure ? "No answer" : verdict()} · fleet-cluster`;
+  showSilence();
   if (!current) return navigate();
   current.update(changed);
   showAges(cluster.now);
@@ -113,6 +116,6 @@ if (location.hash.startsWith("#login/")) {
   await spendCode(location.hash.slice("#login/".length)).catch((error) => (why = error.message));
 }
 search.hidden = false;
-await follow(show);
+await explainSilences(follow(show));
 sessionStorage.setItem("place", location.hash.slice(1));
 askForLink(why);

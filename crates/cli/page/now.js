@@ -180,6 +180,23 @@ export function nowScreen() {
   return { screen, update };
 }
 
+/**
+ * Returns the screen with all problems, for which the first screen has no room.
+ * @returns {{screen: HTMLElement, update: () => void}}
+ */
+export function problemsScreen() {
+  const heading = element("h1");
+  const list = element("ul.problems");
+  const rest = element("p.top.dim");
+  const update = () => {
+    const unlisted = Object.values(cluster.status.unlistedProblems ?? {}).reduce((sum, it) => sum + it, 0);
+    refill(heading, verdict());
+    refill(list, problemList(seriousProblems(), Infinity));
+    refill(rest, unlisted > 0 && element("a", { href: "#find/problem" }, `Not listed: ${count(unlisted, "problem")}`));
+  };
+  return { screen: element("div.screen", element("div.top", heading), list, rest), update };
+}
+
 export function searchScreen(query) {
   const words = query.toLowerCase().split(/\s+/).filter(Boolean);
   const heading = element("h1");

@@ -5,6 +5,9 @@ import { clock, command, count, element, since, size } from "./dom.js";
 
 const LISTED_MAX = 200;
 const PROBLEMS_MAX = 8;
+// Most problems of one reason in one fleet that are shown one by one, and most folded ones that are named.
+const UNFOLDED_MAX = 3;
+const NAMED_MAX = 5;
 const URGENCY = ["SEVERITY_CRITICAL", "SEVERITY_WARNING", "SEVERITY_HINT"];
 
 // The looks of agents, the most urgent first. Each has a shape of its own, besides its colour.
@@ -43,14 +46,34 @@ export function agentList(agents) {
   return [sorted.slice(0, LISTED_MAX).map(row), more > 0 && element("p.dim", `And ${count(more, "agent")} more.`)];
 }
 
-export function seriousProblems() {
-  const serious = cluster.status.problems.filter((problem) => problem.severity !== "SEVERITY_HINT");
-  return serious.sort((a, b) => URGENCY.indexOf(a.severity) - URGENCY.indexOf(b.severity));
+/**
+ * Folds the many agents of one fleet that have the same problem. The first gets their names as `others`.
+ * @template {{reason: string, subject: string}} Problem
+ * @param {Problem[]} problems
+ * @returns {(Problem & {others?: string[]})[]}
+ */
+function fold(problems) {
+  /** @type {Map<string | Problem, Problem[]>} */
+  const groups = new Map();
+  for (const problem of problems) {
+    const [, fleet, kind] = problem.subject.split("/");
+    const key = kind ? `${problem.reason} ${fleet}` : problem;
+    groups.set(key, [...groups.get(key) ?? [], problem]);
+  }
+  return [...groups.values()].flatMap((group) => group.length <= UNFOLDED_MAX
+    ? group
+    : { ...group[0], others: group.slice(1).map((it) => it.subject.split("/").at(-1)) });
 }
 
-export function problemList(problems) {
+export function seriousProblems() {
+  const serious = cluster.status.problems.filter((problem) => problem.severity !== "SEVERITY_HINT");
+  return fold(serious).sort((a, b) => URGENCY.indexOf(a.severity) - URGENCY.indexOf(b.severity));
+}
+
+export function problemList(problems, shownMax = PROBLEMS_MAX) {
   const row = (problem) => {
-    const { subject, title, message, action, severity, startTime } = problem;
+    const { subject, title, message, action, severity, startTime, others = [] } = problem;
+    const unnamed = others.length > NAMED_MAX && ` and ${others.length - NAMED_MAX} more`;
     const place = subject.includes("/agents/") ? `agents/${agentName(subject)}` : subject.startsWith("nodes/") && subject;
     return element("li.problem",
       square({ SEVERITY_CRITICAL: "parked", SEVERITY_WARNING: "waiting" }[severity] ?? "stopped"),
@@ -58,12 +81,13 @@ export function problemList(problems) {
         element("b", place ? element("a", { href: `#${place}` }, title) : title),
         startTime && element("span.dim", " for ", since(Date.parse(startTime))),
         element("p.dim", message),
+        others.length > 0 && element("p", `Likewise ${others.slice(0, NAMED_MAX).join(", ")}`, unnamed),
         element("p.dim.advice", action.replaceAll("`", ""))),
       command(problem.command));
   };
-  const more = problems.length - PROBLEMS_MAX;
-  const rest = element("li.problem", element("i"), element("a", { href: "#find/problem" }, `And ${more} more`));
-  return [problems.slice(0, PROBLEMS_MAX).map(row), more > 0 && rest];
+  const more = problems.length - shownMax;
+  const rest = element("li.problem", element("i"), element("a", { href: "#problems" }, `And ${more} more`));
+  return [problems.slice(0, shownMax).map(row), more > 0 && rest];
 }
 
 // Draws a takeover to scale: the previous copies, the gap in which none can run, and the new copies.
@@ -94,8 +118,8 @@ export function takeoverChart({ event, takeover }, agents) {
 }
 
 function eventRow(event, others = 0, ...more) {
-  const subject = event.agent ? agentLink(agentName(event.agent)) : nodeLink(event.node);
-  const isBad = /FENCED|PARKED|TWICE|LOST|STOPPED/.test(event.reason);
+  const subject = event.agent ? agentLink(agentName(event.agent)) : event.node ? nodeLink(event.node) : "Outage:";
+  const isBad = /FENCED|PARKED|TWICE|LOST|STOPPED|AGENT_ENDED/.test(event.reason);
   return element("li.event",
     element("span.dim", clock(Date.parse(event.eventTime))),
     element("p", element(isBad ? "b.bad" : "b", subject), others > 0 && ` and ${others} more`, " ", event.message),

@@ -27,6 +27,7 @@ pub mod schedule;
 pub mod secret;
 mod secret_import;
 mod secret_value;
+mod silence;
 pub mod status;
 pub mod task;
 pub mod token;

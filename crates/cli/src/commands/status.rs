@@ -6,14 +6,14 @@ use anyhow::Result;
 use clap::Parser;
 use fleet_client::Client;
 use fleet_proto::{
-    problems::KINDS,
+    problems::{KINDS, fold, key, likewise},
     v1::{ClusterStatus, Node, Problem},
 };
 
 use crate::{
     args::{Format, Global},
-    client::{client, silent_nodes},
-    commands::{backup, idle, node, placement, task},
+    client::client,
+    commands::{backup, idle, node, placement, silence::KnownNodes, task},
     exit,
     lookup::cluster_status,
     output::{age, last, print, short},
@@ -96,6 +96,27 @@ fn backup_hint(status: &ClusterStatus) -> &'static str {
     if lacks_target && status.agents > 0 { HINT } else { "" }
 }
 
+/// Returns the problems without the hints. Many agents of a fleet share an entry, unless `wide`.
+fn problems(status: &ClusterStatus, wide: bool) -> String {
+    let serious = status.problems.iter().filter(|problem| !is_hint(problem));
+    let entries: Vec<(&Problem, Vec<&Problem>)> =
+        if wide { serious.map(|it| (it, Vec::new())).collect() } else { fold(serious, key) };
+    let mut text: String = String::new();
+    // Writing to a string cannot fail.
+    for (Problem { message, reason, action, .. }, others) in entries {
+        let _ = write!(text, "\n! {message} [{reason}]\n  ");
+        if !others.is_empty() {
+            let names: String = likewise(others.iter().map(|it| &it.subject));
+            let _ = write!(text, "{names}; `-o wide` shows each\n  ");
+        }
+        text.push_str(action);
+    }
+    for (reason, count) in &status.unlisted_problems {
+        let _ = write!(text, "\nnot listed: {count} more [{reason}]");
+    }
+    text
+}
+
 fn table(status: &ClusterStatus, wide: bool) -> String {
     let mut text = format!(
         "cluster {}  leader {}  term {}  profile {}  age {}\n\n{}\n",
@@ -126,9 +147,7 @@ fn table(status: &ClusterStatus, wide: bool) -> String {
     if status.problems.iter().all(is_hint) {
         text.push_str("\nnothing is wrong");
     }
-    for problem in status.problems.iter().filter(|problem| !is_hint(problem)) {
-        let _ = write!(text, "\n! {} [{}]\n  {}", problem.message, problem.reason, problem.action);
-    }
+    text.push_str(&problems(status, wide));
     let hints = hints(status) + backup_hint(status);
     if hints.is_empty() { text } else { format!("{text}\n{hints}") }
 }
@@ -179,18 +198,6 @@ async fn watch(global: &Global, client: &Client) -> Result<ExitCode> {
     }
 }
 
-/// Returns the way out for a cluster without a leader, in which the `silent` nodes do not answer.
-fn without_majority(silent: &[String]) -> String {
-    if silent.is_empty() {
-        return "all known nodes accept connections; check the ports between the voters".into();
-    }
-    format!(
-        "these nodes do not answer: {}\nStart their machines and daemons. If most voters are gone for \
-         good, run `fleet-cluster recover` on a voter that is left, or `fleet-cluster restore` if none is",
-        silent.join(", ")
-    )
-}
-
 /// Carries out `status`. Exits with 6 when something is wrong that the command does not ignore.
 pub async fn run(global: &Global, args: &Status) -> Result<ExitCode> {
     let client = client(global)?;
@@ -199,7 +206,7 @@ pub async fn run(global: &Global, args: &Status) -> Result<ExitCode> {
     }
     let answer = match cluster_status(&client).await {
         Err(error) if error.downcast_ref().is_some_and(exit::is_unanswered) => {
-            eprintln!("{}", without_majority(&silent_nodes(global).await?));
+            eprintln!("{}", KnownNodes::of(global)?.explain().await.join("\n"));
             return Err(error);
         }
         answer => answer?,
@@ -271,6 +278,19 @@ mod tests {
         let both = [problem("NODE_DEGRADED", ""), problem("NODE_HELD", "")];
         assert!(!is_healthy(&both, &args("", false)));
         assert!(is_healthy(&both, &args("NODE_HELD", false)));
+    }
+
+    #[test]
+    fn many_agents_of_a_fleet_share_an_entry_and_hide_no_other_fleet() {
+        let of = |fleet: &str, number: u32| Problem {
+            subject: format!("fleets/{fleet}/agents/a{number}"),
+            ..problem("AGENT_UNREADY", &format!("{fleet}/a{number}"))
+        };
+        let all = (0..40).map(|number| of("big", number)).chain([of("small", 0)]);
+        let status = ClusterStatus { problems: all.collect(), ..ClusterStatus::default() };
+        let shown = problems(&status, false);
+        assert!(shown.contains("a4, a5 and 34 more") && shown.contains("! small/a0"), "{shown}");
+        assert_eq!([shown, problems(&status, true)].map(|it| it.matches('!').count()), [2, 41]);
     }
 
     #[test]

@@ -36,7 +36,8 @@ use self::{
 use crate::{
     args::Global,
     client::{call, client},
-    commands::agent::logs::read_last_lines,
+    commands::{agent::logs::read_last_lines, silence::KnownNodes},
+    exit,
     lookup::display_agent,
     watch,
 };
@@ -57,6 +58,8 @@ const PAGE: isize = 15;
 enum Input {
     Changes(Box<WatchResponse>),
     Lost(Status),
+    /// Sentences about why no leader answers.
+    Explained(Vec<String>),
     Terminal(Event),
     /// A text that the user has asked for, with its title.
     Text(String, String),
@@ -65,6 +68,7 @@ enum Input {
 /// Passes the changes on, and opens the stream again whenever it breaks.
 async fn follow(
     client: Client,
+    nodes: KnownNodes,
     mut stream: Streaming<WatchResponse>,
     mut token: String,
     inputs: mpsc::Sender<Input>,
@@ -72,6 +76,7 @@ async fn follow(
     loop {
         match watch::next(&mut stream).await {
             Ok(response) => {
+                nodes.note(&response);
                 if !response.resume_token.is_empty() {
                     token.clone_from(&response.resume_token);
                 }
@@ -80,6 +85,10 @@ async fn follow(
             Err(mut failure) => loop {
                 inputs.send(Input::Lost(failure)).await.ok()?;
                 sleep(RETRY).await;
+                inputs
+                    .send(Input::Explained(nodes.explain_if_leaderless(&client).await))
+                    .await
+                    .ok()?;
                 match watch::open(&client, &token).await {
                     Ok(opened) => break stream = opened,
                     Err(again) => failure = again,
@@ -223,6 +232,7 @@ impl Top {
                     return Err(status.into());
                 }
                 Some(Input::Lost(status)) => self.picture.failure = Some(status.message().into()),
+                Some(Input::Explained(sentences)) => self.picture.explanation = sentences,
                 Some(Input::Text(of, arrived)) => match &mut self.view.screen {
                     Screen::Text { title, text } if *title == of => *text = arrived,
                     _ => {}
@@ -235,12 +245,20 @@ impl Top {
 /// Carries out `top`.
 pub async fn run(global: &Global) -> Result<ExitCode> {
     let client = client(global)?;
-    let mut stream = watch::open(&client, "").await?;
+    let nodes: KnownNodes = KnownNodes::of(global)?;
+    let mut stream = match watch::open(&client, "").await {
+        Err(status) if exit::is_unanswered(&status) => {
+            eprintln!("{}", nodes.explain().await.join("\n"));
+            return Err(status.into());
+        }
+        opened => opened?,
+    };
     let mut picture = Picture::default();
     let mut token = String::new();
     while token.is_empty() {
         let response = watch::next(&mut stream).await?;
         token.clone_from(&response.resume_token);
+        nodes.note(&response);
         picture.apply(response);
     }
     if !stdout().is_terminal() || !stdin().is_terminal() {
@@ -254,7 +272,7 @@ pub async fn run(global: &Global) -> Result<ExitCode> {
         return Ok(ExitCode::SUCCESS);
     }
     let (inputs, received) = mpsc::channel(16);
-    tokio::spawn(follow(client.clone(), stream, token, inputs.clone()));
+    tokio::spawn(follow(client.clone(), nodes, stream, token, inputs.clone()));
     let mut terminal = ratatui::try_init()?;
     let keys = inputs.clone();
     std::thread::spawn(move || {

@@ -28,6 +28,8 @@ pub(super) struct Picture {
     pub(super) time: Timestamp,
     /// Reason why the picture is not current; none while it is.
     pub(super) failure: Option<String>,
+    /// Sentences about the effect and the cause of the failure, once they are known.
+    pub(super) explanation: Vec<String>,
     /// Numbers of agents by node: those on their way up, and those with problems.
     pub(super) troubles: BTreeMap<String, (u32, u32)>,
     /// Number of ready agents.
@@ -55,6 +57,7 @@ impl Picture {
         }
         self.time = response.time.unwrap_or_default();
         self.failure = None;
+        self.explanation.clear();
         if is_recounted {
             self.count();
         }

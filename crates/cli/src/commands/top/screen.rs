@@ -4,6 +4,7 @@
 //! edge.
 
 use fleet_proto::{
+    problems::{fold, key},
     resource::shortened,
     v1::{AgentSummary, Node, Problem, Role, node, problem::Severity, task},
 };
@@ -82,7 +83,7 @@ fn serious(picture: &Picture) -> Vec<&Problem> {
 
 fn head(picture: &Picture, width: usize) -> [Line<'static>; HEAD_LINES] {
     let time = clock(picture.time);
-    let (verdict, style) = match (&picture.failure, serious(picture).len()) {
+    let (verdict, style) = match (&picture.failure, fold(serious(picture), key).len()) {
         (Some(_), _) => (format!("No answer since {time} UTC"), BAD.bold()),
         (None, 0) if picture.status.nodes.iter().any(|node| node.lease_age.is_some()) => {
             ("A node is silent".into(), WARNING.bold())
@@ -118,11 +119,17 @@ fn limited(mut lines: Vec<Line<'static>>, count: usize, things: &str) -> Vec<Lin
     lines
 }
 
-fn problem_line(picture: &Picture, problem: &Problem, width: usize) -> Line<'static> {
+fn problem_line(
+    picture: &Picture,
+    problem: &Problem,
+    others: usize,
+    width: usize,
+) -> Line<'static> {
     let (mark, style) =
         if problem.severity() == Severity::Critical { ('!', BAD) } else { ('~', WARNING) };
     let command = problem.command.trim_start_matches("fleet-cluster ");
-    let text = format!("{mark} {}: {command}", problem.title);
+    let more: String = if others == 0 { String::new() } else { format!(" (+{others})") };
+    let text = format!("{mark} {}{more}: {command}", problem.title);
     line(
         format!("{}{:>5}", fit(&text, width.saturating_sub(5)), age(picture, problem.start_time)),
         style,
@@ -173,7 +180,9 @@ fn work(picture: &Picture, count: usize) -> Vec<Line<'static>> {
 }
 
 fn cluster(picture: &Picture, width: usize, height: usize) -> Vec<Line<'static>> {
-    let problems = serious(picture).into_iter().map(|it| problem_line(picture, it, width));
+    let problems = fold(serious(picture), key)
+        .into_iter()
+        .map(|(it, others)| problem_line(picture, it, others.len(), width));
     let mut lines = limited(problems.collect(), (height / 3).max(1), "problems");
     if !lines.is_empty() {
         lines.push(Line::default());
@@ -187,7 +196,9 @@ fn cluster(picture: &Picture, width: usize, height: usize) -> Vec<Line<'static>>
     lines.extend(work(picture, height.saturating_sub(lines.len()) / 4));
     lines.extend(picture.happenings.iter().take(height).map(|happening| {
         let event = happening.event.clone().unwrap_or_default();
-        let subject = if event.agent.is_empty() {
+        let subject = if event.agent.is_empty() && event.node.is_empty() {
+            "all nodes".into()
+        } else if event.agent.is_empty() {
             event.node_display_name
         } else {
             display_agent(&event.agent)
@@ -243,6 +254,22 @@ fn text(title: &str, text: &str, width: usize, height: usize) -> Vec<Line<'stati
     [line(title, BOLD)].into_iter().chain(lines.into_iter().skip(hidden)).collect()
 }
 
+/// Returns paragraphs with their lines broken between words.
+fn paragraphs(texts: &[String], width: usize) -> Vec<Line<'static>> {
+    let mut lines: Vec<Line<'static>> = Vec::new();
+    for text in texts {
+        let mut current: String = String::new();
+        for word in text.split_inclusive(' ') {
+            if current.len() + word.len() > width {
+                lines.push(line(std::mem::take(&mut current), PLAIN));
+            }
+            current.push_str(word);
+        }
+        lines.extend([line(current, PLAIN), Line::default()]);
+    }
+    lines
+}
+
 fn keys(view: &View) -> String {
     match view.screen {
         Screen::Cluster => "a agents  / find  p problems  q quit   * votes".into(),
@@ -263,14 +290,13 @@ pub(super) fn lines(
 ) -> Vec<Line<'static>> {
     let room = height.saturating_sub(HEAD_LINES + 1);
     let mut content = match &view.screen {
+        // The last picture would show agents as ready that have stopped.
+        _ if picture.failure.is_some() => paragraphs(&picture.explanation, width),
         Screen::Cluster => cluster(picture, width, room),
         Screen::Agents => agents(picture, view, width, room),
         Screen::Text { title, text: whole } => text(title, whole, width, room),
     };
     content.resize(room, Line::default());
-    if picture.failure.is_some() {
-        content.iter_mut().for_each(|line| line.style = DIM);
-    }
     head(picture, width).into_iter().chain(content).chain([line(keys(view), DIM)]).collect()
 }
 
@@ -280,4 +306,26 @@ pub(super) fn problems(picture: &Picture) -> Screen {
     // The end of a text is shown, so the most urgent problem comes last.
     let text = serious(picture).iter().rev().map(describe).collect();
     Screen::Text { title: "Problems, the most urgent last".into(), text }
+}
+
+#[cfg(test)]
+mod tests {
+    use fleet_proto::v1::{WatchResponse, agent::State};
+
+    use super::*;
+
+    #[test]
+    fn no_screen_calls_an_agent_ready_while_no_leader_answers() {
+        let mut picture = Picture::default();
+        let agents = vec![AgentSummary { state: State::Ready.into(), ..Default::default() }];
+        picture.apply(WatchResponse { agents, ..Default::default() });
+        picture.failure = Some("no leader".into());
+        picture.explanation = vec!["Strict agents have stopped.".into()];
+        for screen in [Screen::Cluster, Screen::Agents] {
+            let shown = lines(&picture, &View { screen, ..View::default() }, 20, 24);
+            let text = String::from_iter(shown.iter().map(|it| format!("{it}\n"))).to_lowercase();
+            assert!(text.contains("agents have \nstopped"), "{text}");
+            assert!(!text.contains("ready") && !text.contains("well"), "{text}");
+        }
+    }
 }

@@ -16,7 +16,7 @@ use tonic::Status;
 
 use crate::{
     client::call,
-    commands::agent::logs::read_last_lines,
+    commands::{agent::logs::read_last_lines, silence::KnownNodes},
     lookup::{display_agent, get_agent},
     output::{escape::visible, short},
     watch,
@@ -62,12 +62,14 @@ fn line(mut response: WatchResponse) -> String {
 /// the cluster's stream breaks, and the page then asks again.
 pub(super) async fn changes(
     client: &Client,
+    nodes: KnownNodes,
     token: &str,
 ) -> Result<impl Stream<Item = String> + use<>, Status> {
     let opened = watch::open(client, token).await?;
-    Ok(stream::unfold(opened, |mut opened| async {
+    Ok(stream::unfold((opened, nodes), |(mut opened, nodes)| async {
         let response = watch::next(&mut opened).await.ok()?;
-        Some((line(response), opened))
+        nodes.note(&response);
+        Some((line(response), (opened, nodes)))
     }))
 }
 

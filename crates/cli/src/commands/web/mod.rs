@@ -36,6 +36,7 @@ use crate::{
     args::Global,
     client::{client, context_path},
     commands::agent::connect::browse,
+    commands::silence::KnownNodes,
     watch,
 };
 
@@ -44,6 +45,9 @@ const CONNECTIONS_MAX: usize = 512;
 
 /// Longest time for the handshake of TLS, and until the next request of a connection.
 const REQUEST_MAX: Duration = Duration::from_secs(10);
+
+/// Longest time for which the command waits for the cluster before it serves the page.
+const FIRST_ANSWER_MAX: Duration = Duration::from_secs(4);
 
 /// Pause between two readings of the certificate, which is renewed every few weeks.
 const RELOADING: Duration = Duration::from_secs(60);
@@ -203,12 +207,14 @@ pub async fn run(global: &Global, args: Web) -> Result<ExitCode> {
     let listener = args.bind().await?;
     let address = listener.local_addr()?;
     let client = client(global)?;
+    let nodes: KnownNodes = KnownNodes::of(global)?;
     // A refused context would show nothing. A cluster that is down is a reason to show the page.
-    match watch::open(&client, "").await {
-        Err(status) if status.code() == tonic::Code::Unavailable => {
+    match timeout(FIRST_ANSWER_MAX, watch::open(&client, "")).await {
+        Err(_) => eprintln!("warning: no leader has answered yet"),
+        Ok(Err(status)) if status.code() == tonic::Code::Unavailable => {
             eprintln!("warning: {}", status.message())
         }
-        opened => drop(opened?),
+        Ok(opened) => watch::next(&mut opened?).await.iter().for_each(|first| nodes.note(first)),
     }
     let site = match &args.url {
         Some(url) => {
@@ -218,6 +224,7 @@ pub async fn run(global: &Global, args: Web) -> Result<ExitCode> {
             );
             Site {
                 client,
+                nodes,
                 tickets: public_tickets(global, url)?,
                 hosts: vec![host],
                 is_public: true,
@@ -233,7 +240,7 @@ pub async fn run(global: &Global, args: Web) -> Result<ExitCode> {
                 browse(&link);
             }
             let hosts = vec![address.to_string(), format!("localhost:{}", address.port())];
-            Site { client, tickets, hosts, is_public: false }
+            Site { client, nodes, tickets, hosts, is_public: false }
         }
     };
     args.serve(listener, site, tls).await

@@ -17,13 +17,14 @@ use super::{
     data,
     tickets::{Rights, SESSION_MS, Tickets},
 };
+use crate::commands::silence::KnownNodes;
 
 type Answer = Response<UnsyncBoxBody<Bytes, Infallible>>;
 
 const COOKIE: &str = "__Host-fleet";
 
 /// The files of the page, each with its path and its type.
-const FILES: [(&str, &str, &str); 10] = [
+const FILES: [(&str, &str, &str); 11] = [
     ("/", "text/html; charset=utf-8", include_str!("../../../page/index.html")),
     ("/page.css", "text/css", include_str!("../../../page/page.css")),
     ("/icon.svg", "image/svg+xml", include_str!("../../../page/icon.svg")),
@@ -33,6 +34,7 @@ const FILES: [(&str, &str, &str); 10] = [
     ("/parts.js", "text/javascript", include_str!("../../../page/parts.js")),
     ("/now.js", "text/javascript", include_str!("../../../page/now.js")),
     ("/agent.js", "text/javascript", include_str!("../../../page/agent.js")),
+    ("/silence.js", "text/javascript", include_str!("../../../page/silence.js")),
     ("/node.js", "text/javascript", include_str!("../../../page/node.js")),
 ];
 
@@ -53,6 +55,7 @@ const HEADERS: [(&str, &str); 5] = [
 /// The server of the page.
 pub(super) struct Site {
     pub(super) client: Client,
+    pub(super) nodes: KnownNodes,
     pub(super) tickets: Tickets,
     /// The values of `Host` that are answered, so that no other site can point its name here.
     pub(super) hosts: Vec<String>,
@@ -123,11 +126,12 @@ impl Site {
         let (kind, name) = path.split_once('/').unwrap_or((path, ""));
         let value = match kind {
             "changes" => {
-                let lines = data::changes(&self.client, name).await?;
+                let lines = data::changes(&self.client, self.nodes.clone(), name).await?;
                 let body = StreamBody::new(lines.map(|line| Ok(Frame::data(line.into()))));
                 let head = answer(StatusCode::OK, "application/x-ndjson", String::new());
                 return Ok(head.map(|_| BodyExt::boxed_unsync(body)));
             }
+            "silence" => self.nodes.explain_if_leaderless(&self.client).await.into(),
             "agent" => data::agent(&self.client, name).await?,
             "node" => data::node(&self.client, name).await?,
             "log" if rights.reads_logs => data::log(&self.client, name).await?,
