@@ -5,14 +5,19 @@ use std::{collections::BTreeMap, fs, os::unix::fs::PermissionsExt, path::PathBuf
 use cluster_tests::{CALM, Cluster, host_of, until};
 
 /// Agent that records each request in the directory `$1`, and refuses those to `/in/secret`.
+/// While the file `hang` is there, the agent answers nothing, and does not start.
 const AGENT: &str = r#"
-import hashlib, http.server, json, os, sys
+import hashlib, http.server, json, os, sys, time
+def hang():
+    while os.path.exists(sys.argv[1] + '/hang'): time.sleep(0.1)
+hang()
 class Handler(http.server.BaseHTTPRequestHandler):
     def do_POST(self):
         body = self.rfile.read(int(self.headers['content-length']))
         said = {'path': self.path, 'headers': sorted(name.lower() for name in self.headers),
                 'number': self.headers['x-number'], 'sha': hashlib.sha256(body).hexdigest()}
         with open(sys.argv[1] + '/seen', 'a') as seen: seen.write(json.dumps(said) + '\n')
+        hang()
         self.send_response(401 if 'secret' in self.path else 200)
         self.send_header('set-cookie', 'a=b')
         self.send_header('content-length', '2')
@@ -59,7 +64,7 @@ headers = [header for header in answer.getheaders() if header[0] != 'date']
 open(sys.argv[4], 'w').write(f'{answer.status} {headers} {answer.read()}')
 "#;
 
-/// Creates a cluster whose first node receives webhooks, and an agent with public paths.
+/// Creates a cluster whose nodes receive webhooks, and an agent with public paths.
 fn with_agent(hosts: u32, profile: &str) -> (Cluster, PathBuf) {
     let cluster = Cluster::hosts(hosts).timers("certificate_pause_ms = 100");
     let shared = cluster.shared();
@@ -69,7 +74,7 @@ fn with_agent(hosts: u32, profile: &str) -> (Cluster, PathBuf) {
     fs::write(&certificate, made.cert.pem()).expect("a file of ours");
     fs::write(&key, made.signing_key.serialize_pem()).expect("a file of ours");
     let entry = format!("address = \"0.0.0.0:8443\"\ncertificate = {certificate:?}\nkey = {key:?}");
-    cluster.configure(1, &format!("[webhooks]\n{entry}\n"));
+    (1..=hosts).for_each(|host| cluster.configure(host, &format!("[webhooks]\n{entry}\n")));
     let cluster = cluster.form(hosts, profile);
     let seen = shared.join("hooks");
     fs::create_dir(&seen).expect("a file of ours");
@@ -136,6 +141,80 @@ fn every_webhook_arrives_while_the_agent_moves_and_loses_its_node() {
     let again = arrived.values().sum::<usize>() - sent.len();
     println!("{} requests, {again} of them twice", sent.len());
     assert!(again <= 3, "{again} requests arrived twice");
+}
+
+/// Posts the request number `$2` to the path `$1` once, and fails unless the status is `$3`.
+const ONCE: &str = r#"
+import http.client, ssl, sys
+context = ssl._create_unverified_context()
+to = http.client.HTTPSConnection('127.0.0.1:8443', context=context, timeout=30)
+body = b'private words' + bytes(range(256))
+to.request('POST', '/a/f/hook' + sys.argv[1], body, {'X-Number': sys.argv[2]})
+status = to.getresponse().status
+assert status == int(sys.argv[3]), status
+"#;
+
+#[test]
+fn stored_webhooks_survive_the_loss_of_the_leader_that_has_the_agent() {
+    let (mut cluster, seen) = with_agent(3, "default");
+    cluster.ok(&["agent", "update", "f/hook", "--stored-path", "/in/stored"]);
+    let lost = cluster.leader();
+    if host_of(&cluster.agent("f/hook")) != lost {
+        cluster.ok(&["agent", "move", "f/hook", "--to", &format!("n{lost}")]);
+    }
+    until(30, "a copy of the HOME", || cluster.agent("f/hook")["homeCopies"].get(0).map(drop));
+    let others: Vec<u32> = (1..=3).filter(|host| *host != lost).collect();
+    let post = |cluster: &Cluster, path: &str, number: usize, status: &str| {
+        cluster.spawn_on(
+            others[number % 2],
+            "python3",
+            &["-c", ONCE, path, &number.to_string(), status],
+        )
+    };
+    let arrived = || -> Vec<serde_json::Value> {
+        let text = fs::read_to_string(&seen).unwrap_or_default();
+        text.lines().filter_map(|line| serde_json::from_str(line).ok()).collect()
+    };
+    assert!(post(&cluster, "/in/plain", 8, "200").wait().unwrap().success());
+    fs::write(seen.with_file_name("hang"), "").unwrap();
+    let in_flight = [post(&cluster, "/in/stored", 0, "202"), post(&cluster, "/in/plain", 9, "502")];
+    until(30, "both requests in the agent", || (arrived().len() == 3).then_some(()));
+    cluster.point_at(&others);
+    let began = std::time::Instant::now();
+    cluster.power_off(lost);
+    assert!(post(&cluster, "/in/stored", 1, "202").wait().unwrap().success());
+    println!("a new request had its answer after {:?}", began.elapsed());
+    assert!(in_flight.map(|mut it| it.wait().unwrap().success()) == [true; 2]);
+    println!("the requests in flight had their answers after {:?}", began.elapsed());
+    for number in 2..5 {
+        assert!(post(&cluster, "/in/stored", number, "202").wait().unwrap().success());
+    }
+    for host in &others {
+        let data = cluster.folder(*host, "data");
+        let grep = |text| {
+            cluster
+                .spawn_on(*host, "grep", &["-rqF", text, data.to_str().unwrap()])
+                .wait()
+                .unwrap()
+                .success()
+        };
+        assert!(grep("wf/hook/") && !grep("private words"));
+    }
+
+    fs::remove_file(seen.with_file_name("hang")).unwrap();
+    until(60, "the delivery", || {
+        let counts = &cluster.agent("f/hook")["webhooks"];
+        (counts["delivered"] == "5" && counts["failed"] == "1").then_some(())
+    });
+    let arrived = arrived();
+    assert!(arrived.iter().all(|it| it["sha"] == arrived[0]["sha"]));
+    let mut numbers: Vec<&str> =
+        arrived[3..].iter().map(|it| it["number"].as_str().unwrap()).collect();
+    numbers.dedup();
+    // The first two requests were open at the same time, so they have no order.
+    numbers[..2].sort_unstable();
+    assert_eq!(numbers, ["0", "1", "2", "3", "4"]);
+    assert!(cluster.ok(&["agent", "get", "f/hook"]).contains("5 delivered late, 1 failed"));
 }
 
 /// Caller that posts to `$1` without repeating, until the file `$3` exists and at least `$4`

@@ -232,6 +232,7 @@ impl GrantService for Api {
         Ok(Response::new(GetCallerResponse {
             caller: caller.name(),
             role: show_role(caller.role()),
+            leader_rules: fleet_core::RULES,
             grant,
         }))
     }

@@ -96,6 +96,12 @@ pub const RULES_OF_COPIES_ON_DEMAND: u32 = 10;
 /// First version that records times without a majority.
 pub const RULES_OF_OUTAGES: u32 = 10;
 
+/// First version that stores webhooks and their counts, and whose listeners know stored paths.
+pub const RULES_OF_WEBHOOKS: u32 = 10;
+
+/// First version that stores the node to which an operator has moved an agent.
+pub const RULES_OF_CHOSEN_NODES: u32 = 10;
+
 /// Returns the version that content needs: `rules` if the content `is_used`, and otherwise the
 /// version of the first release.
 pub(crate) fn needed_if(is_used: bool, rules: u32) -> u32 {

@@ -15,6 +15,8 @@ mod commands;
 mod tasks;
 #[path = "golden_storage/team.rs"]
 mod team;
+#[path = "golden_storage/webhooks.rs"]
+mod webhooks;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -94,6 +96,7 @@ fn spec() -> core::AgentSpec {
         files: String::new(),
         shared: core::model::Shared::default(),
         public_paths: Box::default(),
+        stored_paths: Box::default(),
         ports: 16,
         labels: labels(),
         limits: ResourceLimits {
@@ -222,6 +225,7 @@ fn records() -> Vec<core::Record> {
         placed: Timestamp(9),
         home: Some(NodeId(4)),
         expects_home: false,
+        chosen: None,
         home_lost: Timestamp(0),
     };
     let placed = core::Agent {
@@ -391,6 +395,8 @@ fn records() -> Vec<core::Record> {
     .chain(happenings().into_iter().map(event))
     .chain(team::records())
     .chain(tasks::records())
+    .chain(webhooks::records())
+    .chain(agent_on_chosen_node())
     .collect()
 }
 
@@ -403,6 +409,14 @@ fn records_with_flags() -> impl Iterator<Item = core::Record> {
             _ => return None,
         }
         Some(record)
+    })
+}
+
+fn agent_on_chosen_node() -> Option<core::Record> {
+    records().into_iter().find_map(|record| {
+        let core::Record::Agent(mut agent) = record else { return None };
+        agent.placement.as_mut()?.chosen = Some(NodeId(1));
+        Some(core::Record::Agent(agent))
     })
 }
 
@@ -443,6 +457,7 @@ fn stored_bytes_stay_what_they_are() {
     let all = all.chain(changes::operations().into_iter().enumerate());
     let all = all.chain(team::operations().into_iter().enumerate());
     let all = all.chain(tasks::operations().into_iter().enumerate());
+    let all = all.chain(webhooks::operations().into_iter().enumerate());
     for (number, operation) in all.chain(operations_with_bundles().into_iter().enumerate()) {
         let request =
             (number % 2 == 0).then(|| core::Request { id: "key".parse().unwrap(), fingerprint: 1 });
@@ -517,7 +532,7 @@ fn every_kind_and_every_command_has_golden_bytes() {
     let command = |operation| stored_command(&pool, operation);
     let operations = operations().into_iter().chain(operations_of_rules_9());
     let operations = operations.chain(operations_with_bundles()).chain(team::operations());
-    let operations = operations.chain(tasks::operations());
+    let operations = operations.chain(tasks::operations()).chain(webhooks::operations());
     assert_every_choice(&operations.map(command).collect::<Vec<_>>());
 }
 
@@ -569,6 +584,8 @@ fn stored_keys_stay_what_they_are_and_each_kind_has_its_own_letter() {
         "k0000000000000401",
         "x0000000000000401/result",
         "lshop/digest",
+        "wshop/support/00000000000000001024",
+        "ishop/support",
     ];
     assert_eq!(stored, expected);
     let letters: BTreeSet<&str> = stored.iter().map(|key| &key[..1]).collect();
@@ -598,6 +615,7 @@ fn a_command_needs_newer_rules_exactly_if_a_release_cannot_read_it() {
             .chain(changes::operations())
             .chain(team::operations())
             .chain(tasks::operations())
+            .chain(webhooks::operations())
         {
             let read = Value::Message(stored_command(&pool, operation.clone()));
             let is_refused = operation.min_rules() > *rules;

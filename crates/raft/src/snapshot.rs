@@ -22,7 +22,7 @@ use std::{
 
 use fleet_core::Record;
 use fleet_proto::{
-    convert::storage::{decode_record, is_about_task},
+    convert::storage::{decode_record, is_queued_work},
     storage as wire,
 };
 use openraft::storage::RaftSnapshotBuilder;
@@ -280,7 +280,7 @@ impl Builder {
         file.put(&put_meta(meta).encode_to_vec())?;
         for item in view.iterator_cf(self.store.state(), IteratorMode::Start) {
             let (key, record) = item.map_err(io_error)?;
-            if !(self.omits_tasks && is_about_task(&key)) {
+            if !(self.omits_tasks && is_queued_work(&key)) {
                 file.put(&record)?;
             }
         }

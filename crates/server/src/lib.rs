@@ -6,6 +6,7 @@
 //!
 //! - `membership`: keeps this node registered, and changes its role.
 //! - `access`: reaches agents from any node.
+//! - `inbox`: stores webhooks for agents that are away, and delivers them later.
 //! - `daemon`: starts and stops everything.
 //! - [`doctor`]: examines a machine, for the command line.
 //!
@@ -23,6 +24,7 @@
 mod access;
 mod daemon;
 pub mod doctor;
+mod inbox;
 mod membership;
 
 pub use access::{Command, LocalHost};

@@ -64,7 +64,7 @@ const ORDER: &[(&str, &[&str])] = &[
         ],
     ),
     ("ingress", &["backend", "http_api", "models", "webhooks"]),
-    ("server", &["membership", "access", "daemon", "doctor"]),
+    ("server", &["membership", "access", "inbox", "daemon", "doctor"]),
     (
         "cli",
         &[

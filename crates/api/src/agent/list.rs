@@ -74,8 +74,15 @@ impl Api {
         let mut shown = convert::agent(state, agent);
         self.observed.fill_in(state, agent, &mut shown);
         self.complete_homes(state, agent, &mut shown);
+        shown.webhooks = self.show_webhooks(state, agent);
         self.note_ignored_environment(agent, &mut shown);
         note_move(&mut shown);
+        if shown.state() == agent::State::Ready
+            && shown.state_message.is_empty()
+            && let Some(wait) = self.describe_wait(state, agent)
+        {
+            shown.state_message = format!("a move or restart is due; the agent {wait}");
+        }
         let of_fleet = state.fleets().get(&agent.id.fleet).map_or("", |fleet| &fleet.config);
         let spec = &agent.spec;
         shown.has_no_probe = self.runtimes.lacks_probe(&spec.runtime, [of_fleet, &spec.config]);

@@ -206,6 +206,9 @@ impl AgentService for Api {
     ) -> Result<Response<RestartAgentResponse>, Status> {
         let request = request.into_inner();
         let agent = resource::parse_agent("name", &request.name)?;
+        if request.wait_for_idle && !self.is_done(&request.request_id, &request).await? {
+            self.await_idle(&agent).await?;
+        }
         let operation = Operation::RestartAgent(RestartAgent { agent: agent.clone() });
         self.change(&request.request_id, &request, operation).await?;
         Ok(Response::new(RestartAgentResponse { agent: Some(self.agent(agent).await?) }))

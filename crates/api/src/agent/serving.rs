@@ -23,6 +23,7 @@ impl Api {
         if merged.get(directives::KEY).is_some() {
             self.check_node_rules(RULES_OF_DIRECTIVES)?;
         }
+        self.check_stored_paths(spec, &merged)?;
         let runtime = &spec.runtime;
         let field =
             if spec.config.is_empty() { "fleet.config_json" } else { "agent.spec.config_json" };

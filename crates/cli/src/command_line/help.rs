@@ -52,7 +52,11 @@ const DEFINITION: &[Group] = &[
     ("Configuration", "config config-file version"),
     ("Environment and secrets", "env secret secret-env remove-env remove-secret"),
     ("Models", "model route tokens-per-day remove-route"),
-    ("Network and callers", "network ports public-path caller remove-public-path remove-caller"),
+    (
+        "Network and callers",
+        "network ports public-path stored-path caller remove-public-path remove-stored-path \
+         remove-caller",
+    ),
     ("Placement", "node-label distinct-nodes spread-by min-version priority remove-node-label"),
     ("Reservations", "request-memory request-resting-memory request-cpus idle allow-overcommit"),
     ("Limits", "memory cpus processes open-files home-size log-size"),

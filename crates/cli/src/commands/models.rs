@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 
 use super::manifest::sets::check_known;
+use crate::client::call;
 use fleet_client::Client;
 use fleet_proto::{
     convert::models::api_name,
-    v1::{self, agent_spec::Network, model_route::Api},
+    v1::{self, agent_spec::Network, grant_service_client::GrantServiceClient, model_route::Api},
 };
 use serde::{Deserialize, Serialize};
 use tonic::Status;
@@ -145,7 +146,23 @@ pub fn has_recent_setting(spec: &v1::AgentSpec) -> bool {
 /// Refuses a leader that would silently drop the model, the budget, the network, the description
 /// or the rest of an agent.
 pub async fn check_known_for_agent(client: &Client, spec: &v1::AgentSpec) -> Result<(), Status> {
+    if !spec.stored_paths.is_empty() {
+        check_stored_paths_known(client).await?;
+    }
     if has_recent_setting(spec) { check_known(client).await } else { Ok(()) }
+}
+
+/// Refuses a leader that would silently drop the stored paths of an agent.
+pub async fn check_stored_paths_known(client: &Client) -> Result<(), Status> {
+    let request: v1::GetCallerRequest = v1::GetCallerRequest {};
+    match call!(client, GrantServiceClient::get_caller, request).await {
+        // Every leader that states its rules knows stored paths.
+        Ok(answer) if answer.leader_rules > 0 => Ok(()),
+        Err(status) if status.code() != tonic::Code::Unimplemented => Err(status),
+        _ => Err(Status::failed_precondition(
+            "the node that leads runs an older version without `stored_paths`: upgrade all nodes",
+        )),
+    }
 }
 
 /// Returns whether a fleet has routes, a budget, callers or a resting memory.

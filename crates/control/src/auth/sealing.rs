@@ -9,9 +9,10 @@ use fleet_core::{
 };
 use fleet_proto::{
     host::Repository,
+    storage::HttpRequest,
     v1::{BackupCredentials, NotifierTarget},
 };
-use fleet_types::{FleetName, SecretName};
+use fleet_types::{AgentId, FleetName, SecretName};
 use prost::Message;
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 
@@ -160,6 +161,29 @@ pub fn open_text(root: &[u8; 32], fleet: &FleetName, sealed: &[u8]) -> Option<St
     let mut bytes = bytes.to_vec();
     let text = text_key(root, salt).open_in_place(nonce(), Aad::from(fleet.as_str()), &mut bytes);
     String::from_utf8(text.ok()?.to_vec()).ok()
+}
+
+fn webhook_key(root: &[u8; 32], agent: &AgentId, salt: &[u8]) -> LessSafeKey {
+    let key: [u8; 32] = derive(root, &format!("webhook\0{agent}\0{}", const_hex::encode(salt)));
+    LessSafeKey::new(UnboundKey::new(&CHACHA20_POLY1305, &key).expect("32 bytes are a key"))
+}
+
+/// Encrypts a webhook. The request opens for no other agent.
+pub fn seal_webhook(root: &[u8; 32], agent: &AgentId, request: &HttpRequest) -> Vec<u8> {
+    let salt: [u8; TEXT_SALT_BYTES] = rand::random();
+    let mut bytes: Vec<u8> = request.encode_to_vec();
+    webhook_key(root, agent, &salt)
+        .seal_in_place_append_tag(nonce(), Aad::empty(), &mut bytes)
+        .expect("the request is short");
+    [&salt[..], &bytes].concat()
+}
+
+/// Returns a stored webhook; none if the request does not open.
+pub fn open_webhook(root: &[u8; 32], agent: &AgentId, sealed: &[u8]) -> Option<HttpRequest> {
+    let (salt, bytes) = sealed.split_at_checked(TEXT_SALT_BYTES)?;
+    let mut bytes: Vec<u8> = bytes.to_vec();
+    let key: LessSafeKey = webhook_key(root, agent, salt);
+    HttpRequest::decode(&*key.open_in_place(nonce(), Aad::empty(), &mut bytes).ok()?).ok()
 }
 
 /// Returns a number that identifies `content`, and from which a reader of the log cannot guess it.

@@ -63,6 +63,7 @@ pub(crate) mod steer_change;
 pub(crate) mod steer_tasks;
 pub(crate) mod store_bundles;
 pub(crate) mod submit_tasks;
+pub(crate) mod webhooks;
 
 pub use accept_home::AcceptHome;
 pub use access::{CreateGrant, EndCertificates, RecordAccess, RevokeGrant};
@@ -121,6 +122,7 @@ pub use steer_change::{ChangeStep, SteerChange};
 pub use steer_tasks::{CancelTasks, EndAttempt, RetryTasks, StartAttempt, SweepTasks};
 pub use store_bundles::StoreBundles;
 pub use submit_tasks::SubmitTasks;
+pub use webhooks::{CountWebhooks, RemoveWebhook, StoreWebhook};
 
 /// The operations. Each has a file of its own in this folder.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -254,6 +256,12 @@ pub enum Operation {
     DeleteSchedule(DeleteSchedule),
     /// See [`FireSchedule`].
     FireSchedule(FireSchedule),
+    /// See [`StoreWebhook`].
+    StoreWebhook(StoreWebhook),
+    /// See [`RemoveWebhook`].
+    RemoveWebhook(RemoveWebhook),
+    /// See [`CountWebhooks`].
+    CountWebhooks(CountWebhooks),
 }
 
 impl Operation {
@@ -329,6 +337,9 @@ impl Operation {
             Self::PauseSchedule(op) => op,
             Self::DeleteSchedule(op) => op,
             Self::FireSchedule(op) => op,
+            Self::StoreWebhook(op) => op,
+            Self::RemoveWebhook(op) => op,
+            Self::CountWebhooks(op) => op,
         }
     }
 }

@@ -16,7 +16,7 @@ use crate::{
     commands::{Apply, Context, Outcome, evict_agents},
     model::{Agent, Cause, EventKind, NodeReport, NodeStatus},
     rejection::Rejection,
-    rules::{RULES_OF_GRANTS, RULES_OF_IDLING, RULES_OF_VERSIONS, needed_if},
+    rules::{RULES_OF_GRANTS, RULES_OF_IDLING, RULES_OF_VERSIONS, RULES_OF_WEBHOOKS, needed_if},
     state::{State, recovery::Certainty},
 };
 
@@ -41,6 +41,11 @@ pub(crate) fn check(state: &State, op: &RegisterNode) -> Result<(), Rejection> {
     // An older daemon would take every caller that another node forwards for an admin.
     let has_grants = !state.grants().is_empty() || state.certificates_ended().is_some();
     if has_grants && op.report.rules < RULES_OF_GRANTS {
+        return Err(Rejection::TooOld(op.node));
+    }
+    // An older listener would let new webhooks overtake the stored webhooks.
+    let stores = |agent: &Agent| !agent.spec.stored_paths.is_empty();
+    if op.report.rules < RULES_OF_WEBHOOKS && state.agents().values().any(|it| stores(it)) {
         return Err(Rejection::TooOld(op.node));
     }
     // An older host would neither let these agents rest, nor know the ports of their webhooks.

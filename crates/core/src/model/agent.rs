@@ -12,7 +12,7 @@ use crate::{
     rules::{
         RULES_OF_AGENT_SECRETS, RULES_OF_BUNDLES, RULES_OF_IDLING, RULES_OF_MODELS,
         RULES_OF_NETWORKS, RULES_OF_PUBLIC_PATHS, RULES_OF_SECRET_ENVIRONMENT, RULES_OF_TASKS,
-        needed_if,
+        RULES_OF_WEBHOOKS, needed_if,
     },
 };
 
@@ -40,6 +40,8 @@ pub struct AgentSpec {
     /// Paths for requests from outside the cluster, each once, with the number of the port that
     /// answers.
     pub public_paths: Box<[(String, u16)]>,
+    /// Public paths whose requests the cluster stores while the agent is away, sorted.
+    pub stored_paths: Box<[String]>,
     /// Number of ports in its block, a power of two.
     pub ports: u16,
     /// Its labels.
@@ -103,6 +105,7 @@ impl AgentSpec {
             files: String::new(),
             shared: Shared::default(),
             public_paths: Box::default(),
+            stored_paths: Box::default(),
             ports,
             labels: Labels::default(),
             limits: ResourceLimits::default(),
@@ -140,6 +143,7 @@ impl AgentSpec {
             files,
             shared,
             public_paths,
+            stored_paths,
             ports: _,
             labels: _,
             limits: _,
@@ -163,6 +167,7 @@ impl AgentSpec {
             .max(needed_if(idle.is_some(), RULES_OF_IDLING))
             .max(needed_if(!description.is_empty(), RULES_OF_TASKS))
             .max(needed_if(!public_paths.is_empty(), RULES_OF_PUBLIC_PATHS))
+            .max(needed_if(!stored_paths.is_empty(), RULES_OF_WEBHOOKS))
     }
 }
 
@@ -236,9 +241,16 @@ pub struct Placement {
     /// Set when the node has lost the agent's HOME: the time until which the agent may have run in
     /// that HOME. Otherwise 0.
     pub home_lost: Timestamp,
+    /// Node that an operator has chosen: this node, or the next node during the move.
+    pub chosen: Option<NodeId>,
 }
 
 impl Placement {
+    /// Returns whether an operator has chosen this node, so that no rebalance moves the agent.
+    pub fn is_chosen(&self) -> bool {
+        self.chosen == Some(self.node)
+    }
+
     /// Returns a new placement.
     pub fn new(node: NodeId, block: PortBlock, evidence: Evidence, placed: Timestamp) -> Self {
         let (evicting, next, taken_by, parked) = (false, None, None, None);
@@ -257,6 +269,7 @@ impl Placement {
             placed,
             home,
             expects_home: false,
+            chosen: None,
             home_lost,
         }
     }

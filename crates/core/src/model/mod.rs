@@ -26,6 +26,7 @@ mod spec_fields;
 mod task;
 mod token;
 mod usage;
+mod webhook;
 
 pub use agent::{
     Agent, AgentSpec, Desired, Evidence, Home, Idle, Lifecycle, Network, PendingReason, Placement,
@@ -61,6 +62,7 @@ pub use task::{
 };
 pub use token::JoinToken;
 pub use usage::{TokenCounts, Usage};
+pub use webhook::{Webhook, WebhookCounts, WebhookFailures, WebhookFate};
 
 use alloc::{boxed::Box, string::String};
 use fleet_types::{
@@ -111,6 +113,10 @@ pub enum Key {
     TaskText(TextKey),
     /// A schedule.
     Schedule(ScheduleKey),
+    /// A stored webhook, by its agent and its serial number.
+    Webhook(AgentId, u64),
+    /// The counts of an agent's webhooks.
+    WebhookCounts(AgentId),
 }
 
 /// A record of any type, which is the unit of storage and of snapshots.
@@ -159,6 +165,10 @@ pub enum Record {
     TaskText(TaskText),
     /// A schedule.
     Schedule(Box<Schedule>),
+    /// A stored webhook.
+    Webhook(Webhook),
+    /// The counts of an agent's webhooks.
+    WebhookCounts(AgentId, Box<WebhookCounts>),
 }
 
 impl Record {
@@ -171,6 +181,8 @@ impl Record {
             Self::Task(task) => Key::Task(task.id),
             Self::TaskText(text) => Key::TaskText(text.key),
             Self::Schedule(schedule) => Key::Schedule(schedule.key()),
+            Self::Webhook(webhook) => Key::Webhook(webhook.agent.clone(), webhook.serial),
+            Self::WebhookCounts(agent, _) => Key::WebhookCounts(agent.clone()),
             Self::Grant(grant) => Key::Grant(grant.name.clone()),
             Self::Audit(entry) => Key::Audit(entry.serial),
             Self::Usage(usage) => Key::Usage(usage.day, usage.agent.clone()),

@@ -164,6 +164,7 @@ impl Parts for AgentSpec {
             files,
             shared,
             public_paths,
+            stored_paths,
             ports,
             labels,
             limits,
@@ -189,6 +190,7 @@ impl Parts for AgentSpec {
         chooser.field("spec.files", files, &other.files);
         offer_shared(shared, &other.shared, chooser);
         chooser.pairs("spec.public_paths", public_paths, &other.public_paths);
+        chooser.field("spec.stored_paths", stored_paths, &other.stored_paths);
         offer_limits(limits, &other.limits, chooser);
         // Labels are one part, because a mixture of two sets could exceed their limit.
         chooser.field("spec.labels", labels, &other.labels);
@@ -286,7 +288,7 @@ pub(crate) fn secret_of(part: &str) -> Option<SecretName> {
 /// Returns whether a part can be the reason why a change has failed. Only a new value of such a
 /// part corrects the change.
 pub(crate) fn may_fail(part: &str) -> bool {
-    const HARMLESS: [&str; 12] = [
+    const HARMLESS: [&str; 13] = [
         "spec.description",
         "fleet.callers",
         "spec.tokens_per_day",
@@ -295,6 +297,7 @@ pub(crate) fn may_fail(part: &str) -> bool {
         "spec.labels",
         "spec.priority",
         "spec.public_paths",
+        "spec.stored_paths",
         "fleet.labels",
         "fleet.wants",
         "fleet.ports",

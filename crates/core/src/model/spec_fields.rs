@@ -48,6 +48,7 @@ impl AgentSpec {
             files,
             shared,
             public_paths,
+            stored_paths,
             ports,
             labels,
             limits,
@@ -82,6 +83,7 @@ impl AgentSpec {
             ("fleet.files", Restart, shared.files != new.shared.files),
             ("fleet.environment", Restart, shared.environment != new.shared.environment),
             ("public_paths", Free, *public_paths != new.public_paths),
+            ("stored_paths", Free, *stored_paths != new.stored_paths),
             ("limits", Restart, *limits != new.limits),
             ("labels", Free, *labels != new.labels),
             ("priority", Free, *priority != new.priority),
@@ -117,7 +119,7 @@ mod tests {
 
     #[test]
     fn each_field_differs_alone_and_has_its_cost() {
-        let edits: [(&str, FieldCost, Edit); 22] = [
+        let edits: [(&str, FieldCost, Edit); 23] = [
             ("runtime", Fixed, |it| it.runtime = "other".parse().unwrap()),
             ("class", Fixed, |it| it.class = AgentClass::Pinned),
             ("ports", Fixed, |it| it.ports = 2),
@@ -132,6 +134,7 @@ mod tests {
             ("fleet.files", Restart, |it| it.shared.files = "1".into()),
             ("fleet.environment", Restart, |it| it.shared.environment = "1".into()),
             ("public_paths", Free, |it| it.public_paths = [("/in".into(), 0)].into()),
+            ("stored_paths", Free, |it| it.stored_paths = ["/in".into()].into()),
             ("limits", Restart, |it| it.limits.processes = 9),
             ("labels", Free, |it| it.labels = labels()),
             ("priority", Free, |it| it.priority = 1),

@@ -5,7 +5,7 @@
 //! decides whether enough nodes vote, `quarantine.rs` which ports agents cannot have, `events.rs`
 //! what is remembered, and `home_source.rs` with which HOME an agent continues. `secrets.rs` keeps
 //! encrypted secrets. `recovery.rs` continues a cluster that lost its majority. `tasks/` keeps
-//! tasks and schedules.
+//! tasks and schedules, and `webhooks.rs` the requests that wait for their agents.
 //!
 //! Commands call the methods that change the state. Everybody else reads.
 //!
@@ -33,6 +33,7 @@ mod table;
 mod tables;
 pub(crate) mod tasks;
 pub(crate) mod usage;
+mod webhooks;
 
 use alloc::{
     boxed::Box,
@@ -55,7 +56,7 @@ use crate::{
     },
     rejection::Rejection,
     rules::{RULES, RULES_OF_DESCENT, RULES_OF_HOMES},
-    state::{tables::Tables, tasks::TaskIndex},
+    state::{tables::Tables, tasks::TaskIndex, webhooks::WebhookSizes},
 };
 
 /// The replicated state. Anyone may read it, but only commands change it.
@@ -68,6 +69,7 @@ pub struct State {
     homes_by_age: BTreeSet<(Revision, AgentId)>,
     audit_by_caller: BTreeMap<String, VecDeque<u64>>,
     task_index: TaskIndex,
+    webhook_sizes: WebhookSizes,
     index: Index,
     #[cfg(feature = "planted")]
     accepts_stale_epochs: bool,
@@ -94,6 +96,7 @@ impl State {
             state.audit_by_caller.entry(entry.note.caller.clone()).or_default().push_back(*serial);
         }
         state.task_index = TaskIndex::of(&state.tables);
+        state.tables.webhooks.values().for_each(|it| state.webhook_sizes.note(it, true));
         let policy = state.placement_policy();
         for node in state.tables.nodes.values() {
             state.index.put_node(None, node, &policy);
@@ -392,6 +395,7 @@ impl State {
         self.index.unplaced.remove(id);
         if let Some(agent) = self.tables.agents.remove(id) {
             self.cancel_tasks_of(id, now.at);
+            self.forget_webhooks_of(id);
             self.index.remove_agent(&id.fleet, &agent.spec);
             let home =
                 agent.former.filter(|_| rules >= RULES_OF_HOMES && !self.is_purged(id, agent.uid));

@@ -180,6 +180,8 @@ pub fn recovered(before: &State, how: &Circumstances) -> State {
             | Record::Task(_)
             | Record::TaskText(_)
             | Record::Schedule(_)
+            | Record::Webhook(_)
+            | Record::WebhookCounts(..)
             | Record::Token(_)
             | Record::Request(_)
             | Record::Quarantine(_)
@@ -198,6 +200,9 @@ pub fn recovered(before: &State, how: &Circumstances) -> State {
         state.record_event(now, Some(lost.id), None, EventKind::NodeRemoved { name });
     }
     state.fail_open_tasks(how.at);
+    for deleted in before.agents().values().filter(|it| it.lifecycle == Lifecycle::Deleting) {
+        state.forget_webhooks_of(&deleted.id);
+    }
     state.forget_events();
     state.forget_old_homes();
     state.take_changed();

@@ -14,7 +14,7 @@ use crate::{
     model::{
         Agent, AuditEntry, Backups, Bundle, Cluster, Event, Fleet, Grant, Home, JoinToken, Key,
         Node, Notifier, Purge, Quarantine, Record, RequestRecord, Schedule, ScheduleKey, Secret,
-        Task, TaskText, TextKey, Usage,
+        Task, TaskText, TextKey, Usage, Webhook, WebhookCounts,
     },
     state::table::Table,
 };
@@ -43,10 +43,13 @@ pub(super) struct Tables {
     pub(super) tasks: Table<TaskId, Box<Task>>,
     pub(super) texts: Table<TextKey, TaskText>,
     pub(super) schedules: Table<ScheduleKey, Box<Schedule>>,
+    pub(super) webhooks: Table<(AgentId, u64), Webhook>,
+    pub(super) webhook_counts: Table<AgentId, Box<WebhookCounts>>,
 }
 
 impl Tables {
     /// Sorts stored records, which may come in any order, into their tables.
+    #[expect(clippy::too_many_lines, reason = "three lines a kind of record")]
     pub(super) fn restore(records: impl IntoIterator<Item = Record>) -> Self {
         let mut cluster = Vec::new();
         let mut backups = Vec::new();
@@ -68,6 +71,8 @@ impl Tables {
         let mut tasks = Vec::new();
         let mut texts = Vec::new();
         let mut schedules = Vec::new();
+        let mut webhooks: Vec<((AgentId, u64), Webhook)> = Vec::new();
+        let mut webhook_counts: Vec<(AgentId, Box<WebhookCounts>)> = Vec::new();
         for record in records {
             match record {
                 Record::Cluster(it) => cluster.push(((), it)),
@@ -89,6 +94,8 @@ impl Tables {
                 Record::Task(it) => tasks.push((it.id, it)),
                 Record::TaskText(it) => texts.push((it.key, it)),
                 Record::Schedule(it) => schedules.push((it.key(), it)),
+                Record::Webhook(it) => webhooks.push(((it.agent.clone(), it.serial), it)),
+                Record::WebhookCounts(agent, it) => webhook_counts.push((agent, it)),
                 Record::Usage(it) => usage.push(((it.day, it.agent.clone()), it)),
             }
         }
@@ -113,6 +120,8 @@ impl Tables {
             tasks: Table::restore(tasks),
             texts: Table::restore(texts),
             schedules: Table::restore(schedules),
+            webhooks: Table::restore(webhooks),
+            webhook_counts: Table::restore(webhook_counts),
         }
     }
 
@@ -139,6 +148,8 @@ impl Tables {
             tasks,
             texts,
             schedules,
+            webhooks,
+            webhook_counts,
         } = self;
         core::iter::empty()
             .chain(cluster.values().cloned().map(Record::Cluster))
@@ -160,6 +171,10 @@ impl Tables {
             .chain(tasks.values().cloned().map(Record::Task))
             .chain(texts.values().cloned().map(Record::TaskText))
             .chain(schedules.values().cloned().map(Record::Schedule))
+            .chain(webhooks.values().cloned().map(Record::Webhook))
+            .chain(
+                webhook_counts.iter().map(|(id, it)| Record::WebhookCounts(id.clone(), it.clone())),
+            )
     }
 
     /// Returns the record with this key.
@@ -175,6 +190,12 @@ impl Tables {
             Key::Task(id) => self.tasks.get(id).cloned().map(Record::Task),
             Key::TaskText(key) => self.texts.get(key).cloned().map(Record::TaskText),
             Key::Schedule(key) => self.schedules.get(key).cloned().map(Record::Schedule),
+            Key::Webhook(agent, serial) => {
+                self.webhooks.get(&(agent.clone(), *serial)).cloned().map(Record::Webhook)
+            }
+            Key::WebhookCounts(id) => {
+                self.webhook_counts.get(id).map(|it| Record::WebhookCounts(id.clone(), it.clone()))
+            }
             Key::Audit(serial) => self.audit.get(serial).cloned().map(Record::Audit),
             Key::Usage(day, agent) => {
                 self.usage.get(&(*day, agent.clone())).cloned().map(Record::Usage)
@@ -219,6 +240,8 @@ impl Tables {
             tasks,
             texts,
             schedules,
+            webhooks,
+            webhook_counts,
         } = self;
         let mut keys = Vec::new();
         keys.extend(cluster.take_changed().map(|()| Key::Cluster));
@@ -241,6 +264,8 @@ impl Tables {
         keys.extend(tasks.take_changed().map(Key::Task));
         keys.extend(texts.take_changed().map(Key::TaskText));
         keys.extend(schedules.take_changed().map(Key::Schedule));
+        keys.extend(webhooks.take_changed().map(|(agent, serial)| Key::Webhook(agent, serial)));
+        keys.extend(webhook_counts.take_changed().map(Key::WebhookCounts));
         keys.into_iter().collect()
     }
 }

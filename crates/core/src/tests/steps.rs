@@ -80,6 +80,7 @@ pub(super) enum Step {
     Access { agent: usize },
     Usage { agent: usize, run: u64, input: u64 },
     Notifier { name: u8, change: u8 },
+    Webhook { agent: usize, change: u8 },
     Outage { length_ms: u64 },
     Task { kind: u8, which: usize },
 }
@@ -157,6 +158,7 @@ pub(super) fn step() -> impl Strategy<Value = Step> {
         1 => (any::<usize>(), 0_u64..2, 0_u64..100)
             .prop_map(|(agent, run, input)| Step::Usage { agent, run, input }),
         3 => (0_u8..2, 0_u8..3).prop_map(|(name, change)| Step::Notifier { name, change }),
+        2 => (any::<usize>(), 0_u8..4).prop_map(|(agent, change)| Step::Webhook { agent, change }),
     ]
 }
 
@@ -234,6 +236,28 @@ fn change_of_notifier(name: u8, change: u8) -> Operation {
             let notifier = Notifier { name, salt, sealed: vec![2], created: NOW, told: Vec::new() };
             Operation::CreateNotifier(CreateNotifier { notifier })
         }
+    }
+}
+
+/// Returns a command that removes, counts or stores a webhook.
+fn change_of_webhooks(state: &State, agent: AgentId, change: u8) -> Operation {
+    match change {
+        0 => {
+            let agent = state.agents_with_webhooks().next().cloned().unwrap_or(agent);
+            let serial = state.webhooks_of(&agent).next().map_or(0, |it| it.serial);
+            let fate = model::WebhookFate::Expired;
+            Operation::RemoveWebhook(commands::RemoveWebhook {
+                agent,
+                serial,
+                fate,
+                why: "old".into(),
+            })
+        }
+        1 => {
+            let failures = model::WebhookFailures { refused: 1, ..Default::default() };
+            Operation::CountWebhooks(commands::CountWebhooks { agents: [(agent, failures)].into() })
+        }
+        _ => Operation::StoreWebhook(commands::StoreWebhook { agent, sealed: vec![change] }),
     }
 }
 
@@ -379,7 +403,8 @@ pub(super) fn propose(state: &State, number: usize, step: &Step) -> Option<Comma
             let generation = state.agents()[&agent].generation;
             let to = node(to).map(|node| node.id);
             let agents = vec![Eviction { agent, generation, to }];
-            Operation::EvictAgents(EvictAgents { agents, cause: Cause::Operator })
+            let cause = [Cause::Operator, Cause::Choice][state.events().len() % 2];
+            Operation::EvictAgents(EvictAgents { agents, cause })
         }
         Step::Drains => {
             Operation::EvictAgents(drain::drains(state, NOW, &rebalance::Arriving::new()).pop()?)
@@ -545,6 +570,7 @@ pub(super) fn propose(state: &State, number: usize, step: &Step) -> Option<Comma
             Operation::RevokeGrant(RevokeGrant { name: format!("g{name}").parse().unwrap() })
         }
         Step::Notifier { name, change } => change_of_notifier(name, change),
+        Step::Webhook { agent: n, change } => change_of_webhooks(state, agent(n)?, change),
         Step::Task { kind, which } => return super::tasks::propose(state, number, kind, which),
         Step::EndCertificates => Operation::EndCertificates(EndCertificates),
         Step::Access { agent: n } => {

@@ -5,7 +5,7 @@
 //!   the caller sent them.
 //! - A request never reaches an agent twice. While no byte of the request has reached the agent,
 //!   the entry tries again, for instance because the agent moves. Afterwards, only the caller can
-//!   decide to send the request again.
+//!   decide to send the request again. Stored paths are the exception, see `stored.rs`.
 //! - An unknown agent, a stopped agent, a path that is not public and a wrong password have the
 //!   same answer, so that callers cannot tell these cases apart. For an agent that waits for a
 //!   node, the answer is 503 for every path, which reveals that the agent exists.
@@ -16,25 +16,23 @@ use std::{
     time::Duration,
 };
 
-use fleet_proto::error::reason;
-use fleet_types::AgentId;
-use http::{
-    HeaderValue, Request, Response, StatusCode, Uri,
-    header::{CONTENT_LENGTH, RETRY_AFTER},
+use fleet_proto::{error::reason, host::CheckPathResponse};
+use fleet_types::{AgentId, limits::WEBHOOK_BYTES_MAX};
+use http::{Request, Response, StatusCode, Uri, header::CONTENT_LENGTH, request::Parts};
+use http_body_util::{BodyExt, LengthLimitError, Limited};
+use hyper::body::{Bytes, Incoming};
+use tokio::{
+    sync::Semaphore,
+    time::{Instant, timeout, timeout_at},
 };
-use http_body_util::{BodyExt, Full, LengthLimitError, Limited, combinators::UnsyncBoxBody};
-use hyper::{
-    body::{Bytes, Incoming},
-    client::conn::http1,
-};
-use hyper_util::rt::TokioIo;
-use tokio::time::{Instant, timeout, timeout_at};
 use tokio_util::bytes::BytesMut;
 use tonic::{Code, Status};
 
 use super::{
     callers::{Caller, Exchange},
+    exchange::{ANSWERING_MAX, Body, WAIT_MAX, away, for_sender, nothing_here, pass, said, whole},
     headers::clean,
+    stored::{Arrival, Inbox, Verdict, storable},
 };
 use crate::{
     backend::{Backend, Connection},
@@ -47,8 +45,6 @@ const PREFIX: &str = "/a/";
 const WAITING_BYTES_MAX: usize = 256 * 1024;
 /// Most requests that may wait at the same time, in total and for one agent.
 const WAITING_MAX: [usize; 2] = [256, 64];
-/// Longest time for which a request waits for an agent.
-const WAIT_MAX: Duration = Duration::from_secs(10);
 /// Longest time for which a request waits until its agent has woken.
 const WAKE_WAIT_MAX: Duration = Duration::from_secs(fleet_types::limits::WAKE_SECONDS_MAX);
 
@@ -62,17 +58,43 @@ const BODY_BYTES_MAX: usize = 25 << 20;
 const SENDING_MAX: Duration = Duration::from_secs(30);
 /// Longest time in which a body without a length must have ended to count as small.
 const CHUNKS_MAX: Duration = Duration::from_secs(2);
-/// Longest time in which the agent must begin its answer.
-const ANSWERING_MAX: Duration = Duration::from_secs(110);
-/// Time after which a caller should try again, in seconds.
-const RETRY_AFTER_S: &str = "5";
+/// Most requests for stored paths that go on after their senders have hung up.
+const DETACHED_MAX: usize = 256;
+/// Time after which a sender that hangs up counts as a failure of the agent.
+const PATIENCE_MIN: Duration = Duration::from_secs(2);
 
-type Error = Box<dyn std::error::Error + Send + Sync>;
-type Body = UnsyncBoxBody<Bytes, Error>;
+/// The body of a request.
+enum Content {
+    /// A small body in memory, whose request can wait for the agent.
+    Small(Bytes),
+    /// A large or slow body, which passes on while the caller sends it.
+    Streamed(Body),
+}
+
+/// Counts the end of a request when it is dropped, so that a sender's timeout counts, too.
+struct Tally<'e> {
+    inbox: &'e dyn Inbox,
+    id: &'e AgentId,
+    /// Time since which the sender waits; none once the request has its answer.
+    waits_since: Option<Instant>,
+}
+
+impl Drop for Tally<'_> {
+    fn drop(&mut self) {
+        if let Some(waited) =
+            self.waits_since.map(|it| it.elapsed()).filter(|it| *it >= PATIENCE_MIN)
+        {
+            let why: String = format!("the sender gave up after {} s", waited.as_secs());
+            self.inbox.note(self.id, Verdict::Failed(why));
+        }
+    }
+}
 
 /// Passes requests on to agents.
 pub(super) struct Entry {
     backend: Arc<dyn Backend>,
+    inbox: Arc<dyn Inbox>,
+    detached: Arc<Semaphore>,
     /// The routes for the holders of grants; none unless the configuration opens them.
     api: Option<HttpApi>,
     waiting: Mutex<BTreeMap<AgentId, usize>>,
@@ -94,22 +116,9 @@ impl Drop for Place<'_> {
     }
 }
 
-fn said(status: StatusCode, text: &'static str) -> Response<Body> {
-    let body = Full::from(text).map_err(|never| match never {}).boxed_unsync();
-    let mut response = Response::new(body);
-    *response.status_mut() = status;
-    response
-}
-
-/// The answer to everybody who may not know more.
-fn nothing_here() -> Response<Body> {
-    said(StatusCode::NOT_FOUND, "not found\n")
-}
-
-fn away() -> Response<Body> {
-    let mut response = said(StatusCode::SERVICE_UNAVAILABLE, "not available, try again later\n");
-    response.headers_mut().insert(RETRY_AFTER, HeaderValue::from_static(RETRY_AFTER_S));
-    response
+/// Returns whether a later attempt may succeed. A broken connection to a node has no reason.
+fn is_away(refusal: &Status) -> bool {
+    refusal.code() == Code::Unavailable || reason(refusal).is_none()
 }
 
 /// Splits the path of a request into the agent's name and the path for the agent.
@@ -132,8 +141,13 @@ fn is_too_long(error: &(dyn std::error::Error + 'static)) -> bool {
 
 impl Entry {
     /// Passes requests on to `agents`.
-    pub(super) fn new(backend: Arc<dyn Backend>, api: Option<HttpApi>) -> Self {
-        Self { backend, api, waiting: Mutex::default() }
+    pub(super) fn new(
+        backend: Arc<dyn Backend>,
+        inbox: Arc<dyn Inbox>,
+        api: Option<HttpApi>,
+    ) -> Self {
+        let detached: Arc<Semaphore> = Arc::new(Semaphore::new(DETACHED_MAX));
+        Self { backend, inbox, detached, api, waiting: Mutex::default() }
     }
 
     /// Lets a request wait for its agent, unless too many wait already.
@@ -175,12 +189,11 @@ impl Entry {
         timeout(SENDING_MAX, whole).await.unwrap_or(Err(slow))
     }
 
-    /// Reads the beginning of a body without a stated length. Returns the whole body, and whether
-    /// the body is small and in memory, so that its request can wait for the agent.
+    /// Reads the beginning of a body without a stated length.
     async fn read_chunked(
         caller: &Arc<Caller>,
         mut body: Incoming,
-    ) -> Result<(Body, bool), Response<Body>> {
+    ) -> Result<Content, Response<Body>> {
         let end = Instant::now() + CHUNKS_MAX;
         let mut begin = BytesMut::new();
         while begin.len() <= WAITING_BYTES_MAX {
@@ -193,8 +206,7 @@ impl Entry {
                 }
                 Ok(None) => {
                     caller.note(true);
-                    let whole = Full::new(begin.freeze()).map_err(|never| match never {});
-                    return Ok((whole.boxed_unsync(), true));
+                    return Ok(Content::Small(begin.freeze()));
                 }
                 Err(_) => break,
             }
@@ -202,34 +214,47 @@ impl Entry {
                 return Err(away());
             }
         }
-        Ok((streamed(begin.freeze(), body, caller.clone()), false))
+        Ok(Content::Streamed(streamed(begin.freeze(), body, caller.clone())))
     }
 
-    /// Connects to an agent, and waits for the agent if the request `may_wait` or the agent wakes.
+    /// Connects to an agent, unless the request would overtake stored requests.
     async fn open(
         &self,
         id: &AgentId,
         path: &str,
-        may_wait: bool,
+        is_stored: bool,
     ) -> Result<Box<dyn Connection>, Status> {
-        let began = Instant::now();
+        if is_stored && self.inbox.check(id, path).await?.must_queue {
+            return Err(Status::unavailable(format!(
+                "the request cannot be stored, because it is slow or has over {} KiB",
+                WEBHOOK_BYTES_MAX >> 10
+            )));
+        }
+        self.backend.open_public(id, path).await
+    }
+
+    /// Makes an attempt, and repeats it if the request `may_wait` or the agent wakes.
+    async fn retry<T, F: Future<Output = Result<T, Status>>>(
+        &self,
+        id: &AgentId,
+        began: Instant,
+        may_wait: bool,
+        attempt: impl Fn() -> F,
+    ) -> Result<T, Status> {
         let mut end = began + WAIT_MAX;
         let mut place = None;
         loop {
             // The agent's node may have lost its power a moment ago.
-            let refusal = match timeout(OPENING_MAX, self.backend.open_public(id, path)).await {
-                Ok(Ok(connection)) => return Ok(connection),
+            let refusal = match timeout_at(end.min(Instant::now() + OPENING_MAX), attempt()).await {
+                Ok(Ok(result)) => return Ok(result),
                 Ok(Err(refusal)) => refusal,
-                Err(_) => Status::unavailable("the agent's node does not answer"),
+                Err(_) => Status::unavailable("a node on the way to the agent does not answer"),
             };
             let is_waking = reason(&refusal).as_deref() == Some("AGENT_WAKING");
             if is_waking {
                 end = (Instant::now() + WAIT_MAX).min(began + WAKE_WAIT_MAX);
             }
-            if !(may_wait || is_waking)
-                || refusal.code() != Code::Unavailable
-                || Instant::now() > end
-            {
+            if !(may_wait || is_waking) || !is_away(&refusal) || Instant::now() + 2 * PAUSE > end {
                 return Err(refusal);
             }
             if place.is_none() {
@@ -264,67 +289,146 @@ impl Entry {
         response.map(|body| body.map_frame(keep).boxed_unsync())
     }
 
-    async fn respond(&self, request: Request<Incoming>, caller: &Arc<Caller>) -> Response<Body> {
-        let whole = request.uri().path().to_owned();
-        let Some((id, path)) = addressee(&whole) else { return nothing_here() };
-        let stated = length(&request);
-        let mut is_small = match stated {
+    /// Reads a small body completely, so that a slow caller occupies no connection of the agent.
+    async fn receive(
+        request: Request<Incoming>,
+        caller: &Arc<Caller>,
+    ) -> Result<(Parts, Content), Response<Body>> {
+        // A request without a length and without an encoding has no body.
+        let is_chunked: bool = request.headers().contains_key(http::header::TRANSFER_ENCODING);
+        let stated: Option<usize> = length(&request).or((!is_chunked).then_some(0));
+        let (head, body) = request.into_parts();
+        let content: Content = match stated {
+            None => Self::read_chunked(caller, body).await?,
+            Some(length @ ..=WAITING_BYTES_MAX) => {
+                let read: Result<Bytes, Response<Body>> = Self::read(caller, body, length).await;
+                caller.note(read.is_ok());
+                Content::Small(read?)
+            }
             Some(length) if length > BODY_BYTES_MAX => {
-                return said(StatusCode::PAYLOAD_TOO_LARGE, "the request is too large\n");
+                return Err(said(StatusCode::PAYLOAD_TOO_LARGE, "the request is too large\n"));
             }
-            Some(length) => length <= WAITING_BYTES_MAX,
-            // A request without a length and without an encoding has no body.
-            None => !request.headers().contains_key(http::header::TRANSFER_ENCODING),
+            Some(_) => Content::Streamed(streamed(Bytes::new(), body, caller.clone())),
         };
-        let (mut head, body) = request.into_parts();
-        let body: Body = if is_small {
-            let length = stated.unwrap_or(0);
-            // Take the whole body first, so that a slow caller occupies no connection of the agent.
-            let read = Self::read(caller, body, length).await;
-            caller.note(read.is_ok());
-            match read {
-                Ok(body) => Full::new(body).map_err(|never| match never {}).boxed_unsync(),
-                Err(refusal) => return refusal,
-            }
-        } else if stated.is_none() {
-            let chunked;
-            (chunked, is_small) = match Self::read_chunked(caller, body).await {
-                Ok(read) => read,
-                Err(refusal) => return refusal,
-            };
-            chunked
-        } else {
-            streamed(Bytes::new(), body, caller.clone())
+        Ok((head, content))
+    }
+
+    /// Counts a request that has not reached its agent, and returns the answer.
+    fn refuse(&self, id: &AgentId, path: &str, refusal: &Status) -> Response<Body> {
+        tracing::debug!(agent = %id, path, why = refusal.message(), "a webhook was refused");
+        if !is_away(refusal) {
+            return nothing_here();
+        }
+        // The message of a host may quote the agent's log, which viewers of the status may not see.
+        let why: &str = match reason(refusal).as_deref() {
+            Some("AGENT_AWAY") => "the agent was away, or did not listen on the port of the path",
+            _ => refusal.message(),
         };
-        let connection = match self.open(&id, path, is_small).await {
-            Ok(connection) => connection,
-            Err(refusal) => {
-                tracing::debug!(agent = %id, path, why = refusal.message(), "a webhook was refused");
-                return if refusal.code() == Code::Unavailable { away() } else { nothing_here() };
-            }
+        self.inbox.note(id, Verdict::Refused(why.into()));
+        away()
+    }
+
+    /// Answers a request for a stored path, and goes on if the sender hangs up meanwhile.
+    async fn answer_stored(&self, arrival: Arrival) -> Response<Body> {
+        let answering = Box::pin(arrival.answer());
+        let Ok(permit) = self.detached.clone().try_acquire_owned() else { return answering.await };
+        let detached = tokio::spawn(async move {
+            let _held = permit;
+            answering.await
+        });
+        detached.await.unwrap_or_else(|_| away())
+    }
+
+    async fn respond(&self, request: Request<Incoming>, caller: &Arc<Caller>) -> Response<Body> {
+        let uri: Uri = request.uri().clone();
+        let Some((id, path)) = addressee(uri.path()) else { return nothing_here() };
+        let (mut head, content) = match Self::receive(request, caller).await {
+            Ok(received) => received,
+            Err(refusal) => return refusal,
         };
-        let target = match head.uri.query() {
-            Some(query) => format!("{path}?{query}"),
-            None => path.to_owned(),
-        };
+        let target: String =
+            uri.query().map_or_else(|| path.to_owned(), |query| format!("{path}?{query}"));
         let Ok(target) = target.parse::<Uri>() else { return nothing_here() };
         head.uri = target;
         clean(&mut head.headers);
-        let passed = timeout(ANSWERING_MAX, pass(connection, Request::from_parts(head, body)));
-        let passed = passed.await;
-        caller.hold(0);
-        caller.note(true);
-        match passed {
-            Ok(Ok(response)) => response,
+        let began: Instant = Instant::now();
+        let is_small: bool = matches!(content, Content::Small(_));
+        let check: CheckPathResponse =
+            match self.retry(&id, began, is_small, || self.inbox.check(&id, path)).await {
+                Ok(check) => check,
+                Err(refusal) => return self.refuse(&id, path, &refusal),
+            };
+        let body: Body = match content {
+            Content::Streamed(body) => body,
+            Content::Small(body) => {
+                if check.is_stored
+                    && let Some(request) = storable(&head, &body)
+                {
+                    let arrival: Arrival = Arrival {
+                        backend: self.backend.clone(),
+                        inbox: self.inbox.clone(),
+                        id,
+                        path: path.into(),
+                        request,
+                        check,
+                        began,
+                    };
+                    return self.answer_stored(arrival).await;
+                }
+                whole(body)
+            }
+        };
+        // The sender of a streamed body may be slow itself.
+        let mut tally: Tally<'_> =
+            Tally { inbox: &*self.inbox, id: &id, waits_since: is_small.then_some(began) };
+        let opening = self.retry(&id, began, is_small, || self.open(&id, path, check.is_stored));
+        let response: Response<Body> = match opening.await {
+            Ok(connection) => {
+                let request: Request<Body> = Request::from_parts(head, body);
+                let response: Response<Body> = self.forward(&id, check, connection, request).await;
+                caller.hold(0);
+                caller.note(true);
+                response
+            }
+            Err(refusal) => self.refuse(&id, path, &refusal),
+        };
+        tally.waits_since.take();
+        response
+    }
+
+    /// Sends a request to its agent once, counts the result, and returns the answer.
+    async fn forward(
+        &self,
+        id: &AgentId,
+        check: CheckPathResponse,
+        connection: Box<dyn Connection>,
+        request: Request<Body>,
+    ) -> Response<Body> {
+        let path: String = request.uri().path().to_owned();
+        match timeout(ANSWERING_MAX, pass(connection, request)).await {
+            Ok(Ok(response)) => {
+                if let Some(verdict) = Verdict::of(response.status(), check) {
+                    self.inbox.note(id, verdict);
+                }
+                for_sender(response)
+            }
             Ok(Err(error)) if is_too_long(&error) => {
                 said(StatusCode::PAYLOAD_TOO_LARGE, "the request is too large\n")
             }
+            // The sender's body broke off, which is no failure of the agent.
+            Ok(Err(error)) if error.is_user() => {
+                said(StatusCode::BAD_REQUEST, "the request is incomplete\n")
+            }
             Ok(Err(error)) => {
                 tracing::warn!(agent = %id, path, %error, "the agent did not answer a webhook");
+                let why: &str = "the connection to the agent broke before its answer (502)";
+                self.inbox.note(id, Verdict::Failed(why.into()));
                 said(StatusCode::BAD_GATEWAY, "no answer\n")
             }
             Err(_) => {
                 tracing::warn!(agent = %id, path, "the agent did not answer a webhook in time");
+                self.inbox
+                    .note(id, Verdict::Failed("the agent did not answer in time (504)".into()));
                 said(StatusCode::GATEWAY_TIMEOUT, "no answer in time\n")
             }
         }
@@ -343,23 +447,6 @@ fn streamed(begin: Bytes, mut body: Incoming, caller: Arc<Caller>) -> Body {
     let begin = (!begin.is_empty()).then(|| Ok(hyper::body::Frame::data(begin)));
     let frames = futures::StreamExt::chain(futures::stream::iter(begin), frames);
     Limited::new(http_body_util::StreamBody::new(frames), BODY_BYTES_MAX).boxed_unsync()
-}
-
-/// Sends a request over a new connection to the agent, and returns the answer.
-async fn pass(
-    connection: Box<dyn Connection>,
-    request: Request<Body>,
-) -> Result<Response<Body>, hyper::Error> {
-    let (mut agent, transfer) = http1::handshake(TokioIo::new(connection)).await?;
-    // This task ends with the connection, after the last byte of the answer. The caller sees
-    // errors.
-    tokio::spawn(transfer);
-    let (mut head, body) = agent.send_request(request).await?.into_parts();
-    if matches!(head.status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) {
-        return Ok(nothing_here());
-    }
-    clean(&mut head.headers);
-    Ok(Response::from_parts(head, body.map_err(Error::from).boxed_unsync()))
 }
 
 #[cfg(test)]

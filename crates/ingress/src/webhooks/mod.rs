@@ -12,14 +12,17 @@
 //!
 //! Read `entry.rs` first: it answers a request. `headers.rs` removes headers that must not pass.
 //! `certificate.rs` reads the certificate, and reads it again after each renewal. `callers.rs`
-//! decides which connections make room for others.
+//! decides which connections make room for others. `stored.rs` answers for stored paths, and
+//! `exchange.rs` sends one request to an agent.
 //!
 //! This folder may import `backend` and `http_api`.
 
 mod callers;
 mod certificate;
 mod entry;
+mod exchange;
 mod headers;
+mod stored;
 
 use std::{sync::Arc, time::Duration};
 
@@ -37,11 +40,14 @@ use tokio_io_timeout::TimeoutStream;
 use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 
-pub use self::certificate::check;
 use self::{
     callers::{Caller, Callers},
     certificate::Certificate,
     entry::Entry,
+};
+pub use self::{
+    certificate::check,
+    stored::{Inbox, Verdict, deliver},
 };
 use crate::{backend::Backend, http_api::HttpApi};
 
@@ -60,12 +66,13 @@ const LOG_PAUSE: Duration = Duration::from_secs(60);
 pub async fn receive(
     settings: Webhooks,
     backend: Arc<dyn Backend>,
+    inbox: Arc<dyn Inbox>,
     api: HttpApi,
     pause: Duration,
     stop: CancellationToken,
 ) -> watch::Receiver<Option<String>> {
     let (problem, view) = watch::channel(None);
-    let answering = Arc::new(Entry::new(backend, settings.api.then_some(api)));
+    let answering = Arc::new(Entry::new(backend, inbox, settings.api.then_some(api)));
     let mut entry = Listener {
         settings,
         answering,

@@ -482,6 +482,7 @@ pub fn agent(state: &core::State, agent: &core::Agent) -> v1::Agent {
         place_time: Some(timestamp(p.placed)),
         evidence: evidence(&p.evidence),
         evicting: p.evicting,
+        is_chosen: p.is_chosen(),
         next_node: p.next.map(|node| format!("nodes/{node}")).unwrap_or_default(),
         next_node_display_name: p.next.map(name).unwrap_or_default(),
     });

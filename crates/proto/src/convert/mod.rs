@@ -12,3 +12,4 @@ pub mod models;
 pub mod placement;
 pub mod storage;
 pub mod tasks;
+mod webhooks;

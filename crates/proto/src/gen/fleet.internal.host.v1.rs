@@ -796,6 +796,43 @@ impl ::prost::Name for ReadTaskLogResponse {
         "/fleet.internal.host.v1.ReadTaskLogResponse".into()
     }
 }
+/// Request for AttemptService.ReadWork.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReadWorkRequest {
+    /// The agent, as "fleet/agent".
+    #[prost(string, tag = "1")]
+    pub agent: ::prost::alloc::string::String,
+}
+impl ::prost::Name for ReadWorkRequest {
+    const NAME: &'static str = "ReadWorkRequest";
+    const PACKAGE: &'static str = "fleet.internal.host.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.host.v1.ReadWorkRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.host.v1.ReadWorkRequest".into()
+    }
+}
+/// Response of AttemptService.ReadWork.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReadWorkResponse {
+    /// The work, in words. Empty if the agent is idle or not ready.
+    #[prost(string, tag = "1")]
+    pub work: ::prost::alloc::string::String,
+    /// Shortest pause before the next question, in milliseconds.
+    #[prost(uint32, tag = "2")]
+    pub pause_ms: u32,
+}
+impl ::prost::Name for ReadWorkResponse {
+    const NAME: &'static str = "ReadWorkResponse";
+    const PACKAGE: &'static str = "fleet.internal.host.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.host.v1.ReadWorkResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.host.v1.ReadWorkResponse".into()
+    }
+}
 /// Generated client implementations.
 pub mod attempt_service_client {
     #![allow(
@@ -982,6 +1019,33 @@ pub mod attempt_service_client {
                 );
             self.inner.unary(req, path, codec).await
         }
+        /// Returns the work that the end of an agent's process would interrupt.
+        pub async fn read_work(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ReadWorkRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ReadWorkResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.internal.host.v1.AttemptService/ReadWork",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("fleet.internal.host.v1.AttemptService", "ReadWork"),
+                );
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -1021,6 +1085,14 @@ pub mod attempt_service_server {
             request: tonic::Request<super::ReadTaskLogRequest>,
         ) -> std::result::Result<
             tonic::Response<super::ReadTaskLogResponse>,
+            tonic::Status,
+        >;
+        /// Returns the work that the end of an agent's process would interrupt.
+        async fn read_work(
+            &self,
+            request: tonic::Request<super::ReadWorkRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ReadWorkResponse>,
             tonic::Status,
         >;
     }
@@ -1223,6 +1295,51 @@ pub mod attempt_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ReadTaskLogSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.internal.host.v1.AttemptService/ReadWork" => {
+                    #[allow(non_camel_case_types)]
+                    struct ReadWorkSvc<T: AttemptService>(pub Arc<T>);
+                    impl<
+                        T: AttemptService,
+                    > tonic::server::UnaryService<super::ReadWorkRequest>
+                    for ReadWorkSvc<T> {
+                        type Response = super::ReadWorkResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ReadWorkRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as AttemptService>::read_work(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ReadWorkSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -1790,6 +1790,9 @@ pub struct PlacementRecord {
     /// True if the leader has chosen a HOME or copy on the node itself.
     #[prost(bool, tag = "50")]
     pub expects_home: bool,
+    /// Node that an operator has chosen for the agent; absent for none.
+    #[prost(uint64, optional, tag = "260")]
+    pub chosen: ::core::option::Option<u64>,
     /// Set when the node has lost the agent's HOME: the time until which the agent may have run in that
     /// HOME, in milliseconds since 1970. Otherwise 0.
     #[prost(uint64, tag = "13")]
@@ -4111,7 +4114,7 @@ pub struct EvictAgents {
     /// The agents, with their destinations.
     #[prost(message, repeated, tag = "1")]
     pub agents: ::prost::alloc::vec::Vec<Eviction>,
-    /// Reason, with the same values as EventRecord.agent_evicted.
+    /// Reason, with the same values as EventRecord.agent_evicted, or 8 for an operator's choice.
     #[prost(uint32, tag = "2")]
     pub cause: u32,
 }

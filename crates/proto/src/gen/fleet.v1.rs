@@ -2600,6 +2600,9 @@ pub struct Placement {
     /// Name that the operator gave `next_node`.
     #[prost(string, tag = "150")]
     pub next_node_display_name: ::prost::alloc::string::String,
+    /// True if an operator has moved the agent to this node, so that no rebalance moves the agent.
+    #[prost(bool, tag = "260")]
+    pub is_chosen: bool,
 }
 impl ::prost::Name for Placement {
     const NAME: &'static str = "Placement";
@@ -3048,6 +3051,16 @@ pub struct MoveAgentRequest {
     /// Idempotency key that the caller chooses; see CreateAgentRequest.
     #[prost(string, tag = "3")]
     pub request_id: ::prost::alloc::string::String,
+    /// If true, the call fails with AGENT_BUSY while the agent works, and the agent keeps serving.
+    ///
+    /// Repeat the call. The server stops refusing after its timer `interrupt_wait_ms`, or after
+    /// `task_wait_ms` for a task.
+    #[prost(bool, tag = "260")]
+    pub wait_for_idle: bool,
+    /// If true, the agent does not move, and loses `Placement.is_chosen`. `node` must be empty, and
+    /// servers without `is_chosen` move the agent instead.
+    #[prost(bool, tag = "261")]
+    pub release: bool,
 }
 impl ::prost::Name for MoveAgentRequest {
     const NAME: &'static str = "MoveAgentRequest";
@@ -3159,6 +3172,12 @@ pub struct RestartAgentRequest {
     /// Idempotency key that the caller chooses; see CreateAgentRequest.
     #[prost(string, tag = "2")]
     pub request_id: ::prost::alloc::string::String,
+    /// If true, the call fails with AGENT_BUSY while the agent works, and the agent keeps serving.
+    ///
+    /// Repeat the call. The server stops refusing after its timer `interrupt_wait_ms`, or after
+    /// `task_wait_ms` for a task.
+    #[prost(bool, tag = "260")]
+    pub wait_for_idle: bool,
 }
 impl ::prost::Name for RestartAgentRequest {
     const NAME: &'static str = "RestartAgentRequest";
@@ -8291,7 +8310,7 @@ impl ::prost::Name for NodeMemory {
     }
 }
 /// Progress of a node's drain. The server sets all fields.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Drain {
     /// Largest number of agents that move at the same time. 0 for no limit.
     #[prost(uint32, tag = "1")]
@@ -8312,6 +8331,9 @@ pub struct Drain {
     /// The drain is complete when this number and `agents_left` are 0.
     #[prost(uint32, tag = "5")]
     pub homes_left: u32,
+    /// Reasons why the next agents have not left yet, in words: at most 3.
+    #[prost(string, repeated, tag = "260")]
+    pub waits_for: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 impl ::prost::Name for Drain {
     const NAME: &'static str = "Drain";
@@ -8498,6 +8520,9 @@ pub struct DrainNodeRequest {
     /// deadline.
     #[prost(message, optional, tag = "4")]
     pub deadline: ::core::option::Option<::prost_types::Duration>,
+    /// If true, the drain waits neither for idle moments nor for tasks, until another node leads.
+    #[prost(bool, tag = "260")]
+    pub interrupt_now: bool,
 }
 impl ::prost::Name for DrainNodeRequest {
     const NAME: &'static str = "DrainNodeRequest";
@@ -12350,6 +12375,10 @@ pub struct ResumeChangeRequest {
     /// Number of the change; 0 for the newest change that has stopped.
     #[prost(uint64, tag = "90")]
     pub number: u64,
+    /// If true, the change waits neither for idle moments nor for tasks, until another node leads.
+    /// Number 0 then stands for the newest change that runs.
+    #[prost(bool, tag = "260")]
+    pub interrupt_now: bool,
 }
 impl ::prost::Name for ResumeChangeRequest {
     const NAME: &'static str = "ResumeChangeRequest";
@@ -16158,6 +16187,9 @@ pub struct StartRebalanceRequest {
     /// The server carries out a request only once, however often it is sent with the same key.
     #[prost(string, tag = "2")]
     pub request_id: ::prost::alloc::string::String,
+    /// If true, agents that work stay for now; see MoveAgentRequest.
+    #[prost(bool, tag = "260")]
+    pub wait_for_idle: bool,
 }
 impl ::prost::Name for StartRebalanceRequest {
     const NAME: &'static str = "StartRebalanceRequest";
@@ -16177,6 +16209,11 @@ pub struct StartRebalanceResponse {
     /// A retry of a request that was carried out returns the moves that began then.
     #[prost(message, repeated, tag = "1")]
     pub moves: ::prost::alloc::vec::Vec<AgentMove>,
+    /// Number of planned moves that have not begun, because they wait for a copy or an idle moment.
+    ///
+    /// Call again for these moves. If all moves wait, the call fails like MoveAgent.
+    #[prost(uint32, tag = "260")]
+    pub moves_waiting: u32,
 }
 impl ::prost::Name for StartRebalanceResponse {
     const NAME: &'static str = "StartRebalanceResponse";

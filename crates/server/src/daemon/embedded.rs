@@ -40,9 +40,9 @@ impl Embedded {
         } else {
             None
         };
-        let (backend, entry) =
+        let (backend, entry, inbox) =
             daemon.listen(voter.as_ref(), host, &leases, Threads::Shared).await?;
-        daemon.receive_webhooks(backend.clone()).await;
+        daemon.receive_webhooks(backend.clone(), inbox).await;
         let api: HttpApi = HttpApi::new(backend, daemon.identity.clone());
         models::listen(&entry, api, daemon.entry_port()?, &daemon.stop);
         if let Some(voter) = &voter {

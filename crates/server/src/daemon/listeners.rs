@@ -21,7 +21,7 @@ use fleet_control::{
 use fleet_ingress::{Backend, http_api::HttpApi, models::Entry, webhooks};
 use fleet_proto::{
     host::{
-        leader_service_server::LeaderServiceServer,
+        inbox_service_server::InboxServiceServer, leader_service_server::LeaderServiceServer,
         model_entry_service_server::ModelEntryServiceServer,
         registration_service_server::RegistrationServiceServer,
     },
@@ -38,7 +38,10 @@ use tonic::{
 };
 
 use super::{Daemon, host_services::HostServices, listen_ip, reflection, voter::VoterServices};
-use crate::access::{self, Agents};
+use crate::{
+    access::{self, Agents},
+    inbox,
+};
 
 /// Most connections of clients that need no certificate, agents among them. Each connection takes
 /// about 50 KB.
@@ -134,18 +137,18 @@ impl Daemon {
     }
 
     /// Binds the three listeners, and serves them until the daemon stops. Returns access to all
-    /// agents, and the entry for models.
+    /// agents, the entry for models, and the way to the stored webhooks.
     pub(super) async fn listen(
         &self,
         voter: Option<&VoterServices>,
         mut services: HostServices,
         leases: &Arc<Leases>,
         threads: Threads,
-    ) -> Result<(Arc<dyn Backend>, Arc<Entry>)> {
+    ) -> Result<(Arc<dyn Backend>, Arc<Entry>, Arc<inbox::Client>)> {
         let raft = voter.map(|voter| voter.raft.clone());
         let (members, identity) = (services.host.members(), self.identity.clone());
         let routes = Arc::new(access::Routes::new(self.me.node, raft.clone(), members, identity));
-        let agents = Agents::new(services.host.clone(), routes);
+        let agents = Agents::new(services.host.clone(), routes.clone());
         let backend: Arc<dyn Backend> = Arc::new(agents.clone());
         let entry = Arc::new(Entry::new(backend.clone(), self.data.path()));
         let mut peer: RoutesBuilder = std::mem::take(&mut services.peer);
@@ -154,7 +157,15 @@ impl Daemon {
                 .max_decoding_message_size(limits::ASSIGNMENT_BYTES_MAX),
         );
         self.listen_for_peers(peer, voter, &services, leases).await?;
-        let api: RoutesBuilder = std::mem::take(&mut services.api);
+        let mut api: RoutesBuilder = std::mem::take(&mut services.api);
+        let queues: Option<Arc<inbox::Service>> =
+            voter.map(|voter| Arc::new(inbox::Service::new(voter.api.clone(), routes.clone())));
+        if let Some((voter, queues)) = voter.zip(queues.clone()) {
+            api.add_service(InboxServiceServer::from_arc(queues));
+            let courier: inbox::Courier =
+                inbox::Courier { api: voter.api.clone(), backend: backend.clone() };
+            tokio::spawn(self.stop.clone().run_until_cancelled_owned(courier.run()));
+        }
         self.listen_for_operators(api, voter, &services, &agents).await?;
         let (leases, identity) = (leases.clone(), self.identity.clone());
         let service = lease_service::Service::new(raft, leases, self.timing, identity);
@@ -168,7 +179,7 @@ impl Daemon {
                 self.spawn(&Handle::current(), bind("lease", address).await?, false, gate, lease)
             }
         }
-        Ok((backend, entry))
+        Ok((backend, entry, inbox::Client::start(queues, routes, services.host.members())))
     }
 
     /// Adds the services for consensus and for registration to `peer`, and serves them all.
@@ -251,13 +262,14 @@ impl Daemon {
     pub(super) async fn receive_webhooks(
         &self,
         backend: Arc<dyn Backend>,
+        inbox: Arc<inbox::Client>,
     ) -> tokio::sync::watch::Receiver<Option<String>> {
         let Some(settings) = self.config.webhooks.clone() else {
             return tokio::sync::watch::channel(None).1;
         };
         let pause = std::time::Duration::from_millis(self.config.timers.certificate_pause_ms);
         let api = HttpApi::new(backend.clone(), self.identity.clone());
-        webhooks::receive(settings, backend, api, pause, self.stop.clone()).await
+        webhooks::receive(settings, backend, inbox, api, pause, self.stop.clone()).await
     }
 
     fn spawn(

@@ -269,9 +269,9 @@ impl Daemon {
         groups.thaw();
         let host = self.host(runtimes, &groups, &guards).await?;
 
-        let (backend, entry) =
+        let (backend, entry, inbox) =
             self.listen(voter, self.host_services(voter, &host), leases, Threads::Own).await?;
-        let webhooks = self.receive_webhooks(backend.clone()).await;
+        let webhooks = self.receive_webhooks(backend.clone(), inbox).await;
         self.watch_own_address();
         let degraded = self.prepare_network(&host, &leased, range);
         let api = HttpApi::new(backend, self.identity.clone());

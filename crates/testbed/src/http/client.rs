@@ -90,7 +90,8 @@ impl Client {
         self.send(head, body.to_string()).await
     }
 
-    async fn send(&self, mut head: Builder, body: String) -> Answer {
+    /// Sends any request.
+    pub async fn send(&self, mut head: Builder, body: String) -> Answer {
         for (name, value) in &self.headers {
             head = head.header(*name, value);
         }

@@ -1,7 +1,6 @@
 //! A server that records its requests, and answers them as a test says.
 
 use std::{
-    convert::Infallible,
     net::SocketAddr,
     sync::{Arc, Mutex},
 };
@@ -19,6 +18,9 @@ pub struct Server {
 }
 
 impl Server {
+    /// Status that makes the server close the connection without an answer.
+    pub const HANG_UP: u16 = 444;
+
     /// Starts a server that answers each request with `answer`.
     pub async fn start<F>(answer: F) -> Self
     where
@@ -43,12 +45,12 @@ impl Server {
         self,
         request: Request<Incoming>,
         answer: impl Fn(&Request<String>) -> Response<String>,
-    ) -> Result<Response<String>, Infallible> {
+    ) -> Result<Response<String>, &'static str> {
         let (head, body) = request.into_parts();
         let request: Request<String> = Request::from_parts(head, super::text_of(body).await);
         let response: Response<String> = answer(&request);
         self.requests.lock().expect("no holder panics").push(request);
-        Ok(response)
+        if response.status() == Self::HANG_UP { Err("the server hangs up") } else { Ok(response) }
     }
 
     /// Returns all requests so far, the oldest first.

@@ -40,6 +40,11 @@ fn now_ms() -> u64 {
     START_MS + u64::try_from(start.elapsed().as_millis()).expect("a short test")
 }
 
+/// Lets the clocks of the product jump ahead, while tokio's timers stay. The jump ends all leases.
+pub fn jump(by: Duration) {
+    *START.lock().expect("no holder panics").as_mut().expect("a test has begun") -= by;
+}
+
 /// Runs `test` on the paused clock, which all clocks of the product follow.
 pub(crate) fn run_paused(test: impl Future<Output = ()>) {
     let _turn: MutexGuard<'_, ()> = TURN.lock().unwrap_or_else(PoisonError::into_inner);

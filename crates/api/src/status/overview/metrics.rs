@@ -195,6 +195,29 @@ impl Scrape {
         }
     }
 
+    fn of_webhooks(&self, state: &State) {
+        let help: &str = "Number of stored webhooks that wait for the agent.";
+        let waiting: GaugeVec = self.gauge("fleet_webhooks_waiting", help, &["fleet", "agent"]);
+        let options: Opts = Opts::new("fleet_webhooks_total", "Stored and failed webhooks.");
+        let ended: CounterVec = self
+            .add(CounterVec::new(options, &["fleet", "agent", "outcome"]).expect("a valid name"));
+        for (id, counts) in state.webhook_counts() {
+            let [fleet, agent]: [&str; 2] = [id.fleet.as_str(), id.agent.as_str()];
+            waiting
+                .with_label_values(&[fleet, agent])
+                .set(float(state.webhooks_of(id).count() as u64));
+            for (outcome, count) in [
+                ("delivered", counts.delivered),
+                ("dropped", counts.dropped),
+                ("expired", counts.expired),
+                ("refused", counts.refused),
+                ("failed", counts.failed),
+            ] {
+                ended.with_label_values(&[fleet, agent, outcome]).inc_by(float(count));
+            }
+        }
+    }
+
     fn of_agents(&self, agents: &AllFacts) {
         let labels = ["fleet", "agent"];
         let ready = self.gauge("fleet_agent_ready", "1 if the agent is ready.", &labels);
@@ -224,6 +247,7 @@ async fn text(api: Arc<Api>, has_agents: bool) -> Result<String, Status> {
         scrape.of_memory(&status);
         api.raft.read(|state| scrape.of_fleets(&api, state, &agents));
         api.raft.read(|state| scrape.of_tasks(state));
+        api.raft.read(|state| scrape.of_webhooks(state));
         if has_agents {
             scrape.of_agents(&agents);
         }

@@ -38,6 +38,11 @@ pub struct Definition {
     /// A node with an entry for webhooks passes such requests on. The number is 0 by default.
     #[arg(long = "public-path", value_parser = public_path, value_name = "PATH[=NUMBER]")]
     pub public_paths: Vec<(String, u32)>,
+    /// Public path whose requests the cluster stores while the agent is away; may be repeated
+    ///
+    /// The sender gets 202, and the agent gets the requests later, in order and at least once.
+    #[arg(long = "stored-path", value_name = "PATH")]
+    pub stored_paths: Vec<String>,
     /// A route of the fleet and the provider's name for a model, like main/gpt-5; '' for none
     ///
     /// OpenClaw needs no other configuration for the model, and never gets the provider's key.
@@ -132,6 +137,7 @@ impl Definition {
         mask.add("secrets", &mut spec.secrets, self.secrets);
         let public = self.public_paths.into_iter().collect();
         mask.extend("public_paths", &mut spec.public_paths, public);
+        mask.add("stored_paths", &mut spec.stored_paths, self.stored_paths);
         mask.extend("labels", &mut spec.labels, unique("--label", self.labels)?);
         mask.set("version", &mut spec.version, self.version);
         mask.set("description", &mut spec.description, self.description);

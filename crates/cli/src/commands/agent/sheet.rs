@@ -23,6 +23,9 @@ use crate::{
     output::{self, age, amount, cores, labels, masked, requests, short},
 };
 
+/// Note on an agent that an operator has moved.
+const CHOSEN: &str = "an operator chose this node; `agent move --release` allows rebalancing again";
+
 /// Describes the acknowledgements that have left without a copy.
 fn uncopied(answers: &UncopiedAnswers) -> String {
     let UncopiedAnswers { count, age_ms, cause } = answers;
@@ -228,6 +231,7 @@ pub fn sheet(agent: &Agent) -> String {
         ("ports", ports),
         ("generation", agent.generation.to_string()),
         ("why here", placement.evidence),
+        ("stays", if placement.is_chosen { CHOSEN.into() } else { String::new() }),
         ("pid", agent.pid.to_string()),
         ("starts", agent.starts.to_string()),
         ("uses", agent.load.map(idle::uses).unwrap_or_default()),

@@ -46,6 +46,9 @@ pub struct UpdateAgent {
     /// Close this path to callers outside the cluster; may be repeated
     #[arg(long, value_name = "PATH")]
     pub remove_public_path: Vec<String>,
+    /// Store no further requests for this path, which stays public; may be repeated
+    #[arg(long, value_name = "PATH")]
+    pub remove_stored_path: Vec<String>,
     /// Remove this label of the agent; may be repeated
     #[arg(long, value_name = "KEY")]
     pub remove_label: Vec<String>,
@@ -73,6 +76,7 @@ fn request(args: UpdateAgent, mut agent: v1::Agent) -> Result<UpdateAgentRequest
     mask.remove("environment", &mut spec.environment, &plain);
     mask.drop("secrets", &mut spec.secrets, &args.remove_secret);
     mask.remove("public_paths", &mut spec.public_paths, &args.remove_public_path);
+    mask.drop("stored_paths", &mut spec.stored_paths, &args.remove_stored_path);
     mask.remove("labels", &mut spec.labels, &args.remove_label);
     mask.remove("node_labels", &mut spec.node_labels, &args.remove_node_label);
     args.definition.write(&mut spec, &mut mask)?;

@@ -186,6 +186,9 @@ pub async fn compare(client: &Client, stated: &[Stated]) -> Result<Vec<Compared>
     for fleet in stated {
         all.push(compare_one(client, fleet).await?);
     }
+    if all.iter().flat_map(Compared::specs).any(|(_, spec)| !spec.stored_paths.is_empty()) {
+        crate::commands::models::check_stored_paths_known(client).await?;
+    }
     if all.iter().any(Compared::needs_new_leader) {
         check_known(client).await?;
     }

@@ -158,6 +158,9 @@ pub struct AgentEntry {
     /// Numbers of the ports that answer requests from outside the cluster, by path.
     #[serde(default, skip_serializing_if = "is_default")]
     public_paths: BTreeMap<String, u32>,
+    /// Public paths whose requests the cluster stores while the agent is away.
+    #[serde(default, skip_serializing_if = "is_default")]
+    stored_paths: Vec<String>,
     /// A route of the fleet and the name of a model there, as `route/model`.
     #[serde(default, skip_serializing_if = "is_default")]
     model: String,
@@ -321,6 +324,7 @@ impl AgentEntry {
             // `Sets::read` gives the digest.
             files: None,
             public_paths: self.public_paths.clone(),
+            stored_paths: self.stored_paths.clone(),
             model: self.model.trim().to_owned(),
             tokens_per_day: self.tokens_per_day,
             network: network(&self.network).map_err(|why| anyhow!(why))?,
@@ -376,6 +380,7 @@ impl From<Agent> for AgentEntry {
             secrets: spec.secrets,
             files: spec.files.map(|set| Files::Text(set.digest)),
             public_paths: spec.public_paths,
+            stored_paths: spec.stored_paths,
             labels: spec.labels,
             ports: spec.ports,
             limits: spec.limits.unwrap_or_default().into(),
@@ -608,7 +613,7 @@ fleets:
     agents:
       a: {runtime: exec, command: ['yes', '1'], environment: {E: ''}, class: pinned, stopped: true}
       c: {runtime: exec, command: ['yes'], secret_environment: {HOOK: hook}, public_paths: {/in: 1}}
-      d: {runtime: exec, command: ['yes'], secrets: [own], description: says yes}
+      d: {runtime: exec, command: ['yes'], secrets: [own], description: says yes, stored_paths: [/a]}
       b:
         runtime: openclaw
         config: {models: {none: null, no: false}}

@@ -215,6 +215,9 @@ pub(super) fn put_operation(operation: &core::Operation) -> wire::command::Opera
         Op::PauseSchedule(o) => Wire::PauseSchedule(tasks::put_pause(o)),
         Op::DeleteSchedule(o) => Wire::DeleteSchedule(tasks::put_key(&o.schedule)),
         Op::FireSchedule(o) => Wire::FireSchedule(tasks::put_fire(o)),
+        Op::StoreWebhook(o) => Wire::StoreWebhook(super::webhooks::put_store(o)),
+        Op::RemoveWebhook(o) => Wire::RemoveWebhook(super::webhooks::put_remove(o)),
+        Op::CountWebhooks(o) => Wire::CountWebhooks(super::webhooks::put_failures(o)),
         Op::CreateGrant(o) => Wire::CreateGrant(access::put_create_grant(o)),
         Op::RevokeGrant(o) => Wire::RevokeGrant(o.name.to_string()),
         Op::EndCertificates(_) => Wire::EndCertificates(wire::EndCertificates {}),
@@ -644,6 +647,9 @@ pub(super) fn get_operation(operation: wire::command::Operation) -> Result<core:
             schedule: tasks::get_key(Some(o))?,
         }),
         Wire::FireSchedule(o) => Op::FireSchedule(tasks::get_fire(o)?),
+        Wire::StoreWebhook(o) => Op::StoreWebhook(super::webhooks::get_store(o)?),
+        Wire::RemoveWebhook(o) => Op::RemoveWebhook(super::webhooks::get_remove(o)?),
+        Wire::CountWebhooks(o) => Op::CountWebhooks(super::webhooks::get_failures(o)?),
         Wire::CreateGrant(o) => Op::CreateGrant(access::get_create_grant(o)?),
         Wire::RevokeGrant(name) => {
             Op::RevokeGrant(core::commands::RevokeGrant { name: parse("grant", &name)? })

@@ -15,15 +15,17 @@ mod notifiers;
 mod records;
 mod rollouts;
 mod tasks;
+mod webhooks;
 
 use fleet_core::{
     self as core,
-    model::{AttemptEnd, TaskReason, TaskState},
+    model::{AttemptEnd, TaskReason, TaskState, WebhookFate},
 };
 use fleet_types::{AgentClass, Labels, NodeId, PortBlock, SecretName};
 
 pub use batch::{decode_batch, encode_batch};
-pub use records::{decode_record, encode_key, encode_record, is_about_task};
+pub use records::{decode_record, encode_key, encode_record, is_queued_work};
+pub use webhooks::{get_failures, put_failures};
 
 /// Error for stored bytes that cannot be decoded.
 #[derive(Debug, thiserror::Error)]
@@ -115,7 +117,7 @@ coded!(put_home_mode, get_home_mode, core::HomeMode, "mode of HOME",
 coded!(put_cause, get_cause, core::Cause, "cause",
     1 => core::Cause::Operator, 2 => core::Cause::Drain, 3 => core::Cause::Rebalance,
     4 => core::Cause::UnfitNode, 5 => core::Cause::PortsTaken,
-    6 => core::Cause::DrainOverdue, 7 => core::Cause::Shutdown);
+    6 => core::Cause::DrainOverdue, 7 => core::Cause::Shutdown, 8 => core::Cause::Choice);
 coded!(put_role_cause, get_role_cause, core::RoleCause, "role cause",
     1 => core::RoleCause::Operator, 2 => core::RoleCause::VoterGone, 3 => core::RoleCause::Gone,
     4 => core::RoleCause::TooFew, 5 => core::RoleCause::TooMany, 6 => core::RoleCause::Spread);
@@ -162,3 +164,5 @@ coded!(put_task_reason, get_task_reason, TaskReason, "reason of a task",
 coded!(put_attempt_end, get_attempt_end, AttemptEnd, "end of an attempt",
     1 => AttemptEnd::Replied, 2 => AttemptEnd::Failed, 3 => AttemptEnd::ProcessGone,
     4 => AttemptEnd::NodeLost, 5 => AttemptEnd::Stopped, 6 => AttemptEnd::Undelivered);
+coded!(put_fate, get_fate, WebhookFate, "fate of a webhook",
+    1 => WebhookFate::Delivered, 2 => WebhookFate::Dropped, 3 => WebhookFate::Expired);

@@ -218,6 +218,7 @@ pub(super) fn put_spec(s: &core::AgentSpec) -> wire::AgentSpec {
         network: put_network(s.network),
         idle: s.idle.map_or(0, put_idle),
         description: s.description.clone(),
+        stored_paths: s.stored_paths.to_vec(),
         public_paths: s
             .public_paths
             .iter()
@@ -252,6 +253,7 @@ pub(super) fn get_spec(s: Option<wire::AgentSpec>) -> Result<core::AgentSpec> {
         network: get_network(s.network)?,
         idle: (s.idle > 0).then(|| get_idle(s.idle)).transpose()?,
         description: s.description,
+        stored_paths: s.stored_paths.into(),
         public_paths: s.public_paths.into_iter().map(public).collect::<Result<_>>()?,
         ports: port("block size", s.ports)?,
         labels: labels(s.labels)?,
@@ -394,6 +396,7 @@ fn put_agent(a: &core::Agent) -> wire::AgentRecord {
             parked_epoch: p.parked.as_ref().map_or(0, |parked| parked.1.0),
             restarted_ms: p.restarted.0,
             expects_home: p.expects_home,
+            chosen: p.chosen.map(|node| node.0),
             home_node: p.home.map_or(0, |node| node.0),
             home_lost_ms: p.home_lost.0,
         }),
@@ -434,6 +437,7 @@ fn get_agent(a: wire::AgentRecord) -> Result<core::Agent> {
             placed: Timestamp(p.placed_ms),
             home: some_node(p.home_node),
             expects_home: p.expects_home,
+            chosen: p.chosen.map(NodeId),
             home_lost: Timestamp(p.home_lost_ms),
         })
     };
@@ -577,6 +581,8 @@ pub fn encode_key(key: &core::Key) -> Vec<u8> {
         Key::TaskText(core::model::TextKey::Prompt(id)) => ('x', format!("{id}/prompt")),
         Key::TaskText(core::model::TextKey::Result(id)) => ('x', format!("{id}/result")),
         Key::Schedule((fleet, name)) => ('l', format!("{fleet}/{name}")),
+        Key::Webhook(agent, serial) => ('w', format!("{agent}/{serial:020}")),
+        Key::WebhookCounts(agent) => ('i', agent.to_string()),
         Key::Grant(name) => ('g', name.to_string()),
         Key::Audit(serial) => ('d', format!("{serial:020}")),
         Key::Usage(day, agent) => ('m', format!("{:010}/{agent}", day.0)),
@@ -586,9 +592,9 @@ pub fn encode_key(key: &core::Key) -> Vec<u8> {
     format!("{kind}{name}").into_bytes()
 }
 
-/// Returns whether an encoded key belongs to a task or to one of its texts.
-pub fn is_about_task(key: &[u8]) -> bool {
-    matches!(key.first(), Some(b'k' | b'x'))
+/// Returns whether an encoded key belongs to a task, to its texts or to a stored webhook.
+pub fn is_queued_work(key: &[u8]) -> bool {
+    matches!(key.first(), Some(b'k' | b'x' | b'w'))
 }
 
 /// Encodes a record for storage.
@@ -661,6 +667,10 @@ pub fn encode_record(record: &core::Record) -> Vec<u8> {
         core::Record::Task(it) => Kind::Task(super::tasks::put_task(it)),
         core::Record::TaskText(it) => Kind::TaskText(super::tasks::put_text(it)),
         core::Record::Schedule(it) => Kind::Schedule(super::tasks::put_schedule(it)),
+        core::Record::Webhook(it) => Kind::Webhook(super::webhooks::put_webhook(it)),
+        core::Record::WebhookCounts(agent, it) => {
+            Kind::WebhookCounts(super::webhooks::put_counts(agent, it))
+        }
         core::Record::Grant(grant) => Kind::Grant(access::put_grant(grant)),
         core::Record::Audit(entry) => Kind::Audit(access::put_entry(entry)),
         core::Record::Usage(usage) => Kind::Usage(models::put_usage(usage)),
@@ -674,6 +684,7 @@ pub fn encode_record(record: &core::Record) -> Vec<u8> {
 ///
 /// # Errors
 /// Returns an error if the bytes are not a record.
+#[expect(clippy::too_many_lines, reason = "one arm a kind of record")]
 pub fn decode_record(bytes: &[u8]) -> Result<core::Record> {
     use wire::record::Kind;
     Ok(match need("record", wire::Record::decode(bytes)?.kind)? {
@@ -738,6 +749,8 @@ pub fn decode_record(bytes: &[u8]) -> Result<core::Record> {
         Kind::Task(it) => core::Record::Task(super::tasks::get_task(it)?.into()),
         Kind::TaskText(it) => core::Record::TaskText(super::tasks::get_text(it)?),
         Kind::Schedule(it) => core::Record::Schedule(super::tasks::get_schedule(it)?.into()),
+        Kind::Webhook(it) => core::Record::Webhook(super::webhooks::get_webhook(it)?),
+        Kind::WebhookCounts(it) => super::webhooks::get_counts(it)?,
         Kind::Notifier(it) => core::Record::Notifier(notifiers::get_notifier(it)?),
         Kind::Grant(grant) => core::Record::Grant(Box::new(access::get_grant(&grant)?)),
         Kind::Audit(entry) => core::Record::Audit(Box::new(access::get_entry(entry)?)),

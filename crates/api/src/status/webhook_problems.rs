@@ -1,0 +1,69 @@
+//! Finds the agents whose webhooks fail, wait or were lost.
+
+use fleet_control::auth::caller::Caller;
+use fleet_core::{Desired, State, model::WebhookCounts};
+use fleet_proto::{resource, v1::Problem};
+use fleet_runtime::clock;
+use fleet_types::{AgentId, Timestamp};
+
+use super::problems::problem;
+
+/// Number of failures without a success from which on an agent's webhooks keep failing.
+const IN_A_ROW_MIN: u64 = 3;
+/// Time for which the status names failures that no further request follows, in milliseconds.
+const FAILING_SHOWN_MS: u64 = 15 * 60 * 1_000;
+/// Age from which on the status names a stored request, in seconds.
+const WAITING_S: u64 = 45;
+/// Time for which the status names a lost request, in milliseconds.
+const LOSS_SHOWN_MS: u64 = 3_600 * 1_000;
+
+fn failing(state: &State, id: &AgentId, counts: &WebhookCounts, now: Timestamp) -> Option<Problem> {
+    state.agent(id).filter(|it| it.desired == Desired::Running)?;
+    let WebhookCounts { in_a_row, last_failure, failed_at, .. } = counts;
+    (*in_a_row >= IN_A_ROW_MIN && now < failed_at.plus_ms(FAILING_SHOWN_MS)).then(|| {
+        let message: String = format!("the last {in_a_row} webhooks for agent {id} have failed: {last_failure}");
+        let action: &str = "check the agent's state and log; if the sender never repeats a request, \
+                            use `fleet-cluster agent update --stored-path`";
+        problem("WEBHOOKS_FAILING", message, action)
+    })
+}
+
+fn waiting(state: &State, id: &AgentId, now: Timestamp) -> Option<Problem> {
+    let waited_s: u64 = now.0.saturating_sub(state.webhooks_of(id).next()?.stored.0) / 1_000;
+    (waited_s >= WAITING_S).then(|| {
+        let message: String = format!(
+            "stored webhooks have waited for agent {id} for over {WAITING_S} s; its queue has {}",
+            state.webhooks_of(id).count()
+        );
+        let action: &str = "start the agent, or look in its log for a request that fails; \
+                            requests expire after 24 hours";
+        problem("WEBHOOKS_WAITING", message, action)
+    })
+}
+
+fn lost(id: &AgentId, counts: &WebhookCounts, now: Timestamp) -> Option<Problem> {
+    let WebhookCounts { dropped, expired, last_loss, lost_at, .. } = counts;
+    (dropped + expired > 0 && now < lost_at.plus_ms(LOSS_SHOWN_MS)).then(|| {
+        let message: String = format!(
+            "agent {id} has lost stored webhooks ({dropped} dropped and {expired} expired so far): \
+             {last_loss}"
+        );
+        let action: &str = "send the requests again from the service, unless strangers sent them; \
+                            the leader's log names each request";
+        problem("WEBHOOKS_LOST", message, action)
+    })
+}
+
+/// Returns the problems of the agents that a caller sees.
+pub(crate) fn find(state: &State, caller: &Caller) -> Vec<Problem> {
+    let now: Timestamp = clock::now();
+    let mut found: Vec<Problem> = Vec::new();
+    for (id, counts) in state.webhook_counts().iter().filter(|(id, _)| caller.sees(&id.fleet)) {
+        let own: [Option<Problem>; 3] =
+            [failing(state, id, counts, now), waiting(state, id, now), lost(id, counts, now)];
+        found.extend(
+            own.into_iter().flatten().map(|it| Problem { subject: resource::agent(id), ..it }),
+        );
+    }
+    found
+}

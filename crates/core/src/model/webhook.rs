@@ -1,0 +1,67 @@
+//! Webhooks that wait for their agent, and the counts of webhooks that went wrong.
+
+use alloc::{string::String, vec::Vec};
+
+use fleet_types::{AgentId, Timestamp};
+
+/// A request from outside the cluster that waits for its agent.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Webhook {
+    /// The agent.
+    pub agent: AgentId,
+    /// Position in the agent's queue. No later request for this name gets the same number.
+    pub serial: u64,
+    /// The encrypted request.
+    pub sealed: Vec<u8>,
+    /// Time at which the leader stored the request.
+    pub stored: Timestamp,
+}
+
+/// Reason why a request leaves its queue.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum WebhookFate {
+    /// The agent accepted the request.
+    Delivered,
+    /// The agent rejected the request, or failed too often.
+    Dropped,
+    /// The request became too old.
+    Expired,
+}
+
+/// The counts of one agent's webhooks since the agent's creation.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct WebhookCounts {
+    /// Stored requests that the agent accepted.
+    pub delivered: u64,
+    /// Stored requests that the agent rejected, or failed too often.
+    pub dropped: u64,
+    /// Stored requests that became too old.
+    pub expired: u64,
+    /// Requests that the cluster answered with 503.
+    pub refused: u64,
+    /// Requests whose sender got no answer of the agent, or a 5xx of the agent.
+    pub failed: u64,
+    /// Refused and failed requests since the last success.
+    pub in_a_row: u64,
+    /// Reason for the last refused or failed request; empty for none.
+    pub last_failure: String,
+    /// Time of that request.
+    pub failed_at: Timestamp,
+    /// Description of the last dropped or expired request; empty for none.
+    pub last_loss: String,
+    /// Time of that loss.
+    pub lost_at: Timestamp,
+}
+
+/// The failures of one agent's webhooks since a node's last report.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct WebhookFailures {
+    /// See [`WebhookCounts::refused`].
+    pub refused: u64,
+    /// See [`WebhookCounts::failed`].
+    pub failed: u64,
+    /// Failures after the last success; none if there was no success.
+    pub since_success: Option<u64>,
+    /// Reason for the last failure.
+    pub why: String,
+}

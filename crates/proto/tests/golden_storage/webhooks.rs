@@ -1,0 +1,57 @@
+//! Examples of stored webhooks, their counts and their commands.
+
+use fleet_core::{
+    Admission, AgentDraft, AgentSpec, CreateAgents, Desired, Operation as Op, Record,
+    commands::{CountWebhooks, RemoveWebhook, StoreWebhook},
+    model::{Webhook, WebhookCounts, WebhookFailures, WebhookFate},
+};
+use fleet_proto::convert::storage::{encode_key, is_queued_work};
+use fleet_types::Timestamp;
+
+use super::{agent, spec};
+
+pub fn records() -> [Record; 2] {
+    let webhook =
+        Webhook { agent: agent(), serial: 1_024, sealed: vec![5; 40], stored: Timestamp(9) };
+    let counts = WebhookCounts {
+        delivered: 1,
+        dropped: 2,
+        expired: 3,
+        refused: 4,
+        failed: 5,
+        in_a_row: 6,
+        last_failure: "away".into(),
+        failed_at: Timestamp(7),
+        last_loss: "old".into(),
+        lost_at: Timestamp(8),
+    };
+    [Record::Webhook(webhook), Record::WebhookCounts(agent(), Box::new(counts))]
+}
+
+pub fn operations() -> Vec<Op> {
+    let failures =
+        WebhookFailures { refused: 1, failed: 2, since_success: Some(0), why: "away".into() };
+    let remove = |fate| {
+        Op::RemoveWebhook(RemoveWebhook { agent: agent(), serial: 1_024, fate, why: "old".into() })
+    };
+    let spec = AgentSpec { stored_paths: ["/in".into()].into(), ..spec() };
+    let agents =
+        vec![AgentDraft { name: agent().agent, spec, desired: Desired::Running, node: None }];
+    vec![
+        Op::StoreWebhook(StoreWebhook { agent: agent(), sealed: vec![5; 40] }),
+        remove(WebhookFate::Delivered),
+        remove(WebhookFate::Dropped),
+        remove(WebhookFate::Expired),
+        Op::CountWebhooks(CountWebhooks { agents: [(agent(), failures)].into() }),
+        Op::CreateAgents(CreateAgents {
+            fleet: agent().fleet,
+            agents,
+            admission: Admission::Unchecked,
+        }),
+    ]
+}
+
+#[test]
+fn a_backup_has_the_counts_but_no_stored_webhook() {
+    assert_eq!(records().map(|it| is_queued_work(&encode_key(&it.key()))), [true, false]);
+}

@@ -1,0 +1,225 @@
+//! Sends the stored requests to their agents while this node leads, one at a time for each agent.
+//!
+//! A request leaves its queue only after the agent's answer, and the agent's node holds a 2xx until
+//! a keeper has the HOME. After the loss of either node, the agent may so get a request twice.
+
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
+
+use fleet_api::Api;
+use fleet_control::auth::sealing::open_webhook;
+use fleet_core::{
+    Agent, Operation, State,
+    commands::RemoveWebhook,
+    model::{Webhook, WebhookFate},
+};
+use fleet_ingress::{Backend, Connection, webhooks::deliver};
+use fleet_proto::{
+    convert::api::timestamp, error::reason, storage::HttpRequest, v1::agent::State as AgentState,
+};
+use fleet_raft::{Node, RaftStatus};
+use fleet_runtime::clock;
+use fleet_types::{AgentId, limits::WEBHOOKS_KEPT_MS};
+use tokio::{
+    sync::watch,
+    task::JoinSet,
+    time::{Instant, sleep, timeout},
+};
+
+use super::service::{path_of, running, stored_as};
+
+/// Time for which the leader collects log entries before it looks for new queues.
+const GATHER: Duration = Duration::from_millis(20);
+/// Pause between two attempts to reach an agent that is away.
+const AWAY_PAUSE: Duration = Duration::from_secs(1);
+/// Longest time for one attempt to reach an agent.
+const OPENING_MAX: Duration = Duration::from_secs(3);
+/// Longest pause after an attempt that the agent has failed.
+const BACKOFF_MAX: Duration = Duration::from_secs(30);
+/// Failed attempts after which a request is dropped. Their pauses add up to 91 s.
+const FAILURES_MAX: u32 = 8;
+/// Pause after an agent has asked for a later attempt.
+const BUSY_PAUSE: Duration = Duration::from_secs(2);
+/// Number of such answers after which a request is dropped. A gateway may drain for 315 s.
+const BUSY_MAX: u32 = 300;
+/// Time after an absence in which a 404 may mean that the agent lacks some of its routes yet.
+const WARM_UP: Duration = Duration::from_secs(30);
+
+/// The result of one attempt.
+enum Attempt {
+    /// No byte has reached the agent.
+    Away,
+    /// The path is not public any more.
+    Closed,
+    /// The agent has got the request, and has answered with this status, or not at all.
+    Sent(Option<u16>),
+}
+
+/// Delivers the queues of all agents.
+#[derive(Clone)]
+pub(crate) struct Courier {
+    pub(crate) api: Arc<Api>,
+    pub(crate) backend: Arc<dyn Backend>,
+}
+
+impl Courier {
+    /// Delivers whenever this node leads, until Raft stops.
+    pub(crate) async fn run(self) {
+        let raft: &Node = &self.api.raft;
+        loop {
+            let began: RaftStatus = raft.status();
+            let next_term = async {
+                let mut now: RaftStatus = raft.status();
+                while (now.is_leader, now.term) == (began.is_leader, began.term) {
+                    now = raft.status_after(&now).await;
+                }
+            };
+            tokio::select! {
+                () = next_term => {}
+                () = self.lead(), if began.is_leader => return,
+            }
+        }
+    }
+
+    /// Keeps one task for each queue, until Raft stops.
+    async fn lead(&self) {
+        let mut applied: watch::Receiver<u64> = self.api.raft.applied_index();
+        let mut tasks: JoinSet<AgentId> = JoinSet::new();
+        let mut served: BTreeSet<AgentId> = BTreeSet::new();
+        loop {
+            let new: Vec<AgentId> = self.api.raft.read(|state| {
+                state.agents_with_webhooks().filter(|id| !served.contains(id)).cloned().collect()
+            });
+            for id in new {
+                served.insert(id.clone());
+                tasks.spawn(self.clone().empty_queue(id));
+            }
+            tokio::select! {
+                Some(id) = tasks.join_next() => drop(served.remove(&id.expect("no task panics"))),
+                changed = applied.changed() => match changed {
+                    Ok(()) => sleep(GATHER).await,
+                    Err(_) => return,
+                },
+            }
+        }
+    }
+
+    async fn empty_queue(self, id: AgentId) -> AgentId {
+        let mut back_since: Instant = Instant::now();
+        while let Some(webhook) = self.api.raft.read(|state| state.webhooks_of(&id).next().cloned())
+        {
+            let Some((fate, why)) = Box::pin(self.settle(&webhook, &mut back_since)).await else {
+                continue;
+            };
+            if fate != WebhookFate::Delivered {
+                tracing::warn!(agent = %id, "a stored webhook is lost: {why}");
+            }
+            let remove: RemoveWebhook =
+                RemoveWebhook { agent: id.clone(), serial: webhook.serial, fate, why };
+            while self.api.proposer.submit(Operation::RemoveWebhook(remove.clone())).await.is_err()
+            {
+                sleep(AWAY_PAUSE).await;
+            }
+        }
+        id
+    }
+
+    fn is_first(&self, webhook: &Webhook) -> bool {
+        let first = |state: &State| Some(state.webhooks_of(&webhook.agent).next()?.serial);
+        self.api.raft.read(first) == Some(webhook.serial)
+    }
+
+    /// Returns the state of an agent that should run and has a node.
+    fn state_of(&self, id: &AgentId) -> Option<AgentState> {
+        self.api.raft.read(|state| {
+            let agent: &Agent = running(state, id).filter(|it| it.placement.is_some())?;
+            Some(self.api.observed.state(state, agent))
+        })
+    }
+
+    /// Names a request by the owner's stored path, because the real path may contain a secret.
+    fn describe(&self, webhook: &Webhook, path: &str) -> String {
+        self.api.raft.read(|state| {
+            let listed: Option<&str> =
+                state.agent(&webhook.agent).and_then(|it| stored_as(it, path));
+            let listed: &str = listed.unwrap_or("a former stored path");
+            format!("the request of {} for {listed:.100}", timestamp(webhook.stored))
+        })
+    }
+
+    async fn attempt(&self, webhook: &Webhook, request: &HttpRequest) -> Attempt {
+        if self.state_of(&webhook.agent).is_none() {
+            return Attempt::Away;
+        }
+        let opening = self.backend.open_public(&webhook.agent, path_of(request));
+        let connection: Box<dyn Connection> = match timeout(OPENING_MAX, opening).await {
+            Ok(Ok(connection)) => connection,
+            Ok(Err(refusal)) if reason(&refusal).as_deref() == Some("PATH_NOT_PUBLIC") => {
+                return Attempt::Closed;
+            }
+            _ => return Attempt::Away,
+        };
+        // A newer leader may have delivered the request, or a new agent may have taken the name.
+        if self.api.raft.linearize().await.is_err() || !self.is_first(webhook) {
+            return Attempt::Away;
+        }
+        Attempt::Sent(deliver(connection, request).await)
+    }
+
+    /// Tries a request until its fate is decided; none if the request has left the queue meanwhile.
+    async fn settle(
+        &self,
+        webhook: &Webhook,
+        back_since: &mut Instant,
+    ) -> Option<(WebhookFate, String)> {
+        let root: &[u8; 32] = &self.api.secrets.agent_token_key;
+        let Some(request) = open_webhook(root, &webhook.agent, &webhook.sealed) else {
+            return Some((WebhookFate::Dropped, "a request could not be decrypted".into()));
+        };
+        let lost = |fate: WebhookFate, why: &str| {
+            Some((fate, format!("{} {why}", self.describe(webhook, path_of(&request)))))
+        };
+        let mut failures: u32 = 0;
+        let mut busy: u32 = 0;
+        while self.is_first(webhook) {
+            if clock::now() >= webhook.stored.plus_ms(WEBHOOKS_KEPT_MS) {
+                return lost(WebhookFate::Expired, "has expired");
+            }
+            if self.state_of(&webhook.agent) == Some(AgentState::Starting) {
+                *back_since = Instant::now();
+            }
+            let is_warm: bool = back_since.elapsed() >= WARM_UP;
+            let status: Option<u16> = match self.attempt(webhook, &request).await {
+                Attempt::Away => {
+                    sleep(AWAY_PAUSE).await;
+                    *back_since = Instant::now();
+                    continue;
+                }
+                Attempt::Closed if is_warm => {
+                    return lost(WebhookFate::Dropped, "has a path that is not public");
+                }
+                // The agent's node may not have heard of a new path yet.
+                Attempt::Closed => Some(404),
+                Attempt::Sent(status) => status,
+            };
+            let answer: String = status.map_or_else(|| "no answer".into(), |it| it.to_string());
+            let is_busy: bool =
+                matches!(status, Some(429 | 503)) || status == Some(404) && !is_warm;
+            match status {
+                Some(200..300) => return Some((WebhookFate::Delivered, String::new())),
+                _ if is_busy => busy += 1,
+                None | Some(408 | 500..) => failures += 1,
+                Some(_) => {
+                    return lost(WebhookFate::Dropped, &format!("got {answer} from the agent"));
+                }
+            }
+            if failures == FAILURES_MAX || busy == BUSY_MAX {
+                let why: String =
+                    format!("got {answer} in the last of {} attempts", failures + busy);
+                return lost(WebhookFate::Dropped, &why);
+            }
+            let backoff: Duration = Duration::from_millis(500 << failures).min(BACKOFF_MAX);
+            sleep(if is_busy { BUSY_PAUSE } else { backoff }).await;
+        }
+        None
+    }
+}

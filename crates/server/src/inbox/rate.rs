@@ -1,0 +1,66 @@
+//! Limits the rate at which the leader stores webhooks, for each agent and in total.
+//!
+//! Each limit is a token bucket, kept as the time at which the bucket is full again.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use fleet_core::Rejection;
+use fleet_types::{
+    AgentId,
+    limits::{AGENT_WEBHOOKS_RATE_MAX, WEBHOOK_BYTES_MIN, WEBHOOKS_RATE_MAX},
+};
+use tokio::time::Instant;
+
+/// Time whose allowance a burst may use at once.
+const BURST: Duration = Duration::from_secs(10);
+
+/// The buckets that are not full.
+#[derive(Default)]
+pub(super) struct Rates {
+    agents: BTreeMap<AgentId, Instant>,
+    total: Option<Instant>,
+}
+
+impl Rates {
+    /// Takes `bytes` from the agent's bucket and from the cluster's, or from neither.
+    pub(super) fn admit(
+        &mut self,
+        id: &AgentId,
+        bytes: usize,
+        now: Instant,
+    ) -> Result<(), Rejection> {
+        let take = |full_at: Option<Instant>, rate: usize, what: &'static str| {
+            let micros: u64 = bytes.max(WEBHOOK_BYTES_MIN) as u64 * 1_000_000 / rate as u64;
+            let full_at: Instant = full_at.unwrap_or(now).max(now) + Duration::from_micros(micros);
+            let refusal: Rejection = Rejection::LimitReached { what, limit: rate >> 10 };
+            (full_at <= now + BURST).then_some(full_at).ok_or(refusal)
+        };
+        let own: Instant = take(
+            self.agents.get(id).copied(),
+            AGENT_WEBHOOKS_RATE_MAX,
+            "KiB of stored webhooks a second for an agent",
+        )?;
+        self.total = Some(take(self.total, WEBHOOKS_RATE_MAX, "KiB of stored webhooks a second")?);
+        self.agents.retain(|_, full_at| *full_at > now);
+        self.agents.insert(id.clone(), own);
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_flood_for_one_agent_leaves_room_for_others_until_the_total_is_reached() {
+        let mut rates = Rates::default();
+        let start = Instant::now();
+        let mut flood = |agent: u8, seconds: u64| {
+            let id = format!("f/a{agent}").parse().unwrap();
+            let now = start + Duration::from_secs(seconds);
+            (0..2_000).filter(|_| rates.admit(&id, 1, now).is_ok()).count()
+        };
+        assert_eq!([0, 1, 2, 3, 4, 5].map(|it| flood(it, 0)), [200, 200, 200, 200, 200, 0]);
+        assert_eq!([flood(0, 1), flood(5, 1), flood(0, 3_600)], [20, 80, 200]);
+    }
+}

@@ -1,0 +1,229 @@
+//! Answers the listeners of all nodes: checks paths, stores requests and counts failures.
+
+use std::{
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+use fleet_api::Api;
+use fleet_control::{
+    auth::{gate::hops, sealing::seal_webhook},
+    proposer::{SMALL, not_leader},
+};
+use fleet_core::{
+    Agent, Desired, Lifecycle, Operation, Request as Idempotency, State,
+    commands::{CountWebhooks, StoreWebhook},
+    rules::RULES_OF_WEBHOOKS,
+};
+use fleet_host::rules::public_port;
+use fleet_proto::{
+    convert::storage::get_failures,
+    error::from_rejection,
+    host::{
+        CheckPathRequest, CheckPathResponse, ReportFailuresRequest, ReportFailuresResponse,
+        StoreRequestRequest, StoreRequestResponse, inbox_service_client::InboxServiceClient,
+        inbox_service_server::InboxService,
+    },
+    resource,
+    storage::HttpRequest,
+    v1::agent::State as AgentState,
+};
+use fleet_raft::{Node, RaftStatus};
+use fleet_types::{AgentId, NodeId, limits::WEBHOOK_BYTES_MAX};
+use prost::Message;
+use tokio::time::{Instant, timeout};
+use tonic::{Request, Response, Status, transport::Channel};
+
+use super::rate::Rates;
+use crate::access::{Routes, forwarded};
+
+/// Longest time to ask the leader whether a queue is empty. Afterwards the request is stored.
+const CHECKING_MAX: Duration = Duration::from_secs(1);
+
+/// The service of one voter.
+pub(crate) struct Service {
+    api: Arc<Api>,
+    routes: Arc<Routes>,
+    rates: Mutex<Rates>,
+}
+
+/// Returns the path of a request, without the query.
+pub(super) fn path_of(request: &HttpRequest) -> &str {
+    request.target.split_once('?').map_or(&request.target, |(path, _)| path)
+}
+
+/// Returns the entry of an agent's stored paths that covers `path`.
+pub(super) fn stored_as<'a>(agent: &'a Agent, path: &str) -> Option<&'a str> {
+    let mut listed = agent.spec.stored_paths.iter().map(String::as_str);
+    listed.find(|listed| public_port(path, std::iter::once((*listed, 0))).is_some())
+}
+
+/// Returns an agent if the agent exists and should run.
+pub(super) fn running<'a>(state: &'a State, id: &AgentId) -> Option<&'a Agent> {
+    state.agent(id).filter(|it| it.desired == Desired::Running && it.lifecycle == Lifecycle::Live)
+}
+
+fn parse_agent(name: &str) -> Result<AgentId, Status> {
+    name.parse().map_err(|_| Status::invalid_argument("the agent's name is not valid"))
+}
+
+fn idempotency(request_id: &str) -> Result<Option<Idempotency>, Status> {
+    // Nodes draw a random id for each request, and a hash of the content would tell about the body.
+    Ok(resource::parse_request_id(request_id)?.map(|id| Idempotency { id, fingerprint: 0 }))
+}
+
+impl Service {
+    pub(crate) fn new(api: Arc<Api>, routes: Arc<Routes>) -> Self {
+        Self { api, routes, rates: Mutex::default() }
+    }
+
+    /// Returns a client for the leader; none if this node leads. A call is passed on only once.
+    fn leader<T>(
+        &self,
+        request: &Request<T>,
+    ) -> Result<Option<InboxServiceClient<Channel>>, Status> {
+        let raft: &Node = &self.api.raft;
+        let leader: NodeId = raft.leader().ok_or_else(|| not_leader(None))?;
+        if leader == raft.id() {
+            return Ok(None);
+        }
+        let address: String = raft
+            .read(|state| Some(state.nodes().get(&leader)?.address.api.clone()))
+            .filter(|_| hops(request.metadata().as_ref()) == 0)
+            .ok_or_else(|| not_leader(Some(leader)))?;
+        Ok(Some(InboxServiceClient::new(self.routes.link(leader, &address)?)))
+    }
+
+    /// Ends a call at the next election, which comes seconds before a dead connection times out.
+    async fn until_election<T>(
+        &self,
+        call: impl Future<Output = Result<T, Status>>,
+    ) -> Result<T, Status> {
+        let seen: RaftStatus = self.api.raft.status();
+        tokio::select! {
+            answer = call => answer,
+            now = self.api.raft.status_after(&seen) => Err(not_leader(now.leader)),
+        }
+    }
+
+    /// Answers from this node's state. Only the leader knows `must_queue`.
+    fn look_up(&self, id: &AgentId, path: &str) -> CheckPathResponse {
+        self.api.raft.read(|state| {
+            let agent: Option<&Agent> =
+                running(state, id).filter(|it| stored_as(it, path).is_some());
+            // An agent that starts may listen already, and answer 404 until it has all its routes.
+            let is_up = |agent: &Agent| {
+                matches!(
+                    self.api.observed.state(state, agent),
+                    AgentState::Ready | AgentState::Unready
+                )
+            };
+            CheckPathResponse {
+                is_stored: agent.is_some(),
+                must_queue: agent
+                    .is_some_and(|it| !is_up(it) || state.webhooks_of(id).next().is_some()),
+                is_failing: state.webhook_counts().get(id).is_some_and(|it| it.in_a_row > 0),
+            }
+        })
+    }
+
+    async fn store(&self, call: StoreRequestRequest) -> Result<(), Status> {
+        let agent: AgentId = parse_agent(&call.agent)?;
+        let key: Option<Idempotency> = idempotency(&call.request_id)?;
+        let request: HttpRequest = call
+            .request
+            .filter(|it| it.encoded_len() <= WEBHOOK_BYTES_MAX)
+            .ok_or_else(|| Status::invalid_argument("the request is missing or too large"))?;
+        let raft: &Node = &self.api.raft;
+        raft.linearize().await.map_err(|_| not_leader(None))?;
+        if raft.read(|state| key.as_ref().is_some_and(|it| state.requests().contains_key(&it.id))) {
+            return Ok(());
+        }
+        if !self.look_up(&agent, path_of(&request)).is_stored {
+            return Err(Status::not_found("no running agent has this stored path"));
+        }
+        let sealed: Vec<u8> = seal_webhook(&self.api.secrets.agent_token_key, &agent, &request);
+        let bytes: usize = sealed.len();
+        // Check before the proposal, because a rejected command takes room in the log, too.
+        raft.read(|state| state.check_webhook_room(&agent, bytes))
+            .and_then(|()| {
+                self.rates.lock().expect("no holder panics").admit(&agent, bytes, Instant::now())
+            })
+            .map_err(|limit| from_rejection(&limit))?;
+        let operation: Operation = Operation::StoreWebhook(StoreWebhook { agent, sealed });
+        self.api.proposer.commit(key, SMALL + bytes, Box::new(|_| Ok(operation))).await.map(drop)
+    }
+
+    async fn count(&self, call: ReportFailuresRequest) -> Result<(), Status> {
+        let bytes: usize = call.encoded_len();
+        let key: Option<Idempotency> = idempotency(&call.request_id)?;
+        let mut count: CountWebhooks = get_failures(call.failures.unwrap_or_default())
+            .map_err(|error| Status::invalid_argument(error.to_string()))?;
+        // Write nothing new during an upgrade, so that the voters can still go back.
+        let is_upgraded: bool = self.api.raft.read(|state| {
+            count.agents.retain(|id, _| state.agent(id).is_some());
+            state.node_before_rules(RULES_OF_WEBHOOKS).is_none()
+        });
+        if count.agents.is_empty() || !is_upgraded {
+            return Ok(());
+        }
+        let operation: Operation = Operation::CountWebhooks(count);
+        self.api.proposer.commit(key, bytes, Box::new(|_| Ok(operation))).await.map(drop)
+    }
+}
+
+#[tonic::async_trait]
+impl InboxService for Service {
+    async fn check_path(
+        &self,
+        request: Request<CheckPathRequest>,
+    ) -> Result<Response<CheckPathResponse>, Status> {
+        let call: &CheckPathRequest = request.get_ref();
+        let id: AgentId = parse_agent(&call.agent)?;
+        let known: CheckPathResponse = self.look_up(&id, &call.path);
+        if !known.is_stored {
+            return Ok(Response::new(known));
+        }
+        // This voter may not have applied a request that another node has just acknowledged.
+        let asking = self.until_election(async {
+            if let Some(mut leader) = self.leader(&request)? {
+                return leader.check_path(forwarded(call.clone())).await;
+            }
+            self.api.raft.linearize().await.map_err(|_| not_leader(None))?;
+            Ok(Response::new(self.look_up(&id, &call.path)))
+        });
+        match timeout(CHECKING_MAX, Box::pin(asking)).await {
+            Ok(Ok(answer)) => Ok(Response::new(answer.into_inner())),
+            _ => Ok(Response::new(CheckPathResponse { must_queue: true, ..known })),
+        }
+    }
+
+    async fn store_request(
+        &self,
+        request: Request<StoreRequestRequest>,
+    ) -> Result<Response<StoreRequestResponse>, Status> {
+        let storing = async {
+            match self.leader(&request)? {
+                Some(mut leader) => {
+                    leader.store_request(forwarded(request.into_inner())).await.map(drop)
+                }
+                None => self.store(request.into_inner()).await,
+            }
+        };
+        self.until_election(Box::pin(storing)).await?;
+        Ok(Response::new(StoreRequestResponse {}))
+    }
+
+    async fn report_failures(
+        &self,
+        request: Request<ReportFailuresRequest>,
+    ) -> Result<Response<ReportFailuresResponse>, Status> {
+        match self.leader(&request)? {
+            Some(mut leader) => {
+                drop(leader.report_failures(forwarded(request.into_inner())).await?)
+            }
+            None => self.count(request.into_inner()).await?,
+        }
+        Ok(Response::new(ReportFailuresResponse {}))
+    }
+}
