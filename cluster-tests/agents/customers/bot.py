@@ -8,6 +8,7 @@ import http.client
 import http.server
 import json
 import os
+import signal
 import threading
 import time
 from typing import Any, BinaryIO
@@ -58,6 +59,7 @@ class Journal:
 
     def __init__(self, file: BinaryIO) -> None:
         self.lock: threading.Lock = threading.Lock()
+        self.answering: threading.Lock = threading.Lock()
         self.file: BinaryIO = file
         file.seek(0)
         content: bytes = file.read()
@@ -90,8 +92,14 @@ class Journal:
         if "recall" in wishes:
             with self.lock:
                 words += [f"R{it[0][1:]}" for it in map(str.split, self.lines) if customer in it]
-        telegram("sendMessage", chat_id=int(customer[1:]), text=" ".join(words))
-        self.add(words[0])
+        with self.answering:
+            telegram("sendMessage", chat_id=int(customer[1:]), text=" ".join(words))
+            self.add(words[0])
+
+    def stop(self) -> None:
+        """Ends the bot between two answers, so that a planned move repeats no answer."""
+        with self.answering:
+            os._exit(0)
 
 
 def poll(journal: Journal) -> None:
@@ -125,4 +133,6 @@ def listen(journal: Journal) -> None:
 
 with open(os.path.expanduser("~/journal"), "a+b", buffering=0) as journal_file:
     os.fsync(os.open(os.environ["HOME"], os.O_RDONLY))
-    (poll if AGENT == "polling" else listen)(Journal(journal_file))
+    opened: Journal = Journal(journal_file)
+    signal.signal(signal.SIGTERM, lambda *_: threading.Thread(target=opened.stop).start())
+    (poll if AGENT == "polling" else listen)(opened)

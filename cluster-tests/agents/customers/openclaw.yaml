@@ -2,9 +2,9 @@
 # has the secret with its bot's token.
 fleets:
   shop:
-    secrets: [provider, signature, polling, webhook, stored]
+    secrets: [signature, polling, webhook, stored]
     models:
-      main: { api: openai, url: "http://10.87.0.254:8088/v1", secret: provider }
+      main: { api: openai, url: "http://10.87.0.254:8088/v1" }
     config:
       session: { dmScope: per-channel-peer }
       tools: { profile: minimal }

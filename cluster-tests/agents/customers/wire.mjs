@@ -17,6 +17,9 @@ import { createSecureContext } from "node:tls";
 const OWN_ADDRESS = "10.87.0.254";
 const ENTRY_PORT = 8443;
 const CONNECT_TIMEOUT_MS = 1000;
+// A sender without TCP keepalive waits for its own timeout if the called node loses power, and no
+// cluster can notice or shorten that wait. A live node that hangs still answers the probes.
+const KEEPALIVE_MS = 5000;
 
 /** @type {Settings} */
 export const settings = { nodes: [], certificate: "", token: "" };
@@ -88,7 +91,10 @@ async function postToNode(options, body) {
   const outgoing = request({ ...options, port: ENTRY_PORT, agent: false, secureContext });
   const timer = setTimeout(() => outgoing.destroy(new Error("no connection")), CONNECT_TIMEOUT_MS);
   outgoing.on("socket", (socket) => {
-    socket.on("connect", () => clearTimeout(timer));
+    socket.on("connect", () => {
+      clearTimeout(timer);
+      socket.setKeepAlive(true, KEEPALIVE_MS);
+    });
     socket.on("secureConnect", () => (result.isSent = true));
   });
   // An error after the head of the response shows when the body is read.
