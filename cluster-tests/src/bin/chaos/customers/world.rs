@@ -120,7 +120,9 @@ impl World {
         let (channel, customer): Conversation = conversation;
         let wish: &str = if is_recall { " recall" } else { "" };
         let text: String = format!("Q{number} C{customer}{wish}");
-        let order: Value = json!({"channel": channel.name(), "customer": customer, "number": number, "text": text});
+        let order: Value = json!({
+            "channel": channel.name(), "customer": customer, "number": number, "text": text,
+        });
         self.note(&order.to_string());
         orders.write_all(format!("{order}\n").as_bytes()).context("the stand-ins have ended")?;
         Ok(number)
