@@ -157,6 +157,22 @@ fn a_chat_outlives_the_daemon_of_its_agent_and_a_waiting_command_stays_calm() {
 }
 
 #[test]
+fn a_message_after_a_power_cut_gets_its_reply_without_a_warning() {
+    let mut cluster = Cluster::formed(3, "default");
+    apply(&cluster, &json!({"shop": {"agents": {"web": agent(&SHOUTING)}}}));
+    until(30, "a copy", || cluster.agent("shop/web").to_string().contains("ageMs").then_some(()));
+    let lost = cluster.wait_ready_anywhere("shop/web", 20);
+    cluster.point_at(&[lost % 3 + 1]);
+    let send = ["agent", "send", "shop/web", "hello", "--connect-timeout", "1s"];
+    // Open all connections between the two nodes, so that the last message has an unknown outcome.
+    (0..8).for_each(|_| drop(cluster.ok(&send)));
+    cluster.power_off(lost);
+    let said = cluster.cli(&send);
+    println!("{}", said.err);
+    assert!(said.out.contains("HELLO") && !said.err.contains("unknown"), "{said:?}");
+}
+
+#[test]
 fn a_chat_gets_the_output_and_the_failure_of_a_real_program() {
     let cluster = with_entry(1);
     apply(&cluster, &json!({"shop": {"agents": {"web": agent(&SHOUTING)}}}));
