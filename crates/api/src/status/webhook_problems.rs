@@ -21,9 +21,10 @@ fn failing(state: &State, id: &AgentId, counts: &WebhookCounts, now: Timestamp) 
     state.agent(id).filter(|it| it.desired == Desired::Running)?;
     let WebhookCounts { in_a_row, last_failure, failed_at, .. } = counts;
     (*in_a_row >= IN_A_ROW_MIN && now < failed_at.plus_ms(FAILING_SHOWN_MS)).then(|| {
-        let message: String = format!("the last {in_a_row} webhooks for agent {id} have failed: {last_failure}");
-        let action: &str = "check the agent's state and log; if the sender never repeats a request, \
-                            use `fleet-cluster agent update --stored-path`";
+        let message: String =
+            format!("the last {in_a_row} webhooks for agent {id} have failed: {last_failure}");
+        let action: &str = "check the agent's state and log; if the sender never repeats a \
+                            request, use `fleet-cluster agent update --stored-path`";
         problem("WEBHOOKS_FAILING", message, action)
     })
 }

@@ -26,7 +26,7 @@ async fn create(bed: &Testbed) {
     bed.wait_ready("f/a").await;
 }
 
-/// Lets the agent listen. It answers with the status in the query, or else with the returned status.
+/// Lets the agent listen, and answer with the status in the query or else the returned status.
 async fn listen(bed: &Testbed) -> (Server, Arc<AtomicU16>) {
     let status = Arc::new(AtomicU16::new(200));
     let usual = status.clone();

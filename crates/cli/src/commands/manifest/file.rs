@@ -613,12 +613,13 @@ fleets:
     agents:
       a: {runtime: exec, command: ['yes', '1'], environment: {E: ''}, class: pinned, stopped: true}
       c: {runtime: exec, command: ['yes'], secret_environment: {HOOK: hook}, public_paths: {/in: 1}}
-      d: {runtime: exec, command: ['yes'], secrets: [own], description: says yes, stored_paths: [/a]}
+      d: {runtime: exec, command: ['yes'], secrets: [own], description: says yes}
       b:
         runtime: openclaw
         config: {models: {none: null, no: false}}
         labels: {a: b}
         ports: 8
+        stored_paths: [/a]
         limits:
           {memory_bytes: 1, cpu_millis: 2, processes: 3, open_files: 4, home_bytes: 5, log_bytes: 6}
         class: sticky
