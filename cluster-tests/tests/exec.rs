@@ -235,7 +235,7 @@ fn an_agent_moves_with_the_files_of_a_running_command() {
     let script = "echo kept >note; exec sleep 7006";
     let mut caller = spawn_exec(&cluster, &["f/a", "--", "sh", "-c", script]);
     await_process(&cluster.agent_group(host, "f.a"), "sleep 7006");
-    cluster.ok(&["agent", "move", "f/a"]);
+    cluster.ok(&["agent", "move", "f/a", "--now"]);
     assert!(!cluster.populated(host));
     assert_eq!(caller.wait().unwrap().code(), Some(137));
     assert_eq!(cluster.ok(&["agent", "exec", "f/a", "--", "cat", "note"]), "kept\n");

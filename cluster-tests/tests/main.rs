@@ -42,6 +42,7 @@ mod machines;
 mod manifests;
 mod mass_failure;
 mod models;
+mod moves;
 mod network;
 mod notifications;
 mod openclaw;

@@ -5,8 +5,8 @@ use std::{pin::Pin, time::Duration};
 use fleet_client::connect_node;
 use fleet_control::leader::copies::{Found, home_source};
 use fleet_core::{
-    AcceptHome, Agent, NodeStatus, Operation, PurgeHome, RULES_OF_HOME_COPIES, Rejection, State,
-    scheduler::{pending::waits_for_home, rebalance::Move},
+    AcceptHome, Agent, NodeStatus, Operation, PurgeHome, Rejection, State,
+    scheduler::pending::waits_for_home,
 };
 use fleet_proto::{
     convert::{api::timestamp, host::agent_key, placement::seconds},
@@ -31,8 +31,6 @@ use tonic::{Code, Request, Response, Status, Streaming, transport::Channel};
 
 use super::Api;
 
-/// Longest time for which the call of a planned move waits for a current copy of HOME.
-const BRING_MAX: Duration = Duration::from_secs(20);
 /// Longest time to wait for a node's list of HOMEs.
 const LIST_MAX: Duration = Duration::from_secs(5);
 
@@ -43,7 +41,7 @@ struct HostOf {
     client: AgentHostServiceClient<Channel>,
 }
 
-fn refused(reason: &str, message: String, agent: &AgentId) -> Status {
+pub(crate) fn refused(reason: &str, message: String, agent: &AgentId) -> Status {
     let name = resource::agent(agent);
     status(Code::FailedPrecondition, reason, message, &[("agent", &name)])
 }
@@ -63,43 +61,6 @@ fn shown(node: NodeId, name: &str, point: &Point, current: bool) -> HomeState {
 }
 
 impl Api {
-    /// Waits until the next nodes of agents have current copies of their HOMEs, or for as long as a
-    /// call may take.
-    pub(super) async fn bring_homes(&self, moves: &[Move]) {
-        if self.raft.rules() < RULES_OF_HOME_COPIES {
-            return;
-        }
-        let find = |state: &State| {
-            let found = moves.iter().map(|it| Some((state.agent(&it.agent)?.clone(), it.to)));
-            found.flatten().collect::<Vec<_>>()
-        };
-        let agents = self.raft.read(find);
-        let ready = agents.iter().map(|(agent, to)| self.copies.ready(agent, *to, BRING_MAX));
-        join_all(ready).await;
-    }
-
-    /// Makes sure that an agent's next node has a current copy of its HOME, before the agent stops.
-    pub(super) async fn bring_home(&self, id: &AgentId, to: Option<NodeId>) -> Result<(), Status> {
-        let agent = self.raft.read(|state| state.agent(id).cloned());
-        let (Some(agent), Some(to)) = (agent, to) else { return Ok(()) };
-        let is_leaving = agent.placement.as_ref().is_some_and(|placement| placement.evicting);
-        if is_leaving || self.raft.rules() < RULES_OF_HOME_COPIES {
-            return Ok(());
-        }
-        if self.copies.ready(&agent, to, BRING_MAX).await {
-            return Ok(());
-        }
-        let copy = self.copies.of(&agent).into_iter().find(|found| found.node == to);
-        let problem = copy.map(|found| found.report.problem).filter(|problem| !problem.is_empty());
-        let why = problem.map_or_else(String::new, |problem| format!(" ({problem})"));
-        let node = self.raft.read(|state| node_name(state, to));
-        let message = format!(
-            "node {node} has no current copy of the HOME of agent {id} yet{why}, so the agent stays; \
-             copying continues, try again in a moment"
-        );
-        Err(refused("HOME_NOT_COPIED", message, id))
-    }
-
     /// Adds the copies of its HOME to an agent, and says how old they are if the agent waits for
     /// that reason.
     pub(super) fn complete_homes(&self, state: &State, agent: &Agent, shown: &mut v1::Agent) {
@@ -185,7 +146,7 @@ impl Api {
     }
 }
 
-fn node_name(state: &State, node: NodeId) -> String {
+pub(crate) fn node_name(state: &State, node: NodeId) -> String {
     state.nodes().get(&node).map_or_else(|| node.to_string(), |node| node.name.to_string())
 }
 

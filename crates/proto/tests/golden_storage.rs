@@ -396,7 +396,6 @@ fn records() -> Vec<core::Record> {
     .chain(team::records())
     .chain(tasks::records())
     .chain(webhooks::records())
-    .chain(agent_on_chosen_node())
     .collect()
 }
 
@@ -445,6 +444,7 @@ fn stored_bytes_stay_what_they_are() {
         .into_iter()
         .chain(changes::records())
         .chain(records_with_flags())
+        .chain(agent_on_chosen_node())
         .chain(team::changed_records())
         .chain(team::resting_records())
         .chain(tasks::changed_records())
@@ -458,6 +458,8 @@ fn stored_bytes_stay_what_they_are() {
     let all = all.chain(team::operations().into_iter().enumerate());
     let all = all.chain(tasks::operations().into_iter().enumerate());
     let all = all.chain(webhooks::operations().into_iter().enumerate());
+    let choice = core::EvictAgents { agents: Vec::new(), cause: core::Cause::Choice };
+    let all = all.chain([(0, Op::EvictAgents(choice))]);
     for (number, operation) in all.chain(operations_with_bundles().into_iter().enumerate()) {
         let request =
             (number % 2 == 0).then(|| core::Request { id: "key".parse().unwrap(), fingerprint: 1 });

@@ -66,6 +66,9 @@ pub struct Timers {
     /// Longest time for which a drain or a change waits for the running task of an agent.
     #[serde(deserialize_with = "amount::milliseconds")]
     pub task_wait_ms: u64,
+    /// Longest time for which a planned move or restart waits until the agent is idle.
+    #[serde(deserialize_with = "amount::milliseconds")]
+    pub interrupt_wait_ms: u64,
     /// Time for which a problem must last before notifiers tell of it.
     /// It is also the pause between two heartbeats.
     #[serde(deserialize_with = "amount::milliseconds")]
@@ -97,6 +100,7 @@ impl Default for Timers {
             port_check_pause_ms: 30_000,
             usage_pause_ms: 60_000,
             task_wait_ms: 240_000,
+            interrupt_wait_ms: 120_000,
             notify_after_ms: 60_000,
             notify_calm_ms: 300_000,
             node_certificate_ms: YEAR_MS,
@@ -125,6 +129,7 @@ impl Timers {
             port_check_pause_ms,
             usage_pause_ms,
             task_wait_ms,
+            interrupt_wait_ms,
             notify_after_ms,
             notify_calm_ms,
             node_certificate_ms,
@@ -144,6 +149,7 @@ impl Timers {
             ("port_check_pause_ms", port_check_pause_ms, 100..=*MILLISECONDS.end()),
             ("usage_pause_ms", usage_pause_ms, 100..=*MILLISECONDS.end()),
             ("task_wait_ms", task_wait_ms, MILLISECONDS),
+            ("interrupt_wait_ms", interrupt_wait_ms, MILLISECONDS),
             ("notify_after_ms", notify_after_ms, MILLISECONDS),
             ("notify_calm_ms", notify_calm_ms, MILLISECONDS),
             ("node_certificate_ms", node_certificate_ms, 10_000..=YEAR_MS),

@@ -176,6 +176,11 @@ fn why_here(state: &State, agent: &Agent) -> String {
     };
     let is_back = agent.former.is_some_and(|(former, _)| former == placement.node);
     match (&placement.evidence, left_for(state, agent)) {
+        _ if placement.is_chosen() => format!(
+            "an operator chose this node, so no rebalance moves the agent until `fleet-cluster \
+             agent move {} --release`; {evidence}",
+            agent.id
+        ),
         (Evidence::ConfirmedEmpty, Some(why)) => format!("moved ({why}); {evidence}"),
         (Evidence::First, _) if is_back => {
             format!("{evidence}, on the node with the HOME of the previous agent of that name")
@@ -242,6 +247,9 @@ fn compared(state: &State, agent: &Agent, id: NodeId, is_spread: bool) -> String
     let is_small = is_small(&agent.spec);
     // An agent that is leaving its node does not go back there.
     let placement = agent.placement.as_ref().filter(|it| !it.evicting && !is_spread);
+    if placement.is_some_and(fleet_core::Placement::is_chosen) {
+        return "the agent stays on the node that an operator chose".into();
+    }
     let here = placement.and_then(|placement| state.room(placement.node));
     let Some((here, there)) = here.zip(state.room(id)) else {
         return match is_small {

@@ -2,13 +2,14 @@
 
 use fleet_core::{
     Cause, EvictAgents, Eviction, Lifecycle, NodeStatus, Operation, Rejection, State,
+    rules::RULES_OF_CHOSEN_NODES,
     scheduler::{
         explain::{Verdict, explain},
         planner::Planner,
     },
 };
 use fleet_proto::{
-    error::{from_rejection, status},
+    error::{from_rejection, invalid_field, status},
     resource,
     v1::{Agent, MoveAgentRequest, NodeVerdict},
 };
@@ -43,6 +44,9 @@ fn plan_move(state: &State, id: &AgentId, to: Option<NodeId>) -> Result<Eviction
         return refuse("AGENT_LEAVING", message);
     }
     if placement.evicting {
+        return Ok(Eviction { to: placement.next, ..eviction });
+    }
+    if to == Some(placement.node) {
         return Ok(eviction);
     }
     if state.nodes().get(&placement.node).is_none_or(|node| node.status != NodeStatus::Active) {
@@ -80,28 +84,58 @@ fn plan_move(state: &State, id: &AgentId, to: Option<NodeId>) -> Result<Eviction
 }
 
 impl Api {
-    /// Asks an agent to leave its node, and returns the agent. Does nothing if the agent is on the
-    /// wanted node already.
+    /// Returns the command for a move, once the agent can stop.
+    async fn prepare_eviction(
+        &self,
+        id: &AgentId,
+        to: Option<NodeId>,
+        wait_for_idle: bool,
+    ) -> Result<EvictAgents, Status> {
+        let to: Option<NodeId> = self.read(|state| plan_move(state, id, to)).await??.to;
+        if let Some(to) = to {
+            self.prepare_move(id, to, wait_for_idle).await?;
+        }
+        let can_last: bool = self.raft.rules() >= RULES_OF_CHOSEN_NODES;
+        // Plan again, because the agent or the room may have changed during the wait.
+        self.read(|state| {
+            let eviction: Eviction = plan_move(state, id, to)?;
+            if can_last {
+                return Ok(EvictAgents { agents: vec![eviction], cause: Cause::Choice });
+            }
+            let from: Option<NodeId> =
+                state.agent(id).and_then(|it| Some(it.placement.as_ref()?.node));
+            let agents: Vec<Eviction> = if from == to { Vec::new() } else { vec![eviction] };
+            Ok(EvictAgents { agents, cause: Cause::Operator })
+        })
+        .await?
+    }
+
+    /// Asks an agent to leave its node, and returns the agent. An agent that is on the wanted
+    /// node already stays there, and no rebalance moves the agent either.
     pub(super) async fn start_move(&self, request: MoveAgentRequest) -> Result<Agent, Status> {
         let id = resource::parse_agent("name", &request.name)?;
         let to = match request.node.as_str() {
             "" => None,
+            name if request.release => {
+                let why: &str = "must be empty with `release`, which moves no agent";
+                return Err(invalid_field("INVALID_NAME", "node", name, why));
+            }
             name => Some(self.node_id("node", name).await?),
         };
         // Answer a retry before the checks below, because the agent may have arrived already.
         if self.is_done(&request.request_id, &request).await? {
             return self.agent(id).await;
         }
-        let is_there = |state: &State| {
-            let placement = state.agent(&id).and_then(|agent| agent.placement.as_ref());
-            placement.is_some_and(|it| Some(it.node) == to && !it.evicting)
+        let evict: EvictAgents = if request.release {
+            let generation = self.read(|state| Some(state.agent(&id)?.generation)).await?;
+            let release = |generation| Eviction { agent: id.clone(), generation, to: None };
+            EvictAgents {
+                agents: generation.map(release).into_iter().collect(),
+                cause: Cause::Choice,
+            }
+        } else {
+            self.prepare_eviction(&id, to, request.wait_for_idle).await?
         };
-        if self.read(is_there).await? {
-            return self.agent(id).await;
-        }
-        let eviction = self.read(|state| plan_move(state, &id, to)).await??;
-        self.bring_home(&id, eviction.to).await?;
-        let evict = EvictAgents { agents: vec![eviction], cause: Cause::Operator };
         self.change(&request.request_id, &request, Operation::EvictAgents(evict)).await?;
         self.agent(id).await
     }

@@ -78,14 +78,21 @@ impl Api {
     ) -> Result<Option<v1::Change>, Status> {
         let name = resource::parse_fleet("fleet", &request.fleet)?;
         let is_done = self.is_done(&request.request_id, request).await?;
-        let meant = if is_done { ChangeState::Running } else { ChangeState::Stopped };
+        let meant = if is_done || request.interrupt_now {
+            ChangeState::Running
+        } else {
+            ChangeState::Stopped
+        };
         let found = self.read(|state| {
             let (fleet, change) = find(state, &name, request.number, |it| newest_in(it, meant))?;
-            Ok::<_, Status>((SteerChange::of(fleet, &change, ChangeStep::Resume), change.number))
+            Ok::<_, Status>((SteerChange::of(fleet, &change, ChangeStep::Resume), change))
         });
-        let (resume, number) = found.await??;
+        let (resume, change) = found.await??;
         self.change(&request.request_id, request, Operation::SteerChange(resume)).await?;
-        self.find_change(&name, number).await
+        if request.interrupt_now {
+            self.observed.turns.hurry_change(&name, &change);
+        }
+        self.find_change(&name, change.number).await
     }
 
     /// Takes a change back.

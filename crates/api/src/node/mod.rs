@@ -63,6 +63,7 @@ impl Api {
         shown.memory = self.observed.loads.memory(id);
         if let Some(drain) = &mut shown.drain {
             drain.homes_left = convert::count(self.copies.count_awaited_by_drain(state, id));
+            drain.waits_for = self.describe_waits(state, id);
         }
         Some(shown)
     }
@@ -192,6 +193,7 @@ impl NodeService for Api {
         let r = request.into_inner();
         let drain = Drain { moves_max: r.moves_at_once, deadline: deadline(&r)? };
         let schedulable = Schedulable::Draining;
+        self.observed.turns.hurry_drain(self.node_id("name", &r.name).await?, r.interrupt_now);
         let node = self.schedule(&r.name, &r.request_id, &r, schedulable, Some(drain)).await?;
         Ok(Response::new(DrainNodeResponse { node }))
     }

@@ -16,6 +16,7 @@ use crate::{
     args::{Global, Wait, seconds},
     client::{call, client, request_id, wait_for},
     commands::{
+        agent::interrupt::{ready_agents, wait_moved},
         events::{self, Latest},
         idle, port,
     },
@@ -73,6 +74,9 @@ pub enum Node {
         /// deadline.
         #[arg(long, value_parser = seconds, value_name = "TIME")]
         deadline: Option<u64>,
+        /// Do not wait until agents are idle or have finished their tasks
+        #[arg(long)]
+        now: bool,
         /// Waiting for the result.
         #[command(flatten)]
         wait: Wait,
@@ -237,6 +241,7 @@ async fn drain(
     node: &str,
     at_once: u32,
     deadline: Option<u64>,
+    interrupt_now: bool,
     wait: Wait,
 ) -> Result<()> {
     let seconds = deadline.map(|seconds| i64::try_from(seconds).unwrap_or(i64::MAX));
@@ -244,9 +249,15 @@ async fn drain(
         name: node_name(node),
         request_id: request_id(),
         moves_at_once: at_once,
+        interrupt_now,
         deadline: seconds.map(|seconds| prost_types::Duration { seconds, nanos: 0 }),
     };
+    let mut serving: Vec<v1::Agent> =
+        if wait.no_wait { Vec::new() } else { ready_agents(client).await? };
     let before = call!(client, NodeServiceClient::drain_node, request).await?.node;
+    serving.retain(|it| {
+        it.placement.as_ref().map(|at| &at.node) == before.as_ref().map(|it| &it.name)
+    });
     let was_up = before.is_some_and(|before| before.state() == v1::node::State::Active);
     if wait.no_wait {
         return Ok(());
@@ -276,20 +287,27 @@ async fn drain(
         if said.replace(now) != now {
             eprintln!("node {node}: {} agents are left, {} of them are moving", now.0, now.1);
         }
-        let stuck = now.1 == 0;
-        let why = match stuck {
-            true => {
-                "; none is moving, because no other node has room (see `agent explain`), because \
-                 agents finish their tasks first, or because the agents that moved are still starting"
-            }
-            false => "",
-        };
-        Ok(Err(format!("{} agents are left{why}", now.0)))
+        Ok(Err(describe_drain(&drain)))
     };
     // The last agents are stopped at the deadline, and need the usual time for that.
     let seconds = wait.timeout + deadline.unwrap_or(0);
     let what = format!("node {node} is not drained yet (the drain continues)");
-    wait_for(seconds, &what, look).await
+    wait_for(seconds, &what, look).await?;
+    let moved = wait_moved(client, serving.into_iter().map(|it| it.name).collect(), wait);
+    moved.await.with_context(|| format!("node {node} is empty, but not all its agents serve again"))
+}
+
+/// Says why a drain is not complete.
+fn describe_drain(drain: &v1::Drain) -> String {
+    let left: String = format!("{} agents are left", drain.agents_left);
+    match drain.waits_for.first() {
+        Some(wait) => format!("{left}; {wait}; `--now` skips waits for work"),
+        None if drain.agents_leaving > 0 => left,
+        None => format!(
+            "{left}; none is moving, because no other node has room (see `agent explain`), or \
+             because the agents that moved are still starting"
+        ),
+    }
 }
 
 async fn plan_loss(global: &Global, client: &Client, node: &str) -> Result<()> {
@@ -462,8 +480,8 @@ async fn ask_cluster(global: &Global, command: Node) -> Result<ExitCode> {
                 ListEventsRequest { node: node_name(&node), ..ListEventsRequest::default() };
             events::show(global, &client, request, latest).await?;
         }
-        Node::Drain { node, at_once, deadline, wait } => {
-            drain(&client, &node, at_once, deadline, wait).await?;
+        Node::Drain { node, at_once, deadline, now, wait } => {
+            drain(&client, &node, at_once, deadline, now, wait).await?;
             let done = if wait.no_wait { "is being drained" } else { "is drained" };
             eprintln!("node {node} {done}");
         }

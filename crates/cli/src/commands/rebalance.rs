@@ -1,18 +1,20 @@
 //! The command `rebalance`.
 
-use std::process::ExitCode;
+use std::{collections::BTreeSet, process::ExitCode};
 
 use anyhow::Result;
 use clap::Parser;
+use fleet_client::Client;
 use fleet_proto::v1::{
-    AgentMove, PlanRebalanceRequest, StartRebalanceRequest,
+    AgentMove, PlanRebalanceRequest, StartRebalanceRequest, StartRebalanceResponse,
     cluster_service_client::ClusterServiceClient,
 };
 use fleet_types::limits::EVICTIONS_MAX;
 
 use crate::{
-    args::Global,
-    client::{call, client, request_id},
+    args::{Global, Wait},
+    client::{call, client, request_id, wait_for},
+    commands::agent::interrupt::{CALL_MAX, or_progress, ready_agents, wait_moved},
     lookup::display_agent,
     output::{columns, print},
 };
@@ -26,6 +28,12 @@ pub struct Rebalance {
     /// Largest number of agents to move [default: as many as the policy lets move at the same time]
     #[arg(long, default_value_t = 0, hide_default_value = true, value_name = "COUNT")]
     pub moves: u32,
+    /// Do not wait until the agents are idle
+    #[arg(long)]
+    pub now: bool,
+    /// Waiting for the result.
+    #[command(flatten)]
+    pub wait: Wait,
 }
 
 fn table(moves: &[AgentMove]) -> String {
@@ -33,6 +41,30 @@ fn table(moves: &[AgentMove]) -> String {
         vec![display_agent(&it.agent), it.from_display_name.clone(), it.to_display_name.clone()]
     });
     columns(&["AGENT", "FROM", "TO"], rows)
+}
+
+/// Begins the moves, each as soon as its agent can stop, and adds them to `begun`.
+async fn begin(client: &Client, command: &Rebalance, begun: &mut Vec<AgentMove>) -> Result<()> {
+    let client: Client = client.with_attempt(CALL_MAX);
+    let mut moves_max: u32 = command.moves;
+    for _ in 0..EVICTIONS_MAX {
+        let request: StartRebalanceRequest = StartRebalanceRequest {
+            moves_max,
+            request_id: request_id(),
+            wait_for_idle: !command.now,
+        };
+        let ask = || async {
+            or_progress(call!(client, ClusterServiceClient::start_rebalance, request).await)
+        };
+        let answer: StartRebalanceResponse =
+            wait_for(command.wait.timeout, "a move has not begun", ask).await?;
+        begun.extend(answer.moves);
+        moves_max = answer.moves_waiting;
+        if moves_max == 0 {
+            break;
+        }
+    }
+    Ok(())
 }
 
 /// Carries out `rebalance`.
@@ -62,8 +94,13 @@ pub async fn run(global: &Global, command: Rebalance) -> Result<ExitCode> {
         })?;
         return Ok(ExitCode::SUCCESS);
     }
-    let request = StartRebalanceRequest { moves_max, request_id: request_id() };
-    let begun = call!(client, ClusterServiceClient::start_rebalance, request).await?;
+    let serving: BTreeSet<String> =
+        ready_agents(&client).await?.into_iter().map(|it| it.name).collect();
+    let mut begun: StartRebalanceResponse = StartRebalanceResponse::default();
+    let result: Result<()> = begin(&client, &command, &mut begun.moves).await;
+    if begun.moves.is_empty() && result.is_err() {
+        return result.map(|()| ExitCode::FAILURE);
+    }
     print(global.output, "StartRebalanceResponse", &begun, |_| match begun.moves.len() {
         0 => "no move would improve the balance".into(),
         _ => format!(
@@ -71,5 +108,10 @@ pub async fn run(global: &Global, command: Rebalance) -> Result<ExitCode> {
             table(&begun.moves)
         ),
     })?;
+    result?;
+    if !command.wait.no_wait {
+        let moved = begun.moves.into_iter().map(|it| it.agent).filter(|it| serving.contains(it));
+        wait_moved(&client, moved.collect(), command.wait).await?;
+    }
     Ok(ExitCode::SUCCESS)
 }

@@ -140,12 +140,14 @@ fn hold_back(copies: &Copies, state: &State, evict: &mut EvictAgents) {
     }
 }
 
-/// Lets agents finish their running tasks first. A rebalance never interrupts a task.
-fn spare_tasks(observed: &Observed, state: &State, evict: &mut EvictAgents) {
+/// Lets agents finish their work first. A rebalance never interrupts a task.
+fn spare_work(observed: &Observed, state: &State, evict: &mut EvictAgents) {
     let is_balance = evict.cause == Cause::Rebalance;
     evict.agents.retain(|eviction| {
+        let Some(agent) = eviction.to.and(state.agent(&eviction.agent)) else { return true };
         let is_spared = is_balance && state.running_task(&eviction.agent).is_some();
-        eviction.to.is_none() || !is_spared && observed.turns.may_interrupt(state, &eviction.agent)
+        let is_hurried: bool = !is_balance && observed.turns.is_drain_hurried(agent);
+        is_hurried || !is_spared && observed.turns.request_end(state, agent).is_none()
     });
 }
 
@@ -167,6 +169,7 @@ pub(super) async fn run(leader: Leader) {
         let began = Instant::now();
         // Ask before the state is read. A second read inside the first one could wait for ever.
         let homes_follow = leader.raft.rules() >= RULES_OF_HOME_COPIES;
+        let mut has_plans: bool = false;
         let asked = leader.raft.read(|state| {
             moved.add_leaving(state);
             let arriving = moved.arriving(state, &leader.observed);
@@ -176,9 +179,10 @@ pub(super) async fn run(leader: Leader) {
             if calm && asked.is_empty() {
                 asked.extend(rebalance::automatic(state, &arriving));
             }
+            has_plans = !asked.is_empty();
             if homes_follow {
                 asked.iter_mut().for_each(|evict| hold_back(&leader.copies, state, evict));
-                asked.iter_mut().for_each(|evict| spare_tasks(&leader.observed, state, evict));
+                asked.iter_mut().for_each(|evict| spare_work(&leader.observed, state, evict));
                 asked.retain(|evict| !evict.agents.is_empty());
             }
             asked.iter().for_each(|evict| moved.add_evicted(state, evict));
@@ -200,7 +204,10 @@ pub(super) async fn run(leader: Leader) {
         }
         // The pause may be long in a cluster with very many agents.
         pulse.wait(tokio::time::sleep(pause)).await;
-        pulse.wait(leader.applied(&mut index, POLL)).await;
+        // No log entry announces a current copy or an idle moment.
+        if !has_plans {
+            pulse.wait(leader.applied(&mut index, POLL)).await;
+        }
     }
 }
 

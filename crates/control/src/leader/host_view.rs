@@ -6,6 +6,7 @@
 
 use fleet_core::{
     Agent, Cost, Definition, RULES_OF_LIVE_CHANGES, State,
+    model::Rollout,
     model::TaskReason,
     scheduler::change::{Exit, Hosts, Report},
 };
@@ -120,7 +121,11 @@ impl Hosts for HostView<'_> {
         self.copies.is_ready(agent, to) || !self.copies.is_coming(agent, to)
     }
 
-    fn may_interrupt(&self, agent: &Agent) -> bool {
-        self.observed.turns.may_interrupt(self.state, &agent.id)
+    fn awaited_work(&self, agent: &Agent, change: &Rollout) -> Option<String> {
+        let work: String = self.observed.turns.request_end_for(self.state, agent, change)?;
+        Some(format!(
+            "{work}; `fleet-cluster change resume {} {} --now` skips the wait",
+            agent.id.fleet, change.number
+        ))
     }
 }

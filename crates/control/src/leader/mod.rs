@@ -121,7 +121,7 @@ impl Leader {
             self.leases.note_outage(self.raft.outage_before(term));
             self.observed.clear();
             self.copies.clear();
-            self.observed.turns.reset(Duration::from_millis(self.timers.task_wait_ms));
+            self.observed.turns.reset(&self.timers);
             tracing::info!(raft.term = term, "this node leads");
             let leader = Self { proposer: self.proposer.of(term), ..self.clone() };
             let mut loops = JoinSet::new();
@@ -137,6 +137,7 @@ impl Leader {
             loops.spawn(links::run(leader.clone()));
             loops.spawn(tasks::run(leader.clone(), term));
             loops.spawn(tasks::schedules::run(leader.clone()));
+            loops.spawn(tasks::preparing::run(leader.clone()));
             loops.spawn(usage::run(leader.clone()));
             loops.spawn(meeting::run(leader.clone()));
             loops.spawn(hosts::run(leader, term));

@@ -5,7 +5,7 @@
 use fleet_types::{AgentId, Epoch, Generation, NodeId, Timestamp};
 
 use crate::{
-    commands::{Apply, Context, Outcome},
+    commands::{Apply, Context, Outcome, evict_agents::keep_choice},
     model::{Evidence, HomeMode, HomeSource, Lifecycle, PendingReason},
     rejection::Rejection,
     rules::{RULES_OF_DESCENT, RULES_OF_HOME_COPIES, needed_if},
@@ -54,6 +54,7 @@ impl Apply for ConfirmStopped {
         let source = placement.home.or(placement.expects_home.then_some(self.node));
         let unfetched = source.filter(|_| self.has_not_arrived);
         let former = agent.former;
+        let chosen: Option<NodeId> = placement.chosen;
         let evidence = unfetched.map_or(Evidence::ConfirmedEmpty, |_| placement.evidence.clone());
         state.unplace(&self.agent, evidence, now);
         if unfetched.is_some() {
@@ -71,6 +72,9 @@ impl Apply for ConfirmStopped {
             return Ok(Outcome::Done(revision));
         }
         state.place(&self.agent, self.next, now);
+        if let Some(chosen) = chosen {
+            keep_choice(state, &self.agent, chosen);
+        }
         if rules >= RULES_OF_HOME_COPIES && home_follows {
             let source = HomeSource { node: unfetched.unwrap_or(self.node), behind_ms: 0 };
             state.note_home_source(&self.agent, source, now);

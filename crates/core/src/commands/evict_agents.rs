@@ -11,7 +11,7 @@ use crate::{
     commands::{Apply, Context, Outcome},
     model::{Cause, EventKind, Lifecycle},
     rejection::Rejection,
-    rules::RULES_OF_FIRST_RELEASE,
+    rules::{RULES_OF_CHOSEN_NODES, needed_if},
     state::{Moment, State},
 };
 
@@ -37,7 +37,7 @@ pub struct EvictAgents {
 
 impl Apply for EvictAgents {
     fn min_rules(&self) -> u32 {
-        RULES_OF_FIRST_RELEASE
+        needed_if(self.cause == Cause::Choice, RULES_OF_CHOSEN_NODES)
     }
 
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
@@ -48,11 +48,35 @@ impl Apply for EvictAgents {
         for eviction in &self.agents {
             let agent = state.agent(&eviction.agent);
             if agent.is_some_and(|agent| agent.generation == eviction.generation) {
-                evict(state, &eviction.agent, eviction.to, self.cause, now);
+                match self.cause {
+                    Cause::Choice => choose(state, &eviction.agent, eviction.to, now),
+                    cause => evict(state, &eviction.agent, eviction.to, cause, now),
+                }
             }
         }
         Ok(Outcome::Done(context.revision))
     }
+}
+
+/// Stores an operator's choice of a node, and moves the agent if it is on another node.
+fn choose(state: &mut State, id: &AgentId, to: Option<NodeId>, now: Moment) {
+    let Some(mut agent) = state.agent(id).cloned() else { return };
+    let Some(placement) = agent.placement.as_mut() else { return };
+    placement.chosen = to;
+    let must_move: bool = to.is_some() && !placement.is_chosen();
+    // The revision stays, because the choice does not concern the agent's host.
+    state.put_agent(agent);
+    if must_move {
+        evict(state, id, to, Cause::Operator, now);
+    }
+}
+
+/// Passes an operator's choice on to the new placement of an agent that has reached the node.
+pub(crate) fn keep_choice(state: &mut State, id: &AgentId, chosen: NodeId) {
+    let Some(mut agent) = state.agent(id).cloned() else { return };
+    let Some(placement) = agent.placement.as_mut().filter(|it| it.node == chosen) else { return };
+    placement.chosen = Some(chosen);
+    state.put_agent(agent);
 }
 
 /// Asks an agent to leave its node, unless it is already leaving or being deleted.
@@ -84,6 +108,7 @@ pub(crate) fn keep(state: &mut State, id: &AgentId, now: Moment) {
     }
     let node = placement.node;
     (placement.evicting, placement.next, placement.taken_by) = (false, None, None);
+    placement.chosen.take_if(|chosen| *chosen != node);
     // A host that still lacks the HOME reports the loss again.
     placement.home_lost = Timestamp(0);
     agent.revision = now.revision;

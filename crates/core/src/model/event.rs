@@ -54,6 +54,11 @@ pub enum Cause {
     DrainOverdue,
     /// The machine of the node shuts down.
     Shutdown,
+    /// An operator chooses the agent's node for good. Events name [`Cause::Operator`] instead.
+    ///
+    /// The agent stays if the eviction names its present node. An eviction without a node only
+    /// ends an earlier choice.
+    Choice,
 }
 
 /// Reason why a node gets or loses its vote. The leader decides for all reasons but the first.

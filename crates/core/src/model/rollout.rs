@@ -47,6 +47,11 @@ pub struct Rollout {
 }
 
 impl Rollout {
+    /// Returns whether the change waits for no idle moment, because it may end an outage or a leak.
+    pub fn is_urgent(&self) -> bool {
+        self.is_secret || self.undoes > 0
+    }
+
     /// Returns whether the change runs or has stopped.
     pub fn is_unfinished(&self) -> bool {
         matches!(self.state, ChangeState::Running | ChangeState::Stopped)

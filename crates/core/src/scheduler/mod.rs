@@ -19,6 +19,7 @@ pub(crate) mod eligible;
 pub mod explain;
 pub mod failover;
 pub mod homes;
+pub mod interruption;
 pub mod loss_check;
 pub mod pending;
 pub mod planner;

@@ -17,7 +17,9 @@
 //! agent that is already moving counts on its next node.
 //!
 //! # Guarantees
-//! - Pinned agents never move. Agents with the lowest priority move first.
+//! - Pinned agents never move, and neither do agents whose node an operator has chosen. Agents with
+//!   the lowest priority move first.
+//! - An automatic rebalance takes agents from a nearly empty node only to spread their fleet.
 //! - No move makes the spread of a fleet worse, or brings anti-affine agents together.
 //! - A rebalance ends. Each step reduces a sum of squares that no later step increases: of the
 //!   fleets' numbers under labels, of the numbers of small agents, or of the loads.
@@ -32,10 +34,10 @@ use core::ops::Sub;
 use fleet_types::{AgentClass, AgentId, NodeId};
 
 use crate::{
-    capacity::{Load, NodeCapacity, Order, is_small},
+    capacity::{FULL, Load, NodeCapacity, Order, is_small},
     commands::{EvictAgents, Eviction},
     constraints,
-    model::{Agent, Cause, Desired, Lifecycle, accepts_agents},
+    model::{Agent, Cause, Desired, Lifecycle, Placement, accepts_agents},
     scheduler::{by_priority, spread::Fleets},
     state::State,
 };
@@ -45,6 +47,12 @@ pub const COST_PERCENT: Load = 10;
 
 /// Difference between numbers of small agents that is not worth a move.
 pub const SMALL_DIFFERENCE: u32 = 2;
+
+/// Load below which a node is nearly empty, so that its agents gain nothing from a move.
+const NEARLY_EMPTY: Load = FULL / 5;
+/// Largest number of small agents that a nearly empty node keeps. Further small agents move, so
+/// that the loss of the node interrupts fewer agents.
+const FEW_SMALL: u32 = 10;
 
 /// Largest number of node pairs without a useful move that one plan checks to level loads.
 const VAIN_MAX: usize = 10_000;
@@ -123,7 +131,8 @@ pub fn automatic(state: &State, arriving: &Arriving) -> Option<EvictAgents> {
     }
     let moving = state.on_the_move().count() + arriving.values().sum::<usize>();
     let free = usize::from(policy.moves_max).checked_sub(moving).filter(|free| *free > 0)?;
-    let moves = moves(state, free);
+    let mut plan: Rebalance<'_> = Rebalance { load_min: NEARLY_EMPTY, ..Rebalance::new(state) };
+    let moves: Vec<Move> = core::iter::from_fn(|| plan.next()).take(free).collect();
     (!moves.is_empty()).then(|| carry_out(state, &moves, Cause::Rebalance))
 }
 
@@ -141,6 +150,7 @@ pub(crate) fn is_movable(agent: &Agent) -> bool {
         && agent.desired == Desired::Running
         && agent.spec.class != AgentClass::Pinned
         && !is_leaving(agent)
+        && !agent.placement.as_ref().is_some_and(Placement::is_chosen)
 }
 
 /// A rebalance that is being planned, on copies of the nodes' capacities.
@@ -151,6 +161,8 @@ struct Rebalance<'a> {
     movable: BTreeMap<NodeId, Vec<&'a Agent>>,
     fleets: Fleets<'a>,
     price: Load,
+    /// Load below which a node keeps its agents.
+    load_min: Load,
     step: Step,
     vain: usize,
 }
@@ -178,7 +190,7 @@ impl<'a> Rebalance<'a> {
         let (movable, price) = (BTreeMap::new(), mean * COST_PERCENT / 100);
         let fleets = Fleets::new(state);
         let step = Step::Spread;
-        let mut plan = Self { state, rooms, movable, fleets, price, step, vain: 0 };
+        let mut plan = Self { state, rooms, movable, fleets, price, load_min: 0, step, vain: 0 };
         for agent in state.on_the_move() {
             let placement = agent.placement.as_ref();
             if let Some((from, to)) = placement.and_then(|p| Some((p.node, p.next?))) {
@@ -269,7 +281,8 @@ impl<'a> Rebalance<'a> {
             if !is_worth(more, fewest) || self.vain == VAIN_MAX {
                 break;
             }
-            if !self.movable(from).iter().any(|agent| is_small(&agent.spec)) {
+            let is_spared: bool = more <= FEW_SMALL && self.rooms[&from].load() < self.load_min;
+            if is_spared || !self.movable(from).iter().any(|agent| is_small(&agent.spec)) {
                 continue;
             }
             for (less, _, to) in nodes.iter().copied() {
@@ -302,7 +315,7 @@ impl<'a> Rebalance<'a> {
         nodes.sort_unstable();
         let emptiest = nodes.first()?.0;
         for (full, _, from) in nodes.iter().rev().copied() {
-            if full - emptiest <= self.price || self.vain == VAIN_MAX {
+            if full < self.load_min || full - emptiest <= self.price || self.vain == VAIN_MAX {
                 break;
             }
             if self.movable(from).iter().all(|agent| is_small(&agent.spec)) {

@@ -116,7 +116,7 @@ fn the_overcommit_factor_limits_requests() {
 fn lopsided(class: AgentClass) -> (State, Vec<NodeId>) {
     let (mut state, nodes) = cluster(&[ROOMY, ROOMY]);
     for n in 0..10 {
-        let spec = AgentSpec { class, ..asking(Ask { order: 3, ..PLAIN }) };
+        let spec = AgentSpec { class, ..asking(Ask { order: 4, ..PLAIN }) };
         let _ = add(&mut state, &format!("a{n}"), nodes[0], spec);
     }
     (state, nodes)

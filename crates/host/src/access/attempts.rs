@@ -14,8 +14,9 @@ use std::{
 };
 
 use fleet_proto::host::{
-    ReadTaskLogRequest, ReadTaskLogResponse, RunAttemptRequest, RunAttemptResponse,
-    SecureHomeRequest, SecureHomeResponse, attempt_service_server::AttemptService,
+    ReadTaskLogRequest, ReadTaskLogResponse, ReadWorkRequest, ReadWorkResponse, RunAttemptRequest,
+    RunAttemptResponse, SecureHomeRequest, SecureHomeResponse,
+    attempt_service_server::AttemptService,
 };
 use fleet_types::{AgentId, TaskId};
 use tokio::{sync::watch, task::spawn_blocking, time::timeout};
@@ -154,6 +155,14 @@ impl AttemptService for Attempts {
             self.sync(homes.of(&id).home().to_owned()).await?;
         }
         Ok(Response::new(SecureHomeResponse {}))
+    }
+
+    async fn read_work(
+        &self,
+        request: Request<ReadWorkRequest>,
+    ) -> Result<Response<ReadWorkResponse>, Status> {
+        let id: AgentId = parse_agent(&request.get_ref().agent)?;
+        Ok(Response::new(self.host.work_of(&id).await.unwrap_or_default()))
     }
 
     async fn read_task_log(

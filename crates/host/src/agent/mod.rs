@@ -16,6 +16,7 @@
 //! - `tuning.rs` reads which parts of the runtime's tuning the process has applied.
 //! - `served.rs` remembers in HOME which channels a change must keep up.
 //! - `idling.rs` lets an idle agent doze, sleep and wake, with `sleep.rs`.
+//! - `work.rs` tells the leader whether a move or a restart would interrupt the agent.
 //! - `status.rs` reports the result.
 //!
 //! `context.rs` holds what the tasks share. This folder may import `node`, `lease` and
@@ -38,6 +39,7 @@ pub(crate) mod start_key;
 mod status;
 mod tuning;
 mod update;
+pub(crate) mod work;
 
 use std::{fs::File, future::Future, pin::Pin, sync::Arc, time::Duration};
 

@@ -109,6 +109,18 @@ impl Talk {
         Ok(sleep)
     }
 
+    /// Returns the agent's words about its work; none if the agent is idle, or cannot be asked.
+    pub(super) async fn work(&self) -> Option<String> {
+        let suspension: Value = match self.ask(|table| &table.suspend, &Sleep::default()).await {
+            Ok(suspension) => suspension,
+            Err(why) if why.is_empty() => return Some("the agent says that it is busy".into()),
+            Err(why) => return Some(why),
+        };
+        // The agent must keep serving, because the leader may never stop the agent.
+        self.resume(&Sleep { suspension: as_text(&suspension), next_job_ms: None }).await;
+        None
+    }
+
     /// Tells the thawed agent that it may work again.
     ///
     /// The probes deal with an agent that does not answer.

@@ -2,17 +2,23 @@
 
 use fleet_process::Load;
 use fleet_proto::{
-    host::{Assignment, MeasuredAgent, ReadLoadResponse},
+    host::{Assignment, MeasuredAgent, ReadLoadResponse, ReadWorkResponse},
     v1::agent_load::Rest,
 };
 use fleet_types::AgentId;
 
 use crate::{
+    agent::work,
     host::{Host, class_of},
     node::rest::{Paging, Phase},
 };
 
 impl Host {
+    /// Returns the work that the end of an agent's process would interrupt.
+    pub(crate) async fn work_of(&self, id: &AgentId) -> Option<ReadWorkResponse> {
+        tokio::spawn(work::find(self.shared.clone(), id.clone(), self.assigned(id)?)).await.ok()?
+    }
+
     fn measure_agent(&self, id: &AgentId, assignment: &Assignment) -> Option<MeasuredAgent> {
         let rest = self.shared.rests.of(id)?;
         let group = self.agent_group(class_of(assignment), id);

@@ -277,6 +277,7 @@ pub(super) fn drain(state: &State, node: &Node) -> Option<v1::Drain> {
         agents_left: count(left),
         agents_leaving: count(leaving.filter(|placement| placement.evicting).count()),
         homes_left: 0,
+        waits_for: Vec::new(),
     })
 }
 
@@ -327,7 +328,7 @@ pub fn ports(state: &State, node: NodeId) -> v1::ListNodePortsResponse {
 /// Describes in words why an agent was asked to leave its node.
 pub fn cause(cause: Cause) -> &'static str {
     match cause {
-        Cause::Operator => "an operator moves it",
+        Cause::Operator | Cause::Choice => "an operator moves it",
         Cause::Drain => "its node is drained",
         Cause::Rebalance => {
             "another node has more room or fewer small agents, or its fleet is spread anew"

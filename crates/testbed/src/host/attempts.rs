@@ -2,9 +2,9 @@
 
 use fleet_host::rules::{ATTEMPT_POLL, attempt_ended};
 use fleet_proto::host::{
-    ReadTaskLogRequest, ReadTaskLogResponse, RunAttemptRequest, RunAttemptResponse,
-    SecureHomeRequest, SecureHomeResponse, attempt_service_server::AttemptService,
-    run_attempt_response::End,
+    ReadTaskLogRequest, ReadTaskLogResponse, ReadWorkRequest, ReadWorkResponse, RunAttemptRequest,
+    RunAttemptResponse, SecureHomeRequest, SecureHomeResponse,
+    attempt_service_server::AttemptService, run_attempt_response::End,
 };
 use fleet_server::LocalHost;
 use fleet_types::AgentId;
@@ -105,6 +105,13 @@ impl AttemptService for ScriptedHost {
             return Err(Status::unavailable("this node keeps no copy of the HOME"));
         }
         Ok(Response::new(SecureHomeResponse {}))
+    }
+
+    async fn read_work(&self, request: Request<ReadWorkRequest>) -> Answer<ReadWorkResponse> {
+        self.connected().await;
+        let id: AgentId = parse_agent(&request.get_ref().agent)?;
+        let work: String = self.world.scripts.with(&id, |script| script.work.clone());
+        Ok(Response::new(ReadWorkResponse { work, pause_ms: 2_500 }))
     }
 
     async fn read_task_log(&self, _: Request<ReadTaskLogRequest>) -> Answer<ReadTaskLogResponse> {

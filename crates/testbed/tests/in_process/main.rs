@@ -11,6 +11,7 @@ mod harness;
 mod health;
 mod http_api;
 mod models;
+mod moves;
 mod schedules;
 mod stored_webhooks;
 mod tasks;

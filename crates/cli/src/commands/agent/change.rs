@@ -1,16 +1,13 @@
-//! Commands that change existing agents: `agent start`, `stop`, `restart`, `delete` and `move`.
+//! Commands that change existing agents: `agent start`, `stop` and `delete`.
 
-use std::{process::ExitCode, time::Duration};
+use std::process::ExitCode;
 
-use anyhow::{Result, bail};
+use anyhow::Result;
 use clap::Parser;
 use fleet_client::Client;
-use fleet_proto::{
-    error::reason,
-    v1::{
-        DeleteAgentRequest, MoveAgentRequest, RestartAgentRequest, StartAgentRequest,
-        StopAgentRequest, agent::State, agent_service_client::AgentServiceClient,
-    },
+use fleet_proto::v1::{
+    DeleteAgentRequest, StartAgentRequest, StopAgentRequest, agent::State,
+    agent_service_client::AgentServiceClient,
 };
 use tonic::{Code, Status};
 
@@ -24,9 +21,6 @@ use crate::{
     commands::task::warn_of_interruption,
     lookup::{get_agent, parse_agent},
 };
-
-/// Longest time for asking for a move. The cluster waits some seconds for a copy of HOME.
-const MOVE_MAX: Duration = Duration::from_secs(30);
 
 /// Arguments of the commands that change several agents in the same way.
 #[derive(Parser)]
@@ -46,8 +40,6 @@ pub enum Change {
     Start,
     /// Stop agents until somebody starts them.
     Stop,
-    /// Stop agents and start them again.
-    Restart,
     /// Stop agents and remove them from the cluster.
     Delete,
 }
@@ -63,7 +55,6 @@ pub async fn ask(client: &Client, name: &str, change: Change) -> Result<(), Stat
     match change {
         Change::Start => ask!(StartAgentRequest, start_agent),
         Change::Stop => ask!(StopAgentRequest, stop_agent),
-        Change::Restart => ask!(RestartAgentRequest, restart_agent),
         Change::Delete => ask!(DeleteAgentRequest, delete_agent),
     }
 }
@@ -102,16 +93,14 @@ async fn one(client: &Client, agent: &str, change: Change, wait: Wait) -> Result
         return Ok(match change {
             Change::Start => format!("agent {agent} will start"),
             Change::Stop => format!("agent {agent} will stop"),
-            Change::Restart => format!("agent {agent} will restart"),
             Change::Delete => format!("agent {agent} is being deleted; its HOME stays on disk"),
         });
     }
     match change {
-        Change::Start | Change::Restart => {
+        Change::Start => {
             let now = wait_ready(client, &name, wait).await?;
             let node = now.placement.unwrap_or_default().node_display_name;
-            let how = if matches!(change, Change::Start) { "runs" } else { "was restarted" };
-            Ok(format!("agent {agent} {how} on {node}"))
+            Ok(format!("agent {agent} runs on {node}"))
         }
         Change::Stop => {
             wait_ended(client, &name, agent, wait, false).await?;
@@ -128,51 +117,4 @@ async fn one(client: &Client, agent: &str, change: Change, wait: Wait) -> Result
 pub async fn all(client: &Client, named: &Named, change: Change) -> Result<ExitCode> {
     let act = |agent: String| async move { one(client, &agent, change, named.wait).await };
     several::each(&named.agents, act).await
-}
-
-/// Asks the cluster to move an agent, and repeats that while a large HOME is still being copied.
-async fn ask_move(
-    client: &Client,
-    agent: &str,
-    request: MoveAgentRequest,
-    wait: Wait,
-) -> Result<()> {
-    let client = client.with_attempt(MOVE_MAX);
-    let ask = || async {
-        match call!(client, AgentServiceClient::move_agent, request).await {
-            Ok(_) => Ok(Ok(())),
-            Err(status) => match reason(&status).as_deref() {
-                Some("HOME_NOT_COPIED") if !wait.no_wait => Ok(Err(status.message().to_owned())),
-                _ => Err(status.into()),
-            },
-        }
-    };
-    wait_for(wait.timeout, &format!("agent {agent} has not moved"), ask).await
-}
-
-/// Moves an agent to a node, or to the best other node if none is named.
-pub async fn move_to(client: &Client, agent: &str, to: Option<&str>, wait: Wait) -> Result<()> {
-    let (id, name) = parse_agent(agent)?;
-    warn_of_interruption(client, &id).await;
-    let node = to.map(|node| format!("nodes/{node}")).unwrap_or_default();
-    let request = MoveAgentRequest { name: name.clone(), node, request_id: request_id() };
-    ask_move(client, agent, request, wait).await?;
-    if wait.no_wait {
-        eprintln!("agent {agent} will move");
-        return Ok(());
-    }
-    let look = || async {
-        let now = get_agent(client, &name).await?.agent.unwrap_or_default();
-        Ok(match now.placement {
-            Some(placement) if !placement.evicting => Ok(placement),
-            _ => Err(ready::now(&now)),
-        })
-    };
-    let placement = wait_for(wait.timeout, &format!("agent {agent} has not moved"), look).await?;
-    let there = placement.node_display_name;
-    if let Some(to) = to.filter(|to| **to != there && placement.node != format!("nodes/{to}")) {
-        bail!("agent {agent} moved to {there}, because {to} had no room for it any more");
-    }
-    eprintln!("agent {agent} is on {there}");
-    Ok(())
 }

@@ -12,6 +12,7 @@ mod delete;
 mod exec;
 mod home;
 mod import;
+pub(super) mod interrupt;
 pub(super) mod logs;
 mod ready;
 mod reset_config;
@@ -36,7 +37,7 @@ pub use create::{CreateAgent, home_left_behind};
 
 pub use self::home::{follow_accepted, replace_home};
 use crate::{
-    args::{Global, Wait, pair, unique},
+    args::{Global, pair, unique},
     client::{call, client},
     commands::{
         events::{self, Latest},
@@ -104,22 +105,10 @@ pub enum Agent {
     },
     /// Move an agent to another node
     ///
-    /// The HOME moves with the agent, so the agent waits until the new node has a copy.
+    /// The agent keeps serving until the new node has a current copy of its HOME, and until the
+    /// agent is idle. The command ends when the agent serves again. No rebalance undoes the move.
     #[command(aliases = ["mv", "migrate"])]
-    Move {
-        /// Name of the agent, like demo/a1
-        #[arg(value_name = "FLEET/AGENT")]
-        agent: String,
-        /// Name or number of the new node [default: the best other node]
-        #[arg(value_name = "NODE", conflicts_with = "to")]
-        node: Option<String>,
-        /// The node as an option, because users of other tools type it.
-        #[arg(long, value_name = "NODE", alias = "node", hide = true)]
-        to: Option<String>,
-        /// Waiting for the result.
-        #[command(flatten)]
-        wait: Wait,
-    },
+    Move(interrupt::Move),
     /// Show what happened to an agent, and why
     #[command(aliases = ["event", "history"])]
     Events {
@@ -135,7 +124,9 @@ pub enum Agent {
     /// Stop agents until `agent start`
     Stop(Named),
     /// Stop agents and start them again on the same node; also starts parked agents
-    Restart(Named),
+    ///
+    /// An agent that works keeps serving until it is idle, for a limited time.
+    Restart(interrupt::Restart),
     /// Delete agents; their HOME directories stay on disk unless you purge them
     #[command(aliases = ["rm", "remove", "del"])]
     Delete(delete::Delete),
@@ -305,9 +296,7 @@ pub async fn run(global: &Global, command: Agent) -> Result<ExitCode> {
         Agent::Tools(args) => send::tools(global, &client, args).await?,
         Agent::Connect(args) => connect::run(&client, args).await?,
         Agent::Explain { agent } => explain(global, &client, &agent).await?,
-        Agent::Move { agent, node, to, wait } => {
-            change::move_to(&client, &agent, node.or(to).as_deref(), wait).await?;
-        }
+        Agent::Move(args) => interrupt::move_agent(&client, &args).await?,
         Agent::Events { agent, latest } => {
             let (_, agent) = parse_agent(&agent)?;
             let request = ListEventsRequest { agent, ..ListEventsRequest::default() };
@@ -316,7 +305,7 @@ pub async fn run(global: &Global, command: Agent) -> Result<ExitCode> {
         Agent::Home(command) => home::run(global, &client, command).await?,
         Agent::Start(named) => return change::all(&client, &named, Change::Start).await,
         Agent::Stop(named) => return change::all(&client, &named, Change::Stop).await,
-        Agent::Restart(named) => return change::all(&client, &named, Change::Restart).await,
+        Agent::Restart(args) => return interrupt::restart(&client, &args).await,
         Agent::Delete(args) => return delete::run(&client, &args).await,
         Agent::Logs(args) => logs::show(&client, args).await?,
     }

@@ -68,7 +68,8 @@ async fn an_agent_that_was_put_back_has_its_reason() {
     assert_eq!(code_of(&stopped), 1);
     let follow = Follow { no_wait: false, timeout: 60 };
     cluster.known().is_faulty = false;
-    let resume = Change::Resume { named: Named { fleet: "f".into(), number: None }, follow };
+    let resume =
+        Change::Resume { named: Named { fleet: "f".into(), number: None }, now: false, follow };
     carry_out(&global(), &cluster.serve(), resume).await.unwrap();
     assert!(!cluster.known().agents["fleets/f/agents/a"].change_pending);
 }

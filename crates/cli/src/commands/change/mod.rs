@@ -84,6 +84,9 @@ pub enum Change {
     ///
     /// Without a number, the command resumes the newest change that has stopped.
     Resume {
+        /// Do not wait until agents are idle; without a number, for the newest change that runs
+        #[arg(long)]
+        now: bool,
         /// The change.
         #[command(flatten)]
         named: Named,
@@ -201,9 +204,10 @@ async fn carry_out(global: &Global, client: &Client, command: Change) -> Result<
             let facts = answer.change.as_ref().map(words::facts).unwrap_or_default();
             print(global.output, "StopChangeResponse", &answer, |_| facts)
         }
-        Change::Resume { named, follow } => {
+        Change::Resume { named, now, follow } => {
             let (fleet, number) = (named.resource(), named.number());
-            let request = ResumeChangeRequest { fleet, request_id: request_id(), number };
+            let request =
+                ResumeChangeRequest { fleet, request_id: request_id(), number, interrupt_now: now };
             let answer = call!(client, ChangeServiceClient::resume_change, request).await?;
             let resumed = answer.change.unwrap_or_default();
             let state = short(resumed.state().as_str_name());

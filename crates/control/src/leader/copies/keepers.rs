@@ -156,7 +156,9 @@ impl Inner {
     /// Chooses the keepers of all agents. Returns the nodes whose orders have changed, and those
     /// that make copies for planned moves.
     pub(super) fn choose(&mut self, state: &State, secret: &[u8]) -> BTreeSet<NodeId> {
-        self.wishes.retain(|_, (_, last)| last.elapsed() < WISH_MAX);
+        self.wishes.retain(|(id, _), wish| {
+            wish.last.elapsed() < WISH_MAX && state.agent(id).is_some_and(|it| wish.is_for(it))
+        });
         self.histories.retain(|node, _| state.nodes().contains_key(node));
         self.note_drains(state);
         let is_heard = |node: &Node| {

@@ -10,11 +10,13 @@
 //! This file stores the reports of the hosts. `keepers.rs` chooses the nodes that keep copies,
 //! `histories.rs` lets earlier states follow them, and `handover.rs` tells whether a node may go.
 //! `on_demand.rs` names the keepers to the nodes of their agents.
+//! `wishes.rs` follows the copies for planned moves.
 
 mod handover;
 mod histories;
 mod keepers;
 mod on_demand;
+mod wishes;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -23,10 +25,9 @@ use std::{
 };
 
 use fleet_core::{
-    Agent, HomeMode, NodeStatus, RULES_OF_HOME_COPIES, State,
+    Agent, NodeStatus, RULES_OF_HOME_COPIES, State,
     scheduler::homes::{Homes, KnownHome},
 };
-use fleet_home::SourceError;
 use fleet_proto::{
     convert::host::{agent_key, parse_agent},
     host::{AgentKey, HomeReport, Keepers, KeptCopy},
@@ -42,6 +43,7 @@ pub use self::keepers::home_source;
 use self::{
     histories::NodeHistories,
     keepers::{is_up, source},
+    wishes::Wish,
 };
 use super::Leader;
 
@@ -51,20 +53,10 @@ const LOOK: Duration = Duration::from_secs(1);
 const WISH_PAUSE: Duration = Duration::from_millis(200);
 /// Time for which a copy for a planned move is kept after the last request for it.
 const WISH_MAX: Duration = Duration::from_secs(60);
-/// Longest time for which the moves of a rebalance wait for one copy.
-const COMING_MAX: Duration = Duration::from_secs(600);
-/// The same while the copy cannot be updated, because the next attempts may fail as well.
-const FAILING_MAX: Duration = Duration::from_secs(15);
 /// Longest time to wait for the first report of a host.
 const REPORT_MAX: Duration = Duration::from_secs(2);
 /// Longest time to wait for new reports after the loss of a node.
 const REFRESH_MAX: Duration = Duration::from_millis(300);
-/// Largest age of a copy with which a planned move begins. The rest of the changes follows after
-/// the agent has stopped.
-const READY_MS: u64 = 15_000;
-/// Time after which a planned move no longer waits for the copy of an agent that is too busy for
-/// one. The agent stops, and its next node fetches HOME then.
-const BUSY_MAX: Duration = Duration::from_secs(10);
 /// Age from which on a copy counts as a problem.
 const BEHIND_MS: u64 = 30_000;
 /// Time after the placement of an agent for which a missing copy is no problem.
@@ -78,21 +70,6 @@ pub struct Found {
     pub report: HomeReport,
     /// Present age of the files, in milliseconds.
     pub age_ms: u64,
-}
-
-impl Found {
-    /// Returns whether an agent may stop in order to move to the node of this report, after the
-    /// move has waited for `waited`.
-    ///
-    /// Other problems than a busy HOME, such as a full disk, would keep the stopped agent down.
-    fn allows_move(&self, generation: Generation, waited: Duration) -> bool {
-        // A round that takes longer than `READY_MS` leaves no younger copy.
-        let is_recent = self.age_ms <= READY_MS
-            || self.report.problem.is_empty() && Duration::from_millis(self.age_ms) <= waited;
-        let is_current = self.report.generation == generation.0 && is_recent;
-        let is_too_busy = waited >= BUSY_MAX && SourceError::ends_with_stop(&self.report.problem);
-        self.report.is_copy && (is_current || is_too_busy)
-    }
 }
 
 /// Agents that would lose more than the last seconds with their nodes.
@@ -120,8 +97,8 @@ struct Inner {
     orders: BTreeMap<NodeId, Vec<KeptCopy>>,
     /// Keepers of the HOMEs on each node.
     keepers: BTreeMap<NodeId, Keepers>,
-    /// Copies for planned moves, with the times of the first and the last request.
-    wishes: BTreeMap<(AgentId, NodeId), (Instant, Instant)>,
+    /// Copies for planned moves, by agent and next node.
+    wishes: BTreeMap<(AgentId, NodeId), Wish>,
     /// Drained nodes, each with the time at which this leader first saw the drain.
     drains: BTreeMap<NodeId, Instant>,
     calls: BTreeMap<NodeId, Arc<Notify>>,
@@ -134,8 +111,10 @@ pub struct Copies {
     reports: watch::Sender<u64>,
     /// Signals the first report of a host, which may have the HOMEs of waiting agents.
     first: Notify,
-    /// Signals the loss of a node, after which acknowledgements wait for new keepers.
-    loss: Notify,
+    /// Signals that acknowledgements or a planned move wait for a new keeper.
+    keeper_needed: Notify,
+    /// Signals that planned moves wait for further rounds of their copies.
+    rounds_needed: Notify,
 }
 
 impl Default for Copies {
@@ -144,7 +123,8 @@ impl Default for Copies {
             inner: Mutex::default(),
             reports: watch::Sender::new(0),
             first: Notify::new(),
-            loss: Notify::new(),
+            keeper_needed: Notify::new(),
+            rounds_needed: Notify::new(),
         }
     }
 }
@@ -237,6 +217,7 @@ impl Copies {
             }
         }
         let last = self.inner().hosts.insert(node, Reported { at: Instant::now(), homes });
+        self.inner().note_rounds(node);
         self.reports.send_modify(|count| *count += 1);
         if last.is_none() {
             self.first.notify_one();
@@ -395,49 +376,7 @@ impl Copies {
         };
         // After the limit, older reports must do.
         let _ = tokio::time::timeout(REFRESH_MAX, reports.wait_for(is_new)).await;
-        self.loss.notify_one();
-    }
-
-    /// Returns whether an agent can move to a node now, because that node has a current copy of its
-    /// HOME, or gets no better one while the agent runs. If not, asks that node to make one.
-    pub(crate) fn is_ready(&self, agent: &Agent, to: NodeId) -> bool {
-        if agent.spec.wants.home.mode() == HomeMode::Local {
-            return true;
-        }
-        let mut inner = self.inner();
-        let wish = inner.wishes.get(&(agent.id.clone(), to));
-        let waited = wish.map_or(Duration::ZERO, |(first, _)| first.elapsed());
-        let is_enough =
-            |found: &Found| found.node == to && found.allows_move(agent.generation, waited);
-        if inner.of(&agent.id, agent.uid).iter().any(is_enough) {
-            return true;
-        }
-        let now = Instant::now();
-        let wish = inner.wishes.entry((agent.id.clone(), to)).or_insert_with(|| {
-            tracing::info!(agent = %agent.id, node.id = to.0, "a planned move waits for a copy of the agent's HOME");
-            (now, now)
-        });
-        wish.1 = now;
-        false
-    }
-
-    /// Returns whether a copy for a planned move is worth waiting for. The copy has been requested
-    /// recently, and the next node reports no problem with the copy.
-    pub(crate) fn is_coming(&self, agent: &Agent, to: NodeId) -> bool {
-        let inner = self.inner();
-        let requested = inner.wishes.get(&(agent.id.clone(), to));
-        let Some(waited) = requested.map(|(first, _)| first.elapsed()) else { return false };
-        let found = inner.of(&agent.id, agent.uid);
-        let fails = found.iter().any(|it| it.node == to && !it.report.problem.is_empty());
-        waited < if fails { FAILING_MAX } else { COMING_MAX }
-    }
-
-    /// Waits until an agent can move to a node, or until `limit` has passed. Returns whether the
-    /// agent can move.
-    pub async fn ready(&self, agent: &Agent, to: NodeId, limit: Duration) -> bool {
-        let mut reports = self.reports.subscribe();
-        let ready = reports.wait_for(|_| self.is_ready(agent, to));
-        tokio::time::timeout(limit, ready).await.is_ok()
+        self.keeper_needed.notify_one();
     }
 }
 
@@ -452,33 +391,16 @@ pub(super) async fn run(leader: Leader) {
             called.iter().for_each(|node| leader.copies.calls(*node).notify_one());
             !leader.copies.inner().wishes.is_empty()
         };
+        if has_wishes {
+            leader.copies.rounds_needed.notify_one();
+        }
         let has_arrivals: bool =
             leader.raft.read(|state| leader.copies.inner().ask_for_arrivals(state));
         if !has_wishes && !has_arrivals {
             let pause: Duration = LOOK.saturating_sub(WISH_PAUSE);
             // The timeout is the usual end of this wait.
-            let _ = tokio::time::timeout(pause, leader.copies.loss.notified()).await;
+            let _ = tokio::time::timeout(pause, leader.copies.keeper_needed.notified()).await;
         }
         tokio::time::sleep(WISH_PAUSE).await;
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_move_waits_for_a_copy_unless_only_a_stop_can_bring_one() {
-        let allows = |generation, age_s: u64, problem: &str, waited_s| {
-            let problem = problem.into();
-            let report = HomeReport { is_copy: true, generation, problem, ..HomeReport::default() };
-            let found = Found { node: NodeId(1), report, age_ms: age_s * 1_000 };
-            found.allows_move(Generation(3), Duration::from_secs(waited_s))
-        };
-        assert!(allows(3, 5, "", 0) && !allows(2, 5, "", 0) && !allows(3, 40, "", 30));
-        assert!(allows(3, 40, "", 50), "the round began after the request");
-        let busy = "the agent would stand still for more than 250ms while HOME is read";
-        assert!(!allows(0, 0, busy, 5) && allows(0, 0, busy, 10));
-        assert!(!allows(0, 0, "the disk with the HOMEs is nearly full", 500));
     }
 }

@@ -48,6 +48,24 @@ type Pool = Vec<Arc<Channel>>;
 #[derive(Default)]
 pub(super) struct Channels(Mutex<BTreeMap<(NodeId, String), Pool>>);
 
+impl Channels {
+    /// Returns a connection to a node with room for a call, which the clone reserves.
+    pub(super) fn to(&self, leader: &Leader, node: NodeId) -> Option<Arc<Channel>> {
+        let address = leader.raft.read(|it| Some(it.nodes().get(&node)?.address.api.clone()))?;
+        let mut all = self.0.lock().expect("no holder panics");
+        let channels = all.entry((node, address.clone())).or_default();
+        let has_room = |channel: &&Arc<Channel>| {
+            u32::try_from(Arc::strong_count(channel)).is_ok_and(|calls| calls < STREAMS_MAX)
+        };
+        if let Some(channel) = channels.iter().find(has_room) {
+            return Some(channel.clone());
+        }
+        let channel = Arc::new(connect_node(&leader.identity, node, &address).ok()?);
+        channels.push(channel.clone());
+        Some(channel)
+    }
+}
+
 /// The circumstances of a running attempt.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Standing {
@@ -140,25 +158,8 @@ impl Follower {
         }
     }
 
-    /// Returns a connection to a node with room for a call, which the clone reserves.
-    fn channel(&self, node: NodeId) -> Option<Arc<Channel>> {
-        let address =
-            self.leader.raft.read(|it| Some(it.nodes().get(&node)?.address.api.clone()))?;
-        let mut all = self.channels.0.lock().expect("no holder panics");
-        let channels = all.entry((node, address.clone())).or_default();
-        let has_room = |channel: &&Arc<Channel>| {
-            u32::try_from(Arc::strong_count(channel)).is_ok_and(|calls| calls < STREAMS_MAX)
-        };
-        if let Some(channel) = channels.iter().find(has_room) {
-            return Some(channel.clone());
-        }
-        let channel = Arc::new(connect_node(&self.leader.identity, node, &address).ok()?);
-        channels.push(channel.clone());
-        Some(channel)
-    }
-
     async fn call(&self, node: NodeId, request: RunAttemptRequest) -> Option<RunAttemptResponse> {
-        let channel = self.channel(node)?;
+        let channel = self.channels.to(&self.leader, node)?;
         let mut client = Client::new(Channel::clone(&channel));
         let answer = timeout(CALL_MAX, client.run_attempt(request)).await.ok()?;
         let answer = answer.inspect_err(|status| {
@@ -228,7 +229,7 @@ impl Follower {
 
     /// Returns whether a node has confirmed that its disk has the agent's files.
     async fn secure_on(&self, node: NodeId, attempt: Attempt) -> bool {
-        let Some(channel) = self.channel(node) else { return false };
+        let Some(channel) = self.channels.to(&self.leader, node) else { return false };
         let request = SecureHomeRequest {
             agent: self.agent.to_string(),
             generation: attempt.generation.0,

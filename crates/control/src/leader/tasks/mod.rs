@@ -2,10 +2,12 @@
 //!
 //! This file finds the agents that have work. `attempt.rs` follows one attempt to its end,
 //! `prompt.rs` puts its text together, and `turns.rs` lets drains and changes wait for it.
+//! `preparing.rs` asks hosts for the other work of agents, and for current copies.
 //! `schedules.rs` submits tasks at the times that `cron.rs` computes.
 
 mod attempt;
 pub mod cron;
+pub(super) mod preparing;
 mod prompt;
 pub mod schedules;
 mod turns;

@@ -1,4 +1,4 @@
-//! Keeps drains and changes from interrupting tasks, and new tasks from delaying them for ever.
+//! Keeps moves and restarts from interrupting work, and new tasks from delaying them for ever.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -6,27 +6,63 @@ use std::{
     time::Duration,
 };
 
-use fleet_core::State;
-use fleet_types::{AgentId, TaskId};
-use tokio::time::Instant;
+use fleet_core::{
+    Agent, Desired, NodeStatus, State,
+    model::Rollout,
+    scheduler::interruption::{Patience, Work},
+};
+use fleet_runtime::Timers;
+use fleet_types::{AgentId, FleetName, Generation, NodeId, TaskId, Timestamp};
+use tokio::{sync::Notify, time::Instant};
 
+/// Time for which the answer of a host counts that an agent is idle.
+const IDLE_VALID: Duration = Duration::from_secs(1);
+/// The same for an answer that nobody has read yet, because large clusters have slow loops.
+const UNREAD_VALID: Duration = Duration::from_secs(5);
 /// Time after the last request of a drain or a change for which the agent begins no task.
 const HOLD: Duration = Duration::from_millis(2_500);
 /// Time after the last request after which the leader forgets since when a drain has waited.
 const REMEMBERED: Duration = Duration::from_secs(60);
 
-/// The wish of a drain or a change to end the process of an agent.
+/// The uid, generation and restarts of an agent, and its running task. A wait begins anew when
+/// one of them changes.
+type Occasion = (u32, Generation, u64, Option<TaskId>);
+
+/// The wish of a move or a restart to end the process of an agent.
 struct Wish {
-    /// The task that is in the way.
-    task: Option<TaskId>,
+    occasion: Occasion,
     first: Instant,
     last: Instant,
+    /// The last answer of the agent's host, with its time.
+    answer: Option<(Work, Instant)>,
+    /// The present wait, in words.
+    awaited: Option<String>,
+}
+
+impl Wish {
+    fn reported_work(&self) -> Work {
+        let Some((work, at)) = &self.answer else { return Work::Unknown };
+        let valid: Duration = if *at >= self.last { UNREAD_VALID } else { IDLE_VALID };
+        if *work == Work::Idle && at.elapsed() > valid { Work::Unknown } else { work.clone() }
+    }
+}
+
+/// Returns the live node on which an agent should run and stay.
+fn serving_node(state: &State, agent: &Agent) -> Option<NodeId> {
+    let node: NodeId = agent.placement.as_ref().filter(|it| !it.evicting)?.node;
+    let is_up: bool = state.nodes().get(&node)?.status == NodeStatus::Active;
+    (is_up && agent.desired == Desired::Running).then_some(node)
 }
 
 #[derive(Default)]
 struct Inner {
-    /// Longest time for which a wish waits.
-    patience: Duration,
+    patience: Patience,
+    /// The agents whose hosts the leader has to ask for their work.
+    questions: BTreeMap<AgentId, NodeId>,
+    /// The nodes whose drains wait for no work.
+    hurried_drains: BTreeSet<NodeId>,
+    /// The number and the beginning of each fleet's change that waits for no work.
+    hurried_changes: BTreeMap<FleetName, (u64, Timestamp)>,
     /// The agents whose attempts the leader begins or follows.
     busy: BTreeSet<AgentId>,
     wishes: BTreeMap<AgentId, Wish>,
@@ -34,28 +70,105 @@ struct Inner {
 
 /// Decides whether a task or an interruption of an agent goes first.
 #[derive(Default)]
-pub struct Turns(Mutex<Inner>);
+pub struct Turns {
+    inner: Mutex<Inner>,
+    /// Signals a new question for a host.
+    asked: Notify,
+}
 
 impl Turns {
     fn inner(&self) -> MutexGuard<'_, Inner> {
-        self.0.lock().expect("no holder panics")
+        self.inner.lock().expect("no holder panics")
     }
 
     /// Forgets everything, because another node led before.
-    pub(in crate::leader) fn reset(&self, patience: Duration) {
+    pub(in crate::leader) fn reset(&self, timers: &Timers) {
+        let patience: Patience =
+            Patience { task_ms: timers.task_wait_ms, idle_ms: timers.interrupt_wait_ms };
         *self.inner() = Inner { patience, ..Inner::default() };
     }
 
-    /// Returns whether the process of an agent may end now. The agent begins no further task for
-    /// as long as the caller keeps asking.
-    pub(in crate::leader) fn may_interrupt(&self, state: &State, agent: &AgentId) -> bool {
-        let task = state.running_task(agent).map(|task| task.id);
-        let now = Instant::now();
-        let inner = &mut *self.inner();
-        let known = inner.wishes.get(agent).filter(|wish| wish.task == task);
-        let first = known.map_or(now, |wish| wish.first);
-        inner.wishes.insert(agent.clone(), Wish { task, first, last: now });
-        task.is_none() && !inner.busy.contains(agent) || now - first >= inner.patience
+    /// Describes the work that an agent finishes first; none if its process may end now.
+    ///
+    /// The agent begins no further task for as long as the caller keeps asking.
+    pub fn request_end(&self, state: &State, agent: &Agent) -> Option<String> {
+        self.request(state, agent, serving_node(state, agent))
+    }
+
+    /// Like [`Turns::request_end`], for a change. An urgent change waits only for tasks.
+    pub(in crate::leader) fn request_end_for(
+        &self,
+        state: &State,
+        agent: &Agent,
+        change: &Rollout,
+    ) -> Option<String> {
+        if self.inner().hurried_changes.get(&agent.id.fleet) == Some(&(change.number, change.begun))
+        {
+            return None;
+        }
+        self.request(state, agent, serving_node(state, agent).filter(|_| !change.is_urgent()))
+    }
+
+    /// Notes a wish, and describes its wait. Without a `host` to ask, only tasks count as work.
+    fn request(&self, state: &State, agent: &Agent, host: Option<NodeId>) -> Option<String> {
+        let task: Option<TaskId> = state.running_task(&agent.id).map(|task| task.id);
+        let occasion: Occasion = (agent.uid, agent.generation, agent.restarts, task);
+        let now: Instant = Instant::now();
+        let inner: &mut Inner = &mut self.inner();
+        let new = || Wish { occasion, first: now, last: now, answer: None, awaited: None };
+        let wish: &mut Wish = inner.wishes.entry(agent.id.clone()).or_insert_with(new);
+        if wish.occasion != occasion {
+            *wish = new();
+        }
+        let work: Work = match task {
+            Some(task) => Work::Task(task),
+            None if inner.busy.contains(&agent.id) => Work::Unknown,
+            None if host.is_none() => Work::Idle,
+            None => wish.reported_work(),
+        };
+        let waited_ms: u64 = u64::try_from((now - wish.first).as_millis()).unwrap_or(u64::MAX);
+        wish.last = now;
+        wish.awaited = inner.patience.awaited(&work, waited_ms);
+        if let Some(host) = host.filter(|_| task.is_none() && wish.awaited.is_some()) {
+            inner.questions.insert(agent.id.clone(), host);
+            self.asked.notify_one();
+        }
+        wish.awaited.clone()
+    }
+
+    /// Describes the work for which a move or a restart of an agent waits now.
+    pub fn awaited(&self, agent: &AgentId) -> Option<String> {
+        self.inner().wishes.get(agent).filter(|wish| wish.last.elapsed() < HOLD)?.awaited.clone()
+    }
+
+    /// Waits for the next agents whose hosts the leader has to ask.
+    pub(super) async fn questions(&self) -> BTreeMap<AgentId, NodeId> {
+        self.asked.notified().await;
+        std::mem::take(&mut self.inner().questions)
+    }
+
+    /// Stores the answer of an agent's host.
+    pub(super) fn note_work(&self, agent: &AgentId, work: Work) {
+        if let Some(wish) = self.inner().wishes.get_mut(agent) {
+            wish.answer = Some((work, Instant::now()));
+        }
+    }
+
+    /// Notes whether the drain of a node skips the waits for work.
+    pub fn hurry_drain(&self, node: NodeId, is_hurried: bool) {
+        let drains: &mut BTreeSet<NodeId> = &mut self.inner().hurried_drains;
+        drains.remove(&node);
+        drains.extend(is_hurried.then_some(node));
+    }
+
+    /// Returns whether the drain of an agent's node skips the waits for work.
+    pub(in crate::leader) fn is_drain_hurried(&self, agent: &Agent) -> bool {
+        agent.placement.as_ref().is_some_and(|it| self.inner().hurried_drains.contains(&it.node))
+    }
+
+    /// Lets a change skip the waits for work.
+    pub fn hurry_change(&self, fleet: &FleetName, change: &Rollout) {
+        self.inner().hurried_changes.insert(fleet.clone(), (change.number, change.begun));
     }
 
     /// Returns whether a drain or a change waits for an agent.

@@ -42,7 +42,7 @@ pub(super) struct Batch<'a, H> {
 /// Reason why agents of a change were left waiting.
 #[derive(Default)]
 pub(super) struct Left {
-    /// True if they wait for another change, or for a task.
+    /// True if they wait for another change, for the work of an agent, or for a copy.
     pub(super) is_queued: bool,
     /// Description of another reason; empty if there is none.
     pub(super) why: String,
@@ -139,15 +139,15 @@ impl<H: Hosts> Batch<'_, H> {
                 left.is_queued |= own_down == 0;
                 continue;
             }
-            let Some(rolled) = self.step(position, change, is_untried)? else {
-                // The wait for a task has a limit of its own.
-                left.is_queued |= own_down == 0 && self.state.running_task(&agent.id).is_some();
-                left.why = match self.state.running_task(&agent.id) {
-                    Some(task) => format!("agent {} first finishes its task {}", agent.id, task.id),
-                    None => format!("agent {} waits until its next node has its HOME", agent.id),
-                };
-                own_down += 1;
-                continue;
+            let rolled: RolledAgent = match self.step(position, change, is_untried)? {
+                Ok(rolled) => rolled,
+                Err(why) => {
+                    // These waits have limits of their own.
+                    left.is_queued |= own_down == 0;
+                    left.why = format!("agent {} {why}", agent.id);
+                    own_down += 1;
+                    continue;
+                }
             };
             if rolled.cost != Cost::None && !is_untried {
                 own_down += 1;
@@ -159,13 +159,13 @@ impl<H: Hosts> Batch<'_, H> {
         Ok(left)
     }
 
-    /// Returns the step that gives an agent a change; none while the agent must keep running.
+    /// Returns the step that gives an agent a change, or the reason why the agent must keep running.
     fn step(
         &mut self,
         position: usize,
         change: &Rollout,
         is_untried: bool,
-    ) -> Result<Option<RolledAgent>, NoNode> {
+    ) -> Result<Result<RolledAgent, String>, NoNode> {
         let agent: &Agent = &self.draft.agents[position];
         let new = self.draft.with_change(agent, change.number);
         let old = self.draft.in_force(agent);
@@ -174,19 +174,21 @@ impl<H: Hosts> Batch<'_, H> {
         if cost == Cost::Move {
             let node = self.planner.choose(&agent.id.fleet, &new.spec).ok_or(NoNode(position))?;
             if !self.hosts.may_leave(agent, node) {
-                return Ok(None);
+                return Ok(Err("waits until its next node has its HOME".into()));
             }
             to = Some(node);
         }
-        if cost >= Cost::Restart && !self.hosts.may_interrupt(agent) {
-            return Ok(None);
+        if cost >= Cost::Restart
+            && let Some(why) = self.hosts.awaited_work(agent, change)
+        {
+            return Ok(Err(why));
         }
         let (number, stated) = match self.is_numbered {
             true => (change.number, agent.stated.max(change.since)),
             false => (0, agent.stated),
         };
         let skips_trial = is_untried && self.is_numbered;
-        Ok(Some(RolledAgent {
+        Ok(Ok(RolledAgent {
             agent: agent.id.clone(),
             change: number,
             skips_trial,

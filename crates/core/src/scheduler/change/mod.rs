@@ -98,9 +98,10 @@ pub trait Hosts {
     /// Returns whether the node `to` has a copy of an agent's HOME, or cannot make one.
     fn may_leave(&self, agent: &Agent, to: NodeId) -> bool;
 
-    /// Returns whether the process of an agent may end now, as far as its tasks are concerned.
-    fn may_interrupt(&self, _agent: &Agent) -> bool {
-        true
+    /// Describes the work that an agent finishes before a change ends its process; none if the
+    /// process may end now.
+    fn awaited_work(&self, _agent: &Agent, _change: &Rollout) -> Option<String> {
+        None
     }
 }
 

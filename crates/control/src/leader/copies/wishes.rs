@@ -1,0 +1,172 @@
+//! Follows the copies for which planned moves wait.
+
+use std::time::Duration;
+
+use fleet_core::{Agent, HomeMode, scheduler::interruption::CatchUp};
+use fleet_home::SourceError;
+use fleet_types::{AgentId, Generation, NodeId};
+use tokio::time::Instant;
+
+use super::{Copies, Found, Inner};
+
+/// Longest time for which the moves of a rebalance wait for one copy.
+const COMING_MAX: Duration = Duration::from_secs(600);
+/// The same while the copy cannot be updated, because the next attempts may fail as well.
+const FAILING_MAX: Duration = Duration::from_secs(15);
+/// Time after which a planned move no longer waits for the copy of an agent that is too busy for
+/// one. The agent stops, and its next node fetches HOME then.
+const BUSY_MAX: Duration = Duration::from_secs(10);
+/// Time after the last request for which the API shows that a move waits.
+const SHOWN_MAX: Duration = Duration::from_secs(3);
+
+/// The wish of a planned move for a current copy on the agent's next node.
+pub(super) struct Wish {
+    uid: u32,
+    generation: Generation,
+    /// Time of the first request.
+    first: Instant,
+    /// Time of the last request.
+    pub(super) last: Instant,
+    rounds: CatchUp,
+    /// True if the copy was good enough at the last request.
+    is_met: bool,
+}
+
+impl Wish {
+    fn new(agent: &Agent) -> Self {
+        let now: Instant = Instant::now();
+        let rounds: CatchUp = CatchUp::default();
+        Self {
+            uid: agent.uid,
+            generation: agent.generation,
+            first: now,
+            last: now,
+            rounds,
+            is_met: false,
+        }
+    }
+
+    /// Returns whether the agent still has the placement that the move ends.
+    pub(super) fn is_for(&self, agent: &Agent) -> bool {
+        (self.uid, self.generation) == (agent.uid, agent.generation)
+    }
+
+    fn waited_ms(&self) -> u64 {
+        u64::try_from(self.first.elapsed().as_millis()).unwrap_or(u64::MAX)
+    }
+
+    /// Returns whether the agent may stop in order to move to the node of a report.
+    ///
+    /// Other problems than a busy HOME, such as a full disk, would keep the stopped agent down.
+    fn is_met_by(&self, Found { report, age_ms, .. }: &Found) -> bool {
+        let is_current: bool = report.generation == self.generation.0
+            && report.problem.is_empty()
+            && self.rounds.is_current(self.waited_ms(), *age_ms);
+        let is_too_busy: bool =
+            self.first.elapsed() >= BUSY_MAX && SourceError::ends_with_stop(&report.problem);
+        report.is_copy && (is_current || is_too_busy)
+    }
+}
+
+impl Inner {
+    /// Counts the rounds that the new report of a node shows.
+    pub(super) fn note_rounds(&mut self, node: NodeId) {
+        let Some(host) = self.hosts.get(&node) else { return };
+        for ((id, _), wish) in self.wishes.iter_mut().filter(|((_, to), _)| *to == node) {
+            for report in host.homes.get(id).into_iter().flatten() {
+                if report.is_copy
+                    && (report.uid, report.generation) == (wish.uid, wish.generation.0)
+                {
+                    wish.rounds.note(wish.waited_ms(), report.age_ms);
+                }
+            }
+        }
+    }
+}
+
+impl Copies {
+    /// Returns whether an agent can move to a node now, because that node has a current copy of its
+    /// HOME, or gets no better one while the agent runs. Asks that node to keep its copy current.
+    pub(crate) fn is_ready(&self, agent: &Agent, to: NodeId) -> bool {
+        if agent.spec.wants.home.mode() == HomeMode::Local {
+            return true;
+        }
+        let inner: &mut Inner = &mut self.inner();
+        let found: Vec<Found> = inner.of(&agent.id, agent.uid);
+        let key: (AgentId, NodeId) = (agent.id.clone(), to);
+        let known: Option<Wish> = inner.wishes.remove(&key).filter(|wish| wish.is_for(agent));
+        let wish: Wish = known.unwrap_or_else(|| {
+            tracing::info!(agent = %agent.id, node.id = to.0, "a planned move waits for a copy of the agent's HOME");
+            self.keeper_needed.notify_one();
+            self.rounds_needed.notify_one();
+            Wish::new(agent)
+        });
+        let is_met: bool = found.iter().any(|found| found.node == to && wish.is_met_by(found));
+        inner.wishes.insert(key, Wish { last: Instant::now(), is_met, ..wish });
+        is_met
+    }
+
+    /// Waits until further rounds are due, and returns their agents and keepers.
+    pub(in crate::leader) async fn wanted_rounds(&self) -> Vec<(AgentId, NodeId, Generation)> {
+        self.rounds_needed.notified().await;
+        self.inner()
+            .wishes
+            .iter()
+            .map(|((id, to), wish)| (id.clone(), *to, wish.generation))
+            .collect()
+    }
+
+    /// Returns the node for whose copy a move of the agent waits now.
+    pub fn awaited_node(&self, agent: &Agent) -> Option<NodeId> {
+        let key = |node: u64| (agent.id.clone(), NodeId(node));
+        let waits =
+            |wish: &Wish| wish.is_for(agent) && !wish.is_met && wish.last.elapsed() < SHOWN_MAX;
+        self.inner()
+            .wishes
+            .range(key(0)..=key(u64::MAX))
+            .find(|(_, wish)| waits(wish))
+            .map(|((_, to), _)| *to)
+    }
+
+    /// Returns whether a copy for a planned move is worth waiting for. The copy has been requested
+    /// recently, and the next node reports no problem with the copy.
+    pub(crate) fn is_coming(&self, agent: &Agent, to: NodeId) -> bool {
+        let inner = self.inner();
+        let requested = inner.wishes.get(&(agent.id.clone(), to));
+        let Some(waited) = requested.map(|wish| wish.first.elapsed()) else { return false };
+        let found = inner.of(&agent.id, agent.uid);
+        let fails = found.iter().any(|it| it.node == to && !it.report.problem.is_empty());
+        waited < if fails { FAILING_MAX } else { COMING_MAX }
+    }
+
+    /// Waits until an agent can move to a node, or until `limit` has passed. Returns whether the
+    /// agent can move.
+    pub async fn ready(&self, agent: &Agent, to: NodeId, limit: Duration) -> bool {
+        let mut reports = self.reports.subscribe();
+        let ready = reports.wait_for(|_| self.is_ready(agent, to));
+        tokio::time::timeout(limit, ready).await.is_ok()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use fleet_proto::host::HomeReport;
+
+    use super::*;
+    use crate::test_records::agent;
+
+    #[test]
+    fn a_move_waits_for_a_copy_unless_only_a_stop_can_bring_one() {
+        let allows = |generation, age_s: u64, problem: &str, waited_s| {
+            let problem = problem.into();
+            let report = HomeReport { is_copy: true, generation, problem, ..HomeReport::default() };
+            let first = Instant::now() - Duration::from_secs(waited_s);
+            let wish = Wish { generation: Generation(3), first, ..Wish::new(&agent(0)) };
+            wish.is_met_by(&Found { node: NodeId(1), report, age_ms: age_s * 1_000 })
+        };
+        assert!(allows(3, 1, "", 2) && !allows(2, 1, "", 2) && !allows(3, 5, "", 0));
+        let busy = "the agent would stand still for more than 250ms while HOME is read";
+        assert!(!allows(0, 0, busy, 5) && allows(0, 0, busy, 10));
+        assert!(!allows(0, 0, "the disk with the HOMEs is nearly full", 20));
+    }
+}

@@ -1,0 +1,144 @@
+//! The cluster interrupts no agent without need.
+
+use std::time::Duration;
+
+use fleet_proto::{
+    error::reason,
+    v1::{
+        DrainNodeRequest, MoveAgentRequest, PlanRebalanceRequest, RestartAgentRequest,
+        RestartFleetRequest, ResumeChangeRequest, Role, agent::State,
+        change_service_client::ChangeServiceClient, cluster_service_client::ClusterServiceClient,
+        node_service_client::NodeServiceClient,
+    },
+};
+use fleet_testbed::{Testbed, agent_name, run, within};
+use tokio::time::{Instant, sleep};
+
+/// Runs a test on two nodes, with the working agent `f/a` on the first.
+fn with_busy_agent(test: impl AsyncFnOnce(&mut Testbed)) {
+    run(async |bed| {
+        bed.create_fleet("f").await;
+        bed.create_agent("f/a").await;
+        bed.join(Role::Worker).await;
+        bed.set_work("f/a", "1 turn");
+        test(bed).await;
+    });
+}
+
+async fn drain(bed: &Testbed, interrupt_now: bool) {
+    let request =
+        DrainNodeRequest { name: bed.node(1).name(), interrupt_now, ..Default::default() };
+    NodeServiceClient::new(bed.admin()).drain_node(request).await.unwrap();
+}
+
+async fn assert_still_serves(bed: &Testbed, seconds: u64) {
+    let before = bed.get_agent("f/a").await.pid;
+    sleep(Duration::from_secs(seconds)).await;
+    let agent = bed.get_agent("f/a").await;
+    assert_eq!((agent.state(), agent.pid), (State::Ready, before));
+    assert!(agent.state_message.contains("first finishes its work (1 turn)"), "{agent:?}");
+}
+
+async fn await_move(bed: &Testbed, seconds: u64) {
+    within(seconds, "the move", async || (bed.wait_ready("f/a").await == 2).then_some(())).await;
+}
+
+#[test]
+fn a_drain_waits_until_the_agent_is_idle_or_the_operator_skips_the_wait() {
+    for is_skipped in [false, true] {
+        with_busy_agent(async |bed| {
+            drain(bed, false).await;
+            assert_still_serves(bed, 8).await;
+            assert!(bed.get_node(1).await.drain.unwrap().waits_for[0].contains("1 turn"));
+            if is_skipped {
+                drain(bed, true).await
+            } else {
+                bed.set_work("f/a", "")
+            }
+            await_move(bed, 4).await;
+        });
+    }
+}
+
+#[test]
+fn a_change_waits_for_a_limited_time_and_is_not_stalled() {
+    with_busy_agent(async |bed| {
+        let changes = || ChangeServiceClient::new(bed.admin());
+        for (starts, is_skipped) in [(2, false), (3, true)] {
+            let fleet = "fleets/f".to_owned();
+            let request = RestartFleetRequest { fleet: fleet.clone(), ..Default::default() };
+            changes().restart_fleet(request).await.unwrap();
+            assert_still_serves(bed, if is_skipped { 15 } else { 119 }).await;
+            assert_eq!(bed.problem("CHANGE_STALLED").await, None);
+            if is_skipped {
+                let request =
+                    ResumeChangeRequest { fleet, interrupt_now: true, ..Default::default() };
+                changes().resume_change(request).await.unwrap();
+            }
+            within(3, "the restart", async || {
+                (bed.get_agent("f/a").await.starts == starts).then_some(())
+            })
+            .await;
+            bed.wait_ready("f/a").await;
+        }
+    });
+}
+
+#[test]
+fn only_work_delays_a_restart_and_nothing_delays_a_stop() {
+    with_busy_agent(async |bed| {
+        let request = RestartAgentRequest {
+            name: agent_name("f/a"),
+            wait_for_idle: true,
+            ..Default::default()
+        };
+        let refusal = bed.agents().restart_agent(request.clone()).await.unwrap_err();
+        assert_eq!(reason(&refusal).as_deref(), Some("AGENT_BUSY"));
+        let began = Instant::now();
+        bed.stop_agent("f/a").await;
+        assert!(began.elapsed() < Duration::from_secs(1));
+
+        bed.set_work("f/a", "");
+        bed.start_agent("f/a").await;
+        sleep(Duration::from_secs(3)).await;
+        let began = Instant::now();
+        bed.agents().restart_agent(request).await.unwrap();
+        assert!(began.elapsed() < Duration::from_millis(50));
+    });
+}
+
+#[test]
+fn a_move_lasts_until_its_release_or_a_drain() {
+    run(async |bed| {
+        bed.create_fleet("f").await;
+        bed.join(Role::Worker).await;
+        let ask = async |agent: &str, node: String, release| {
+            let request =
+                MoveAgentRequest { name: agent_name(agent), node, release, ..Default::default() };
+            bed.agents().move_agent(request).await
+        };
+        for agent in ["f/a", "f/b", "f/c", "f/d"] {
+            bed.create_agent(agent).await;
+            ask(agent, bed.node(1).name(), false).await.unwrap();
+            within(2, "the move", async || (bed.wait_ready(agent).await == 1).then_some(())).await;
+        }
+        let planned = async || {
+            let mut cluster = ClusterServiceClient::new(bed.admin());
+            cluster
+                .plan_rebalance(PlanRebalanceRequest::default())
+                .await
+                .unwrap()
+                .into_inner()
+                .moves
+                .len()
+        };
+        assert_eq!(planned().await, 0);
+        ask("f/b", bed.node(2).name(), true).await.unwrap_err();
+        ask("f/b", String::new(), true).await.unwrap();
+        assert_eq!(planned().await, 1);
+
+        drain(bed, false).await;
+        await_move(bed, 3).await;
+        assert!(!bed.get_agent("f/a").await.placement.unwrap().is_chosen);
+    });
+}
