@@ -157,7 +157,7 @@ def check_scenes(home: Path, tuning: str, expected: dict[str, object]) -> None:
 
 WITH_PARTS: dict[str, object] = {
     "telegram": [
-        *("poll 0", "spool 7", "copy 503", "copy drop", "copy 200"),
+        *("poll 0", "spool 7", "copy 503", "copy 401", "copy drop", "copy 200"),
         *("poll 8", "spool 8", "copy 404", "poll 9", "spool 9", "copy hang"),
     ],
     "breaker": [False, False, True],
