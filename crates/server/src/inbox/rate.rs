@@ -1,4 +1,4 @@
-//! Limits the rate at which the leader stores webhooks, for each agent and in total.
+//! Limits the rate at which the leader stores webhooks, for each agent, each fleet and in total.
 //!
 //! Each limit is a token bucket, kept as the time at which the bucket is full again.
 
@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use fleet_core::Rejection;
 use fleet_types::{
-    AgentId,
+    AgentId, FleetName,
     limits::{AGENT_WEBHOOKS_RATE_MAX, WEBHOOK_BYTES_MIN, WEBHOOKS_RATE_MAX},
 };
 use tokio::time::Instant;
@@ -18,29 +18,54 @@ const BURST: Duration = Duration::from_secs(10);
 #[derive(Default)]
 pub(super) struct Rates {
     agents: BTreeMap<AgentId, Instant>,
+    fleets: BTreeMap<FleetName, Instant>,
     total: Option<Instant>,
+    reports: Option<Instant>,
+}
+
+/// Takes `bytes` from a bucket, and returns the time at which the bucket is full again.
+fn take(
+    full_at: Option<Instant>,
+    bytes: usize,
+    rate: usize,
+    what: &'static str,
+    now: Instant,
+) -> Result<Instant, Rejection> {
+    let micros: u64 = bytes.max(WEBHOOK_BYTES_MIN) as u64 * 1_000_000 / rate as u64;
+    let full_at: Instant = full_at.unwrap_or(now).max(now) + Duration::from_micros(micros);
+    let refusal: Rejection = Rejection::LimitReached { what, limit: rate >> 10 };
+    (full_at <= now + BURST).then_some(full_at).ok_or(refusal)
 }
 
 impl Rates {
-    /// Takes `bytes` from the agent's bucket and from the cluster's, or from neither.
+    /// Takes `bytes` from the bucket for the reports of failures, which any node can send.
+    pub(super) fn admit_report(&mut self, bytes: usize, now: Instant) -> Result<(), Rejection> {
+        let what: &str = "KiB of reports on webhooks a second";
+        self.reports = Some(take(self.reports, bytes, WEBHOOKS_RATE_MAX, what, now)?);
+        Ok(())
+    }
+
+    /// Takes `bytes` from the buckets of the agent, its fleet and the cluster, or from none.
     pub(super) fn admit(
         &mut self,
         id: &AgentId,
         bytes: usize,
         now: Instant,
     ) -> Result<(), Rejection> {
-        let take = |full_at: Option<Instant>, rate: usize, what: &'static str| {
-            let micros: u64 = bytes.max(WEBHOOK_BYTES_MIN) as u64 * 1_000_000 / rate as u64;
-            let full_at: Instant = full_at.unwrap_or(now).max(now) + Duration::from_micros(micros);
-            let refusal: Rejection = Rejection::LimitReached { what, limit: rate >> 10 };
-            (full_at <= now + BURST).then_some(full_at).ok_or(refusal)
-        };
+        let take = |full_at, rate, what| take(full_at, bytes, rate, what, now);
         let own: Instant = take(
             self.agents.get(id).copied(),
             AGENT_WEBHOOKS_RATE_MAX,
             "KiB of stored webhooks a second for an agent",
         )?;
+        let of_fleet: Instant = take(
+            self.fleets.get(&id.fleet).copied(),
+            WEBHOOKS_RATE_MAX / 2,
+            "KiB of stored webhooks a second for a fleet",
+        )?;
         self.total = Some(take(self.total, WEBHOOKS_RATE_MAX, "KiB of stored webhooks a second")?);
+        self.fleets.retain(|_, full_at| *full_at > now);
+        self.fleets.insert(id.fleet.clone(), of_fleet);
         self.agents.retain(|_, full_at| *full_at > now);
         self.agents.insert(id.clone(), own);
         Ok(())
@@ -52,11 +77,21 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_flood_for_one_fleet_or_of_reports_leaves_room_for_other_fleets() {
+        let mut rates = Rates::default();
+        let now = Instant::now();
+        assert_eq!((0..2_000).filter(|_| rates.admit_report(1, now).is_ok()).count(), 1_000);
+        let mut admits = |name: &str| rates.admit(&name.parse().unwrap(), 1, now).is_ok();
+        assert_eq!((0..2_000).filter(|it| admits(&format!("f/a{it}"))).count(), 500);
+        assert!(admits("other/a"));
+    }
+
+    #[test]
     fn a_flood_for_one_agent_leaves_room_for_others_until_the_total_is_reached() {
         let mut rates = Rates::default();
         let start = Instant::now();
         let mut flood = |agent: u8, seconds: u64| {
-            let id = format!("f/a{agent}").parse().unwrap();
+            let id = format!("f{agent}/a").parse().unwrap();
             let now = start + Duration::from_secs(seconds);
             (0..2_000).filter(|_| rates.admit(&id, 1, now).is_ok()).count()
         };

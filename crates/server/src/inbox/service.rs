@@ -167,6 +167,9 @@ impl Service {
         if count.agents.is_empty() || !is_upgraded {
             return Ok(());
         }
+        let admitted: Result<(), fleet_core::Rejection> =
+            self.rates.lock().expect("no holder panics").admit_report(bytes, Instant::now());
+        admitted.map_err(|limit| Status::unavailable(limit.to_string()))?;
         let operation: Operation = Operation::CountWebhooks(count);
         self.api.proposer.commit(key, bytes, Box::new(|_| Ok(operation))).await.map(drop)
     }
