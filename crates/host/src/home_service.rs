@@ -34,7 +34,7 @@ use tonic::{Code, Request, Response, Status, Streaming};
 use crate::{
     homes::{
         copying::{BASE_UNKNOWN, HOME_NOT_READ},
-        pacing::Pacing,
+        pacing::{FROZEN_AGEING, Pacing},
         served::Served,
         serving::{Remembered, Rest},
         writes::EarlyRound,
@@ -226,6 +226,10 @@ impl Call {
         let skip = host.skipped(&self.start.runtime);
         let mut source = Source::new(path, &skip, uid);
         source.limits = host.pacing(agent).limits(self.copy.synced.map(|at| at.elapsed()));
+        if host.homes().demands.is_awaited(&(agent.clone(), self.start.generation)) {
+            // The sender would give up before the copy is old enough for a longer freeze.
+            source.limits.frozen = source.limits.frozen.max(FROZEN_AGEING);
+        }
         source.watcher = serving.watcher.as_ref().filter(|_| is_home);
         source.reader = self.copy.abilities;
         let stopping = Pacing::stopping(&source.limits);

@@ -59,6 +59,29 @@ fn limit(request: &[u8], elapsed: Duration) -> Duration {
     (timeout * 5 / 6).saturating_sub(elapsed).clamp(timeout / 12, COPY_WAIT_MAX)
 }
 
+/// Reads a response up to its final status, which may follow interim responses such as 102.
+/// Returns the bytes, and whether the response certainly acknowledges nothing.
+async fn read_status(from_agent: &mut FromAgent) -> io::Result<(Vec<u8>, bool)> {
+    let mut start: Vec<u8> = Vec::with_capacity(HEAD_BYTES_MAX);
+    loop {
+        match start.get(STATUS_BYTES - 1).copied() {
+            Some(b'1') => {
+                // The listener would drop an interim response, too.
+                if let Some(end) = start.windows(4).position(|bytes| bytes == b"\r\n\r\n") {
+                    start.drain(..end + 4);
+                    continue;
+                }
+            }
+            Some(digit) => return Ok((start, matches!(digit, b'4' | b'5'))),
+            None => {}
+        }
+        if start.len() > HEAD_BYTES_MAX || from_agent.read_buf(&mut start).await? == 0 {
+            let is_cut_short: bool = start.len() < STATUS_BYTES;
+            return Ok((start, is_cut_short));
+        }
+    }
+}
+
 /// Wraps a connection, so that a response waits for `copy` unless its status is 4xx or 5xx.
 pub(super) fn hold<F: Future<Output = Outcome> + Send>(
     mut from_agent: FromAgent,
@@ -73,9 +96,8 @@ pub(super) fn hold<F: Future<Output = Outcome> + Send>(
         head.extend_from_slice(&bytes[..bytes.len().min(HEAD_BYTES_MAX - head.len())]);
     };
     let released = async move {
-        let mut start: Vec<u8> = Vec::with_capacity(HEAD_BYTES_MAX);
-        while start.len() < STATUS_BYTES && from_agent.read_buf(&mut start).await? > 0 {}
-        if matches!(start.get(STATUS_BYTES - 1), Some(b'1'..=b'3')) {
+        let (start, is_refusal): (Vec<u8>, bool) = read_status(&mut from_agent).await?;
+        if !is_refusal {
             let wait: Duration =
                 limit(&request.lock().expect("no holder panics"), opened.elapsed());
             if copy(wait).await == Outcome::Lost {
@@ -121,6 +143,8 @@ mod tests {
         let accepted = "HTTP/1.1 200 OK\r\n\r\nok";
         assert_eq!(received(accepted, Outcome::Uncopied).await, (accepted.into(), 2_500));
         assert_eq!(received(accepted, Outcome::Lost).await.0, "");
+        let interim = "HTTP/1.1 102 Processing\r\n\r\nHTTP/1.1 500 No";
+        assert_eq!(received(interim, Outcome::Lost).await, ("HTTP/1.1 500 No".into(), 0));
         for other in ["HTTP/1.1 401 Unauthorized\r\n\r\n", "HTTP/1.0 503 Later\r\n\r\n", "HTTP"] {
             assert_eq!(received(other, Outcome::Lost).await, (other.into(), 0));
         }

@@ -12,7 +12,7 @@
 //! - [`Outcome::Copied`] means that a keeper's disk has all that the agent wrote before the call.
 //! - A timeout counts from the oldest acknowledgement without a copy, so a broken keeper delays an
 //!   agent only once.
-//! - A node that may be about to lose the agent releases nothing without a copy.
+//! - A node that misses the renewal of a short lease lets no timeout release an acknowledgement.
 
 #[cfg(test)]
 mod tests;
@@ -34,6 +34,8 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 /// Pause between two looks at the lease and the timeout while an acknowledgement waits.
 const LOOK: Duration = Duration::from_millis(50);
+/// Time after a renewal for which the node counts as reachable. A node renews at least each second.
+const CONTACT: Duration = Duration::from_millis(1_200);
 /// Pause after a failed call to a keeper. The pause doubles up to the second value.
 const RETRY_MIN: Duration = Duration::from_millis(25);
 const RETRY_MAX: Duration = Duration::from_millis(500);
@@ -148,6 +150,11 @@ impl Demands {
         self.named.borrow().by_agent.get(agent).into_iter().flatten().any(|it| it.0 == node)
     }
 
+    /// Returns whether an acknowledgement of an agent lacks its copy.
+    pub(crate) fn is_awaited(&self, run: &Run) -> bool {
+        self.tables().open.get(run).is_some_and(|demand| demand.oldest.is_some())
+    }
+
     /// Lets the next round of an agent wait.
     pub(crate) fn pause(&self, run: Run, pause: Duration) {
         self.tables().pauses.insert(run, Instant::now() + pause);
@@ -214,7 +221,9 @@ impl Demands {
                 Tenure::HandedOver => break "the agent was leaving its node",
                 Tenure::Lasting => true,
                 // An earlier renewal may have been on its way when the network failed.
-                Tenure::Renewed(at) => at.is_some_and(|at| at >= since + limit / 4),
+                Tenure::Renewed(at) => {
+                    at.is_some_and(|at| at >= since + limit / 4 && at.elapsed() < CONTACT)
+                }
             };
             if !self.expects_keeper(&run.0) {
                 break "no other node could keep a current copy";

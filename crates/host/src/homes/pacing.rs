@@ -16,7 +16,7 @@ const PAUSE_PER_COST: u32 = 50;
 /// Age to stay below, also for an agent that allows an older copy.
 const AGE_MAX: Duration = Duration::from_secs(60);
 /// Longest freeze for a copy that has a sixth of the allowed age.
-const FROZEN_AGEING: Duration = Duration::from_secs(2);
+pub(crate) const FROZEN_AGEING: Duration = Duration::from_secs(2);
 /// The longest freeze, divided by this number, is the time that an agent's processes get to stop. A
 /// process that waits for the disk stops only afterwards.
 const STOPPING_PART: u32 = 5;

@@ -31,8 +31,8 @@ use fleet_proto::{
         models::api as models_api,
     },
     host::{
-        Addressee, AgentSecrets, AssignRequest, Assignment, Nodes, Observation, Quarantined,
-        SyncHomesRequest, SyncHomesResponse, WatchObservedRequest,
+        Addressee, AgentSecrets, AssignRequest, Assignment, Keepers, Nodes, Observation,
+        Quarantined, SyncHomesRequest, SyncHomesResponse, WatchObservedRequest,
         agent_host_service_client::AgentHostServiceClient,
     },
     v1::{self, Member},
@@ -219,7 +219,7 @@ impl Session {
             return Ok(());
         }
         let copies = &self.leader.copies;
-        let keepers: Option<fleet_proto::host::Keepers> = copies.keepers_for(self.node);
+        let keepers: Option<Keepers> = copies.keepers_for(self.node);
         let (orders, superseded, purges) = self.leader.raft.read(|state| {
             let purges = self.purges(state);
             (copies.orders(state, self.node), copies.superseded(state, self.node), purges)
@@ -232,7 +232,7 @@ impl Session {
             copies: orders,
             // An order of the previous leader could bring purged files back.
             is_undecided: keepers.is_none() && purges.is_empty(),
-            keepers,
+            keepers: keepers.or(Some(Keepers { nodes: Vec::new(), are_available: true })),
             superseded,
             purges,
             histories_version: copies.histories_version(self.node),

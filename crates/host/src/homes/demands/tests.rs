@@ -39,7 +39,8 @@ impl Node {
 
     fn name(&self, nodes: &[u64]) {
         let agents = vec![agent_key(&run().0)];
-        let keeper = |id: &u64| Keeper { node_id: *id, agents: agents.clone(), ..Keeper::default() };
+        let keeper =
+            |id: &u64| Keeper { node_id: *id, agents: agents.clone(), ..Keeper::default() };
         let nodes = nodes.iter().map(keeper).collect();
         self.demands.set_keepers(&Keepers { nodes, are_available: true });
     }
@@ -143,4 +144,15 @@ async fn the_second_keeper_of_a_move_gets_a_moment() {
     sleep(SECOND_KEEPER_WAIT / 2).await;
     assert!(!waiting.is_finished());
     assert_eq!(waiting.await.unwrap(), Outcome::Copied);
+}
+
+#[tokio::test(start_paused = true)]
+async fn exceptions_for_a_slow_keeper_end_when_the_node_is_cut_off() {
+    let node = Node::with_keepers(&[2]);
+    assert_eq!(node.acknowledge().await.unwrap(), Outcome::Uncopied);
+    let cut = Instant::now();
+    sleep(CONTACT).await;
+    let run = run();
+    let waiting = node.demands.copy_now(&run, LIMIT, || Tenure::Renewed(Some(cut)));
+    assert!(timeout(LIMIT * 2, waiting).await.is_err());
 }
