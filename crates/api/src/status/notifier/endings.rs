@@ -18,7 +18,7 @@ use super::news::{Key, key};
 use crate::Api;
 
 /// Problems that go on under another reason.
-const SUCCESSORS: [(&str, &str); 7] = [
+const SUCCESSORS: [(&str, &str); 8] = [
     ("BUDGET_LOW", "BUDGET_SPENT"),
     ("HOME_BEHIND", "HOME_UNKEPT"),
     ("HOME_UNKEPT", "HOME_BEHIND"),
@@ -26,6 +26,7 @@ const SUCCESSORS: [(&str, &str); 7] = [
     ("WEBHOOK_CERTIFICATE_ENDS", "WEBHOOKS_DOWN"),
     ("AGENT_UNREADY", "AGENT_NOT_SERVING"),
     ("AGENT_NOT_SERVING", "AGENT_CHANNEL_DOWN"),
+    ("AGENT_CHANNEL_DOWN", "AGENT_NOT_SERVING"),
 ];
 
 /// Time that a new leader needs beyond its longest timer to find every problem.
@@ -125,6 +126,8 @@ mod tests {
         assert!(!has_successor(&told("BUDGET_LOW", "fleets/ff"), &present));
         assert!(has_successor(&told("TASKS_WAITING", "fleets/ff"), &present));
         assert!(!has_successor(&told("TASKS_WAITING", "fleets/f"), &present));
+        let absent = [("AGENT_NOT_SERVING", "x")].into();
+        assert!(has_successor(&told("AGENT_CHANNEL_DOWN", "x"), &absent));
         assert!(!has_successor(&told("AGENTS_UNWELL", ""), &present));
         assert!(has_successor(&told("AGENTS_UNWELL", ""), &[("AGENT_PENDING", "x")].into()));
     }
