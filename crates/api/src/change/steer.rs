@@ -7,12 +7,12 @@ use fleet_core::{
 };
 use fleet_proto::{
     convert::change as convert,
-    error::from_rejection,
+    error::{from_rejection, status},
     resource,
     v1::{self, ResumeChangeRequest, StopChangeRequest, UndoChangeRequest, UndoChangeResponse},
 };
 use fleet_types::FleetName;
-use tonic::Status;
+use tonic::{Code, Status};
 
 use super::view::number_at;
 use crate::Api;
@@ -88,6 +88,16 @@ impl Api {
             Ok::<_, Status>((SteerChange::of(fleet, &change, ChangeStep::Resume), change))
         });
         let (resume, change) = found.await??;
+        // The change may have stopped for a fault since the operator saw its wait.
+        if request.interrupt_now && !is_done && change.state != ChangeState::Running {
+            let why: String = format!(
+                "change {} of fleet {name} does not run, so there is no wait to skip; see \
+                 `fleet-cluster change status {name}`",
+                change.number
+            );
+            let details: [(&str, &str); 1] = [("fleet", &request.fleet)];
+            return Err(status(Code::FailedPrecondition, "CHANGE_NOT_RUNNING", why, &details));
+        }
         self.change(&request.request_id, request, Operation::SteerChange(resume)).await?;
         if request.interrupt_now {
             self.observed.turns.hurry_change(&name, &change);

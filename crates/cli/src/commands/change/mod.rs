@@ -16,8 +16,8 @@ use anyhow::Result;
 use clap::{Parser, Subcommand};
 use fleet_client::Client;
 use fleet_proto::v1::{
-    ListChangesRequest, ResumeChangeRequest, StopChangeRequest, UndoChangeRequest,
-    change_service_client::ChangeServiceClient,
+    GetChangeResponse, ListChangesRequest, ResumeChangeRequest, StopChangeRequest,
+    UndoChangeRequest, change::State, change_service_client::ChangeServiceClient,
 };
 
 pub use mask::{Mask, forget_ignored_environment};
@@ -138,6 +138,23 @@ async fn require_numbers(client: &Client, named: &Named) -> Result<()> {
     Ok(())
 }
 
+/// Returns the number of the running change that `resume --now` is meant for.
+///
+/// A leader of an earlier release ignores `--now`, and would resume a stopped change instead.
+async fn running_number(client: &Client, named: &Named) -> Result<u64> {
+    let fleet: &str = &named.fleet;
+    let answer: GetChangeResponse = get(client, &Followed::new(fleet, named.number())).await?;
+    let changes = answer.change.iter().chain(&answer.unfinished);
+    changes.filter(|it| it.state() == State::Running).map(|it| it.number).max().ok_or_else(|| {
+        let number: String = named.number.map(|it| format!(" {it}")).unwrap_or_default();
+        let why: String = format!(
+            "fleet {fleet} has no running change{number}, and `--now` resumes no stopped change; \
+             see `fleet-cluster change status {fleet}`"
+        );
+        tonic::Status::failed_precondition(why).into()
+    })
+}
+
 async fn undo(
     global: &Global,
     client: &Client,
@@ -205,7 +222,9 @@ async fn carry_out(global: &Global, client: &Client, command: Change) -> Result<
             print(global.output, "StopChangeResponse", &answer, |_| facts)
         }
         Change::Resume { named, now, follow } => {
-            let (fleet, number) = (named.resource(), named.number());
+            let fleet: String = named.resource();
+            let number: u64 =
+                if now { running_number(client, &named).await? } else { named.number() };
             let request =
                 ResumeChangeRequest { fleet, request_id: request_id(), number, interrupt_now: now };
             let answer = call!(client, ChangeServiceClient::resume_change, request).await?;
