@@ -41,6 +41,10 @@ fn a_move_waits_for_new_files_and_for_work_and_ends_when_the_agent_serves() {
     until(30, "the work", || works.exists().then_some(()));
     assert_waits("restart", "`--now` skips the wait");
     assert_waits("move", "first finishes its work (open requests");
+    let said = cluster.cli(&["agent", "move", "f/a", "--timeout", "10s"]);
+    assert!(said.err.matches("has not begun").count() > 1, "no progress in a pipe: {said:?}");
+    let said = cluster.cli(&["change", "resume", "f", "--now"]);
+    assert!(said.code != 0 && said.err.contains("no running change"), "{said:?}");
     assert_eq!(exec("echo served"), "served\n");
     fs::remove_file(works).unwrap();
     cluster.ok(&["agent", "move", "f/a"]);

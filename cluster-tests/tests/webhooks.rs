@@ -267,7 +267,7 @@ pub fn move_a_slow_agent(moves: usize, stop_seconds: u32, requests: u32) -> BTre
             });
             let has_begun = ["agent", "exec", "f/slow", "--", "rm", "began"];
             until(30, "the command", || (cluster.cli(&has_begun).code == 0).then_some(()));
-            cluster.ok(&["agent", "move", "f/slow", "--now", "--no-wait"]);
+            cluster.ok(&["agent", "move", "f/slow", "--no-wait"]);
             // On a slow machine, the move may be over already.
             let agent = cluster.agent("f/slow");
             if agent["placement"]["evicting"] == true {

@@ -51,7 +51,7 @@ async fn begin(client: &Client, command: &Rebalance, begun: &mut Vec<AgentMove>)
         let request: StartRebalanceRequest = StartRebalanceRequest {
             moves_max,
             request_id: request_id(),
-            wait_for_idle: !command.now,
+            wait_for_idle: !command.now && !command.wait.no_wait,
         };
         let ask = || async {
             or_progress(call!(client, ClusterServiceClient::start_rebalance, request).await)

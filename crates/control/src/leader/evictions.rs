@@ -1,7 +1,10 @@
 //! Asks agents to leave their nodes, either for a drain, at the pace of that drain, or for balance,
 //! once the cluster has been calm for a while.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use fleet_core::{
     Agent, Cause, EvictAgents, Evidence, Operation, RULES_OF_HOME_COPIES, Schedulable, State,
@@ -13,7 +16,7 @@ use fleet_core::{
 };
 use fleet_proto::v1::agent::State as Seen;
 use fleet_runtime::clock;
-use fleet_types::{AgentId, NodeId};
+use fleet_types::{AgentId, NodeId, Timestamp};
 use tokio::time::Instant;
 
 use super::{Copies, Leader, Observed, RETRY};
@@ -140,14 +143,50 @@ fn hold_back(copies: &Copies, state: &State, evict: &mut EvictAgents) {
     }
 }
 
-/// Lets agents finish their work first. A rebalance never interrupts a task.
-fn spare_work(observed: &Observed, state: &State, evict: &mut EvictAgents) {
+/// The end of each drain's wait for idle moments, by the node and the deadline of the drain.
+#[derive(Default)]
+struct DrainWaits(BTreeMap<(NodeId, Option<Timestamp>), Instant>);
+
+impl DrainWaits {
+    /// Notes the current drains, and returns the nodes whose drains still wait for idle moments.
+    ///
+    /// All agents of a node share one wait, so that the waits of its batches do not add up. The
+    /// wait ends halfway to the deadline, so that busy agents still leave at the drain's pace.
+    fn patient_nodes(&mut self, state: &State, wait_ms: u64) -> BTreeSet<NodeId> {
+        let known: Self = std::mem::take(self);
+        let now: Instant = Instant::now();
+        let mut patient: BTreeSet<NodeId> = BTreeSet::new();
+        for node in state.nodes().values().filter(|it| it.schedulable == Schedulable::Draining) {
+            let deadline: Option<Timestamp> = node.drain.and_then(|drain| drain.deadline);
+            let left_ms: u64 = deadline.map_or(u64::MAX, |at| at.0.saturating_sub(clock::now().0));
+            let wait: Duration = Duration::from_millis(wait_ms.min(left_ms / 2));
+            let end: Instant = known.0.get(&(node.id, deadline)).copied().unwrap_or(now + wait);
+            self.0.insert((node.id, deadline), end);
+            if now < end {
+                patient.insert(node.id);
+            }
+        }
+        patient
+    }
+}
+
+/// Lets agents finish their work first. A rebalance never interrupts a task, and the drain of a
+/// node that is not `patient` waits only for tasks.
+fn spare_work(
+    observed: &Observed,
+    state: &State,
+    patient: &BTreeSet<NodeId>,
+    evict: &mut EvictAgents,
+) {
     let is_balance = evict.cause == Cause::Rebalance;
     evict.agents.retain(|eviction| {
         let Some(agent) = eviction.to.and(state.agent(&eviction.agent)) else { return true };
-        let is_spared = is_balance && state.running_task(&eviction.agent).is_some();
-        let is_hurried: bool = !is_balance && observed.turns.is_drain_hurried(agent);
-        is_hurried || !is_spared && observed.turns.request_end(state, agent).is_none()
+        if is_balance {
+            state.running_task(&agent.id).is_none()
+                && observed.turns.request_end(state, agent).is_none()
+        } else {
+            observed.turns.request_end_for_drain(state, agent, patient).is_none()
+        }
     });
 }
 
@@ -157,6 +196,7 @@ pub(super) async fn run(leader: Leader) {
     let mut index = leader.raft.applied_index();
     let mut moved = leader.raft.read(OngoingMoves::found);
     let (mut seen, mut since) = (leader.raft.read(eligible_nodes), Instant::now());
+    let mut waits: DrainWaits = DrainWaits::default();
     let pulse = leader.watchdog.watch("moves for drains and balance");
     loop {
         pulse.beat();
@@ -181,8 +221,10 @@ pub(super) async fn run(leader: Leader) {
             }
             has_plans = !asked.is_empty();
             if homes_follow {
+                let patient: BTreeSet<NodeId> =
+                    waits.patient_nodes(state, leader.timers.interrupt_wait_ms);
                 asked.iter_mut().for_each(|evict| hold_back(&leader.copies, state, evict));
-                asked.iter_mut().for_each(|evict| spare_work(&leader.observed, state, evict));
+                asked.iter_mut().for_each(|it| spare_work(&leader.observed, state, &patient, it));
                 asked.retain(|evict| !evict.agents.is_empty());
             }
             asked.iter().for_each(|evict| moved.add_evicted(state, evict));
@@ -219,7 +261,7 @@ mod tests {
         Command, InitCluster, NodeAddress, NodeStatus, Placement, Record, SetSchedulable, apply,
         scheduler::rebalance::Arriving,
     };
-    use fleet_types::{Generation, LeaseProfile, PortBlock, Timestamp};
+    use fleet_types::{Generation, LeaseProfile, PortBlock};
 
     use super::*;
     use crate::test_records::agent;

@@ -60,13 +60,14 @@ pub(super) struct Talk {
 impl Talk {
     /// Carries out an exchange of the runtime, and returns the first value of the reply; null if the
     /// runtime lacks the exchange.
-    async fn ask(
+    async fn exchange(
         &self,
         choose: fn(&IdleTable) -> &Option<Exchange>,
         sleep: &Sleep,
-    ) -> Result<Value, String> {
+    ) -> Result<Value, Unanswered> {
         let context = &self.node.context;
-        let definition = context.definition(&self.assignment).map_err(|it| it.why)?;
+        let definition =
+            context.definition(&self.assignment).map_err(|it| Unanswered::NotNow(it.why))?;
         let chosen = definition.conversation.as_ref().zip(choose(&definition.idle).as_ref());
         let Some((conversation, exchange)) = chosen else { return Ok(Value::Null) };
         let variables =
@@ -84,12 +85,23 @@ impl Talk {
                 Ok(reply) => break reply,
                 // An agent whose answer was lost may be suspended, and nobody else would resume it.
                 Err(Unanswered::Lost(_)) if attempts < ATTEMPTS_MAX => {}
-                Err(Unanswered::Lost(why) | Unanswered::NotNow(why) | Unanswered::Refused(why)) => {
-                    return Err(one_line(&why, QUOTE_CHARS_MAX));
-                }
+                Err(unanswered) => return Err(unanswered),
             }
         };
         Ok(reply.into_iter().next().unwrap_or_default())
+    }
+
+    /// Like [`Talk::exchange`], with any failure as one line of text.
+    async fn ask(
+        &self,
+        choose: fn(&IdleTable) -> &Option<Exchange>,
+        sleep: &Sleep,
+    ) -> Result<Value, String> {
+        self.exchange(choose, sleep).await.map_err(|failure| {
+            let (Unanswered::Lost(why) | Unanswered::NotNow(why) | Unanswered::Refused(why)) =
+                failure;
+            one_line(&why, QUOTE_CHARS_MAX)
+        })
     }
 
     /// Asks the agent for its next job, and to begin no new work.
@@ -111,10 +123,14 @@ impl Talk {
 
     /// Returns the agent's words about its work; none if the agent is idle, or cannot be asked.
     pub(super) async fn work(&self) -> Option<String> {
-        let suspension: Value = match self.ask(|table| &table.suspend, &Sleep::default()).await {
+        let suspension: Value = match self.exchange(|it| &it.suspend, &Sleep::default()).await {
             Ok(suspension) => suspension,
-            Err(why) if why.is_empty() => return Some("the agent says that it is busy".into()),
-            Err(why) => return Some(why),
+            Err(Unanswered::Refused(why)) if why.is_empty() => {
+                return Some("the agent says that it is busy".into());
+            }
+            Err(Unanswered::Refused(why)) => return Some(one_line(&why, QUOTE_CHARS_MAX)),
+            // A broken agent must not delay the change that repairs the agent.
+            Err(Unanswered::Lost(_) | Unanswered::NotNow(_)) => return None,
         };
         // The agent must keep serving, because the leader may never stop the agent.
         self.resume(&Sleep { suspension: as_text(&suspension), next_job_ms: None }).await;

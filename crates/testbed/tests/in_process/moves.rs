@@ -6,7 +6,7 @@ use fleet_proto::{
     error::reason,
     v1::{
         DrainNodeRequest, MoveAgentRequest, PlanRebalanceRequest, RestartAgentRequest,
-        RestartFleetRequest, ResumeChangeRequest, Role, agent::State,
+        RestartFleetRequest, ResumeChangeRequest, Role, StopChangeRequest, agent::State,
         change_service_client::ChangeServiceClient, cluster_service_client::ClusterServiceClient,
         node_service_client::NodeServiceClient,
     },
@@ -58,6 +58,50 @@ fn a_drain_waits_until_the_agent_is_idle_or_the_operator_skips_the_wait() {
             await_move(bed, 4).await;
         });
     }
+}
+
+#[test]
+fn the_agents_of_a_drain_share_one_wait_that_ends_halfway_to_the_deadline() {
+    with_busy_agent(async |bed| {
+        bed.create_agent("f/b").await;
+        let node = bed.node(1).name();
+        let request = MoveAgentRequest { name: agent_name("f/b"), node, ..Default::default() };
+        bed.agents().move_agent(request).await.unwrap();
+        within(3, "the move", async || (bed.wait_ready("f/b").await == 1).then_some(())).await;
+        bed.set_work("f/b", "1 turn");
+        let request = DrainNodeRequest {
+            name: bed.node(1).name(),
+            moves_at_once: 1,
+            deadline: Duration::from_secs(30).try_into().ok(),
+            ..Default::default()
+        };
+        NodeServiceClient::new(bed.admin()).drain_node(request).await.unwrap();
+        sleep(Duration::from_secs(13)).await;
+        assert_eq!(bed.get_node(1).await.agents, 2);
+        within(8, "the drain", async || (bed.get_node(1).await.agents == 0).then_some(())).await;
+    });
+}
+
+#[test]
+fn skipping_a_wait_resumes_no_stopped_change() {
+    with_busy_agent(async |bed| {
+        let mut changes = ChangeServiceClient::new(bed.admin());
+        let fleet = || "fleets/f".to_owned();
+        let request = RestartFleetRequest { fleet: fleet(), ..Default::default() };
+        changes.restart_fleet(request).await.unwrap();
+        let request = StopChangeRequest { fleet: fleet(), ..Default::default() };
+        let stopped = changes.stop_change(request).await.unwrap().into_inner().change.unwrap();
+        for number in [0, stopped.number] {
+            let request = ResumeChangeRequest {
+                fleet: fleet(),
+                number,
+                interrupt_now: true,
+                ..Default::default()
+            };
+            let refusal = changes.resume_change(request).await.unwrap_err();
+            assert_eq!(reason(&refusal).as_deref(), Some("CHANGE_NOT_RUNNING"));
+        }
+    });
 }
 
 #[test]

@@ -124,12 +124,13 @@ pub async fn wait_moved(client: &Client, mut names: BTreeSet<String>, wait: Wait
 async fn restart_one(client: &Client, agent: String, args: &Restart) -> Result<String> {
     let (id, name) = parse_agent(&agent)?;
     let wait: Wait = args.named.wait;
-    if args.now {
+    let wait_for_idle: bool = !args.now && !wait.no_wait;
+    if !wait_for_idle {
         warn_of_interruption(client, &id).await;
     }
     let before: Agent = read(client, &name).await?;
     let request: RestartAgentRequest =
-        RestartAgentRequest { name, request_id: request_id(), wait_for_idle: !args.now };
+        RestartAgentRequest { name, request_id: request_id(), wait_for_idle };
     let patient: Client = client.with_attempt(CALL_MAX);
     let ask =
         || async { or_progress(call!(patient, AgentServiceClient::restart_agent, request).await) };
@@ -176,7 +177,8 @@ pub async fn move_agent(client: &Client, args: &Move) -> Result<()> {
         eprintln!("no operator has chosen the node of agent {agent}");
         return Ok(());
     }
-    if args.now {
+    let wait_for_idle: bool = !args.now && !wait.no_wait;
+    if !wait_for_idle && !args.release {
         warn_of_interruption(client, &id).await;
     }
     let to: Option<&str> = args.node.as_deref().or(args.to.as_deref());
@@ -184,7 +186,7 @@ pub async fn move_agent(client: &Client, args: &Move) -> Result<()> {
         name,
         node: to.map(node_name).unwrap_or_default(),
         request_id: request_id(),
-        wait_for_idle: !args.now,
+        wait_for_idle,
         release: args.release,
     };
     let patient: Client = client.with_attempt(CALL_MAX);

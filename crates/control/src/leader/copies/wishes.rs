@@ -18,6 +18,8 @@ const FAILING_MAX: Duration = Duration::from_secs(15);
 const BUSY_MAX: Duration = Duration::from_secs(10);
 /// Time after the last request for which the API shows that a move waits.
 const SHOWN_MAX: Duration = Duration::from_secs(3);
+/// Shortest time after the last request for which a move forces further rounds.
+const FORCING_MIN: Duration = Duration::from_secs(5);
 
 /// The wish of a planned move for a current copy on the agent's next node.
 pub(super) struct Wish {
@@ -27,6 +29,8 @@ pub(super) struct Wish {
     first: Instant,
     /// Time of the last request.
     pub(super) last: Instant,
+    /// Time between the last two requests.
+    pause: Duration,
     rounds: CatchUp,
     /// True if the copy was good enough at the last request.
     is_met: bool,
@@ -41,6 +45,7 @@ impl Wish {
             generation: agent.generation,
             first: now,
             last: now,
+            pause: Duration::ZERO,
             rounds,
             is_met: false,
         }
@@ -49,6 +54,11 @@ impl Wish {
     /// Returns whether the agent still has the placement that the move ends.
     pub(super) fn is_for(&self, agent: &Agent) -> bool {
         (self.uid, self.generation) == (agent.uid, agent.generation)
+    }
+
+    /// Returns whether the move still asks. The drains of a large cluster ask rarely.
+    fn is_pursued(&self) -> bool {
+        self.last.elapsed() < FORCING_MIN.max(self.pause * 2)
     }
 
     fn waited_ms(&self) -> u64 {
@@ -102,7 +112,8 @@ impl Copies {
             Wish::new(agent)
         });
         let is_met: bool = found.iter().any(|found| found.node == to && wish.is_met_by(found));
-        inner.wishes.insert(key, Wish { last: Instant::now(), is_met, ..wish });
+        let pause: Duration = wish.last.elapsed();
+        inner.wishes.insert(key, Wish { last: Instant::now(), pause, is_met, ..wish });
         is_met
     }
 
@@ -112,6 +123,7 @@ impl Copies {
         self.inner()
             .wishes
             .iter()
+            .filter(|(_, wish)| wish.is_pursued())
             .map(|((id, to), wish)| (id.clone(), *to, wish.generation))
             .collect()
     }
@@ -154,6 +166,15 @@ mod tests {
 
     use super::*;
     use crate::test_records::agent;
+
+    #[test]
+    fn an_abandoned_move_forces_no_rounds() {
+        let forces = |silent_s, pause_s| {
+            let last = Instant::now() - Duration::from_secs(silent_s);
+            Wish { last, pause: Duration::from_secs(pause_s), ..Wish::new(&agent(0)) }.is_pursued()
+        };
+        assert!(forces(2, 0) && !forces(6, 2) && forces(10, 10));
+    }
 
     #[test]
     fn a_move_waits_for_a_copy_unless_only_a_stop_can_bring_one() {

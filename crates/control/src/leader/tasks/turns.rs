@@ -24,13 +24,14 @@ const HOLD: Duration = Duration::from_millis(2_500);
 /// Time after the last request after which the leader forgets since when a drain has waited.
 const REMEMBERED: Duration = Duration::from_secs(60);
 
-/// The uid, generation and restarts of an agent, and its running task. A wait begins anew when
-/// one of them changes.
-type Occasion = (u32, Generation, u64, Option<TaskId>);
+/// The uid, generation and restarts of an agent. A wait begins anew when one of them changes.
+type Occasion = (u32, Generation, u64);
 
 /// The wish of a move or a restart to end the process of an agent.
 struct Wish {
     occasion: Occasion,
+    /// The task that ran when the wait began.
+    task: Option<TaskId>,
     first: Instant,
     last: Instant,
     /// The last answer of the agent's host, with its time.
@@ -109,15 +110,29 @@ impl Turns {
         self.request(state, agent, serving_node(state, agent).filter(|_| !change.is_urgent()))
     }
 
+    /// Like [`Turns::request_end`], for a drain. Only `patient` nodes wait for more than tasks.
+    pub(in crate::leader) fn request_end_for_drain(
+        &self,
+        state: &State,
+        agent: &Agent,
+        patient: &BTreeSet<NodeId>,
+    ) -> Option<String> {
+        if self.inner().hurried_drains.contains(&agent.placement.as_ref()?.node) {
+            return None;
+        }
+        self.request(state, agent, serving_node(state, agent).filter(|it| patient.contains(it)))
+    }
+
     /// Notes a wish, and describes its wait. Without a `host` to ask, only tasks count as work.
     fn request(&self, state: &State, agent: &Agent, host: Option<NodeId>) -> Option<String> {
         let task: Option<TaskId> = state.running_task(&agent.id).map(|task| task.id);
-        let occasion: Occasion = (agent.uid, agent.generation, agent.restarts, task);
+        let occasion: Occasion = (agent.uid, agent.generation, agent.restarts);
         let now: Instant = Instant::now();
         let inner: &mut Inner = &mut self.inner();
-        let new = || Wish { occasion, first: now, last: now, answer: None, awaited: None };
+        let new = || Wish { occasion, task, first: now, last: now, answer: None, awaited: None };
         let wish: &mut Wish = inner.wishes.entry(agent.id.clone()).or_insert_with(new);
-        if wish.occasion != occasion {
+        // The end of a task begins no new wait, so that the two limits do not add up.
+        if wish.occasion != occasion || task.is_some() && task != wish.task {
             *wish = new();
         }
         let work: Work = match task {
@@ -159,11 +174,6 @@ impl Turns {
         let drains: &mut BTreeSet<NodeId> = &mut self.inner().hurried_drains;
         drains.remove(&node);
         drains.extend(is_hurried.then_some(node));
-    }
-
-    /// Returns whether the drain of an agent's node skips the waits for work.
-    pub(in crate::leader) fn is_drain_hurried(&self, agent: &Agent) -> bool {
-        agent.placement.as_ref().is_some_and(|it| self.inner().hurried_drains.contains(&it.node))
     }
 
     /// Lets a change skip the waits for work.
