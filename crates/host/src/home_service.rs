@@ -297,7 +297,7 @@ impl HomeCopyService for HomeService {
         let (answers, responses) = mpsc::channel(MESSAGES_WAITING);
         let call = Call { host: self.host.clone(), agent, start, reader, copy, answers };
         tokio::spawn(async move {
-            let _alone = homes.serving.alone(&call.agent).await;
+            let _alone = homes.serving.alone(&call.agent, reader).await;
             if !call.answers.is_closed() {
                 homes.serving.rounds.run(move || call.answer()).await;
             }

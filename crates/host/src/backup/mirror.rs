@@ -30,7 +30,7 @@ pub(super) fn update(
     agent: &AgentId,
     agent_runtime: &str,
 ) -> Result<(), String> {
-    let _alone = runtime.block_on(host.homes().serving.alone(agent));
+    let _alone = runtime.block_on(host.homes().serving.alone(agent, host.homes().node));
     let updated = update_alone(host, indexes.remove(agent), agent, agent_runtime);
     indexes.insert(agent.clone(), updated.map_err(|error| error.to_string())?);
     Ok(())

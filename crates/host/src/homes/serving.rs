@@ -45,6 +45,8 @@ pub(crate) struct Rest {
     pub(crate) copy: Option<CopyLabel>,
 }
 
+type RoundLock = Arc<tokio::sync::Mutex<()>>;
+
 /// State for answers to other nodes.
 pub(crate) struct Serving {
     /// The copies on other nodes, each with the time of its last use.
@@ -54,8 +56,8 @@ pub(crate) struct Serving {
     /// Key with which this node checks permissions; empty until the leader has sent it.
     pub(crate) key: Mutex<Vec<u8>>,
     pub(crate) rounds: Turns,
-    /// Agents whose HOMEs are being read.
-    reading: Mutex<BTreeMap<AgentId, Arc<tokio::sync::Mutex<()>>>>,
+    /// Agents whose HOMEs are being read, with the readers.
+    reading: Mutex<BTreeMap<(AgentId, NodeId), RoundLock>>,
     /// Time until which earlier answers use the allowed bandwidth.
     busy_until: Mutex<Instant>,
 }
@@ -76,13 +78,13 @@ impl Serving {
         }
     }
 
-    /// Waits until nobody else reads the HOME of an agent. A reader freezes the agent for a moment,
-    /// and the first of two readers would thaw the agent while the second reader still reads.
-    pub(crate) async fn alone(&self, agent: &AgentId) -> OwnedMutexGuard<()> {
+    /// Waits until a reader's previous round for an agent has ended. The rounds of other readers go
+    /// on, so that no acknowledgement waits for a backup or for the first copy of a move.
+    pub(crate) async fn alone(&self, agent: &AgentId, reader: NodeId) -> OwnedMutexGuard<()> {
         let turn = {
             let mut reading = self.reading.lock().expect("no holder panics");
             reading.retain(|_, turn| Arc::strong_count(turn) > 1);
-            reading.entry(agent.clone()).or_default().clone()
+            reading.entry((agent.clone(), reader)).or_default().clone()
         };
         turn.lock_owned().await
     }
@@ -145,5 +147,21 @@ impl Serving {
         if sent >= BYTES_AT_ONCE {
             std::thread::sleep(pause);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt;
+
+    use super::*;
+
+    #[test]
+    fn the_keeper_does_not_wait_for_another_reader() {
+        let serving = Serving::start();
+        let agent = "f/a".parse().unwrap();
+        let begin = |reader| serving.alone(&agent, NodeId(reader)).now_or_never();
+        let _first_copy = begin(3).unwrap();
+        assert!(begin(2).is_some() && begin(3).is_none());
     }
 }
