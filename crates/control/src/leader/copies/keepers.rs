@@ -153,6 +153,22 @@ impl Inner {
         keepers
     }
 
+    /// Returns whether each live node has reported, or has had the time to report.
+    fn has_heard_all(&mut self, state: &State) -> bool {
+        let is_heard = |node: &Node| {
+            self.hosts.contains_key(&node.id)
+                || self.awaited.get(&node.id).is_some_and(|it| it.elapsed() >= REPORT_MAX)
+        };
+        let up = state.nodes().values().filter(|node| node.status == NodeStatus::Active);
+        if up.clone().all(is_heard) {
+            return true;
+        }
+        for node in up {
+            self.awaited.entry(node.id).or_insert_with(Instant::now);
+        }
+        false
+    }
+
     /// Chooses the keepers of all agents. Returns the nodes whose orders have changed, and those
     /// that make copies for planned moves.
     pub(super) fn choose(&mut self, state: &State, secret: &[u8]) -> BTreeSet<NodeId> {
@@ -161,17 +177,8 @@ impl Inner {
         });
         self.histories.retain(|node, _| state.nodes().contains_key(node));
         self.note_drains(state);
-        let is_heard = |node: &Node| {
-            self.hosts.contains_key(&node.id)
-                || self.awaited.get(&node.id).is_some_and(|it| it.elapsed() >= REPORT_MAX)
-        };
-        let up = state.nodes().values().filter(|node| node.status == NodeStatus::Active);
-        // Copies that are not reported yet may exist already.
-        if !up.clone().all(is_heard) {
-            let unheard: Vec<NodeId> = up.map(|node| node.id).collect();
-            for node in unheard {
-                self.awaited.entry(node).or_insert_with(Instant::now);
-            }
+        if !self.has_heard_all(state) {
+            // Copies that are not reported yet may exist already.
             return BTreeSet::new();
         }
         let mut choice = Choice { state, secret, known: self, orders: BTreeMap::new() };
