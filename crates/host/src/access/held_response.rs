@@ -27,6 +27,8 @@ pub(super) type ToAgent = Box<dyn AsyncWrite + Send + Unpin>;
 
 /// Beginning of a response up to the first digit of its status.
 const STATUS_BYTES: usize = "HTTP/1.1 2".len();
+/// Header of a response without a copy. The leader keeps a stored request until the copy exists.
+const UNCOPIED: &[u8] = b"Fleet-Copied: false\r\n";
 /// Bytes of a request in which the host looks for the headers of known senders.
 const HEAD_BYTES_MAX: usize = 8 << 10;
 /// Most bytes in one part of a response.
@@ -72,8 +74,9 @@ async fn read_status(from_agent: &mut FromAgent) -> io::Result<(Vec<u8>, bool)> 
                     continue;
                 }
             }
-            Some(digit) => return Ok((start, matches!(digit, b'4' | b'5'))),
-            None => {}
+            Some(b'4' | b'5') => return Ok((start, true)),
+            Some(_) if start.contains(&b'\n') => return Ok((start, false)),
+            _ => {}
         }
         if start.len() > HEAD_BYTES_MAX || from_agent.read_buf(&mut start).await? == 0 {
             let is_cut_short: bool = start.len() < STATUS_BYTES;
@@ -96,14 +99,16 @@ pub(super) fn hold<F: Future<Output = Outcome> + Send>(
         head.extend_from_slice(&bytes[..bytes.len().min(HEAD_BYTES_MAX - head.len())]);
     };
     let released = async move {
-        let (start, is_refusal): (Vec<u8>, bool) = read_status(&mut from_agent).await?;
+        let (mut start, is_refusal): (Vec<u8>, bool) = read_status(&mut from_agent).await?;
         if !is_refusal {
             let wait: Duration =
                 limit(&request.lock().expect("no holder panics"), opened.elapsed());
-            if copy(wait).await == Outcome::Lost {
-                return Err(io::Error::other(
-                    "the node lost the agent before a keeper had its HOME",
-                ));
+            match (copy(wait).await, start.iter().position(|byte| *byte == b'\n')) {
+                (Outcome::Lost, _) => return Err(io::Error::other("the node has lost the agent")),
+                (Outcome::Uncopied, Some(end)) => {
+                    start = [&start[..=end], UNCOPIED, &start[end + 1..]].concat();
+                }
+                _ => {}
             }
         }
         let rest: ReaderStream<FromAgent> = ReaderStream::with_capacity(from_agent, PART_BYTES);
@@ -141,7 +146,9 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn only_an_acknowledgement_waits_and_a_lost_node_sends_no_byte() {
         let accepted = "HTTP/1.1 200 OK\r\n\r\nok";
-        assert_eq!(received(accepted, Outcome::Uncopied).await, (accepted.into(), 2_500));
+        assert_eq!(received(accepted, Outcome::Copied).await, (accepted.into(), 2_500));
+        let marked = "HTTP/1.1 200 OK\r\nFleet-Copied: false\r\n\r\nok";
+        assert_eq!(received(accepted, Outcome::Uncopied).await.0, marked);
         assert_eq!(received(accepted, Outcome::Lost).await.0, "");
         let interim = "HTTP/1.1 102 Processing\r\n\r\nHTTP/1.1 500 No";
         assert_eq!(received(interim, Outcome::Lost).await, ("HTTP/1.1 500 No".into(), 0));

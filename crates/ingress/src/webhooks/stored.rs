@@ -103,12 +103,17 @@ async fn send(
 }
 
 /// Sends a stored request to its agent, and returns the status of the answer; none without answer.
-pub async fn deliver(connection: Box<dyn Connection>, request: &HttpRequest) -> Option<u16> {
+///
+/// The flag is false if the agent's node has released the response without a copy of the HOME.
+pub async fn deliver(
+    connection: Box<dyn Connection>,
+    request: &HttpRequest,
+) -> Option<(u16, bool)> {
     let mut response: Response<Body> = send(connection, request).await.ok()?;
     // Some servers cancel their work when the caller hangs up before the end of the answer.
     let draining = async { while let Some(Ok(_)) = response.body_mut().frame().await {} };
     let _ = timeout(DRAINING_MAX, draining).await;
-    Some(response.status().as_u16())
+    Some((response.status().as_u16(), !response.headers().contains_key("fleet-copied")))
 }
 
 /// A complete request for a stored path.

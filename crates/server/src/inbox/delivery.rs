@@ -18,7 +18,7 @@ use fleet_proto::{
 };
 use fleet_raft::{Node, RaftStatus};
 use fleet_runtime::clock;
-use fleet_types::{AgentId, limits::WEBHOOKS_KEPT_MS};
+use fleet_types::{AgentId, Generation, limits::WEBHOOKS_KEPT_MS};
 use tokio::{
     sync::watch,
     task::JoinSet,
@@ -44,9 +44,12 @@ const BUSY_MAX: u32 = 300;
 /// Time after an absence in which a 404 may mean that the agent lacks some of its routes yet.
 const WARM_UP: Duration = Duration::from_secs(30);
 
+/// Longest time for which a queue waits for a copy for which the agent's node has stopped waiting.
+const COPY_WAIT_MAX: Duration = Duration::from_secs(120);
+
 /// The result of one attempt.
 enum Attempt {
-    /// No byte has reached the agent.
+    /// No byte has reached the agent, or the agent has left its node without a copy of the request.
     Away,
     /// The path is not public any more.
     Closed,
@@ -105,9 +108,11 @@ impl Courier {
 
     async fn empty_queue(self, id: AgentId) -> AgentId {
         let mut back_since: Instant = Instant::now();
+        let mut uncopied_since: Option<Instant> = None;
         while let Some(webhook) = self.api.raft.read(|state| state.webhooks_of(&id).next().cloned())
         {
-            let Some((fate, why)) = Box::pin(self.settle(&webhook, &mut back_since)).await else {
+            let settling = self.settle(&webhook, &mut back_since, &mut uncopied_since);
+            let Some((fate, why)) = Box::pin(settling).await else {
                 continue;
             };
             if fate != WebhookFate::Delivered {
@@ -146,7 +151,46 @@ impl Courier {
         })
     }
 
-    async fn attempt(&self, webhook: &Webhook, request: &HttpRequest) -> Attempt {
+    /// Returns the generation of an agent that has a node.
+    fn generation_of(&self, id: &AgentId) -> Option<Generation> {
+        let read = |state: &State| {
+            state.agent(id).filter(|it| it.placement.is_some()).map(|it| it.generation)
+        };
+        self.api.raft.read(read)
+    }
+
+    /// Waits until a keeper has the agent's files, because no sender waits for a stored request.
+    /// Returns false if the agent has left its node first.
+    ///
+    /// The limit counts from `uncopied_since`, so that a broken keeper delays a queue only once.
+    async fn await_copy(
+        &self,
+        id: &AgentId,
+        generation: Option<Generation>,
+        uncopied_since: &mut Option<Instant>,
+    ) -> bool {
+        let answered: Instant = Instant::now();
+        let end: Instant = *uncopied_since.get_or_insert(answered) + COPY_WAIT_MAX;
+        let is_due = |state: &State| {
+            state.agent(id).is_some_and(|agent| self.api.copies.is_due(state, agent, answered))
+        };
+        while Instant::now() < end && self.generation_of(id) == generation {
+            if !self.api.raft.read(is_due) {
+                *uncopied_since = None;
+                break;
+            }
+            sleep(AWAY_PAUSE).await;
+        }
+        self.generation_of(id) == generation
+    }
+
+    async fn attempt(
+        &self,
+        webhook: &Webhook,
+        request: &HttpRequest,
+        uncopied_since: &mut Option<Instant>,
+    ) -> Attempt {
+        let generation: Option<Generation> = self.generation_of(&webhook.agent);
         if self.state_of(&webhook.agent).is_none() {
             return Attempt::Away;
         }
@@ -162,7 +206,15 @@ impl Courier {
         if self.api.raft.linearize().await.is_err() || !self.is_first(webhook) {
             return Attempt::Away;
         }
-        Attempt::Sent(deliver(connection, request).await)
+        let Some((status, is_copied)) = deliver(connection, request).await else {
+            return Attempt::Sent(None);
+        };
+        if is_copied {
+            uncopied_since.take_if(|_| status < 300);
+        } else if !self.await_copy(&webhook.agent, generation, uncopied_since).await {
+            return Attempt::Away;
+        }
+        Attempt::Sent(Some(status))
     }
 
     /// Tries a request until its fate is decided; none if the request has left the queue meanwhile.
@@ -170,6 +222,7 @@ impl Courier {
         &self,
         webhook: &Webhook,
         back_since: &mut Instant,
+        uncopied_since: &mut Option<Instant>,
     ) -> Option<(WebhookFate, String)> {
         let root: &[u8; 32] = &self.api.secrets.agent_token_key;
         let Some(request) = open_webhook(root, &webhook.agent, &webhook.sealed) else {
@@ -188,7 +241,7 @@ impl Courier {
                 *back_since = Instant::now();
             }
             let is_warm: bool = back_since.elapsed() >= WARM_UP;
-            let status: Option<u16> = match self.attempt(webhook, &request).await {
+            let status: Option<u16> = match self.attempt(webhook, &request, uncopied_since).await {
                 Attempt::Away => {
                     sleep(AWAY_PAUSE).await;
                     *back_since = Instant::now();

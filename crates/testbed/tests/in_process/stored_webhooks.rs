@@ -251,3 +251,24 @@ fn only_a_public_path_is_stored_even_for_an_agent_without_a_node() {
         assert_eq!(post(bed, 1, "/in/orders/../x", "").await, 503);
     });
 }
+
+#[test]
+fn a_request_that_no_keeper_has_yet_arrives_again_after_the_loss_of_the_node() {
+    run(async |bed| {
+        bed.join(Role::Worker).await;
+        bed.join(Role::Worker).await;
+        bed.create_fleet("f").await;
+        create(bed).await;
+        bed.bring("f/a", 2).await;
+        assert_eq!(post(bed, 1, "/in/x", "order").await, 202);
+        let port = Server::start(|_| {
+            Response::builder().header("Fleet-Copied", "false").body(String::new()).unwrap()
+        })
+        .await;
+        bed.serve_port("f/a", 0, &port);
+        within(5, "the delivery", async || bodies(&port).pop()).await;
+        bed.node(2).fall_silent();
+        counts_when(bed, 30, |it| it.delivered == 1).await;
+        assert_eq!(bodies(&port), ["order", "order"]);
+    });
+}

@@ -9,6 +9,7 @@ use fleet_proto::{
 };
 use fleet_runtime::clock;
 use fleet_types::{AgentId, NodeId, Timestamp};
+use tokio::time::Instant;
 
 use super::{Copies, Inner, Reported, keepers::source};
 
@@ -80,6 +81,17 @@ impl Copies {
     /// Returns the keepers of the HOMEs on a node; none if this leader has not chosen them yet.
     pub(in crate::leader) fn keepers_for(&self, node: NodeId) -> Option<Keepers> {
         self.inner().keepers.get(&node).cloned()
+    }
+
+    /// Returns whether a keeper has yet to copy what an agent wrote until `since`, and asks the
+    /// keepers for new reports.
+    pub fn is_due(&self, state: &State, agent: &Agent, since: Instant) -> bool {
+        let Some(keepers) = self.keepers(state, agent) else { return false };
+        keepers.into_iter().for_each(|node| self.call(node));
+        !self.of(agent).iter().any(|found| {
+            let is_later: bool = u128::from(found.age_ms) < since.elapsed().as_millis();
+            found.report.is_copy && found.report.generation == agent.generation.0 && is_later
+        })
     }
 
     /// Returns the acknowledgements of an agent that have left its present node without a copy.
