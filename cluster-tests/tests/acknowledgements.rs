@@ -107,3 +107,21 @@ fn a_node_that_is_cut_off_acknowledges_nothing() {
     let home = cluster.folder(1, "fleets").join("f/hook/memory");
     assert_eq!(fs::read_to_string(home).unwrap(), "doomed", "the agent has accepted the request");
 }
+
+#[test]
+fn the_loss_of_a_node_after_an_exception_is_named() {
+    let mut cluster = with_keeper("default", "worker");
+    cluster.point_at(&[1]);
+    cluster.ok(&["node", "uncordon", "n2"]);
+    cluster.ok(&["agent", "move", "f/hook", "n2"]);
+    assert!(is_accepted(&cluster, 2, "Accept: */*", "copied"));
+    // No round can copy a file of over 1 TiB.
+    cluster.ok(&["agent", "exec", "f/hook", "--", "truncate", "-s", "2T", "large"]);
+    assert!(is_accepted(&cluster, 2, "X-Line-Signature: 0", "stranded"));
+    let names = |cluster: &Cluster, words: &str| {
+        cluster.status()?.problems.iter().any(|it| it.message.contains(words)).then_some(())
+    };
+    until(30, "the exception", || names(&cluster, "that only its own node had"));
+    cluster.power_off(2);
+    until(30, "the loss", || names(&cluster, "f/hook may have lost messages"));
+}

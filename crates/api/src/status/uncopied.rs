@@ -1,12 +1,14 @@
 //! Names the agents whose acknowledgements leave without a copy.
 
+use std::collections::BTreeMap;
+
 use fleet_control::auth::caller::Caller;
 use fleet_core::State;
 use fleet_proto::{
     resource,
     v1::{Problem, UncopiedAnswers},
 };
-use fleet_types::AgentId;
+use fleet_types::{AgentId, NodeId};
 
 use super::problems::problem;
 use crate::Api;
@@ -26,6 +28,16 @@ fn describe((id, answers): (AgentId, UncopiedAnswers)) -> Problem {
     Problem { subject: resource::agent(&id), ..problem("ANSWERS_UNCOPIED", message, action) }
 }
 
+fn describe_loss(state: &State, id: &AgentId, node: NodeId) -> Problem {
+    let name: String = state.nodes().get(&node).map_or(node.to_string(), |it| it.name.to_string());
+    let message: String = format!(
+        "agent {id} may have lost messages, because it had acknowledged them without a copy when \
+         node {name} was lost"
+    );
+    let action: &str = "bring that node back; `fleet-cluster agent home list` then shows the HOME with the messages";
+    Problem { subject: resource::agent(id), ..problem("ANSWERS_UNCOPIED", message, action) }
+}
+
 impl Api {
     /// Returns a problem for each agent that has just answered without a copy. A cluster of one
     /// node has no such problem, because it never has copies.
@@ -34,6 +46,13 @@ impl Api {
             let is_seen: bool = caller.sees(&id.fleet) && state.agent(id).is_some();
             is_seen && answers.age_ms < SHOWN_MS && state.nodes().len() > 1
         };
-        self.copies.uncopied().into_iter().filter(is_shown).map(describe).collect()
+        let mut lost: BTreeMap<AgentId, NodeId> = self.copies.stranded(state).into_iter().collect();
+        lost.retain(|id, _| caller.sees(&id.fleet));
+        let mut present: BTreeMap<AgentId, UncopiedAnswers> = self.copies.uncopied();
+        present.retain(|id, _| !lost.contains_key(id));
+        lost.iter()
+            .map(|(id, node)| describe_loss(state, id, *node))
+            .chain(present.into_iter().filter(is_shown).map(describe))
+            .collect()
     }
 }

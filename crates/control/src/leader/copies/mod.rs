@@ -97,6 +97,8 @@ struct Inner {
     orders: BTreeMap<NodeId, Vec<KeptCopy>>,
     /// Keepers of the HOMEs on each node.
     keepers: BTreeMap<NodeId, Keepers>,
+    /// Agents whose lost nodes had acknowledged more than their keepers had.
+    stranded: BTreeMap<AgentId, on_demand::Stranded>,
     /// Copies for planned moves, by agent and next node.
     wishes: BTreeMap<(AgentId, NodeId), Wish>,
     /// Drained nodes, each with the time at which this leader first saw the drain.
@@ -167,6 +169,7 @@ impl Copies {
     /// Forgets what a host reported.
     pub(crate) fn forget_node(&self, node: NodeId) {
         let mut inner = self.inner();
+        inner.note_stranded(node);
         inner.hosts.remove(&node);
         inner.awaited.remove(&node);
     }

@@ -1,8 +1,13 @@
 //! Tells hosts which keepers to ask for a copy, and collects the acknowledgements without a copy.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
-use fleet_core::{Agent, Node, NodeStatus, Schedulable, State, rules::RULES_OF_COPIES_ON_DEMAND};
+use fleet_core::{
+    Agent, Node, NodeStatus, Schedulable, State, model::Placement, rules::RULES_OF_COPIES_ON_DEMAND,
+};
 use fleet_proto::{
     host::{HomeReport, Keeper, Keepers},
     v1::UncopiedAnswers,
@@ -16,11 +21,39 @@ use super::{Copies, Inner, Reported, keepers::source};
 /// Time after a placement in which the leader asks often whether the HOME has arrived.
 const ARRIVAL_MS: u64 = 5_000;
 
+/// Time for which the leader remembers that a lost node had acknowledgements without a copy.
+const STRANDED_KEPT: Duration = Duration::from_secs(3_600);
+
+/// A HOME on a lost node, with acknowledged messages that no copy has.
+pub(super) struct Stranded {
+    node: NodeId,
+    uid: u32,
+    generation: u64,
+    noted: Instant,
+}
+
 fn copies_on_demand(node: &Node) -> bool {
     node.report.as_ref().is_some_and(|report| report.rules >= RULES_OF_COPIES_ON_DEMAND)
 }
 
 impl Inner {
+    /// Notes the agents of a lost node whose latest exception is newer than all their copies.
+    pub(super) fn note_stranded(&mut self, node: NodeId) {
+        self.stranded.retain(|_, it| it.noted.elapsed() < STRANDED_KEPT);
+        let Some(host) = self.hosts.get(&node) else { return };
+        for (id, reports) in &host.homes {
+            let latest = |it: &HomeReport| Some((it.uid, it.generation, host.uncopied(it)?.age_ms));
+            let Some((uid, generation, age_ms)) = reports.iter().find_map(latest) else { continue };
+            let is_copied: bool = self.of(id, uid).iter().any(|it| {
+                it.report.is_copy && it.report.generation == generation && it.age_ms < age_ms
+            });
+            if !is_copied {
+                let noted: Instant = Instant::now();
+                self.stranded.insert(id.clone(), Stranded { node, uid, generation, noted });
+            }
+        }
+    }
+
     /// Sorts the orders by the nodes of their agents. Returns the nodes whose keepers have changed.
     pub(super) fn name_keepers(&mut self, state: &State) -> Vec<NodeId> {
         let up = || state.nodes().values().filter(|node| node.status == NodeStatus::Active);
@@ -99,6 +132,20 @@ impl Copies {
         let inner: &Inner = &self.inner();
         let host: &Reported = inner.hosts.get(&agent.placement.as_ref()?.node)?;
         host.homes.get(&agent.id)?.iter().find_map(|report| host.uncopied(report))
+    }
+
+    /// Returns the agents that have just continued without messages that they had acknowledged,
+    /// each with the node that has these messages.
+    pub fn stranded(&self, state: &State) -> Vec<(AgentId, NodeId)> {
+        let has_left = |(id, it): (&AgentId, &Stranded)| {
+            let agent: &Agent = state.agent(id).filter(|agent| agent.uid == it.uid)?;
+            let place: &Placement = agent.placement.as_ref()?;
+            let is_next: bool = agent.generation.0 == it.generation + 1;
+            let has_home: bool = place.node == it.node || place.home == Some(it.node);
+            let is_recent: bool = it.noted.elapsed() < STRANDED_KEPT;
+            (is_next && !has_home && is_recent).then(|| (id.clone(), it.node))
+        };
+        self.inner().stranded.iter().filter_map(has_left).collect()
     }
 
     /// Returns all agents with acknowledgements that have left without a copy.
