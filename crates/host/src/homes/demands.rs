@@ -6,7 +6,7 @@
 //!
 //! # Choice
 //! Each acknowledgement waits for a round that begins after the acknowledgement. One task for each
-//! agent asks the keepers, and all acknowledgements that arrive during a round share the next round.
+//! agent asks the keepers, and all acknowledgements during a round share the next round.
 //!
 //! # Guarantees
 //! - [`Outcome::Copied`] means that a keeper's disk has all that the agent wrote before the call.

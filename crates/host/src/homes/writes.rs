@@ -1,7 +1,7 @@
 //! Starts a round soon after an agent has written a file.
 //!
 //! Some channels, such as WhatsApp, acknowledge a message where the node cannot hold the
-//! acknowledgement back. An early round shortens the time in which a lost node loses such a message.
+//! acknowledgement back. An early round shortens the time in which a lost node loses a message.
 //! The round replaces the keeper's next regular round, so an idle agent causes no further work.
 
 use std::{sync::Arc, time::Duration};
