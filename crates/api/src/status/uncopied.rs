@@ -46,7 +46,8 @@ impl Api {
             let is_seen: bool = caller.sees(&id.fleet) && state.agent(id).is_some();
             is_seen && answers.age_ms < SHOWN_MS && state.nodes().len() > 1
         };
-        let mut lost: BTreeMap<AgentId, NodeId> = self.copies.stranded(state).into_iter().collect();
+        let mut lost: BTreeMap<AgentId, NodeId> =
+            self.copies.with_lost_messages(state).into_iter().collect();
         lost.retain(|id, _| caller.sees(&id.fleet));
         let mut present: BTreeMap<AgentId, UncopiedAnswers> = self.copies.uncopied();
         present.retain(|id, _| !lost.contains_key(id));

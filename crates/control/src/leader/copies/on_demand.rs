@@ -136,7 +136,7 @@ impl Copies {
 
     /// Returns the agents that have just continued without messages that they had acknowledged,
     /// each with the node that has these messages.
-    pub fn stranded(&self, state: &State) -> Vec<(AgentId, NodeId)> {
+    pub fn with_lost_messages(&self, state: &State) -> Vec<(AgentId, NodeId)> {
         let has_left = |(id, it): (&AgentId, &Stranded)| {
             let agent: &Agent = state.agent(id).filter(|agent| agent.uid == it.uid)?;
             let place: &Placement = agent.placement.as_ref()?;
