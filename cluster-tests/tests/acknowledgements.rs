@@ -116,7 +116,8 @@ fn the_loss_of_a_node_after_an_exception_is_named() {
     cluster.ok(&["agent", "move", "f/hook", "n2"]);
     assert!(is_accepted(&cluster, 2, "Accept: */*", "copied"));
     // No round can copy a file of over 1 TiB.
-    cluster.ok(&["agent", "exec", "f/hook", "--", "truncate", "-s", "2T", "large"]);
+    let large = fs::File::create(cluster.folder(2, "fleets").join("f/hook/large")).unwrap();
+    large.set_len(2 << 40).unwrap();
     assert!(is_accepted(&cluster, 2, "X-Line-Signature: 0", "stranded"));
     let names = |cluster: &Cluster, words: &str| {
         cluster.status()?.problems.iter().any(|it| it.message.contains(words)).then_some(())

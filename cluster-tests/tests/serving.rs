@@ -215,7 +215,8 @@ fn a_trial_follows_a_move_and_only_the_first_agent_gets_the_test_message() {
     let record = home("f/a").join(".fleet-served.json");
     until(30, "the record", || fs::read_to_string(&record).ok().filter(|it| it.contains("chat")));
     fs::write(cluster.shared().join("hold"), "").unwrap();
-    cluster.ok(&["agent", "move", "f/a"]);
+    cluster.ok(&["agent", "move", "f/a", "--no-wait"]);
+    cluster.wait_ready("f/a", 2, 30);
     shows(&cluster, "chat connecting");
     begin_wrong_token(&cluster);
     fails_at_last(&cluster);
