@@ -147,6 +147,8 @@ fn a_time_without_a_majority_is_told_meanwhile_and_afterwards() {
     others.iter().for_each(|host| cluster.power_off(*host));
     let alarm = format!("Problem: n{leader} reaches no majority");
     wait_told(&cluster, &alarm, 1);
+    // The outage must be as long as the one below, because a restarted voter may win the election.
+    std::thread::sleep(std::time::Duration::from_secs(7));
     for host in others {
         cluster.mend(host);
         cluster.start(host);
