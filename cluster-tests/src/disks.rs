@@ -118,6 +118,27 @@ impl Cluster {
         self.own_disk(number, folder);
     }
 
+    /// Returns the room that agents have on the separate disk at a directory, in MiB.
+    pub fn free_mib(&self, number: u32, folder: &str) -> u64 {
+        let mut df: Command = Command::new("df");
+        df.args(["-m", "--output=avail"]).arg(self.folder(number, folder));
+        let text: String = String::from_utf8(df.output().unwrap().stdout).unwrap();
+        text.split_whitespace().last().unwrap().parse().unwrap()
+    }
+
+    /// Fills the separate disk at a directory with a foreign file, until only `mib` are free.
+    /// Returns the file.
+    pub fn leave_free(&self, number: u32, folder: &str, mib: u64) -> PathBuf {
+        let directory: PathBuf = self.folder(number, folder);
+        // The file would otherwise fill the disk of this machine.
+        sh(&format!("mountpoint -q {}", directory.display()));
+        let file: PathBuf = directory.join(".ballast");
+        let offset: u64 = fs::metadata(&file).map_or(0, |about| about.len());
+        let more: u64 = self.free_mib(number, folder) - mib;
+        sh(&format!("fallocate -o {offset} -l {more}M {}", file.display()));
+        file
+    }
+
     /// Blocks all writes to a directory's separate disk until the returned value is dropped.
     #[must_use]
     pub fn freeze_disk(&self, number: u32, folder: &str) -> Frozen {

@@ -343,7 +343,13 @@ impl Import<'_> {
         let mut copy = || {
             let parent = self.tree.directory(parent)?;
             self.work.trash.remove(&parent, name)?;
-            let copy = replace_by_copy(&self.work.tree, &file, &parent, name)?;
+            let copy = replace_by_copy(
+                &self.work.tree,
+                &file,
+                &parent,
+                name,
+                Some(self.work.store.purpose),
+            )?;
             attributes::set(copy, self.uid, to.mode, to.modified_ns)
         };
         Ok(copy().at_inner(&to.path)?)

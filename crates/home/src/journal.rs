@@ -13,7 +13,12 @@ use prost::Message;
 use rustix::fs::{AtFlags, CWD, Mode, OFlags, fsync, linkat, openat};
 
 use crate::{
-    CopyLabel, HomeStore, Origin, StoreError, error::At, store::Work, tree::Tree, writer::Writer,
+    CopyLabel, HomeStore, Origin, StoreError,
+    error::At,
+    room::{Admitted, Purpose, Room, SMALL_BYTES},
+    store::Work,
+    tree::Tree,
+    writer::Writer,
 };
 
 /// Name of a complete journal. It is applied, again after a crash, and deleted.
@@ -27,6 +32,9 @@ pub(crate) const COMPLETE: &str = "incoming";
 pub(crate) struct Journal {
     path: PathBuf,
     file: BufWriter<File>,
+    /// Size of all messages, in bytes.
+    bytes: u64,
+    purpose: Purpose,
 }
 
 impl Journal {
@@ -34,11 +42,20 @@ impl Journal {
         let path = store.path("");
         let flags = OFlags::TMPFILE | OFlags::RDWR | OFlags::CLOEXEC;
         let file = openat(CWD, &path, flags, Mode::RUSR | Mode::WUSR).at(&path)?;
-        Ok(Self { path: store.path(COMPLETE), file: BufWriter::new(file.into()) })
+        Ok(Self {
+            path: store.path(COMPLETE),
+            file: BufWriter::new(file.into()),
+            bytes: 0,
+            purpose: store.purpose,
+        })
     }
 
     pub(crate) fn add(&mut self, message: &SyncResponse) -> Result<(), StoreError> {
         let bytes = message.encode_to_vec();
+        self.bytes += bytes.len() as u64;
+        let _room: Option<Admitted> = (self.bytes > SMALL_BYTES)
+            .then(|| Room::of(self.file.get_ref()).admit(self.purpose, bytes.len() as u64))
+            .transpose()?;
         let size = u32::try_from(bytes.len()).map_err(io::Error::other);
         let written = size.and_then(|size| {
             self.file.write_all(&size.to_le_bytes())?;
@@ -73,7 +90,7 @@ pub(crate) fn apply(work: &mut Work) -> Result<(), StoreError> {
     let Some(label) = work.store.copy_label() else { return work.delete(COMPLETE) };
     let copy = work.path("copy");
     let tree = Tree::new(&copy).at(&copy)?;
-    let mut writer = Writer::new(tree, label.uid);
+    let mut writer = Writer::new(tree, label.uid).admitted();
     let mut end = None;
     while let Some(message) = next(&mut journal).at(&path)? {
         for change in &message.changes {

@@ -21,7 +21,8 @@ use crate::{
     hashes::Hashes,
     journal::{self, Journal, label_after},
     outbox::MESSAGE_BYTES_MAX,
-    store::{Basis, Work},
+    room::Admitted,
+    store::{Basis, Growth, Work},
     tree::Tree,
     writer::{self, Writer},
 };
@@ -49,6 +50,8 @@ pub struct Receiver {
     successor: Option<PathBuf>,
     /// Changes of the basis.
     pub(crate) journal: Option<Journal>,
+    /// Room that the changes in the journal will take.
+    growth: Growth,
     end: Option<SyncEnd>,
 }
 
@@ -79,6 +82,7 @@ impl Receiver {
             inheriting,
             successor: None,
             journal: None,
+            growth: Growth::default(),
             end: None,
         })
     }
@@ -127,8 +131,17 @@ impl Receiver {
             self.successor = Some(successor);
         }
         if let Some((work, writer)) = &mut self.first {
-            return message.changes.iter().try_for_each(|change| writer.apply(work, change));
+            let written: Result<(), StoreError> =
+                message.changes.iter().try_for_each(|change| writer.apply(work, change));
+            if written.as_ref().is_err_and(StoreError::lacks_room) && self.successor.is_none() {
+                // A part of a copy helps nobody, and would keep the room from other copies.
+                self.end = None;
+                work.discard_copy()?;
+                work.empty_trash()?;
+            }
+            return written;
         }
+        message.changes.iter().for_each(|change| self.growth.add(change));
         if self.journal.is_none() && !message.changes.is_empty() {
             self.journal = Some(Journal::create(&self.store)?);
         }
@@ -143,6 +156,7 @@ impl Receiver {
         let end = self.end.as_ref().ok_or(StoreError::Incomplete)?;
         let label = label_after(&self.store, end, self.uid, self.began);
         let descent = Descent { line: end.line, continues: end.continues };
+        let mut room: Option<Admitted> = None;
         let mut work = match self.first.take() {
             Some((mut work, writer)) => {
                 writer.sync()?;
@@ -156,7 +170,12 @@ impl Receiver {
                 let mut work = Work::start(&self.store)?;
                 self.check_basis()?;
                 let copy = self.store.copy_label().filter(|_| self.changes_copy());
-                if let Some(copy) = copy.filter(|copy| !descent.succeeds(copy.origin.line)) {
+                let saved: Option<CopyLabel> = copy.filter(|it| !descent.succeeds(it.origin.line));
+                if let Some(basis) = self.basis.as_ref().filter(|_| self.journal.is_some()) {
+                    let becomes_point: bool = saved.is_some() || !self.changes_copy();
+                    room = self.growth.admit(&self.store, &basis.directory, becomes_point)?;
+                }
+                if let Some(copy) = saved {
                     work.save_copy(&copy)?;
                 }
                 work
@@ -178,6 +197,7 @@ impl Receiver {
                 }
             }
         }
+        drop(room);
         // The next operation deletes what cannot be deleted now.
         let _ = work.trash.empty();
         Ok(label)

@@ -3,7 +3,7 @@
 use std::{
     fs::File,
     io::{self, Seek, Write},
-    os::unix::fs::FileExt,
+    os::unix::fs::{FileExt, MetadataExt},
 };
 
 use fleet_proto::home::{Block, Change, change};
@@ -22,6 +22,7 @@ use crate::{
     blocks::next_data,
     error::At,
     extended,
+    room::{Admitted, Purpose, Room, on_disk},
     store::Work,
     tree::{PATH_BYTES_MAX, Tree, split},
     unsynced::Unsynced,
@@ -79,6 +80,11 @@ pub(crate) fn check(change: &Change) -> Result<(), StoreError> {
     Ok(())
 }
 
+/// Returns the size of the content that a change carries, in bytes.
+pub(crate) fn data_bytes(change: &Change) -> u64 {
+    change.blocks.iter().map(|block| block.data.len() as u64).sum()
+}
+
 /// Applies changes to a copy.
 ///
 /// Applying the same changes again has the same result, also if they were applied only in part
@@ -89,16 +95,33 @@ pub(crate) struct Writer {
     /// The file that was changed last.
     open: Option<(Vec<u8>, File)>,
     unsynced: Unsynced,
+    /// True if the caller has had all changes admitted together.
+    is_admitted: bool,
 }
 
 impl Writer {
     /// Returns a writer of `tree`, which belongs to the agent with the Unix user id `uid`.
     pub(crate) fn new(tree: Tree, uid: u32) -> Self {
-        Self { tree, uid, open: None, unsynced: Unsynced::default() }
+        Self { tree, uid, open: None, unsynced: Unsynced::default(), is_admitted: false }
+    }
+
+    /// Returns a writer that asks for no room, because its changes must not end halfway.
+    pub(crate) fn admitted(self) -> Self {
+        Self { is_admitted: true, ..self }
+    }
+
+    /// Returns the purpose with which writes ask for room; none if they need not ask.
+    fn purpose(&self, work: &Work) -> Option<Purpose> {
+        (!self.is_admitted).then_some(work.store.purpose)
     }
 
     /// Applies a change that [`check`] has accepted.
     pub(crate) fn apply(&mut self, work: &mut Work, change: &Change) -> Result<(), StoreError> {
+        let _room: Option<Admitted> = self
+            .purpose(work)
+            .filter(|_| change.kind() != change::Kind::Removed)
+            .map(|it| Room::of(self.tree.root()).admit(it, on_disk(data_bytes(change), 1)))
+            .transpose()?;
         let is_open = self.open.as_ref().is_some_and(|(path, _)| *path == change.path);
         if !is_open || change.kind() != change::Kind::File {
             self.close();
@@ -176,7 +199,7 @@ impl Writer {
             Err(Errno::MLINK) => {
                 let file = File::from(self.tree.open(&change.target, OFlags::RDONLY)?);
                 let about = Attributes::new(&fstat(&file)?);
-                let copy = replace_by_copy(&work.tree, &file, &parent, name)?;
+                let copy = replace_by_copy(&work.tree, &file, &parent, name, self.purpose(work))?;
                 attributes::set(copy, self.uid, about.mode, about.modified_ns)
             }
             linked => Ok(linked?),
@@ -234,7 +257,7 @@ impl Writer {
         if about.links < 2 {
             return Ok(Some(file));
         }
-        replace_by_copy(&work.tree, &file, &parent, name).map(Some)
+        replace_by_copy(&work.tree, &file, &parent, name, self.purpose(work)).map(Some)
     }
 }
 
@@ -255,9 +278,10 @@ pub(crate) fn replace_by_copy(
     file: &File,
     parent: &OwnedFd,
     name: &[u8],
+    purpose: Option<Purpose>,
 ) -> io::Result<File> {
     let copy = create_anew(store, SUCCESSOR.as_bytes())?;
-    copy_content(file, &copy)?;
+    copy_content(file, &copy, purpose)?;
     // Otherwise a power cut could leave an empty file under the name.
     copy.sync_all()?;
     renameat(store.root(), SUCCESSOR, parent, name)?;
@@ -265,13 +289,20 @@ pub(crate) fn replace_by_copy(
 }
 
 /// Copies the content and the extended attributes of a file. Shares the content where the file
-/// system can do so, and keeps holes.
-pub(crate) fn copy_content(mut from: &File, mut to: &File) -> io::Result<()> {
+/// system can do so, and keeps holes. Asks for room if there is a `purpose`.
+pub(crate) fn copy_content(
+    mut from: &File,
+    mut to: &File,
+    purpose: Option<Purpose>,
+) -> io::Result<()> {
     extended::copy(from, to)?;
     if ioctl_ficlone(to, from).is_ok() {
         return Ok(());
     }
-    let size = from.metadata()?.len();
+    let about: std::fs::Metadata = from.metadata()?;
+    let size: u64 = about.len();
+    let bytes: u64 = on_disk(size.min(about.blocks() * 512), 1);
+    let _room: Option<Admitted> = purpose.map(|it| Room::of(to).admit(it, bytes)).transpose()?;
     let mut offset = 0;
     while offset < size {
         let data = next_data(from, offset, size)?;

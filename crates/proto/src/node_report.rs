@@ -1,8 +1,7 @@
 //! Texts and figures in the reports of a node that the leader must recognise.
 
 /// Entry in the node's list of things that it lacks, for as long as the disk is nearly full.
-pub const LOW_DISK: &str =
-    "little is left on the disk of HOMEs: an agent that goes on filling it is parked";
+pub const LOW_DISK: &str = fleet_core::NodeReport::LOW_DISK;
 /// Beginning of the entry in that list while the listener for webhooks does not work.
 pub const WEBHOOKS_DOWN: &str = "no webhooks are received";
 /// Beginning of the entry in that list while the certificate for webhooks is about to expire.

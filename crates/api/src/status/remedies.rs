@@ -24,7 +24,8 @@ const REMEDIES: [(&str, &str); 14] = [
     ),
     (
         "disk of HOMEs",
-        "remove files that nobody needs, also the HOMEs of agents that moved away or were deleted",
+        "remove files that nobody needs with `fleet-cluster agent home files` and `agent home remove`, \
+         or those of a deleted agent with `agent delete --purge`",
     ),
     ("memory is not locked", "give the guard CAP_IPC_LOCK"),
     ("not spared when memory runs out", "give the guard CAP_SYS_RESOURCE"),

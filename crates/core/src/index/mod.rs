@@ -58,6 +58,8 @@ pub(crate) struct Index {
     pub(crate) open: NodeSet,
     /// Open nodes that cannot run strict agents.
     pub(crate) unfit: NodeSet,
+    /// Open nodes whose disks are short of room. Only plans read this set, and no command does.
+    pub(crate) short_of_disk: NodeSet,
     /// Open nodes by runtime and by the versions that they reported.
     runtimes: BTreeMap<RuntimeName, BTreeMap<String, NodeSet>>,
     /// Load and free resources of the open nodes, in blocks of 64.
@@ -219,6 +221,9 @@ impl Index {
                 let versions = self.runtimes.entry(name.clone()).or_default();
                 versions.entry(version.into()).or_default().insert(position);
             }
+            if report.is_short_of_disk() {
+                self.short_of_disk.insert(position);
+            }
             if !report.unfit.is_empty() {
                 self.unfit.insert(position);
             }
@@ -235,6 +240,7 @@ impl Index {
         }
         self.open.remove(position);
         self.unfit.remove(position);
+        self.short_of_disk.remove(position);
         for (name, version) in report.all_runtimes() {
             let Some(versions) = self.runtimes.get_mut(name) else { continue };
             if let Some(having) = versions.get_mut(version) {
@@ -314,6 +320,7 @@ impl Index {
         self.label_index.forget(position);
         self.distribution.forget(position);
         self.unfit.forget(position);
+        self.short_of_disk.forget(position);
         self.open.forget(position);
         let versions = self.runtimes.values_mut().flat_map(BTreeMap::values_mut);
         versions.for_each(|having| having.forget(position));

@@ -80,6 +80,15 @@ pub struct NodeReport {
 }
 
 impl NodeReport {
+    /// Entry of `degraded` for as long as the disk of the HOMEs is short of room.
+    pub const LOW_DISK: &str =
+        "little is left on the disk of HOMEs: an agent that goes on filling it is parked";
+
+    /// Returns whether the disk of the HOMEs is short of room.
+    pub fn is_short_of_disk(&self) -> bool {
+        self.degraded.iter().any(|why| why == Self::LOW_DISK)
+    }
+
     /// Returns all installed versions of a runtime, the newest first.
     pub fn versions(&self, runtime: &RuntimeName) -> impl Iterator<Item = &str> + Clone {
         let newest = self.runtimes.get(runtime).into_iter();

@@ -9,7 +9,8 @@
 //! # Choice
 //! The agent gets the eligible node with the lowest rank, see [`crate::capacity::rank`]. This is
 //! the least loaded node, or for a small agent the node with the fewest small agents. If the agent
-//! is spread by a label, the values with the fewest agents of its fleet come first.
+//! is spread by a label, the values with the fewest agents of its fleet come first. A node
+//! whose disk is short of room gets the agent only if no other node is eligible.
 //!
 //! Example: three nodes have 10 GiB each, and their agents request 5, 2 and 0 GiB. A new agent with
 //! 4 GiB goes to the third node. The next one goes to the second, which now has the lowest load.
@@ -179,7 +180,8 @@ impl<'a> Planner<'a> {
         self.keep_for_moves();
         let like_last = self.last.take().filter(|kind| kind.is_of(spec));
         let kind = like_last.unwrap_or_else(|| self.kind(spec));
-        let position = self.first(&kind, fleet);
+        let position =
+            self.first_with_disk(&kind, fleet).or_else(|| self.first(&kind, &kind.nodes, fleet));
         self.last = Some(kind);
         let position = position?;
         if self.share < usize::MAX {
@@ -302,8 +304,17 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// Returns the position of the best node for an agent of this kind and fleet.
-    fn first(&mut self, kind: &Kind, fleet: &FleetName) -> Option<usize> {
+    /// Like [`Planner::first`] without the nodes that are short of disk; none if no node is short.
+    fn first_with_disk(&mut self, kind: &Kind, fleet: &FleetName) -> Option<usize> {
+        let short: &NodeSet =
+            Some(&self.state.index().short_of_disk).filter(|it| !it.is_empty())?;
+        let mut among: NodeSet = kind.nodes.clone();
+        among.subtract(short);
+        self.first(kind, &among, fleet)
+    }
+
+    /// Returns the position of the best node in `among` for an agent of this kind and fleet.
+    fn first(&mut self, kind: &Kind, among: &NodeSet, fleet: &FleetName) -> Option<usize> {
         let key = kind.wants.spread_by.as_ref();
         if let Some(key) = key.filter(|key| !self.is_counted(fleet, key)) {
             let levels = self.levels(fleet, key);
@@ -315,13 +326,7 @@ impl<'a> Planner<'a> {
         };
         let of = |nodes, except: &NodeSet| {
             let wanted = (kind.order, kind.size);
-            load_blocks::find_lowest_rank(
-                [&kind.nodes, nodes],
-                except,
-                wanted,
-                &self.least,
-                load_block,
-            )
+            load_blocks::find_lowest_rank([among, nodes], except, wanted, &self.least, load_block)
         };
         let mut except = Cow::Borrowed(close);
         if !self.sated.is_empty() {
@@ -334,7 +339,7 @@ impl<'a> Planner<'a> {
         let levels = key.and_then(|key| self.fleets.get(fleet)?.spread.get(key));
         let mut levels = levels.into_iter().flat_map(Levels::nodes);
         // No node with the label has room. Another node is better than none.
-        levels.find_map(first).or_else(|| first(&kind.nodes))
+        levels.find_map(first).or_else(|| first(among))
     }
 
     fn is_counted(&self, fleet: &FleetName, key: &str) -> bool {

@@ -339,6 +339,7 @@ impl<'a> Rebalance<'a> {
     fn suits(&self, agent: &Agent, from: NodeId, to: NodeId) -> bool {
         let node = self.state.nodes().get(&to);
         node.is_some_and(|node| constraints::matches(node, (&*agent.spec).into()))
+            && node.and_then(|node| node.report.as_ref()).is_some_and(|it| !it.is_short_of_disk())
             && self.rooms.get(&to).is_some_and(|room| room.lacks(&agent.spec).is_none())
             && self.fleets.allow(agent, from, to)
     }

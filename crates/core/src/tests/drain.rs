@@ -370,3 +370,33 @@ fn a_node_that_shuts_down_hands_over_to_keepers_and_opens_when_it_registers() {
     apply(&mut state, 9_001, &command(Operation::RegisterNode(register))).unwrap();
     assert!(accepts_agents(&state.nodes()[&nodes[0]]));
 }
+
+#[test]
+fn a_node_that_is_short_of_disk_gets_agents_only_as_the_last_node() {
+    let size = Size { ports: 399, memory_gib: 64, rack: 0, version: 1 };
+    let (mut state, nodes) = cluster(&[size, size]);
+    for n in 0..20 {
+        let name = format!("a{n}");
+        create(
+            &mut state,
+            2_000 + n,
+            fleet(0),
+            &name,
+            Some(nodes[0]),
+            asking(PLAIN),
+            Admission::Unchecked,
+        )
+        .unwrap();
+    }
+    let choose = |state: &State| {
+        crate::scheduler::planner::Planner::new(state).choose(&fleet(0), &asking(PLAIN))
+    };
+    let mut short = sized(size);
+    short.degraded.push(crate::NodeReport::LOW_DISK.into());
+    register(&mut state, nodes[1], short.clone());
+    assert_eq!((choose(&state), rebalance::moves(&state, 1).len()), (Some(nodes[0]), 0));
+    register(&mut state, nodes[1], sized(size));
+    assert_eq!((choose(&state), rebalance::moves(&state, 1).len()), (Some(nodes[1]), 1));
+    nodes.iter().for_each(|node| register(&mut state, *node, short.clone()));
+    assert!(choose(&state).is_some());
+}

@@ -112,7 +112,7 @@ impl Work {
     }
 
     /// Makes a point of the HOME, unless it is empty, and returns the point's name.
-    fn leave_home(&mut self) -> Result<Option<String>, StoreError> {
+    pub(super) fn leave_home(&mut self) -> Result<Option<String>, StoreError> {
         let home = self.store.home.clone();
         let owner = match fs::symlink_metadata(&home) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),

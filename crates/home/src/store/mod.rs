@@ -4,9 +4,14 @@
 //! `install.rs` replaces a HOME, `points.rs` keeps earlier states, and `versions.rs` those from
 //! before an upgrade. `retention.rs` says how many points stay, and `moving.rs` receives the points
 //! of another node. `erase.rs` erases the states of purged agents, and `backup.rs` serves backups.
+//! `growth.rs` says how much room an update needs, `freeing.rs` makes room, and `files.rs` lists and
+//! removes single files of a HOME.
 
 mod backup;
 mod erase;
+mod files;
+mod freeing;
+mod growth;
 mod install;
 mod labels;
 mod moving;
@@ -27,7 +32,7 @@ use fleet_proto::host::Point;
 use fleet_types::{AgentId, ClusterId, ExactVersion};
 
 use self::labels::HomeFile;
-pub(crate) use self::{install::Basis, work::Work};
+pub(crate) use self::{growth::Growth, install::Basis, work::Work};
 pub use self::{
     labels::{CopyLabel, HomeLabel, Origin},
     moving::PointReceiver,
@@ -38,6 +43,7 @@ use crate::{
     Receiver,
     error::{At, FileError},
     journal,
+    room::{NoRoom, Purpose, Room},
 };
 
 /// Directory with the copies and points of all agents. No fleet can have this name.
@@ -69,7 +75,12 @@ impl Homes {
     pub fn of(&self, id: &AgentId) -> HomeStore {
         let path = |root: PathBuf| root.join(id.fleet.as_str()).join(id.agent.as_str());
         let store = path(self.root.join(STORE));
-        HomeStore { home: path(self.root.clone()), store, cluster: self.cluster }
+        HomeStore {
+            home: path(self.root.clone()),
+            store,
+            cluster: self.cluster,
+            purpose: Purpose::Cluster,
+        }
     }
 
     /// Returns all agents that have a HOME, a copy or a point on this node, in order.
@@ -140,7 +151,35 @@ pub enum StoreError {
     Send(#[source] io::Error),
     /// A file cannot be read or written.
     #[error(transparent)]
-    File(#[from] FileError),
+    File(FileError),
+    /// The write would use the reserve of the disk.
+    #[error(transparent)]
+    NoRoom(#[from] NoRoom),
+    /// A caller has named a path that cannot be listed or removed.
+    #[error("{path:?} {why}")]
+    InvalidPath {
+        /// The path, as the caller gave it.
+        path: String,
+        /// Reason, in words.
+        why: &'static str,
+    },
+}
+
+impl From<FileError> for StoreError {
+    fn from(error: FileError) -> Self {
+        let refusal: Option<&NoRoom> = error.source.get_ref().and_then(|it| it.downcast_ref());
+        refusal.copied().map_or(Self::File(error), Self::NoRoom)
+    }
+}
+
+impl StoreError {
+    /// Returns whether the operation would succeed on a disk with more room.
+    pub fn lacks_room(&self) -> bool {
+        match self {
+            Self::File(error) => error.source.kind() == io::ErrorKind::StorageFull,
+            other => matches!(other, Self::NoRoom(_)),
+        }
+    }
 }
 
 /// The HOME, the copy and the points of one agent on this node.
@@ -149,9 +188,21 @@ pub struct HomeStore {
     home: PathBuf,
     store: PathBuf,
     pub(crate) cluster: u64,
+    pub(crate) purpose: Purpose,
 }
 
 impl HomeStore {
+    /// Returns the same files, for writes that are admitted with `purpose`.
+    #[must_use]
+    pub fn writing_for(&self, purpose: Purpose) -> Self {
+        Self { purpose, ..self.clone() }
+    }
+
+    /// Measures the disk with these files.
+    pub fn room(&self) -> Room {
+        Room::at(&self.store)
+    }
+
     /// Completes what a crash has interrupted. Call this method for every agent when the daemon
     /// starts, so that the labels are right; other methods call it by themselves.
     pub fn recover(&self) -> Result<(), StoreError> {

@@ -24,6 +24,7 @@ use crate::{
     Abilities, Skip,
     error::At,
     receiver::{abilities, list},
+    room::Purpose,
     tree::Tree,
     writer::{self, Writer},
 };
@@ -42,7 +43,7 @@ pub struct PointReceiver {
 impl HomeStore {
     /// Starts to receive a point of another node. Returns none if this node has that state.
     pub fn receive_point(&self, point: &Point) -> Result<Option<PointReceiver>, StoreError> {
-        let mut work = Work::start(self)?;
+        let mut work = Work::start(&self.writing_for(Purpose::History))?;
         // The agent changes the files of its HOME in place, so a point must not share them.
         let states = self.points().into_iter().filter(|state| state.name != "home");
         let closest =

@@ -15,7 +15,11 @@ use super::{
     to_ms,
     work::Work,
 };
-use crate::{CopyLabel, Skip, error::At};
+use crate::{
+    CopyLabel, Skip,
+    error::At,
+    room::{Purpose, on_disk},
+};
 
 /// The points that are made from the copy, each kind with its period.
 const PERIODS: [(Series, Duration); 2] =
@@ -69,7 +73,7 @@ impl HomeStore {
     /// Makes the points of the copy that are due at `now`, and deletes those that are too old.
     ///
     /// Call this method every few minutes for all agents on the node. It makes no points of copies
-    /// with more than 1 GiB or 100,000 files.
+    /// with more than 1 GiB or 100,000 files, and none while the disk lacks the room.
     pub fn update_points(&self, now: SystemTime) -> Result<(), StoreError> {
         if !self.store.exists() {
             return Ok(());
@@ -77,6 +81,9 @@ impl HomeStore {
         let mut work = Work::start(self)?;
         let copy = self.copy_label();
         let copy = copy.filter(|copy| copy.bytes <= BYTES_MAX && copy.entries <= ENTRIES_MAX);
+        // A point takes little room at first, but the whole size once all files have changed.
+        let available: u64 = self.room().available(Purpose::History);
+        let copy: Option<CopyLabel> = copy.filter(|it| on_disk(it.bytes, it.entries) < available);
         for (series, period) in PERIODS {
             let made = work.series(series.prefix);
             if let Some(copy) = &copy
@@ -94,6 +101,7 @@ impl HomeStore {
             work.delete_old_left(now)?;
         }
         work.keep_newest(LEFT.prefix, LEFT.count)?;
+        work.discard_unlabelled_points()?;
         let trash = self.path("trash");
         Ok(work.trash.empty().at(&trash)?)
     }
@@ -106,8 +114,8 @@ impl HomeStore {
         }
         let mut work = Work::start_unrecovered(self)?;
         work.delete_old_left(SystemTime::now())?;
-        work.discard(&self.path("copy"))?;
-        work.recover()?;
+        work.discard_copy()?;
+        work.discard_leftovers()?;
         for (series, _) in PERIODS {
             work.keep_newest(series.prefix, 0)?;
         }
@@ -212,7 +220,18 @@ impl Work {
 
     pub(super) fn delete_point(&mut self, name: &str) -> Result<(), StoreError> {
         let path: PathBuf = self.path("points").join(name);
-        self.discard(&path)?;
-        self.delete(&format!("points/{name}.json"))
+        // The label goes first, for the same reason as that of a copy.
+        self.delete(&format!("points/{name}.json"))?;
+        self.discard(&path)
+    }
+
+    /// Discards the points whose deletion a crash has interrupted.
+    pub(super) fn discard_unlabelled_points(&mut self) -> Result<(), StoreError> {
+        for name in self.store.point_names() {
+            if matches!(self.path(&format!("points/{name}.json")).try_exists(), Ok(false)) {
+                self.delete_point(&name)?;
+            }
+        }
+        Ok(())
     }
 }

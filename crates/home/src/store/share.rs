@@ -16,6 +16,7 @@ use crate::{
     attributes::{self, Attributes, Kind},
     error::At,
     extended,
+    room::{Purpose, Room, SMALL_BYTES, on_disk},
     tree::{Tree, split},
     unsynced::Unsynced,
     writer::{SUCCESSOR, copy_content, create_anew},
@@ -41,7 +42,14 @@ impl Work {
         let mut directories = Vec::new();
         // The parent of the last path, in both trees.
         let mut parents: Option<(Vec<u8>, OwnedFd, OwnedFd)> = None;
+        let mut unadmitted: u64 = 0;
         source.walk::<StoreError>(skip, &mut |path, about| {
+            // A file needs only a further name, and everything else an inode of its own.
+            unadmitted += on_disk(path.len() as u64, (about.kind != Kind::File).into());
+            if unadmitted > SMALL_BYTES {
+                let bytes: u64 = std::mem::take(&mut unadmitted);
+                drop(Room::of(target.root()).admit(self.store.purpose, bytes)?);
+            }
             if path.is_empty() {
                 directories.push((Vec::new(), *about));
                 return Ok(());
@@ -103,7 +111,8 @@ impl Work {
         let is_shared =
             |it: &Linked| it.about.links > it.names.len() as u64 || it.about.uid != owner;
         let shared: Vec<Linked> = linked.into_values().filter(is_shared).collect();
-        self.unshare(&tree, &shared, owner)?;
+        // The next operation deletes the unfinished copies if they cannot be deleted now.
+        self.unshare(&tree, &shared, owner).inspect_err(|_| drop(self.trash.empty()))?;
         // A new file changes the time of its directory.
         let names = shared.iter().flat_map(|file| &file.names);
         let parents: BTreeSet<&[u8]> = names.map(|path| split(path).0).collect();
@@ -120,7 +129,8 @@ impl Work {
     /// Each copy must be on disk before it gets its name. All copies wait in the trash until then,
     /// because syncing many files one by one would take minutes.
     fn unshare(&mut self, tree: &Tree, files: &[Linked], owner: u32) -> Result<(), StoreError> {
-        let waiting = self.trash.tree();
+        let waiting = self.trash.tree().at(&self.path("trash"))?;
+        let purpose: Option<Purpose> = Some(self.store.purpose);
         let name_of = |index: usize| format!("successor-{index}").into_bytes();
         let mut unsynced = Unsynced::default();
         for (index, Linked { about, names }) in files.iter().enumerate() {
@@ -128,7 +138,7 @@ impl Work {
             let copy = || -> io::Result<File> {
                 let file = File::from(tree.open(path, OFlags::RDONLY)?);
                 let copy = create_anew(waiting, &name_of(index))?;
-                copy_content(&file, &copy)?;
+                copy_content(&file, &copy, purpose)?;
                 attributes::set(&copy, owner, about.mode, about.modified_ns)?;
                 Ok(copy)
             };

@@ -32,14 +32,38 @@ impl Work {
 
     /// Waits for other operations.
     pub(crate) fn start_unrecovered(store: &HomeStore) -> Result<Self, StoreError> {
+        Self::start_with(store, File::lock)
+    }
+
+    /// Like [`Work::start_unrecovered`], but returns none instead of waiting.
+    pub(super) fn try_start(store: &HomeStore) -> Result<Option<Self>, StoreError> {
+        if !store.store.exists() {
+            return Ok(None);
+        }
+        match Self::start_with(store, |file| Ok(file.try_lock()?)) {
+            Err(StoreError::File(it)) if it.source.kind() == io::ErrorKind::WouldBlock => Ok(None),
+            work => work.map(Some),
+        }
+    }
+
+    fn start_with(
+        store: &HomeStore,
+        take: fn(&File) -> io::Result<()>,
+    ) -> Result<Self, StoreError> {
         let path = &store.store;
-        let lock = lock(path, File::lock).at(path)?;
+        let lock = lock(path, take).at(path)?;
         let tree = Tree::new(path).at(path)?;
         let trash = Trash::open(&path.join("trash")).at(path)?;
         Ok(Self { store: store.clone(), _lock: lock, tree, trash })
     }
 
     pub(super) fn recover(&mut self) -> Result<(), StoreError> {
+        self.discard_leftovers()?;
+        journal::apply(self)
+    }
+
+    /// Discards the files of interrupted operations, and labels without files. This needs no room.
+    pub(super) fn discard_leftovers(&mut self) -> Result<(), StoreError> {
         self.discard(&self.path(NEW))?;
         self.delete(SUCCESSOR)?;
         if !self.path("copy").exists() {
@@ -49,7 +73,20 @@ impl Work {
         if !self.store.home.exists() {
             self.delete("home.json")?;
         }
-        journal::apply(self)
+        Ok(())
+    }
+
+    /// Discards the copy and its journal. The label goes first, because a full disk deletes a
+    /// directory file by file, and a crash must not leave a part of a copy with a label.
+    pub(crate) fn discard_copy(&mut self) -> Result<(), StoreError> {
+        self.delete("copy.json")?;
+        self.delete(journal::COMPLETE)?;
+        self.discard(&self.path("copy"))
+    }
+
+    /// Frees the room of everything that was discarded.
+    pub(crate) fn empty_trash(&mut self) -> Result<(), StoreError> {
+        Ok(self.trash.empty().at(&self.store.path("trash"))?)
     }
 
     pub(crate) fn path(&self, name: &str) -> PathBuf {
@@ -92,6 +129,17 @@ impl Work {
     pub(crate) fn label_copy(&self, label: &CopyLabel) -> Result<(), StoreError> {
         let path = self.path("copy.json");
         Ok(labels::write_at(&path, label, label.synced).at(&path)?)
+    }
+}
+
+impl Drop for Work {
+    /// Frees the room that a failed operation has taken.
+    fn drop(&mut self) {
+        let new: PathBuf = self.path(NEW);
+        if new.exists() {
+            // The next operation tries again.
+            let _ = self.discard(&new).and_then(|()| self.empty_trash());
+        }
     }
 }
 

@@ -14,7 +14,7 @@ use super::fixture::{Fixture, assert_same, contents};
 use crate::Homes;
 
 /// A file system of its own, in an image.
-struct Disk {
+pub(super) struct Disk {
     dir: TempDir,
 }
 
@@ -24,7 +24,7 @@ fn run(command: &mut Command) {
 }
 
 impl Disk {
-    fn new(kind: &str) -> Self {
+    pub(super) fn new(kind: &str) -> Self {
         let disk = Self { dir: tempfile::tempdir().unwrap() };
         // XFS needs at least 300 MB. The image is sparse.
         fs::File::create(disk.image()).unwrap().set_len(320 << 20).unwrap();
@@ -40,7 +40,7 @@ impl Disk {
         self.dir.path().join("image")
     }
 
-    fn root(&self) -> PathBuf {
+    pub(super) fn root(&self) -> PathBuf {
         self.dir.path().join("mounted")
     }
 

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use fleet_home::room::available;
+use fleet_process::LogFile;
 use fleet_supervision::{Event, State};
 use tokio::time::Instant;
 
@@ -14,6 +16,8 @@ use crate::{
 const OVERFLOW_PAUSE: Duration = Duration::from_secs(1);
 /// Pause before a log that was just shortened is checked again.
 const OVERFLOW_POLL: Duration = Duration::from_millis(50);
+/// Size up to which a log needs no admission, in bytes. The last lines tell why an agent has failed.
+const TAIL_BYTES: u64 = 64 << 10;
 
 impl Task {
     /// Polls the agent. Returns when to poll again, and whether there may be something to report. A
@@ -41,7 +45,7 @@ impl Task {
             // output of an ended process is always kept.
             let floods = self.child.is_some()
                 && self.log_cut_at.is_some_and(|cut| cut.elapsed() < OVERFLOW_PAUSE);
-            match self.log.cap(!floods) {
+            match self.admitted_log().cap(!floods) {
                 Ok(Some(length)) => {
                     self.log_watch.cut(length);
                     self.note_log_time();
@@ -81,6 +85,16 @@ impl Task {
 }
 
 impl Task {
+    /// Returns the log with a limit that keeps the log out of the disk's reserve.
+    ///
+    /// The agent writes the file itself, so the node can only cut the log afterwards. A rotation
+    /// needs the size of the log once more.
+    fn admitted_log(&self) -> LogFile {
+        let bytes: u64 = std::fs::metadata(self.log.path()).map_or(0, |about| about.len());
+        let fits: bool = bytes <= TAIL_BYTES || bytes <= available(self.log.path());
+        if fits { self.log.clone() } else { self.log.clone().of_at_most(TAIL_BYTES) }
+    }
+
     fn note_log_time(&self) {
         if let Err(error) = crate::node::log_times::note(self.log.path()) {
             tracing::debug!(agent = %self.id, %error, "cannot note when the log grew");

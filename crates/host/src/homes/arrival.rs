@@ -11,7 +11,7 @@
 use std::time::{Duration, Instant, SystemTime};
 
 use fleet_definition::launch_plan::Refusal;
-use fleet_home::{HomeLabel, StoreError};
+use fleet_home::{HomeLabel, StoreError, room::Purpose};
 use fleet_proto::{
     error::reason,
     host::{Assignment, HomeSource},
@@ -108,7 +108,9 @@ impl NodeHomes {
         let prepared = match start {
             Start::Lost => return Err(self.refuse_missing(agent, label, "this node")),
             Start::Copy => self.install_copy(agent, label),
-            Start::Home if is_inherited => self.of(agent).inherit(label),
+            Start::Home if is_inherited => {
+                self.of(agent).writing_for(Purpose::Start).inherit(label)
+            }
             Start::Home | Start::Empty => return Ok(()),
         };
         self.reread(agent);
@@ -125,7 +127,7 @@ impl NodeHomes {
     }
 
     fn install_copy(&self, agent: &AgentId, label: HomeLabel) -> Result<(), StoreError> {
-        let replaced = self.of(agent).install("copy", label)?;
+        let replaced = self.of(agent).writing_for(Purpose::Start).install("copy", label)?;
         tracing::info!(%agent, ?replaced, "the agent continues with a copy of its HOME");
         Ok(())
     }

@@ -43,6 +43,20 @@ impl BackupFiles {
         self.0.lock().expect("no holder panics")
     }
 
+    /// Deletes the mirrors unless a backup runs. The next backup makes them again. This blocks.
+    pub(super) fn drop_mirrors(&self) {
+        let Ok(mut indexes) = self.0.try_lock() else { return };
+        indexes.clear();
+        if let Err(error) = remove_directory(&stage()) {
+            tracing::warn!(%error, "files of an interrupted backup are not deleted");
+        }
+        for agent in mirrors().all() {
+            if let Err(error) = mirrors().of(&agent).erase(u32::MAX) {
+                tracing::warn!(%agent, %error, "a mirror for backups is not deleted");
+            }
+        }
+    }
+
     /// Erases the files that agents with a uid below `below_uid` left under a name. This blocks.
     pub(super) fn erase(&self, agent: &AgentId, below_uid: u32) -> Result<(), StoreError> {
         let left = || -> io::Result<()> {

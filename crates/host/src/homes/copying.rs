@@ -5,7 +5,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-use fleet_home::{Abilities, StoreError};
+use fleet_home::{
+    Abilities, StoreError,
+    room::{NoRoom, Purpose},
+};
 use fleet_proto::home::{
     KnownFiles, SyncEnd, SyncRequest, SyncResponse, SyncStart,
     home_copy_service_client::HomeCopyServiceClient, sync_request::Part,
@@ -43,15 +46,22 @@ pub(crate) enum CopyError {
     /// The response ended early or cannot be read.
     #[error("the answer was cut short")]
     Short,
-    /// There is no room for a new copy.
-    #[error("the disk with the HOMEs is nearly full")]
-    LowDisk,
+    /// The HOME is known to be too large, so that the other node was not asked.
+    #[error(transparent)]
+    TooLarge(NoRoom),
     /// The agent has used the HOME on this node since.
     #[error("this node has a HOME that is as new")]
     NoNewer,
     /// Nobody needs the copy any more.
     #[error("the copy is not needed any more")]
     Cancelled,
+}
+
+impl CopyError {
+    /// Returns whether the disk of this node has too little room.
+    pub(crate) fn lacks_room(&self) -> bool {
+        matches!(self, Self::TooLarge(_)) || matches!(self, Self::Store(it) if it.lacks_room())
+    }
 }
 
 /// A HOME on another node.
@@ -69,7 +79,7 @@ pub(crate) struct Remote<'a> {
 
 impl Remote<'_> {
     /// Returns the first message of a call that builds on the response `base`.
-    pub(super) fn start(&self, base: u64, abilities: Abilities) -> SyncStart {
+    pub(crate) fn start(&self, base: u64, abilities: Abilities) -> SyncStart {
         SyncStart {
             fleet: self.agent.fleet.to_string(),
             agent: self.agent.agent.to_string(),
@@ -134,7 +144,7 @@ impl NodeHomes {
     }
 
     /// Sends `requests` to the other node, and passes each response to `take`. This blocks.
-    pub(super) fn sync(
+    pub(crate) fn sync(
         &self,
         runtime: &Handle,
         cancelled: &CancellationToken,
@@ -163,7 +173,9 @@ impl NodeHomes {
         builds_on_last: bool,
     ) -> Result<SyncEnd, CopyError> {
         let began = Instant::now();
-        let store = self.of(remote.agent);
+        let is_arrival: bool = remote.replaces_newer && remote.point.is_empty();
+        let purpose: Purpose = if is_arrival { Purpose::Start } else { Purpose::Cluster };
+        let store = self.of(remote.agent).writing_for(purpose);
         let mut receiver = store.receive(remote.uid)?;
         let base = if builds_on_last { receiver.base() } else { 0 };
         let mut requests = vec![Part::Start(remote.start(base, receiver.abilities()))];

@@ -50,6 +50,34 @@ impl KnownHistories {
         };
     }
 
+    /// Takes the states of an agent out of the reports, runs `delete`, and reads the states again.
+    pub(crate) fn hiding<T>(
+        &self,
+        agent: &AgentId,
+        store: &HomeStore,
+        delete: impl FnOnce() -> T,
+    ) -> T {
+        {
+            let known: &mut Known = &mut self.0.lock().expect("no holder panics");
+            known.version += u64::from(known.states.remove(agent).is_some());
+        }
+        let result: T = delete();
+        self.reread(agent, store);
+        result
+    }
+
+    /// Returns the earlier states that may have been HOMEs on this node.
+    pub(crate) fn replaced_homes(&self) -> Vec<(AgentId, Point)> {
+        let known: &Known = &self.0.lock().expect("no holder panics");
+        known
+            .states
+            .iter()
+            .flat_map(|(agent, points)| points.iter().map(move |point| (agent, point)))
+            .filter(|(_, point)| point.name.starts_with("left-"))
+            .map(|(agent, point)| (agent.clone(), point.clone()))
+            .collect()
+    }
+
     /// Returns all earlier states, unless the leader knows them under the number `reported`.
     pub(crate) fn report(&self, reported: u64) -> Option<Histories> {
         let known = self.0.lock().expect("no holder panics");

@@ -2,15 +2,19 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Arc, Mutex},
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
+    },
     time::{Duration, Instant},
 };
 
+use fleet_home::room::{Purpose, on_disk};
 use fleet_proto::{
     convert::host::{agent_key, parse_agent},
     error::reason,
     home::SyncEnd,
-    host::{EarlierStates, HomeReport, KeptCopy},
+    host::{AgentKey, EarlierStates, HomeReport, KeptCopy},
 };
 use fleet_types::AgentId;
 use tokio::{
@@ -37,10 +41,20 @@ const FETCHING_MAX: Duration = Duration::from_secs(2);
 /// Pause after an earlier state could not be fetched.
 const FETCHING_RETRY: Duration = Duration::from_secs(15);
 
+/// Says whether a copy fits on the disk.
+#[derive(Default)]
+struct Fit {
+    /// Size of the HOME in bytes; 0 unless the leader has had the HOME measured.
+    home_bytes: AtomicU64,
+    /// True if the last update failed for lack of room.
+    lacks_room: AtomicBool,
+}
+
 /// A copy that this node keeps.
 struct Kept {
-    /// The leader's order, without its urgency and its earlier states.
+    /// The leader's order, without its urgency, its size and its earlier states.
     order: KeptCopy,
+    fit: Arc<Fit>,
     /// True while a planned move waits for the copy.
     urgent: watch::Sender<bool>,
     /// Earlier states that only other nodes have.
@@ -70,7 +84,7 @@ impl KeptCopies {
     }
 
     /// Returns the paths that the copy of an agent lacks, with the reasons.
-    pub(super) fn left_out(&self, agent: &AgentId) -> Vec<String> {
+    pub(crate) fn left_out(&self, agent: &AgentId) -> Vec<String> {
         let kept = self.0.lock().expect("no holder panics");
         kept.get(agent).map_or_else(Vec::new, |kept| kept.left_out.clone())
     }
@@ -84,6 +98,15 @@ impl KeptCopies {
     /// Returns whether the leader wants a copy of the agent's HOME here.
     pub(super) fn contains(&self, agent: &AgentId) -> bool {
         self.0.lock().expect("no holder panics").contains_key(agent)
+    }
+
+    /// Returns the agents whose last update failed for lack of room.
+    pub(super) fn lacking_room(&self) -> Vec<AgentKey> {
+        let all: &BTreeMap<AgentId, Kept> = &self.0.lock().expect("no holder panics");
+        all.iter()
+            .filter(|(_, it)| it.fit.lacks_room.load(Relaxed))
+            .map(|(id, _)| agent_key(id))
+            .collect()
     }
 
     /// Reports the wanted copies that are not complete yet.
@@ -106,6 +129,7 @@ struct Keeper {
     homes: Arc<NodeHomes>,
     agent: AgentId,
     order: KeptCopy,
+    fit: Arc<Fit>,
     problem: Arc<Mutex<String>>,
     cancelled: CancellationToken,
     urgent: watch::Receiver<bool>,
@@ -142,6 +166,7 @@ impl NodeHomes {
         for mut order in orders {
             let is_urgent = std::mem::take(&mut order.is_urgent);
             let lacking = std::mem::take(&mut order.lacking);
+            let home_bytes: u64 = std::mem::take(&mut order.home_bytes);
             let key = order.agent.clone().unwrap_or_default();
             let Ok(agent) = parse_agent(&key.fleet, &key.agent) else { continue };
             if is_here(&agent) {
@@ -150,6 +175,7 @@ impl NodeHomes {
             wanted.insert(agent.clone());
             if let Some(kept) = kept.get(&agent).filter(|kept| kept.order == order) {
                 kept.urgent.send_replace(is_urgent);
+                kept.fit.home_bytes.store(home_bytes, Relaxed);
                 if *kept.lacking.borrow() != lacking {
                     kept.lacking.send_replace(lacking);
                 }
@@ -160,7 +186,9 @@ impl NodeHomes {
             let lacking = watch::Sender::new(lacking);
             let asked = watch::Sender::new(0);
             let (answering, answered) = watch::channel(0);
+            let fit: Arc<Fit> = Arc::new(Fit { home_bytes: home_bytes.into(), ..Fit::default() });
             let keeper = Keeper {
+                fit: fit.clone(),
                 homes: self.clone(),
                 agent: agent.clone(),
                 order: order.clone(),
@@ -178,7 +206,7 @@ impl NodeHomes {
             let (left_out, _stop) = (Vec::new(), cancelled.drop_guard());
             kept.insert(
                 agent,
-                Kept { order, urgent, lacking, asked, answered, problem, left_out, _stop },
+                Kept { order, fit, urgent, lacking, asked, answered, problem, left_out, _stop },
             );
         }
         kept.retain(|agent, _| wanted.contains(agent));
@@ -203,6 +231,12 @@ impl NodeHomes {
     pub(crate) fn source_of(&self, agent: &AgentId) -> Option<u64> {
         let all: &BTreeMap<AgentId, Kept> = &self.kept.0.lock().expect("no holder panics");
         Some(all.get(agent)?.order.source.as_ref()?.node_id)
+    }
+
+    /// Returns the uid and the runtime of an agent whose copy this node keeps.
+    pub(crate) fn kept_runtime(&self, agent: &AgentId) -> Option<(u32, String)> {
+        let all: &BTreeMap<AgentId, Kept> = &self.kept.0.lock().expect("no holder panics");
+        all.get(agent).map(|kept| (kept.order.uid, kept.order.runtime.clone()))
     }
 
     /// Stops to update the copy of an agent, because the agent starts on this node.
@@ -263,7 +297,11 @@ impl Keeper {
     /// Updates the copy, and returns when the next update is due. This blocks.
     fn update(&mut self) -> Next {
         let retry = std::mem::replace(&mut self.retry, RETRY);
-        let (next, problem) = match self.update_once() {
+        let updated: Result<SyncEnd, CopyError> = self.update_once();
+        let lacks_room: bool = updated.as_ref().is_err_and(CopyError::lacks_room);
+        // The figures in this problem change with each attempt.
+        let is_repeated: bool = self.fit.lacks_room.swap(lacks_room, Relaxed) && lacks_room;
+        let (next, problem) = match updated {
             Ok(end) if end.is_resting && self.lacking.borrow().is_empty() => {
                 (Next::Changed { base: end.base }, String::new())
             }
@@ -279,19 +317,40 @@ impl Keeper {
             Err(error) => (Next::After(RETRY), error.to_string()),
         };
         let mut known = self.problem.lock().expect("no holder panics");
-        if !problem.is_empty() && *known != problem {
+        if !problem.is_empty() && *known != problem && !is_repeated {
             tracing::warn!(agent = %self.agent, why = problem, "the copy of a HOME is not updated");
         }
         *known = problem;
         next
     }
 
+    /// Fails if the HOME is known not to fit, so that no attempt takes room from other copies.
+    fn check_size(&self) -> Result<(), CopyError> {
+        let home: u64 = self.fit.home_bytes.load(Relaxed);
+        let bytes: u64 = match self.homes.copy(&self.agent).map(|copy| copy.label) {
+            // Changes need their room twice, in the journal and in the files.
+            Some(copy) => {
+                home.saturating_sub(on_disk(copy.bytes, copy.entries + 1)).saturating_mul(2)
+            }
+            // A HOME that the agent has left here becomes the copy.
+            None if self.homes.home_label(&self.agent).is_some() => 0,
+            None => home,
+        };
+        if bytes == 0 {
+            return Ok(());
+        }
+        self.homes
+            .of(&self.agent)
+            .room()
+            .admit(Purpose::Cluster, bytes)
+            .map(drop)
+            .map_err(CopyError::TooLarge)
+    }
+
     fn update_once(&mut self) -> Result<SyncEnd, CopyError> {
         let asked = *self.asked.borrow_and_update();
         let Some(source) = &self.order.source else { return Ok(SyncEnd::default()) };
-        if *self.homes.low_disk.borrow() && self.homes.copy(&self.agent).is_none() {
-            return Err(CopyError::LowDisk);
-        }
+        self.check_size()?;
         let remote = Remote {
             agent: &self.agent,
             uid: self.order.uid,
@@ -318,7 +377,7 @@ impl Keeper {
     /// update of the copy. This blocks.
     fn fetch_lacking(&mut self) -> bool {
         let has_failed = self.fetching_failed.is_some_and(|at| at.elapsed() < FETCHING_RETRY);
-        if has_failed || *self.homes.low_disk.borrow() {
+        if has_failed || self.lacking.borrow().is_empty() || self.homes.room.refuses_states() {
             return true;
         }
         let began = Instant::now();
@@ -340,6 +399,10 @@ impl Keeper {
                 match self.homes.fetch_point(&Handle::current(), &self.cancelled, &remote, point) {
                     Ok(()) => {}
                     Err(CopyError::Cancelled) => return false,
+                    Err(error) if error.lacks_room() => {
+                        self.homes.room.findings().state_refused = Some(Instant::now());
+                        return true;
+                    }
                     Err(error) => {
                         tracing::warn!(agent = %self.agent, state = point.name, %error, "an earlier state of a HOME is not fetched");
                         self.fetching_failed = Some(Instant::now());
@@ -355,7 +418,7 @@ impl Keeper {
 fn was_costly(error: &CopyError) -> bool {
     match error {
         CopyError::Call(status) => reason(status).is_some_and(|reason| reason == HOME_NOT_READ),
-        CopyError::LowDisk => false,
+        CopyError::TooLarge(_) => false,
         _ => true,
     }
 }

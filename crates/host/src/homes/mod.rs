@@ -13,6 +13,7 @@
 //! files of purged agents. `histories.rs` fetches the earlier states that other nodes have.
 //! `backup_files.rs` says where the files for backups lie. `demands.rs` asks keepers for a round at
 //! once, `writes.rs` does so after a write, and `peers.rs` has the connections to other nodes.
+//! `room.rs` frees room on the disk.
 
 pub(crate) mod arrival;
 pub(crate) mod backup_files;
@@ -24,6 +25,7 @@ pub(crate) mod pacing;
 mod peers;
 mod purging;
 mod resting;
+mod room;
 pub(crate) mod served;
 pub(crate) mod serving;
 mod starts;

@@ -15,13 +15,12 @@ use fleet_proto::{
     host::{HomeReport, HomeSource},
 };
 use fleet_types::{AgentId, Descent, NodeId, Owner, Standing};
-use tokio::sync::watch;
 use tonic::{Status, transport::Channel};
 
 use crate::homes::{
     backup_files::BackupFiles, demands::Demands, histories::KnownHistories, keeping::KeptCopies,
-    peers::Peers, purging::Purges, resting::RestingCopies, serving::Serving, starts::Starts,
-    turns::Turns,
+    peers::Peers, purging::Purges, resting::RestingCopies, room::NodeRoom, serving::Serving,
+    starts::Starts, turns::Turns,
 };
 
 /// Copies that this node updates at the same time, and long updates besides them.
@@ -50,7 +49,7 @@ struct Known {
 
 /// The HOMEs and copies on this node.
 pub(crate) struct NodeHomes {
-    store: Homes,
+    pub(super) store: Homes,
     pub(crate) node: NodeId,
     known: Mutex<BTreeMap<AgentId, Known>>,
     peers: Arc<Peers>,
@@ -65,14 +64,13 @@ pub(crate) struct NodeHomes {
     pub(crate) histories: KnownHistories,
     pub(crate) backup_files: BackupFiles,
     pub(super) purges: Purges,
-    pub(super) kept: KeptCopies,
+    pub(crate) kept: KeptCopies,
     pub(crate) serving: Serving,
     pub(super) resting: RestingCopies,
     pub(super) updates: Turns,
     /// Shortest pause between two updates of a copy.
     pub(super) pause: Duration,
-    /// True while the disk with the HOMEs is nearly full.
-    pub(crate) low_disk: watch::Receiver<bool>,
+    pub(crate) room: NodeRoom,
 }
 
 /// Keeps an agent from starting while an operator replaces its HOME.
@@ -108,7 +106,6 @@ impl NodeHomes {
         boot_id: &str,
         node: NodeId,
         identity: Identity,
-        low_disk: watch::Receiver<bool>,
         pause: Duration,
     ) -> Self {
         let mut boot = DefaultHasher::new();
@@ -133,7 +130,7 @@ impl NodeHomes {
             resting: RestingCopies::default(),
             updates: Turns::new(UPDATES_MAX, LONG_UPDATES_MAX),
             pause,
-            low_disk,
+            room: NodeRoom::default(),
         };
         for agent in homes.store.all() {
             if let Err(error) = homes.store.of(&agent).recover() {
@@ -141,6 +138,7 @@ impl NodeHomes {
             }
             homes.reread(&agent);
         }
+        homes.note_room();
         homes
     }
 
@@ -318,7 +316,7 @@ impl NodeHomes {
     }
 
     /// Returns a connection to the API of another node.
-    pub(super) fn channel(&self, source: &HomeSource) -> Result<Channel, Status> {
+    pub(crate) fn channel(&self, source: &HomeSource) -> Result<Channel, Status> {
         self.peers.channel(NodeId(source.node_id), &source.address)
     }
 }

@@ -20,7 +20,10 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Code, Status, Streaming};
 
 use crate::{
-    homes::{copying::Remote, table::Replacing},
+    homes::{
+        copying::{CopyError, Remote},
+        table::Replacing,
+    },
     host::Host,
 };
 
@@ -34,13 +37,16 @@ const PARTS_WAITING: usize = 8;
 const ARRIVAL_MAX: Duration = Duration::from_secs(30);
 const ARRIVAL_POLL: Duration = Duration::from_millis(50);
 
-fn agent_of(key: Option<AgentKey>) -> Result<AgentId, Status> {
+pub(super) fn agent_of(key: Option<AgentKey>) -> Result<AgentId, Status> {
     let key = key.unwrap_or_default();
     let agent = parse_agent(&key.fleet, &key.agent);
     agent.map_err(|error| Status::invalid_argument(error.to_string()))
 }
 
-fn refused(error: &StoreError) -> Status {
+pub(super) fn refused(error: &StoreError) -> Status {
+    if error.lacks_room() {
+        return status(Code::ResourceExhausted, "DISK_LOW", error.to_string(), &[]);
+    }
     status(Code::FailedPrecondition, "HOME_NOT_CHANGED", error.to_string(), &[])
 }
 
@@ -91,7 +97,7 @@ impl Read for Archive {
 }
 
 /// Runs `act` on a thread that may block.
-async fn blocking<T: Send + 'static>(
+pub(super) async fn blocking<T: Send + 'static>(
     act: impl FnOnce() -> Result<T, Status> + Send + 'static,
 ) -> Result<T, Status> {
     let done = tokio::task::spawn_blocking(act).await;
@@ -100,7 +106,7 @@ async fn blocking<T: Send + 'static>(
 
 impl Host {
     /// Returns whether this node has yet to prepare the HOME with which an agent came here.
-    fn is_arriving(&self, agent: &AgentId) -> bool {
+    pub(super) fn is_arriving(&self, agent: &AgentId) -> bool {
         self.assigned(agent).is_some_and(|assigned| self.homes().is_awaited(agent, &assigned))
     }
 
@@ -157,8 +163,9 @@ impl Host {
                 let remote =
                     Remote { agent: &agent, uid, runtime: "", source, point, replaces_newer: true };
                 let updated = homes.update(&runtime, &cancelled, &remote);
-                updated.map_err(|error| {
-                    status(Code::Unavailable, "HOME_NOT_FETCHED", error.to_string(), &[])
+                updated.map_err(|error| match error {
+                    CopyError::Store(error) if error.lacks_room() => refused(&error),
+                    _ => status(Code::Unavailable, "HOME_NOT_FETCHED", error.to_string(), &[]),
                 })?;
                 state = "copy";
             }
@@ -209,10 +216,6 @@ impl Host {
         let first = requests.message().await?.ok_or_else(missing)?;
         let agent = agent_of(first.agent)?;
         let replacing = self.begin_replacing(&agent).await?;
-        if *replacing.homes().low_disk.borrow() {
-            let why = "the disk with the HOMEs is nearly full".to_owned();
-            return Err(status(Code::ResourceExhausted, "DISK_LOW", why, &[]));
-        }
         let label = HomeLabel { uid: first.uid, generation: first.generation };
         let runtime = Handle::current();
         blocking(move || {

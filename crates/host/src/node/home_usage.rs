@@ -14,6 +14,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use fleet_home::room::Room;
 use fleet_process::{DiskUse, disk_usage, disk_use};
 use tokio::{
     sync::{Semaphore, watch},
@@ -73,7 +74,8 @@ pub(crate) struct DiskGrowth {
 }
 
 impl DiskGrowth {
-    /// Starts to poll the disk of `path`. `low` receives whether the disk is nearly full.
+    /// Starts to poll the disk of `path`. `low` receives whether the disk is short of room, which
+    /// begins before the disk is nearly full.
     pub(crate) fn start(path: &'static Path, low: watch::Sender<bool>) -> Self {
         let (told, disk) = watch::channel(Disk::default());
         tokio::spawn(async move {
@@ -81,19 +83,23 @@ impl DiskGrowth {
             while !told.is_closed() {
                 tokio::time::sleep(POLL_PAUSE).await;
                 // A file system that hangs blocks this one thread, but no agent.
-                let Ok(now) = spawn_blocking(move || disk_use(path)).await else { return };
+                let Ok((now, room)) =
+                    spawn_blocking(move || (disk_use(path), Room::at(path))).await
+                else {
+                    return;
+                };
                 let Some(now) = now else { continue };
                 growth += now.used.saturating_sub(used);
                 used = now.used;
                 let before = *told.borrow();
                 let spare = spare(now, before.spare.is_some());
-                if before.spare.is_none() && spare.is_some() {
+                let was_short: bool = *low.borrow();
+                let is_short: bool = room.is_short(was_short);
+                if is_short && !was_short {
                     let free_mib = now.free >> 20;
                     tracing::warn!(path = %path.display(), free_mib, "little is left on the disk of HOMEs");
                 }
-                low.send_if_modified(|was| {
-                    std::mem::replace(was, spare.is_some()) != spare.is_some()
-                });
+                low.send_if_modified(|was| std::mem::replace(was, is_short) != is_short);
                 let step = spare.map_or(GROWTH_STEP, |spare| GROWTH_STEP.min(spare / 2));
                 if growth - before.growth >= step || before.spare != spare {
                     told.send_replace(Disk { growth, spare });

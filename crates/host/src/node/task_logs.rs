@@ -11,6 +11,7 @@ use std::{
     time::Duration,
 };
 
+use fleet_home::room::{Admitted, admit};
 use fleet_types::{TaskId, limits::TASK_TEXTS_KEPT_MS};
 use tokio::{
     fs::File,
@@ -99,6 +100,7 @@ impl TaskLogs {
 
 impl TaskLog {
     async fn write(&self, file: &mut Option<File>, text: &str) -> io::Result<()> {
+        let _room: Admitted = admit(&self.path, text.len() as u64)?;
         let file = match file {
             Some(file) => file,
             None => {

@@ -24,12 +24,12 @@ use super::{
 pub(super) struct NodeHistories {
     /// The host's number for this report.
     version: u64,
-    states: BTreeMap<AgentId, Vec<Point>>,
+    pub(super) states: BTreeMap<AgentId, Vec<Point>>,
 }
 
 impl Inner {
     /// Returns the earlier states of a name on `node`, without those of purged agents.
-    fn states_on<'a>(
+    pub(super) fn states_on<'a>(
         &'a self,
         state: &'a State,
         node: NodeId,
@@ -54,7 +54,9 @@ impl Inner {
     ) -> Vec<EarlierStates> {
         let id = &agent.id;
         let others = || self.holders(state).filter(|node| *node != keeper);
-        if others().all(|node| self.states_on(state, node, id).next().is_none()) {
+        if self.rooms.refuses_states(keeper)
+            || others().all(|node| self.states_on(state, node, id).next().is_none())
+        {
             return Vec::new();
         }
         let all = self.holders(state).flat_map(|node| self.states_on(state, node, id));
@@ -121,7 +123,10 @@ impl Copies {
         let keepers: Vec<NodeId> = keepers.map(|node| node.id).collect();
         let can_follow = |id: &&AgentId| {
             let Some(agent) = state.agent(id) else { return false };
-            let fails = inner.of_name(id).any(|it| !it.report.problem.is_empty());
+            let refuses =
+                |node: NodeId| inner.rooms.refuses_states(node) && inner.is_ordered(node, id);
+            let fails = inner.rooms.too_large.contains_key(*id)
+                || inner.of_name(id).any(|it| !it.report.problem.is_empty() || refuses(it.node));
             let has_keeper = |source: NodeId| keepers.iter().any(|keeper| *keeper != source);
             !fails && source(state, agent).is_some_and(has_keeper)
         };

@@ -1,21 +1,23 @@
 //! Chooses the nodes that keep copies of HOMEs.
+//!
+//! A keeper stays until it lacks room. A new keeper must have room for the whole HOME. The newest
+//! copy tells the size of a HOME, but after a refusal the agent's node measures the HOME.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use fleet_core::{
-    Agent, HomeMode, Lifecycle, Node, NodeStatus, Schedulable, State,
+    Agent, HomeMode, Lifecycle, Node, NodeReport, NodeStatus, Schedulable, State,
     scheduler::failover::new_keepers,
 };
 use fleet_home::permission::{self, Permission};
 use fleet_proto::{
     convert::host::{agent_key, parse_agent},
-    host::{HomeSource, KeptCopy},
-    node_report::LOW_DISK,
+    host::{HomeReport, HomeSource, KeptCopy},
 };
 use fleet_types::{AgentId, Generation, NodeId};
 use tokio::time::Instant;
 
-use super::{Inner, REPORT_MAX, WISH_MAX};
+use super::{Inner, REPORT_MAX, WISH_MAX, room::Rooms};
 
 pub(super) fn is_up(state: &State, node: NodeId) -> bool {
     state.nodes().get(&node).is_some_and(|node| node.status == NodeStatus::Active)
@@ -37,11 +39,24 @@ struct Choice<'a> {
     secret: &'a [u8],
     known: &'a Inner,
     orders: BTreeMap<NodeId, Vec<KeptCopy>>,
+    /// Bytes that first copies will take on each node.
+    promised: BTreeMap<NodeId, u64>,
+    /// Agents whose HOMEs each node is to measure.
+    measured: BTreeMap<NodeId, BTreeSet<AgentId>>,
+    /// Agents for whose HOMEs no node has room, with the sizes in bytes.
+    too_large: BTreeMap<AgentId, u64>,
 }
 
 impl Choice<'_> {
     fn order(&mut self, keeper: NodeId, agent: &Agent, source: NodeId) {
+        if !self.has_copy(keeper, agent) {
+            *self.promised.entry(keeper).or_default() += self.size(agent, source);
+        }
+        if self.known.rooms.has_refused(keeper, &agent.id) {
+            self.measured.entry(source).or_default().insert(agent.id.clone());
+        }
         let copy = KeptCopy {
+            home_bytes: self.known.rooms.home_bytes(source, &agent.id).unwrap_or(0),
             agent: Some(agent_key(&agent.id)),
             uid: agent.uid,
             source: home_source(self.state, self.secret, agent, source, keeper),
@@ -52,32 +67,122 @@ impl Choice<'_> {
         self.orders.entry(keeper).or_default().push(copy);
     }
 
-    /// Returns whether a node may keep copies of HOMEs on `source`. A node whose disk is nearly
-    /// full may do so only if all others are full, too.
+    /// Returns whether a node may keep copies of HOMEs on `source`, if the node has the room.
     fn may_keep(&self, node: NodeId, source: NodeId) -> bool {
-        let is_open = |node: &Node| {
+        self.state.nodes().get(&node).is_some_and(|node| {
             node.id != source
                 && node.status == NodeStatus::Active
                 && node.schedulable != Schedulable::Draining
-        };
-        let nodes = self.state.nodes();
-        nodes.get(&node).is_some_and(|node| {
-            is_open(node)
-                && (!is_full(node) || !nodes.values().any(|it| is_open(it) && !is_full(it)))
         })
     }
 
-    /// Returns the node with the fewest copies that may keep copies of HOMEs on `source`.
-    fn emptiest(&self, source: NodeId) -> Option<NodeId> {
-        let nodes = self.state.nodes().keys().copied();
-        let nodes = nodes.filter(|node| self.may_keep(*node, source));
-        nodes.min_by_key(|node| self.orders.get(node).map_or(0, Vec::len))
+    /// Returns whether a node has a complete copy of an agent's HOME.
+    fn has_copy(&self, node: NodeId, agent: &Agent) -> bool {
+        let is_copy = |it: &HomeReport| it.is_copy && it.uid == agent.uid && it.generation > 0;
+        self.known
+            .hosts
+            .get(&node)
+            .and_then(|host| host.homes.get(&agent.id))
+            .is_some_and(|all| all.iter().any(is_copy))
+    }
+
+    /// Returns the size of a HOME in bytes, as far as the leader knows.
+    fn size(&self, agent: &Agent, source: NodeId) -> u64 {
+        let of_copy = || {
+            self.known
+                .of_name(&agent.id)
+                .filter(|it| it.report.is_copy && it.report.generation > 0)
+                .min_by_key(|it| it.age_ms)
+                .map_or(0, |it| it.report.bytes)
+        };
+        self.known.rooms.home_bytes(source, &agent.id).unwrap_or_else(of_copy)
+    }
+
+    /// Returns whether a node is short of room, or had none for the agent's last update.
+    fn lacks_room(&self, node: NodeId, agent: &Agent) -> bool {
+        self.state.nodes().get(&node).is_some_and(is_full)
+            || self.known.rooms.has_refused(node, &agent.id)
+    }
+
+    /// Returns whether a HOME of `bytes` fits on a node, and can still grow a little.
+    fn fits(&self, node: NodeId, agent: &Agent, bytes: u64) -> bool {
+        // Changes of a copy need their room twice, in the journal and in the files.
+        let more: u64 = if self.has_copy(node, agent) { bytes } else { bytes / 8 };
+        let needed: u64 = bytes
+            .saturating_add(more)
+            .saturating_add(self.promised.get(&node).copied().unwrap_or(0));
+        !self.lacks_room(node, agent)
+            && self.known.rooms.available(node).is_none_or(|it| needed < it)
+    }
+
+    /// Orders a copy for an agent without a keeper, or whose `present` keeper lacks room. The
+    /// `preferred` node comes first, and then the node with the fewest copies.
+    fn replace(
+        &mut self,
+        agent: &Agent,
+        source: NodeId,
+        present: Option<NodeId>,
+        preferred: Option<NodeId>,
+    ) {
+        let rooms: &Rooms = &self.known.rooms;
+        let awaits_size: bool =
+            rooms.available(source).is_some() && rooms.home_bytes(source, &agent.id).is_none();
+        if let Some(keeper) = present.filter(|it| awaits_size && rooms.has_refused(*it, &agent.id))
+        {
+            return self.order(keeper, agent, source);
+        }
+        let bytes: u64 = self.size(agent, source);
+        let suits = |node: &NodeId| self.may_keep(*node, source) && self.fits(*node, agent, bytes);
+        let nodes = || self.state.nodes().keys().copied();
+        let emptiest =
+            || nodes().filter(suits).min_by_key(|it| self.orders.get(it).map_or(0, Vec::len));
+        let next: Option<NodeId> = preferred.filter(suits).or_else(emptiest);
+        // An old copy is better than none, and small changes may still fit.
+        let staying: Option<NodeId> = present.filter(|it| self.has_copy(*it, agent));
+        let is_behind: bool = staying.is_none_or(|it| rooms.has_refused(it, &agent.id));
+        if next.is_none() && is_behind && nodes().any(|node| self.may_keep(node, source)) {
+            self.measured.entry(source).or_default().insert(agent.id.clone());
+            self.too_large.insert(agent.id.clone(), bytes);
+        }
+        if let Some(keeper) = next.or(staying) {
+            self.order(keeper, agent, source);
+        }
+    }
+
+    /// Orders one copy of each HOME.
+    fn order_all(&mut self) {
+        let state: &State = self.state;
+        let mut missing: BTreeMap<NodeId, Vec<(&Agent, Option<NodeId>)>> = BTreeMap::new();
+        let mut kept: BTreeMap<AgentId, NodeId> = BTreeMap::new();
+        let known = self.known.all_keepers();
+        for agent in state.agents().values() {
+            let Some(source) = source(state, agent) else { continue };
+            if !self.known.has_arrived(agent) {
+                // Its keepers still have the HOME of the previous node, which the host may need.
+                continue;
+            }
+            let suits = |node: &NodeId| self.may_keep(*node, source);
+            match known.get(&agent.id).into_iter().flatten().copied().find(suits) {
+                Some(keeper) if !self.lacks_room(keeper, agent) => {
+                    kept.insert(agent.id.clone(), keeper);
+                    self.order(keeper, agent, source);
+                }
+                present => missing.entry(source).or_default().push((agent, present)),
+            }
+        }
+        for (source, agents) in missing {
+            let next: BTreeMap<AgentId, NodeId> =
+                new_keepers(state, source, &kept).into_iter().collect();
+            for (agent, present) in agents {
+                self.replace(agent, source, present, next.get(&agent.id).copied());
+            }
+        }
     }
 }
 
 /// Returns whether the disk with a node's HOMEs is nearly full.
 pub(super) fn is_full(node: &Node) -> bool {
-    node.report.iter().flat_map(|report| &report.degraded).any(|why| why == LOW_DISK)
+    node.report.as_ref().is_some_and(NodeReport::is_short_of_disk)
 }
 
 /// Returns the message with which `reader` may fetch an agent's HOME from the node `source`.
@@ -181,37 +286,16 @@ impl Inner {
             // Copies that are not reported yet may exist already.
             return BTreeSet::new();
         }
-        let mut choice = Choice { state, secret, known: self, orders: BTreeMap::new() };
-        let mut missing: BTreeMap<NodeId, Vec<&Agent>> = BTreeMap::new();
-        let mut kept: BTreeMap<AgentId, NodeId> = BTreeMap::new();
-        let known = self.all_keepers();
-        for agent in state.agents().values() {
-            let Some(source) = source(state, agent) else { continue };
-            if !self.has_arrived(agent) {
-                // Its keepers still have the HOME of the previous node, which the host may need.
-                continue;
-            }
-            let suits = |node: &NodeId| choice.may_keep(*node, source);
-            let keeper = known.get(&agent.id).into_iter().flatten().copied().find(suits);
-            match keeper {
-                Some(keeper) => {
-                    kept.insert(agent.id.clone(), keeper);
-                    choice.order(keeper, agent, source);
-                }
-                None => missing.entry(source).or_default().push(agent),
-            }
-        }
-        for (source, agents) in missing {
-            let next: BTreeMap<AgentId, NodeId> =
-                new_keepers(state, source, &kept).into_iter().collect();
-            for agent in agents {
-                let next = next.get(&agent.id).copied();
-                let next = next.filter(|node| choice.may_keep(*node, source));
-                if let Some(keeper) = next.or_else(|| choice.emptiest(source)) {
-                    choice.order(keeper, agent, source);
-                }
-            }
-        }
+        let mut choice = Choice {
+            state,
+            secret,
+            known: self,
+            orders: BTreeMap::new(),
+            promised: BTreeMap::new(),
+            measured: BTreeMap::new(),
+            too_large: BTreeMap::new(),
+        };
+        choice.order_all();
         for (keeper, order) in self.last_updates(state, secret) {
             choice.orders.entry(keeper).or_default().push(order);
         }
@@ -235,7 +319,11 @@ impl Inner {
         let nodes: BTreeSet<NodeId> =
             self.orders.keys().chain(choice.orders.keys()).copied().collect();
         called.extend(nodes.into_iter().filter(|it| self.orders.get(it) != choice.orders.get(it)));
-        self.orders = choice.orders;
+        let Choice { orders, measured, too_large, .. } = choice;
+        self.orders = orders;
+        self.rooms.measured = measured;
+        self.rooms.too_large = too_large;
+        called.extend(self.rooms.urgent_nodes(state));
         called.extend(self.name_keepers(state));
         called
     }

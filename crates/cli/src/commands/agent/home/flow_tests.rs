@@ -147,6 +147,20 @@ impl HomeService for Cluster {
         Ok(Response::new(ListHomesResponse { states: vec![state], silent_nodes: Vec::new() }))
     }
 
+    async fn list_home_files(
+        &self,
+        _: Request<ListHomeFilesRequest>,
+    ) -> Result<Response<ListHomeFilesResponse>, Status> {
+        Err(Status::unimplemented("no test calls this"))
+    }
+
+    async fn remove_home_files(
+        &self,
+        _: Request<RemoveHomeFilesRequest>,
+    ) -> Result<Response<RemoveHomeFilesResponse>, Status> {
+        Err(Status::unimplemented("no test calls this"))
+    }
+
     async fn restore_home(
         &self,
         request: Request<RestoreHomeRequest>,

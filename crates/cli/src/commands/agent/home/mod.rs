@@ -4,6 +4,7 @@ mod accept;
 mod archive;
 mod directory;
 mod export;
+mod files;
 #[cfg(test)]
 mod flow_tests;
 pub(super) mod import;
@@ -111,6 +112,35 @@ pub enum Home {
         #[command(flatten)]
         wait: Wait,
     },
+    /// List the files in the HOME of an agent, the largest first
+    ///
+    /// The size of a directory includes everything in it. The agent need not run.
+    ///
+    /// Example: `fleet-cluster agent home files demo/a1 downloads`
+    Files {
+        /// Name of the agent, like demo/a1
+        #[arg(value_name = "FLEET/AGENT")]
+        agent: String,
+        /// A directory below HOME; without it, HOME itself
+        directory: Option<String>,
+    },
+    /// Remove files from the HOME of a parked or stopped agent
+    ///
+    /// Works on a full disk, and saves no earlier state first. Afterwards, `agent restart` starts a
+    /// parked agent again.
+    ///
+    /// Example: `fleet-cluster agent home remove demo/a1 'downloads/*.iso'`
+    Remove {
+        /// Name of the agent, like demo/a1
+        #[arg(value_name = "FLEET/AGENT")]
+        agent: String,
+        /// Files or whole directories below HOME; the last part of a path may have one asterisk
+        #[arg(value_name = "PATH", required_unless_present = "earlier_states")]
+        paths: Vec<String>,
+        /// Remove all earlier states of the HOME on all nodes; the agent may run
+        #[arg(long)]
+        earlier_states: bool,
+    },
 }
 
 /// Returns age and node of a copy, like `3 s on n2`.
@@ -163,6 +193,12 @@ pub async fn run(global: &Global, client: &Client, command: Home) -> Result<()> 
         }
         Home::Restore { agent, state, node, wait } => {
             restore::run(client, &agent, &state, node.as_deref(), wait).await
+        }
+        Home::Files { agent, directory } => {
+            files::list(global, client, &agent, directory.unwrap_or_default()).await
+        }
+        Home::Remove { agent, paths, earlier_states } => {
+            files::remove(global, client, &agent, paths, earlier_states).await
         }
         Home::Export { agent, file, force } => export::run(client, &agent, &file, force).await,
         Home::Import { agent, from, wait } => import::run(client, &agent, &from, wait).await,
