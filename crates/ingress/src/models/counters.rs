@@ -11,8 +11,11 @@ use std::{
     sync::{Mutex, MutexGuard},
 };
 
-use fleet_core::model::TokenCounts;
-use fleet_proto::host::{Counter, ReadCountersResponse};
+use fleet_core::model::{Tally, TokenCounts};
+use fleet_proto::{
+    convert::usage::lines,
+    host::{Counter, ReadCountersResponse},
+};
 use fleet_runtime::clock;
 use fleet_types::{AgentId, Day, Timestamp};
 use prost::Message;
@@ -23,7 +26,7 @@ const DAYS_KEPT: u32 = 2;
 #[derive(Default)]
 struct Sums {
     /// The sums of this run, each with the version of its last change.
-    own: BTreeMap<(Day, AgentId), (TokenCounts, u64)>,
+    own: BTreeMap<(Day, AgentId), (Tally, u64)>,
     /// The sums of earlier runs.
     earlier: Vec<Counter>,
     version: u64,
@@ -79,19 +82,20 @@ impl Counters {
     }
 
     /// Adds the counts of one call.
-    pub(super) fn add(&self, agent: &AgentId, counts: TokenCounts) {
+    pub(super) fn add(&self, agent: &AgentId, route: &str, model: &str, counts: TokenCounts) {
         let mut sums = self.sums();
         sums.version += 1;
         let (key, version) = ((sums.today(), agent.clone()), sums.version);
         let known = sums.own.entry(key).or_default();
-        *known = (known.0.plus(counts), version);
+        known.0.add(route, model, counts);
+        known.1 = version;
     }
 
-    /// Returns the tokens that this run has counted on one day for some agents.
-    pub(super) fn tokens(&self, day: Day, is_counted: impl Fn(&AgentId) -> bool) -> u64 {
+    /// Returns the sums of this run for some agents, from the day `first` on.
+    pub(super) fn sum(&self, first: Day, is_counted: impl Fn(&AgentId) -> bool) -> TokenCounts {
         let sums = self.sums();
-        let counted = sums.own.iter().filter(|((on, agent), _)| *on == day && is_counted(agent));
-        counted.map(|(_, (counts, _))| counts.tokens()).fold(0, u64::saturating_add)
+        let counted = sums.own.iter().filter(|((on, agent), _)| *on >= first && is_counted(agent));
+        counted.map(|(_, (tally, _))| tally.total).fold(TokenCounts::default(), TokenCounts::plus)
     }
 
     /// Returns the sums that have changed since a version of a run; all sums for another run.
@@ -99,11 +103,12 @@ impl Counters {
         let sums = self.sums();
         let is_known = run == self.run;
         let changed = sums.own.iter().filter(|(_, (_, changed))| !is_known || *changed > version);
-        let own = changed.map(|((day, agent), (counts, _))| Counter {
+        let own = changed.map(|((day, agent), (tally, _))| Counter {
             agent: agent.to_string(),
             day: day.0,
             run: self.run,
-            counts: Some((*counts).into()),
+            counts: Some(tally.total.into()),
+            lines: lines(tally),
         });
         let earlier = sums.earlier.iter().filter(|_| !is_known).cloned();
         let counters = earlier.chain(own).collect();
@@ -142,6 +147,18 @@ mod tests {
     /// A file with the sums of run 7 for `f/a` on day 20,000: 3 input and 5 output tokens, 1 call.
     const STORED: &[u8] = b"\x1a\x1a\x0a\x03f/a\x10\xa0\x9c\x01\x19\x07\0\0\0\0\0\0\0\x22\x06\x08\x03\x18\x05\x28\x01";
 
+    /// A file with 5 output tokens of the same run, agent and day, for the model `m` of route `r`.
+    const STORED_LINES: &[u8] = b"\x1a\x22\x0a\x03f/a\x10\xa0\x9c\x01\x19\x07\0\0\0\0\0\0\0\
+        \x22\x02\x18\x05\x2a\x0a\x0a\x01r\x12\x01m\x1a\x02\x18\x05";
+
+    #[test]
+    fn the_stored_sums_of_models_are_reported() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        fs::write(&file, STORED_LINES).unwrap();
+        let line = &Counters::open(file.path().into()).since(0, 0).counters[0].lines[0];
+        assert_eq!((&*line.route, &*line.model, line.counts.unwrap().output_tokens), ("r", "m", 5));
+    }
+
     #[test]
     fn the_next_run_reports_the_stored_sums_and_its_own_changes() {
         let folder = tempfile::tempdir().unwrap();
@@ -153,7 +170,12 @@ mod tests {
             (first.counters[0].run, TokenCounts::from(first.counters[0].counts.unwrap()).tokens()),
             (7, 8)
         );
-        counters.add(&"f/b".parse().unwrap(), TokenCounts { output: 2, ..TokenCounts::default() });
+        counters.add(
+            &"f/b".parse().unwrap(),
+            "r",
+            "m",
+            TokenCounts { output: 2, ..TokenCounts::default() },
+        );
         let second = counters.since(first.run, first.version);
         assert_eq!(second.counters.iter().map(|it| &it.agent).collect::<Vec<_>>(), ["f/b"]);
         assert!(counters.since(second.run, second.version).counters.is_empty());

@@ -1,0 +1,360 @@
+//! Admits calls within the budgets of their agent and fleet.
+//!
+//! # Problem
+//! The size of a call is known only at its end, and other nodes learn of the call seconds later.
+//!
+//! # Choice
+//! An open call reserves the most that it may use. A new call begins while the open calls leave
+//! anything of a budget, and otherwise waits. So only the last call can exceed the budget. If
+//! several nodes serve a fleet, each node keeps its open and recent calls within an equal share of
+//! the rest of the fleet's budget.
+
+use std::{
+    collections::{BTreeMap, VecDeque},
+    sync::{Arc, Mutex, MutexGuard},
+    time::Duration,
+};
+
+use fleet_core::model::{Prices, TokenCounts};
+use fleet_proto::{
+    convert::usage::parse_prices,
+    host::{Allowance, FleetRoutes, Reserved, SetRoutesRequest},
+};
+use fleet_types::{AgentId, Day, FleetName, Money};
+use http::StatusCode;
+use tokio::{
+    sync::{Notify, futures::Notified, watch},
+    time::{Instant, timeout},
+};
+
+use super::{answer::Refusal, counters::Counters, request::Facts};
+
+/// Longest time for which a call waits for open calls.
+const WAIT_MAX: Duration = Duration::from_secs(300);
+
+/// Pause after which a waiting call looks for news from the leader.
+const RECHECK: Duration = Duration::from_millis(500);
+
+/// Time in which other nodes learn of a call, and this node of the calls that they began meanwhile.
+const NEWS_TIME: Duration = Duration::from_secs(4);
+
+const MINUTE: Duration = Duration::from_secs(60);
+
+type Routes = watch::Receiver<Option<Arc<SetRoutesRequest>>>;
+
+/// One budget of an agent or a fleet.
+struct Budget {
+    is_fleet: bool,
+    is_monthly: bool,
+    is_money: bool,
+    limit: u64,
+    used: u64,
+}
+
+/// The calls of one fleet on this node.
+#[derive(Default)]
+struct Calls {
+    /// The reservations of open calls, by the id of the permit.
+    open: BTreeMap<u64, (AgentId, Reserved)>,
+    /// The usage of the calls that ended within [`NEWS_TIME`].
+    recent: VecDeque<(Instant, Reserved)>,
+    /// The beginnings of the last minute's calls, for agents with a limit.
+    begun: BTreeMap<AgentId, VecDeque<Instant>>,
+    /// Wakes the waiting calls when an open call ends.
+    ended: Arc<Notify>,
+}
+
+/// The budgets of this node's agents.
+pub(super) struct Budgets {
+    counters: Arc<Counters>,
+    routes: Routes,
+    calls: Mutex<BTreeMap<FleetName, Calls>>,
+}
+
+/// The right to make one call, with its fallbacks. The reservation ends when the permit is dropped.
+pub(super) struct Permit {
+    budgets: Arc<Budgets>,
+    id: u64,
+    pub(super) agent: AgentId,
+    pub(super) facts: Facts,
+    prices: Prices,
+    /// True under a budget in money.
+    needs_price: bool,
+}
+
+fn too_many(why: String, pause: Duration) -> Refusal {
+    let why: String = format!("rate limit reached; {why}");
+    Refusal::new(StatusCode::TOO_MANY_REQUESTS, "too_many_calls", why).retry_after(pause)
+}
+
+impl Budget {
+    /// Adds amounts up in the unit of this budget.
+    fn sum<'a>(&self, amounts: impl Iterator<Item = &'a Reserved>) -> u64 {
+        amounts
+            .map(|it| if self.is_money { it.cost } else { it.tokens })
+            .fold(0, u64::saturating_add)
+    }
+
+    /// Returns the refusal for a spent budget.
+    ///
+    /// OpenClaw takes other words for an unpaid bill, and then gives the route up for long. The
+    /// word "subscription" has that effect even inside a name.
+    fn refusal(&self, agent: &AgentId) -> Refusal {
+        let (kind, name): (&str, String) = match self.is_fleet {
+            true => ("fleet", agent.fleet.to_string()),
+            false => ("agent", agent.to_string()),
+        };
+        let name: &str = if name.contains("subscription") { "NAME" } else { &name };
+        let (adjective, period, date): (&str, &str, &str) = match self.is_monthly {
+            true => ("monthly", "month", " on the first of the next month"),
+            false => ("daily", "day", ""),
+        };
+        let (unit, amounts): (&str, String) = match self.is_money {
+            true => ("cost", format!("{} of {}", Money(self.used), Money(self.limit))),
+            false => ("tokens", format!("{} of {} tokens", self.used, self.limit)),
+        };
+        let why: String = format!(
+            "{adjective} usage limit reached; the budget of {kind} {name} is spent: {amounts}. \
+             Try again at 00:00 UTC{date}, or raise it with \
+             `fleet-cluster {kind} update {name} --{unit}-per-{period}`"
+        );
+        Refusal::new(StatusCode::PAYMENT_REQUIRED, "budget_spent", why)
+    }
+}
+
+impl Calls {
+    fn forget_old(&mut self) {
+        let now: Instant = Instant::now();
+        self.recent.drain(..self.recent.partition_point(|(at, _)| now - *at >= NEWS_TIME));
+        self.begun.retain(|_, times| {
+            times.drain(..times.partition_point(|at| now - *at >= MINUTE));
+            !times.is_empty()
+        });
+    }
+
+    /// Returns whether the open calls leave anything of a budget.
+    fn leave_room(&self, budget: &Budget, fleet: &FleetRoutes, agent: &AgentId) -> bool {
+        let open = self.open.values().filter(|(caller, _)| budget.is_fleet || caller == agent);
+        let reserved: u64 = budget.sum(open.map(|(_, amount)| amount));
+        let rest: u64 = budget.limit.saturating_sub(budget.used);
+        if !budget.is_fleet || fleet.nodes <= 1 {
+            return reserved < rest;
+        }
+        let free: u64 = rest.saturating_sub(budget.sum(fleet.reserved_elsewhere.iter()));
+        let recent: u64 = budget.sum(self.recent.iter().map(|(_, amount)| amount));
+        reserved.saturating_add(recent) < free.div_ceil(fleet.nodes.into())
+    }
+
+    /// Counts a call towards the agent's calls a minute, or refuses the call.
+    fn begin(&mut self, agent: &AgentId, limit: u32) -> Result<(), Refusal> {
+        if limit == 0 {
+            return Ok(());
+        }
+        let times: &mut VecDeque<Instant> = self.begun.entry(agent.clone()).or_default();
+        if let Some(oldest) = times.iter().nth_back(limit as usize - 1) {
+            let seconds: u64 = MINUTE.as_secs().saturating_sub(oldest.elapsed().as_secs());
+            let why: String = format!(
+                "the agent's `calls_per_minute` is {limit}. Try again in {seconds} s, or raise it"
+            );
+            return Err(too_many(why, Duration::from_secs(seconds)));
+        }
+        times.push_back(Instant::now());
+        Ok(())
+    }
+
+    /// Returns the reservations without the largest one, so that a single long call does not stop
+    /// the other nodes. That call is the one by which this node may exceed a budget.
+    fn reserved(&self) -> Reserved {
+        let sum = |unit: fn(&Reserved) -> u64| {
+            let mut amounts: Vec<u64> = self.open.values().map(|(_, it)| unit(it)).collect();
+            amounts.sort_unstable();
+            amounts.into_iter().rev().skip(1).fold(0, u64::saturating_add)
+        };
+        Reserved { tokens: sum(|it| it.tokens), cost: sum(|it| it.cost) }
+    }
+}
+
+impl Budgets {
+    /// Creates the budgets, which follow the leader's latest `routes`.
+    pub(super) fn new(counters: Arc<Counters>, routes: Routes) -> Arc<Self> {
+        Arc::new(Self { counters, routes, calls: Mutex::default() })
+    }
+
+    fn calls(&self) -> MutexGuard<'_, BTreeMap<FleetName, Calls>> {
+        self.calls.lock().expect("no holder panics")
+    }
+
+    /// Returns the reservations that other nodes must respect, by fleet. Forgets idle fleets.
+    pub(super) fn reserved(&self) -> BTreeMap<String, Reserved> {
+        let mut all: MutexGuard<'_, BTreeMap<FleetName, Calls>> = self.calls();
+        all.values_mut().for_each(Calls::forget_old);
+        all.retain(|_, it| !(it.open.is_empty() && it.recent.is_empty() && it.begun.is_empty()));
+        let busy = all.iter().filter(|(_, calls)| calls.open.len() > 1);
+        busy.map(|(fleet, calls)| (fleet.to_string(), calls.reserved())).collect()
+    }
+
+    /// Returns the budgets in an allowance that the leader has sent on the day `sent`.
+    fn budgets(&self, of: &Allowance, sent: Day, agent: &AgentId, is_fleet: bool) -> Vec<Budget> {
+        let today: Day = self.counters.today();
+        let is_counted =
+            |it: &AgentId| if is_fleet { it.fleet == agent.fleet } else { it == agent };
+        // The month comes first, so that a refusal names the later end.
+        let all: [(bool, bool, u64, u64); 4] = [
+            (true, true, of.cost_per_month, of.month_cost_elsewhere),
+            (true, false, of.tokens_per_month, of.month_tokens_elsewhere),
+            (false, true, of.cost_per_day, of.cost_elsewhere),
+            (false, false, of.tokens_per_day, of.used_elsewhere),
+        ];
+        let stated = all.into_iter().filter(|(_, _, limit, _)| *limit > 0);
+        let budgets = stated.map(|(is_monthly, is_money, limit, elsewhere)| {
+            let first: Day = if is_monthly { today.month().first_day() } else { today };
+            // The leader's sum has this node's days before `sent`, and is void in a new period.
+            let own: TokenCounts = self.counters.sum(first.max(sent.min(today)), is_counted);
+            let own: u64 = if is_money { own.cost } else { own.tokens() };
+            let used: u64 = own.saturating_add(if sent >= first { elsewhere } else { 0 });
+            Budget { is_fleet, is_monthly, is_money, limit, used }
+        });
+        budgets.collect()
+    }
+
+    /// Returns a permit; none if the call must wait.
+    fn try_admit(
+        self: &Arc<Self>,
+        agent: &AgentId,
+        facts: &Facts,
+        targets: &[(&str, &str)],
+    ) -> Result<Option<Permit>, Refusal> {
+        let unavailable = |code: &'static str, why: String| {
+            Refusal::new(StatusCode::SERVICE_UNAVAILABLE, code, why)
+        };
+        let routes: Arc<SetRoutesRequest> = self.routes.borrow().clone().unwrap_or_default();
+        let gone = || unavailable("route_unavailable", format!("{agent} has no routes here now"));
+        let fleet: &FleetRoutes = routes.fleets.get(agent.fleet.as_str()).ok_or_else(gone)?;
+        let own: &Allowance = fleet.agents.get(agent.agent.as_str()).ok_or_else(gone)?;
+
+        // The counters are read under this lock, so that an ending call is counted or reserved.
+        let mut all: MutexGuard<'_, BTreeMap<FleetName, Calls>> = self.calls();
+        let sent: Day = Day(routes.day);
+        let mut budgets: Vec<Budget> = self.budgets(own, sent, agent, false);
+        budgets.extend(fleet.allowance.iter().flat_map(|it| self.budgets(it, sent, agent, true)));
+        if let Some(spent) = budgets.iter().find(|it| it.used >= it.limit) {
+            return Err(spent.refusal(agent));
+        }
+        let calls: &mut Calls = all.entry(agent.fleet.clone()).or_default();
+        calls.forget_old();
+        if !budgets.iter().all(|it| calls.leave_room(it, fleet, agent)) {
+            return Ok(None);
+        }
+        let prices: Prices = parse_prices(&fleet.prices).unwrap_or_default();
+        let needs_price: bool = budgets.iter().any(|it| it.is_money);
+        if let Some((route, model)) = targets.first()
+            && needs_price
+            && prices.of(route, model).is_none()
+        {
+            let why: String = format!(
+                "{route}/{model:.100} has no price, which a budget in money needs: run \
+                 `fleet-cluster fleet update {} --price {route}/{model:.100},input=N,output=N`",
+                agent.fleet
+            );
+            return Err(unavailable("price_missing", why));
+        }
+        calls.begin(agent, own.calls_per_minute)?;
+        let most: TokenCounts = facts.ceiling();
+        let costs = targets.iter().map(|(route, model)| most.priced(prices.of(route, model)).cost);
+        let reserved: Reserved = Reserved { tokens: most.tokens(), cost: costs.max().unwrap_or(0) };
+        let id: u64 = calls.open.last_key_value().map_or(0, |(last, _)| last + 1);
+        calls.open.insert(id, (agent.clone(), reserved));
+        Ok(Some(Permit {
+            budgets: self.clone(),
+            id,
+            agent: agent.clone(),
+            facts: facts.clone(),
+            prices,
+            needs_price,
+        }))
+    }
+
+    /// Admits a call, and waits while open calls may use the rest of a budget.
+    ///
+    /// `targets` has the route and the model of the call, and then those of its fallbacks.
+    pub(super) async fn admit(
+        self: &Arc<Self>,
+        agent: &AgentId,
+        facts: &Facts,
+        targets: &[(&str, &str)],
+    ) -> Result<Arc<Permit>, Refusal> {
+        let began: Instant = Instant::now();
+        while began.elapsed() < WAIT_MAX {
+            let ended: Arc<Notify> =
+                self.calls().entry(agent.fleet.clone()).or_default().ended.clone();
+            let next_end: Notified<'_> = ended.notified();
+            if let Some(permit) = self.try_admit(agent, facts, targets)? {
+                return Ok(Arc::new(permit));
+            }
+            let _ = timeout(RECHECK, next_end).await;
+        }
+        let why: String = format!(
+            "open calls have reserved the rest of a budget for {} s. Try again, or raise the budget",
+            WAIT_MAX.as_secs()
+        );
+        Err(too_many(why, NEWS_TIME))
+    }
+}
+
+impl Permit {
+    /// Returns false for a model that would escape a budget in money, because it has no price.
+    pub(super) fn allows(&self, route: &str, model: &str) -> bool {
+        !self.needs_price || self.prices.of(route, model).is_some()
+    }
+
+    /// Adds a call to the counters, and returns its counts with their cost.
+    pub(super) fn charge(&self, route: &str, model: &str, counts: TokenCounts) -> TokenCounts {
+        let counts: TokenCounts = counts.priced(self.prices.of(route, model));
+        self.budgets.counters.add(&self.agent, route, model, counts);
+        if let Some(calls) = self.budgets.calls().get_mut(&self.agent.fleet) {
+            let used: Reserved = Reserved { tokens: counts.tokens(), cost: counts.cost };
+            calls.recent.push_back((Instant::now(), used));
+        }
+        counts
+    }
+}
+
+impl Drop for Permit {
+    fn drop(&mut self) {
+        if let Some(calls) = self.budgets.calls().get_mut(&self.agent.fleet) {
+            calls.open.remove(&self.id);
+            calls.ended.notify_waiters();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use fleet_types::Timestamp;
+
+    use super::*;
+
+    #[test]
+    fn days_and_months_end_without_news_from_the_leader() {
+        let folder = tempfile::tempdir().unwrap();
+        let counters = Arc::new(Counters::open(folder.path().join("usage")));
+        let budgets = Budgets::new(counters.clone(), watch::channel(None).1);
+        let agent = "subscriptions/a".parse().unwrap();
+        let allowance = Allowance {
+            tokens_per_day: 1,
+            tokens_per_month: 1,
+            used_elsewhere: 10,
+            month_tokens_elsewhere: 100,
+            ..Allowance::default()
+        };
+        // The leader's last allowance is of 30 January 1970, and includes the day before.
+        let used = [28, 29, 30, 31].map(|day| {
+            counters.follow_clock(Timestamp(day * 86_400_000 + 43_200_000));
+            counters.add(&agent, "r", "m", TokenCounts { output: 1, ..TokenCounts::default() });
+            let all = budgets.budgets(&allowance, Day(29), &agent, false);
+            assert!(!all[0].refusal(&agent).why.contains("subscription"));
+            (all[0].used, all[1].used)
+        });
+        assert_eq!(used[1..], [(101, 11), (102, 1), (1, 1)]);
+    }
+}

@@ -1,0 +1,223 @@
+//! Walks through JSON piece by piece, with a bounded amount of memory.
+//!
+//! The input is one object, or a stream of objects with any framing between them. The scanner
+//! validates nothing, and ignores arrays, so an item of an array has the key of the array.
+
+use std::ops::Range;
+
+/// Bytes that are kept from the beginning of a key or value.
+pub(super) const HEAD_BYTES: usize = 512;
+
+/// Number of levels whose keys are kept. Deeper levels share the last key.
+const LEVELS_MAX: usize = 16;
+
+/// Largest object that a visitor can ask for, in bytes.
+const OBJECT_BYTES_MAX: usize = 16 << 10;
+
+/// The keys that lead to a value, the outermost first.
+#[derive(Default)]
+pub(super) struct Path {
+    keys: [String; LEVELS_MAX],
+    /// Number of open objects.
+    pub(super) depth: usize,
+}
+
+impl Path {
+    fn at(&self, depth: usize) -> &str {
+        if depth == 0 { "" } else { &self.keys[depth.min(LEVELS_MAX) - 1] }
+    }
+
+    /// Returns the key in the outermost object.
+    pub(super) fn top(&self) -> &str {
+        &self.keys[0]
+    }
+
+    /// Returns the key of the value.
+    pub(super) fn key(&self) -> &str {
+        self.at(self.depth)
+    }
+
+    /// Returns the key of the object that holds the value; empty for the outermost object.
+    pub(super) fn parent(&self) -> &str {
+        self.at(self.depth.saturating_sub(1))
+    }
+
+    /// Returns whether the value lies below a key, at any distance.
+    pub(super) fn is_below(&self, key: &str) -> bool {
+        (1..self.depth.min(LEVELS_MAX)).any(|depth| self.at(depth) == key)
+    }
+}
+
+/// A string of JSON.
+#[derive(Default)]
+pub(super) struct Text {
+    /// The beginning, with its escapes decoded.
+    pub(super) head: Vec<u8>,
+    /// Length in UTF-8.
+    pub(super) bytes: u64,
+    /// Place in the input, with the quotes.
+    pub(super) span: Range<usize>,
+}
+
+impl Text {
+    fn push(&mut self, bytes: &[u8]) {
+        self.bytes += bytes.len() as u64;
+        self.head.extend_from_slice(&bytes[..bytes.len().min(HEAD_BYTES - self.head.len())]);
+    }
+}
+
+/// Receives the parts of the input.
+pub(super) trait Visitor {
+    /// Receives a key, which is the last key of the path.
+    fn key(&mut self, path: &Path);
+    /// Receives a string that is no key.
+    fn text(&mut self, path: &Path, text: &Text);
+    /// Receives a number, `true`, `false` or `null`.
+    fn literal(&mut self, _path: &Path, _literal: &[u8]) {}
+    /// Returns whether [`Self::object`] must get the object that begins here.
+    fn wants_object(&self, _path: &Path) -> bool {
+        false
+    }
+    /// Receives a wanted object, which is cut off if it is too large.
+    fn object(&mut self, _path: &Path, _json: &[u8]) {}
+    /// Learns that an outermost object has ended.
+    fn end(&mut self) {}
+}
+
+#[derive(Clone, Copy, Default)]
+enum State {
+    /// At the beginning of a line outside of all objects.
+    #[default]
+    NewLine,
+    Outside,
+    /// In a comment of a stream of events, which may have braces.
+    Comment,
+    Structure,
+    Literal,
+    Text,
+    Escape,
+    /// In `\uXXXX`, with the number of digits so far and their value.
+    Unicode(u8, u32),
+    /// After a string. The next mark shows whether the string is a key.
+    AfterText,
+}
+
+/// The position in the input.
+#[derive(Default)]
+pub(super) struct Scanner {
+    state: State,
+    path: Path,
+    text: Text,
+    /// Number of bytes read.
+    offset: usize,
+    /// The wanted object that is being read, and the depth outside of the object.
+    object: Option<(Vec<u8>, usize)>,
+}
+
+impl Scanner {
+    /// Reads the next piece of the input.
+    pub(super) fn read(&mut self, mut piece: &[u8], visitor: &mut impl Visitor) {
+        while let [byte, ..] = *piece {
+            // Most bytes are inside strings, so those bytes are taken in runs.
+            let run: usize = match self.state {
+                State::Text => memchr::memchr2(b'"', b'\\', piece).unwrap_or(piece.len()),
+                _ => 0,
+            };
+            let (taken, rest): (&[u8], &[u8]) = piece.split_at(run.max(1));
+            if let Some((json, _)) = &mut self.object {
+                json.extend_from_slice(&taken[..taken.len().min(OBJECT_BYTES_MAX - json.len())]);
+            }
+            if run > 0 {
+                self.text.push(taken);
+            } else {
+                self.state = self.step(byte, visitor);
+            }
+            self.offset += taken.len();
+            piece = rest;
+        }
+    }
+
+    fn step(&mut self, byte: u8, visitor: &mut impl Visitor) -> State {
+        match (self.state, byte) {
+            (State::NewLine | State::Outside | State::Comment, b'\n' | b'\r') => State::NewLine,
+            (State::NewLine, b':') | (State::Comment, _) => State::Comment,
+            (State::NewLine | State::Outside, b'{') | (State::Structure, _) => {
+                self.structure(byte, visitor)
+            }
+            (State::NewLine | State::Outside, _) => State::Outside,
+            (State::Literal, b',' | b'}' | b']' | ..=b' ') => {
+                visitor.literal(&self.path, &self.text.head);
+                self.structure(byte, visitor)
+            }
+            (State::Literal, _) => {
+                self.text.push(&[byte]);
+                State::Literal
+            }
+            (State::Text, b'"') => {
+                self.text.span.end = self.offset + 1;
+                State::AfterText
+            }
+            (State::Text, _) => State::Escape,
+            (State::Escape, b'u') => State::Unicode(0, 0),
+            (State::Escape, _) => {
+                // Visitors need not tell the control characters apart.
+                self.text.push(&[if byte.is_ascii_alphabetic() { b'\n' } else { byte }]);
+                State::Text
+            }
+            (State::Unicode(digits, value), _) => {
+                let value: u32 = value * 16 + char::from(byte).to_digit(16).unwrap_or(0);
+                if digits < 3 {
+                    return State::Unicode(digits + 1, value);
+                }
+                let letter: char = char::from_u32(value).unwrap_or(char::REPLACEMENT_CHARACTER);
+                self.text.push(letter.encode_utf8(&mut [0; 4]).as_bytes());
+                State::Text
+            }
+            (State::AfterText, ..=b' ') => State::AfterText,
+            (State::AfterText, b':') => {
+                let key: &mut String = &mut self.path.keys[self.path.depth.min(LEVELS_MAX) - 1];
+                key.clear();
+                key.push_str(str::from_utf8(&self.text.head).unwrap_or_default());
+                visitor.key(&self.path);
+                State::Structure
+            }
+            (State::AfterText, _) => {
+                visitor.text(&self.path, &self.text);
+                self.structure(byte, visitor)
+            }
+        }
+    }
+
+    fn structure(&mut self, byte: u8, visitor: &mut impl Visitor) -> State {
+        match byte {
+            b'{' => {
+                if self.object.is_none() && visitor.wants_object(&self.path) {
+                    self.object = Some((vec![byte], self.path.depth));
+                }
+                self.path.depth += 1;
+            }
+            b'}' => {
+                self.path.depth -= 1;
+                if let Some((json, _)) = self.object.take_if(|it| it.1 == self.path.depth) {
+                    visitor.object(&self.path, &json);
+                }
+                if self.path.depth == 0 {
+                    visitor.end();
+                    return State::Outside;
+                }
+            }
+            b',' | b':' | b'[' | b']' | ..=b' ' => {}
+            _ => {
+                self.text.head.clear();
+                self.text.bytes = 0;
+                self.text.span.start = self.offset;
+                if byte == b'"' {
+                    return State::Text;
+                }
+                self.text.push(&[byte]);
+                return State::Literal;
+            }
+        }
+        State::Structure
+    }
+}
