@@ -300,17 +300,19 @@ install_runtimes_of_tests() {
   done
 }
 
-# Installs the S3 and SSH servers of the slow backup tests into the build folder.
+# Installs the S3 and SSH servers and the newer restic of the slow backup tests into the build folder.
 #
 # They come from conda-forge, because Debian lacks SeaweedFS and would start its SSH server as a service.
 install_backup_servers() {
   local into=${CARGO_TARGET_DIR:-$root/target}/backup-servers
-  [ -x "$into/bin/weed" ] && [ -x "$into/bin/sshd" ] && return
+  [ -x "$into/bin/weed" ] && [ -x "$into/bin/sshd" ] && [ -x "$into/new-restic/restic" ] && return
   command -v micromamba >/dev/null 2>&1 ||
     die "micromamba is missing, which installs the servers for the backup tests: see https://mamba.readthedocs.io"
-  say "installing SeaweedFS and OpenSSH into $into"
+  say "installing SeaweedFS, OpenSSH, rclone and restic into $into"
   micromamba create --yes --quiet --prefix "$into" --override-channels --channel conda-forge \
-    seaweedfs=4.18 'openssh>=9.8' >&2 || die "micromamba did not install the servers"
+    seaweedfs=4.18 'openssh>=9.8' rclone restic=0.18 >&2 || die "micromamba did not install the servers"
+  # Tests put this folder on the PATH, so it has no other program.
+  mkdir -p "$into/new-restic" && ln -sf ../bin/restic "$into/new-restic/restic"
 }
 
 litellm_version=1.108.22

@@ -64,6 +64,19 @@ pub fn s3(cluster: &Cluster) -> Server {
     Server::start(cluster, 8_333, &script)
 }
 
+/// Starts an S3 server whose buckets are the folders in `folder`, so that a test can damage objects.
+pub fn s3_of_folder(cluster: &Cluster, folder: &Path) -> Server {
+    let [(_, key), (_, secret)] = S3_KEYS;
+    let script = format!(
+        "exec {} serve s3 {} --addr {ADDRESS}:8333 --auth-key {key},{secret} --dir-cache-time 0 \
+         --config /dev/null 2>{}/rclone.log",
+        installed("backup-servers/bin/rclone").display(),
+        folder.display(),
+        cluster.shared().display()
+    );
+    Server::start(cluster, 8_333, &script)
+}
+
 /// Creates a pair of keys, and returns the public key.
 pub fn key_pair(file: &Path) -> String {
     let mut keygen = Command::new("ssh-keygen");
@@ -93,7 +106,7 @@ pub fn sftp(cluster: &Cluster, folder: &Path) -> Server {
     fs::write(format!("{folder}/shadow"), "backup:*:19000::::::\n").unwrap();
     let script = format!(
         "cd {folder}; mount --bind passwd /etc/passwd; mount --bind shadow /etc/shadow
-         mkdir -p var/empty var/tmp; mount --bind /var/tmp var/tmp; mount --rbind var /var
+         mkdir -p var/empty var/tmp; mount --rbind /var/tmp var/tmp; mount --rbind var /var
          exec {} -D -e -f config 2>log",
         installed("backup-servers/bin/sshd").display()
     );

@@ -99,6 +99,7 @@ fn s3_that_is_down_costs_no_backup_and_the_timer_catches_up() {
     let first = ids(&cluster).remove(0);
     assert!(!is_stored(S3_KEYS[1].1, &[&cluster.folder(1, "data")]));
     assert!(!cluster.log(1).contains(S3_KEYS[1].1));
+    assert!(!cluster.log(1).contains("the reserve at the target"), "S3 refuses our own requests");
 
     drop(server);
     remember(&cluster, "f/a", "later");
@@ -151,21 +152,10 @@ fn sftp_needs_the_right_keys_and_outlasts_the_leader() {
     assert_eq!(memory(&cluster, "f/a"), "later");
 }
 
-/// A small file system, until this value is dropped.
-struct Mounted(String);
-
-impl Drop for Mounted {
-    fn drop(&mut self) {
-        shell(&format!("umount --lazy {}", self.0));
-    }
-}
-
 #[test]
 fn a_full_folder_a_wrong_password_and_a_rebuilt_cluster_cost_no_backup() {
-    let disk = tempfile::tempdir_in("/var/tmp").unwrap();
-    let (folder, location) = (disk.path(), disk.path().to_str().unwrap());
-    shell(&format!("mount -t tmpfs -o size=4m tmpfs {location}"));
-    let _mounted = Mounted(location.into());
+    let disk = crate::backup_checks::Disk::new("4m");
+    let (folder, location) = (disk.0.path(), disk.0.path().to_str().unwrap());
     let old = cluster(1);
     create(&old, "f/a", &[]);
     let to = [&["backup", "to", location], &KEEP_TWO[..]].concat();
@@ -326,11 +316,13 @@ fn many_homes_share_one_snapshot() {
     fs::create_dir(&folder).unwrap();
     let location = folder.to_str().unwrap();
     let password = cluster.ok(&["backup", "to", location]);
-    let began = Instant::now();
-    cluster.ok(&["backup", "now"]);
-    println!("a further backup of {AGENTS} HOMEs took {:?}", began.elapsed());
+    for _ in 0..7 {
+        let began = Instant::now();
+        cluster.ok(&["backup", "now"]);
+        println!("a further backup of {AGENTS} HOMEs took {:?}", began.elapsed());
+    }
     let snapshots = restic(&folder, password.trim(), &["list", "snapshots"]);
-    assert_eq!(snapshots.lines().count(), 4);
+    assert_eq!(snapshots.lines().count(), 2 * ids(&cluster).len());
     let typed = format!("{password}n1\ndone\n");
     let new = burn_and_restore(&mut cluster, &["--from", location], &[], &typed);
     cluster.start(new);

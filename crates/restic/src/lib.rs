@@ -2,13 +2,19 @@
 //!
 //! Secrets reach restic through its environment and through files in memory, and never through its
 //! arguments or a disk. Calls block, so async callers use [`in_background`]. `location.rs` has the
-//! places in which a repository can lie.
+//! places in which a repository can lie. `checking.rs`, `cleaning.rs` and `locks.rs` have the
+//! leader's upkeep of a repository.
 #![forbid(unsafe_code)]
 
+mod checking;
+mod cleaning;
 mod location;
+mod locks;
+mod messages;
+mod objects;
+mod s3;
 
 use std::{
-    ffi::OsStr,
     fs::{self, DirBuilder, File, Permissions},
     io::{self, Read, Seek, Write},
     os::{
@@ -29,15 +35,21 @@ use rustix::{
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 
-pub use self::location::Location;
+pub use self::{
+    checking::{Findings, Reading},
+    location::Location,
+    locks::QUORUM_LOST_MAX,
+    messages::{means_full, means_locked},
+};
 
 /// Pause between two checks whether restic has ended.
 const POLL: Duration = Duration::from_millis(20);
 /// Time that an interrupted restic gets to remove its lock.
 const INTERRUPTED_MAX: Duration = Duration::from_secs(5);
-/// Most bytes to read of restic's messages, and most characters to show of one line.
-const MESSAGES_BYTES_MAX: u64 = 1 << 20;
-const LINE_CHARS_MAX: usize = 300;
+/// Pause between two readings of the messages of a restic that runs.
+const LISTEN_PAUSE: Duration = Duration::from_millis(500);
+/// Room on the node below which restic works without its cache, in bytes.
+const CACHE_ROOM_MIN: u64 = 256 << 20;
 /// Adjustment for the kernel's out-of-memory killer, which then ends restic before agents.
 const OOM_SCORE: &str = "900";
 /// Directories in which to look for programs if the caller has no `PATH`.
@@ -84,6 +96,26 @@ pub enum ResticError {
     /// Restic cannot find or reach a repository at the location.
     #[error("no repository can be opened there; is the folder mounted, or the server up? ({0})")]
     NoRepository(String),
+    /// The target refuses writes.
+    #[error("{is_full}; is it full? ({0})", is_full = messages::IS_FULL)]
+    Full(String),
+    /// Another process holds a lock.
+    #[error(
+        "{is_locked}; the lock of a program that has ended goes by itself within 30 minutes ({0})",
+        is_locked = messages::IS_LOCKED
+    )]
+    Locked(String),
+    /// An object at the target cannot be used, for this reason.
+    #[error("{0} at the target cannot be used: {1}")]
+    Object(String, String),
+    /// Restic failed on single files or objects.
+    #[error("restic failed: {said}")]
+    Files {
+        /// A summary of the messages.
+        said: String,
+        /// Restic's messages, which name the files. Never show them, because they hide no secret.
+        messages: String,
+    },
     /// Restic failed in another way.
     #[error("restic failed: {0}")]
     Failed(String),
@@ -166,26 +198,6 @@ fn read_from_start(file: &mut File, bytes_max: u64) -> io::Result<Vec<u8>> {
     Ok(content)
 }
 
-/// Returns the first of restic's messages, which often has the cause, and its last fatal one.
-fn summary(messages: &str, credentials: &BackupCredentials) -> String {
-    let mut messages = messages.to_owned();
-    for secret in [&credentials.password, &credentials.s3_secret_access_key] {
-        // Hiding a very short secret would make the message unreadable.
-        if secret.len() >= 6 {
-            messages = messages.replace(secret, "***");
-        }
-    }
-    // `ssh` draws a frame around its warning about a changed key.
-    let lines = messages.lines().map(str::trim);
-    let lines = lines.filter(|line| !line.is_empty() && !line.contains("@@@"));
-    let fatal = lines.clone().rfind(|line| line.starts_with("Fatal: "));
-    let mut shown: Vec<&str> = lines.take(1).chain(fatal).collect();
-    shown.dedup();
-    let short =
-        |line: &str| line.trim_start_matches("Fatal: ").chars().take(LINE_CHARS_MAX).collect();
-    shown.into_iter().map(short).collect::<Vec<String>>().join("; ")
-}
-
 /// Ends restic. The first signal lets restic remove its lock.
 fn interrupt(mut child: Child) {
     let _ = kill_process(Pid::from_child(&child), Signal::INT);
@@ -198,11 +210,20 @@ fn interrupt(mut child: Child) {
     drop(thread::Builder::new().spawn(move || child.wait()));
 }
 
-/// Starts a program with a nice value.
-fn spawn(command: &mut Command, nice: i32) -> Result<Child, ResticError> {
+/// Returns a command without the environment of this process.
+fn bare_command(program: &str) -> Command {
+    let mut command: Command = Command::new(program);
+    command.env_clear().stdin(Stdio::null());
+    command.env("PATH", std::env::var_os("PATH").unwrap_or_else(|| DEFAULT_PATH.into()));
+    command
+}
+
+/// Starts restic with a nice value, so that its locks name `cluster`.
+fn spawn(command: &mut Command, nice: i32, cluster: Option<&str>) -> Result<Child, ResticError> {
     // Each thread has a nice value of its own, which a new process inherits.
     let start = || {
         let _ = setpriority_process(None, nice);
+        let _ = cluster.map(locks::rename_host);
         command.spawn()
     };
     let started = thread::scope(|scope| scope.spawn(start).join().expect("spawning never panics"));
@@ -222,6 +243,10 @@ pub struct Restic {
     credentials: BackupCredentials,
     /// The private key and the known hosts for `ssh`.
     ssh_files: [File; 2],
+    /// Directory of restic's cache.
+    cache: PathBuf,
+    /// Id of the cluster that owns the locks of these calls.
+    cluster: Option<String>,
     cancelled: CancellationToken,
 }
 
@@ -239,7 +264,25 @@ impl Restic {
         // `ssh` refuses a key without a line break at its end.
         let file = |text: &str| in_memory(&format!("{}\n", text.trim()));
         let ssh_files = [file(&credentials.ssh_private_key)?, file(&credentials.ssh_known_hosts)?];
-        Ok(Self { text: repository.location, location, credentials, ssh_files, cancelled })
+        Ok(Self {
+            text: repository.location,
+            location,
+            credentials,
+            ssh_files,
+            cache: work_directory("cache"),
+            cluster: None,
+            cancelled,
+        })
+    }
+
+    /// Uses another directory for restic's cache.
+    pub fn with_cache(self, cache: PathBuf) -> Self {
+        Self { cache, ..self }
+    }
+
+    /// Marks the locks of all calls as those of a cluster, whose leader may then remove them.
+    pub fn for_cluster(self, cluster: &str) -> Self {
+        Self { cluster: Some(cluster.into()), ..self }
     }
 
     /// Returns the path of a repository that is a folder.
@@ -252,13 +295,25 @@ impl Restic {
         self.cancelled.is_cancelled()
     }
 
+    /// Returns the options of `ssh` and `sftp`, none of which has a space.
+    fn ssh_options(&self) -> String {
+        let Location::Sftp { user, port, .. } = &self.location else { return String::new() };
+        let [key, known_hosts]: [String; 2] = self.ssh_files.each_ref().map(path_of);
+        format!(
+            "-F /dev/null -i {key} -o IdentitiesOnly=yes -o BatchMode=yes \
+             -o UserKnownHostsFile={known_hosts} -o StrictHostKeyChecking=yes -o UpdateHostKeys=no \
+             -o ConnectTimeout=20 -o ServerAliveInterval=30 -o Port={port} -o User={user}"
+        )
+    }
+
     fn command(&self) -> Command {
-        let mut command = Command::new("restic");
+        let mut command = bare_command("restic");
         let cores = thread::available_parallelism().map_or(1, usize::from);
-        command.env_clear().stdin(Stdio::null());
-        command.env("PATH", std::env::var_os("PATH").unwrap_or_else(|| DEFAULT_PATH.into()));
+        let has_cache: bool = fleet_home::room::available(&self.cache) >= CACHE_ROOM_MIN
+            && DirBuilder::new().recursive(true).mode(0o700).create(&self.cache).is_ok();
+        command.args((!has_cache).then_some("--no-cache"));
         command.env("GOMAXPROCS", cores.div_ceil(4).to_string());
-        command.env("RESTIC_CACHE_DIR", work_directory("cache"));
+        command.env("RESTIC_CACHE_DIR", &self.cache);
         command.env("RESTIC_REPOSITORY", &self.text);
         command.env("RESTIC_PASSWORD", &self.credentials.password);
         match &self.location {
@@ -268,25 +323,33 @@ impl Restic {
                 command.env("AWS_SECRET_ACCESS_KEY", &self.credentials.s3_secret_access_key);
                 command.env("AWS_DEFAULT_REGION", &self.credentials.s3_region);
             }
-            Location::Sftp { user, host, port } => {
-                let [key, known_hosts] = self.ssh_files.each_ref().map(path_of);
-                command.arg("--option").arg(format!(
-                    "sftp.command=ssh -F /dev/null -i {key} -o IdentitiesOnly=yes -o BatchMode=yes \
-                     -o UserKnownHostsFile={known_hosts} -o StrictHostKeyChecking=yes \
-                     -o UpdateHostKeys=no -o ConnectTimeout=20 -o ServerAliveInterval=30 \
-                     -p {port} -l {user} {host} -s sftp"
-                ));
+            Location::Sftp { host, .. } => {
+                let options: String = self.ssh_options();
+                command.arg("--option").arg(format!("sftp.command=ssh {options} {host} -s sftp"));
             }
         }
         command
     }
 
-    /// Waits for restic. Returns none after it has ended a restic that took too long.
-    fn wait(&self, mut child: Child, limit: Duration) -> io::Result<Option<ExitStatus>> {
+    /// Waits for a program. Returns none after it has ended a program that took too long, or whose
+    /// work `is_hopeless`.
+    fn wait(
+        &self,
+        mut child: Child,
+        limit: Duration,
+        is_hopeless: impl Fn() -> bool,
+    ) -> io::Result<Option<ExitStatus>> {
         let began = Instant::now();
+        let mut listened: Instant = began;
         while began.elapsed() < limit && !self.is_cancelled() {
             if let Some(status) = child.try_wait()? {
                 return Ok(Some(status));
+            }
+            if listened.elapsed() >= LISTEN_PAUSE {
+                if is_hopeless() {
+                    break;
+                }
+                listened = Instant::now();
             }
             thread::sleep(POLL);
         }
@@ -295,31 +358,44 @@ impl Restic {
     }
 
     /// Runs restic in a directory, and returns its standard output.
-    fn run_in<S: AsRef<OsStr>>(
+    fn run_in<'a>(
         &self,
         directory: &Path,
         effort: Effort,
-        arguments: impl IntoIterator<Item = S>,
+        arguments: impl AsRef<[&'a str]>,
     ) -> Result<Vec<u8>, ResticError> {
-        DirBuilder::new().recursive(true).mode(0o700).create(work_directory("cache"))?;
-        let (mut output, mut messages) = (in_memory("")?, in_memory("")?);
+        let arguments: &[&str] = arguments.as_ref();
+        let name: &str = arguments.first().unwrap_or(&"");
+        let mut output: File = in_memory("")?;
+        let errors: File = in_memory("")?;
         let mut command = self.command();
         command.args(arguments).current_dir(directory);
-        command.stdout(output.try_clone()?).stderr(messages.try_clone()?);
-        let status = self.wait(spawn(&mut command, effort.nice())?, effort.limit())?;
-        let messages = read_from_start(&mut messages, MESSAGES_BYTES_MAX)?;
-        let messages = String::from_utf8_lossy(&messages);
-        let said = summary(&messages, &self.credentials);
+        command.stdout(output.try_clone()?).stderr(errors.try_clone()?);
+        // A snapshot names its cluster in a tag.
+        let tagged: Option<&str> = arguments.iter().find_map(|it| it.strip_prefix("cluster="));
+        // `unlock` needs the real host name to recognise the locks of other programs on this node.
+        let cluster: Option<&str> = self.cluster.as_deref().or(tagged).filter(|_| name != "unlock");
+        let is_hopeless =
+            || -> bool { messages::read(&errors).is_ok_and(|it| messages::is_hopeless(&it)) };
+        let child: Child = spawn(&mut command, effort.nice(), cluster)?;
+        let status = self.wait(child, effort.limit(), is_hopeless)?;
+        let text: String = messages::read(&errors)?;
+        let said = messages::summary(&text, &self.credentials);
+        if messages::has_wrong_bytes(&text) && !matches!(name, "check" | "restore" | "repair") {
+            // Restic 0.14 never replaces a cached file that a power cut has damaged.
+            let _ = remove_directory(&self.cache);
+        }
         match status {
             Some(status) if status.success() => Ok(read_from_start(&mut output, u64::MAX)?),
             None if self.is_cancelled() => Err(ResticError::Cancelled),
-            None => Err(ResticError::Late { seconds: effort.limit().as_secs(), said }),
-            Some(_) if messages.contains("wrong password") => Err(ResticError::WrongPassword),
-            Some(_) if messages.contains("Is there a repository") => {
-                Err(ResticError::NoRepository(said))
+            None if !is_hopeless() => {
+                Err(ResticError::Late { seconds: effort.limit().as_secs(), said })
+            }
+            Some(status) if status.code().is_none() => {
+                Err(ResticError::Failed(format!("{status}; does the node lack memory?")))
             }
             Some(status) if said.is_empty() => Err(ResticError::Failed(status.to_string())),
-            Some(_) => Err(ResticError::Failed(said)),
+            _ => Err(messages::error(name, status.and_then(|it| it.code()), said, text)),
         }
     }
 
@@ -362,7 +438,13 @@ impl Restic {
         arguments.extend(tags.iter().flat_map(|tag| ["--tag", tag.as_str()]));
         arguments.extend(reads_all.then_some("--force"));
         arguments.push(&name);
-        let output = self.run_in(parent, Effort::Transfer, arguments)?;
+        let output = match self.run_in(parent, Effort::Transfer, arguments) {
+            // After a repair, restic reports each gap in the previous snapshot as an error.
+            Err(ResticError::Files { .. }) if !reads_all => {
+                return self.store(directory, host, tags, true);
+            }
+            stored => stored?,
+        };
         let summary = output.trim_ascii_end().rsplit(|byte| *byte == b'\n').next();
         text_field(summary.unwrap_or_default(), "snapshot_id")
     }
@@ -385,21 +467,4 @@ fn text_field(json: &[u8], field: &str) -> Result<String, ResticError> {
     let text = object[field].as_str().filter(|text| !text.is_empty());
     let unknown = || ResticError::Failed(format!("it printed no {field}; install 0.14 or later"));
     text.map(str::to_owned).ok_or_else(unknown)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_summary_has_the_cause_and_the_verdict_but_no_secret() {
-        let credentials = BackupCredentials { password: "hunter22".into(), ..Default::default() };
-        let messages =
-            "subprocess ssh: Permission denied\nretrying\nFatal: hunter22 failed\nmore\n";
-        assert_eq!(
-            summary(messages, &credentials),
-            "subprocess ssh: Permission denied; *** failed"
-        );
-        assert_eq!(summary("Fatal: full\n", &credentials), "full");
-    }
 }

@@ -2,6 +2,7 @@
 //!
 //! `target.rs` checks and sets the target, and `stored.rs` reads the backups there.
 
+mod relay;
 mod stored;
 mod target;
 
@@ -19,10 +20,10 @@ use fleet_proto::{
     error::{invalid_field, status},
     v1::{
         ClearBackupTargetRequest, ClearBackupTargetResponse, ConfirmBackupRequest,
-        ConfirmBackupResponse, CreateBackupRequest, CreateBackupResponse, GetBackupStatusRequest,
-        GetBackupStatusResponse, ListBackupsRequest, ListBackupsResponse,
-        RestoreHomeFromBackupRequest, RestoreHomeFromBackupResponse, SetBackupTargetRequest,
-        SetBackupTargetResponse, StartBackupRequest, StartBackupResponse,
+        ConfirmBackupResponse, CreateBackupRequest, CreateBackupResponse, DeleteBackupsRequest,
+        DeleteBackupsResponse, GetBackupStatusRequest, GetBackupStatusResponse, ListBackupsRequest,
+        ListBackupsResponse, RestoreHomeFromBackupRequest, RestoreHomeFromBackupResponse,
+        SetBackupTargetRequest, SetBackupTargetResponse, StartBackupRequest, StartBackupResponse,
         backup_service_server::BackupService,
     },
 };
@@ -97,7 +98,10 @@ impl BackupService for Api {
     ) -> Result<Response<StartBackupResponse>, Status> {
         let request = request.into_inner();
         self.repository().await?;
-        let operation = Operation::RequestBackup(RequestBackup);
+        let operation = Operation::RequestBackup(RequestBackup {
+            reads_all: request.read_all,
+            unwanted: Vec::new(),
+        });
         let outcome = self.change(&request.request_id, &request, operation).await?;
         Ok(Response::new(StartBackupResponse { ticket: ticket(outcome) }))
     }
@@ -107,6 +111,21 @@ impl BackupService for Api {
         _: Request<ListBackupsRequest>,
     ) -> Result<Response<ListBackupsResponse>, Status> {
         Ok(Response::new(self.list_stored().await?))
+    }
+
+    async fn delete_backups(
+        &self,
+        request: Request<DeleteBackupsRequest>,
+    ) -> Result<Response<DeleteBackupsResponse>, Status> {
+        let request: DeleteBackupsRequest = request.into_inner();
+        let unwanted: Vec<String> = match self.is_done(&request.request_id, &request).await? {
+            true => Vec::new(),
+            false => self.deletable(&request.backup_ids).await?,
+        };
+        let operation: Operation =
+            Operation::RequestBackup(RequestBackup { reads_all: false, unwanted });
+        let ticket: u64 = ticket(self.change(&request.request_id, &request, operation).await?);
+        Ok(Response::new(DeleteBackupsResponse { ticket }))
     }
 
     async fn restore_home_from_backup(
@@ -125,7 +144,7 @@ impl BackupService for Api {
         self.linearize().await?;
         let taken = clock::now();
         let mut state = self.raft.copy_state().await.map_err(failed)?;
-        let (cluster, secrets) = (self.identity.cluster.clone(), self.secrets.clone());
+        let (cluster, secrets) = (self.identity.cluster.clone(), self.secrets.snapshot());
         let (ca_pem, rules) = (self.identity.ca_pem.clone(), self.raft.rules());
         let (sender, pieces) = mpsc::channel(PIECES_WAITING);
         tokio::task::spawn_blocking(move || {

@@ -6,22 +6,27 @@ use fleet_control::{
     backup::{
         catalog::Entry,
         repository::{self, Listing, Restic, ResticError, Stored, short_id},
+        retention::indispensable,
     },
     leader::backups::UpNode,
 };
-use fleet_core::{Agent, Rejection, State, scheduler::pending::waits_for_home};
+use fleet_core::{
+    Agent, Rejection, State,
+    model::{BackupChecks, Backups},
+    scheduler::pending::waits_for_home,
+};
 use fleet_proto::{
     convert::{api::timestamp, host::agent_key},
-    error::{from_rejection, status, target_failed},
+    error::{from_rejection, invalid_field, status, target_failed},
     host::{DownloadHomeRequest, Repository},
     resource,
     v1::{
-        self, HomeState, ListBackupsResponse, RestoreHomeFromBackupRequest,
+        self, BackupSoundness, HomeState, ListBackupsResponse, RestoreHomeFromBackupRequest,
         RestoreHomeFromBackupResponse,
     },
 };
 use fleet_restic::in_background;
-use fleet_types::{AgentId, Timestamp};
+use fleet_types::{AgentId, Timestamp, limits::BACKUPS_KEPT_MAX};
 use tonic::{Code, Status};
 
 use crate::Api;
@@ -47,17 +52,67 @@ fn not_found(why: String) -> Status {
 }
 
 impl Api {
+    async fn backup_record(&self) -> Result<Backups, Status> {
+        self.read(|state| state.backups().cloned().unwrap_or_default()).await
+    }
+
     pub(super) async fn list_stored(&self) -> Result<ListBackupsResponse, Status> {
-        let mut backups = with_restic(&self.repository().await?, list).await?.backups();
+        let listing: Listing = with_restic(&self.repository().await?, list).await?;
+        let checks: BackupChecks = self.backup_record().await?.checks;
+        let mut backups: Vec<Stored> = listing.backups();
         backups.sort_by_key(|backup| Reverse(backup.time));
-        let show = |backup: Stored| v1::Backup {
-            id: short_id(&backup.snapshot),
-            create_time: Some(timestamp(backup.time)),
-            cluster_id: backup.cluster,
-            homes: backup.homes,
-            failed_homes: backup.failed,
+        let show = |backup: Stored| -> v1::Backup {
+            let is_checked: bool =
+                backup.cluster == self.identity.cluster.as_str() && backup.serial <= checks.serial;
+            let soundness: BackupSoundness = match is_checked {
+                _ if backup.is_among(&checks.damaged) || !listing.has_parts(&backup) => {
+                    BackupSoundness::Damaged
+                }
+                true => BackupSoundness::Sound,
+                false => BackupSoundness::Unchecked,
+            };
+            v1::Backup {
+                id: short_id(&backup.snapshot),
+                create_time: Some(timestamp(backup.time)),
+                cluster_id: backup.cluster,
+                homes: backup.homes,
+                failed_homes: backup.failed,
+                soundness: soundness.into(),
+                check_time: is_checked.then(|| timestamp(checks.checked)),
+            }
         };
         Ok(ListBackupsResponse { backups: backups.into_iter().map(show).collect() })
+    }
+
+    /// Returns the short form of `ids`, if an operator may delete all these backups.
+    pub(super) async fn deletable(&self, ids: &[String]) -> Result<Vec<String>, Status> {
+        if !(1..=BACKUPS_KEPT_MAX as usize).contains(&ids.len()) {
+            let why: String = format!("name 1 to {BACKUPS_KEPT_MAX} backups");
+            return Err(invalid_field(
+                "BACKUP_IDS_INVALID",
+                "backup_ids",
+                &ids.len().to_string(),
+                why,
+            ));
+        }
+        let listing: Listing = with_restic(&self.repository().await?, list).await?;
+        let own: Vec<Stored> = listing.backups_of(&self.identity.cluster);
+        let needed: Vec<&Stored> = indispensable(&own, &self.backup_record().await?.checks.damaged);
+        let check = |id: &String| -> Result<String, Status> {
+            let found: Option<Stored> = listing.backup(id).filter(|it| own.contains(it));
+            let backup: Stored = found.ok_or_else(|| {
+                not_found(format!("backup_ids: this cluster has no backup \"{id:.64}\""))
+            })?;
+            if needed.contains(&&backup) {
+                let why: String = format!(
+                    "backup_ids: {id} is the latest backup, or the latest sound one with all HOMEs: \
+                     make a newer one first, with `fleet-cluster backup now`"
+                );
+                return Err(status(Code::FailedPrecondition, "BACKUP_NEEDED", why, &[]));
+            }
+            Ok(short_id(&backup.snapshot))
+        };
+        ids.iter().map(check).collect()
     }
 
     /// Returns the id of a backup, and the HOME of an agent in it.
@@ -69,7 +124,10 @@ impl Api {
     ) -> Result<(String, Entry), Status> {
         let listing = with_restic(repository, list).await?;
         let backup = match id {
-            "" => listing.backups_of(&self.identity.cluster).into_iter().next(),
+            "" => listing
+                .lineage(&self.identity.cluster, &self.backup_record().await?)
+                .into_iter()
+                .next(),
             id => listing.backup(id),
         };
         let backup = backup.ok_or_else(|| match id {
@@ -114,14 +172,16 @@ impl Api {
             return Ok(RestoreHomeFromBackupResponse { backup_id, home_time, replaced: None });
         }
         let download = DownloadHomeRequest {
+            recipient: None,
             repository: Some(repository),
             snapshot: entry.snapshot,
             agent: Some(agent_key(&id)),
             uid: agent.uid,
+            bytes: entry.bytes,
             // The leader takes a state of generation 0 for an incomplete one.
             generation: agent.generation.0.max(1),
         };
-        let state = node.client.download_home(download).await?.into_inner().replaced;
+        let state = self.download(&agent, &mut node, download).await?.into_inner().replaced;
         self.copies.call(node.id);
         let replaced = (!state.is_empty()).then(|| HomeState {
             node: format!("nodes/{}", node.id),

@@ -42,6 +42,10 @@ pub(super) fn ticket(outcome: Outcome) -> u64 {
     }
 }
 
+fn unless_never(time: Timestamp) -> Option<prost_types::Timestamp> {
+    (time > Timestamp(0)).then(|| timestamp(time))
+}
+
 fn show_run(run: &BackupRun) -> v1::BackupRun {
     v1::BackupRun {
         ticket: run.ticket.0,
@@ -51,6 +55,7 @@ fn show_run(run: &BackupRun) -> v1::BackupRun {
         homes: run.homes,
         complete: run.is_complete,
         problem: run.problem.clone(),
+        left_out: run.left_out.clone(),
     }
 }
 
@@ -65,7 +70,12 @@ pub(crate) fn show(state: &State) -> v1::BackupStatus {
             retention: Some(v1::BackupRetention { last, hourly, daily, weekly }),
         }),
         last_run: backups.last.as_ref().map(show_run),
-        complete_time: (backups.complete > Timestamp(0)).then(|| timestamp(backups.complete)),
+        complete_time: unless_never(backups.complete),
+        check_time: unless_never(backups.checks.checked),
+        prove_time: unless_never(backups.checks.proved),
+        repair_time: unless_never(backups.checks.repaired),
+        damaged_backup_ids: backups.checks.damaged.clone(),
+        damage: backups.checks.damage.clone(),
     }
 }
 
@@ -146,7 +156,7 @@ impl Api {
     pub(super) async fn repository(&self) -> Result<Repository, Status> {
         let open = |state: &State| {
             let backups = state.backups().filter(|backups| backups.is_on)?;
-            open_repository(&self.secrets.agent_token_key, &backups.target)
+            open_repository(&self.secrets.sealing, &backups.target)
         };
         self.read(open).await?.ok_or_else(|| {
             let why = "backups have no target: set one with `fleet-cluster backup to LOCATION`";
@@ -154,9 +164,9 @@ impl Api {
         })
     }
 
-    /// Creates the repository if there is none, and lets every node open it. Returns warnings.
+    /// Creates the repository if there is none, and lets every voter open it. Returns warnings.
     async fn check_target(&self, repository: &Repository) -> Result<Vec<String>, Status> {
-        let nodes = self.raft.read(|state| UpNode::all(&self.identity, state));
+        let nodes = self.raft.read(|state| UpNode::voters(&self.identity, state));
         let leader = nodes.iter().find(|node| node.id == self.raft.id());
         let leader = leader.map_or_else(|| self.raft.id().to_string(), |node| node.name.clone());
         let own = repository.clone();
@@ -204,16 +214,27 @@ impl Api {
         let hidden = hide_credentials(root, &given);
         let request = SetBackupTargetRequest { credentials: Some(hidden), ..request };
 
-        let code = RecoveryCode::of(root).reveal();
-        let present = self.read(|state| open_repository(root, &state.backups()?.target)).await?;
+        let code = self.secrets.sealing.code().reveal();
+        let present = self
+            .read(|state| open_repository(&self.secrets.sealing, &state.backups()?.target))
+            .await?;
         let known =
             present.filter(|it| it.location == target.location).and_then(|it| it.credentials);
-        let known = known
-            .unwrap_or_else(|| BackupCredentials { password: code.clone(), ..Default::default() });
+        let known =
+            known.unwrap_or_else(|| BackupCredentials { password: code, ..Default::default() });
         let names_password = !given.password.is_empty();
         let credentials = complete(&location, given, known)?;
-        let is_code_new = !names_password && credentials.password == code;
-        let Sealed { salt, bytes: sealed } = seal_credentials(root, &target.location, &credentials);
+        // A target retains its password when the cluster gets a new recovery code.
+        let is_code: bool = self
+            .secrets
+            .sealing
+            .all()
+            .iter()
+            .any(|key| RecoveryCode::of(key).reveal() == credentials.password);
+        let password: String =
+            if is_code && !names_password { credentials.password.clone() } else { String::new() };
+        let Sealed { salt, bytes: sealed } =
+            seal_credentials(&self.secrets.sealing, &target.location, &credentials);
         let repository =
             Repository { location: target.location.clone(), credentials: Some(credentials) };
         let target = Some(BackupTarget { salt, sealed, ..target });
@@ -223,7 +244,6 @@ impl Api {
             && !self.is_done(&request.request_id, &request).await?;
         let warnings = if is_new { self.check_target(&repository).await? } else { Vec::new() };
         let ticket = ticket(self.change(&request.request_id, &request, operation).await?);
-        let password = if is_code_new { code } else { String::new() };
         Ok(SetBackupTargetResponse { ticket, password, warnings })
     }
 }

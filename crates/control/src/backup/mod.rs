@@ -2,7 +2,7 @@
 //!
 //! This file has the format of a backup of the state. A backup at a target has such a file, a
 //! [`catalog`] of the HOMEs, and the HOMEs. [`repository`] says how they lie in restic's snapshots,
-//! and [`retention`] which backups stay.
+//! and [`retention`] which backups stay. `upkeep.rs` checks, repairs and removes backups.
 //!
 //! # Format of the state
 //!
@@ -18,6 +18,7 @@
 pub mod catalog;
 pub mod repository;
 pub mod retention;
+pub(crate) mod upkeep;
 
 use std::{
     fs::File,
@@ -91,8 +92,8 @@ pub enum BackupError {
     /// The code does not open the keys.
     #[error(
         "the recovery code does not open the keys in {}: it is the code of another cluster than \
-         {cluster}. Root on a voter of that cluster can print the right one with `fleet-cluster \
-         backup code`",
+         {cluster}, or `secret replace-key` has changed the code and the backup needs the one of \
+         its time. Root on a voter can print the present code with `fleet-cluster backup code`",
         path.display()
     )]
     WrongCode {
@@ -186,7 +187,7 @@ pub fn head(subject: &Subject<'_>, state: &mut File) -> io::Result<Vec<u8>> {
         salt: const_hex::encode(salt),
         keys: String::new(),
     };
-    let code = RecoveryCode::of(&subject.secrets.agent_token_key);
+    let code = subject.secrets.sealing.code();
     let keys = subject.secrets.to_wire().encode_to_vec();
     description.keys = const_hex::encode(code.seal(&salt, &description.about(), &keys));
     Ok(description.lines().into_bytes())

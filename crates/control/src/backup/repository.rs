@@ -17,6 +17,7 @@ use std::{
     path::Path,
 };
 
+use fleet_core::model::Backups;
 use fleet_restic::{Effort, fresh_directory, remove_directory};
 pub use fleet_restic::{Location, Restic, ResticError, work_directory};
 use fleet_types::{ClusterId, Timestamp};
@@ -34,8 +35,6 @@ const CATALOG_FILE: &str = "homes.json";
 const CODE_FILE: &str = "recovery-code";
 /// Length of the id of a backup, in hexadecimal digits. Restic shows ids of this length.
 const ID_CHARS: usize = 8;
-/// Most snapshots that one call of restic forgets.
-const FORGET_MAX: usize = 1_000;
 
 /// Returns the id of a backup for people.
 pub fn short_id(snapshot: &str) -> String {
@@ -94,6 +93,11 @@ pub struct Stored {
 }
 
 impl Stored {
+    /// Returns whether one of these short ids names the backup.
+    pub fn is_among<'a>(&self, ids: impl IntoIterator<Item = &'a String>) -> bool {
+        ids.into_iter().any(|id| self.snapshot.starts_with(id))
+    }
+
     fn tags(&self) -> Vec<String> {
         let Self { cluster, serial, time, homes, failed, .. } = self;
         let tags = [
@@ -145,6 +149,22 @@ impl Listing {
         self.backups().into_iter().filter(|backup| backup.cluster == cluster.as_str()).collect()
     }
 
+    /// Returns the backups from which the cluster's present state descends, the latest first.
+    ///
+    /// An operator who restores an older backup has rejected the backups after that one.
+    pub fn lineage(&self, cluster: &ClusterId, record: &Backups) -> Vec<Stored> {
+        let mut backups: Vec<Stored> = self.backups_of(cluster);
+        if let Some(source) = self.backup(&record.restored_from) {
+            backups.retain(|it| it.serial <= source.serial || it.time >= record.restored);
+        }
+        backups
+    }
+
+    /// Returns whether the repository has all snapshots of a backup.
+    pub fn has_parts(&self, backup: &Stored) -> bool {
+        backup.needs.iter().all(|id| self.whole_id(id).is_some())
+    }
+
     /// Returns the backup with an id as people see it, or with the whole id.
     pub fn backup(&self, id: &str) -> Option<Stored> {
         let is_meant = |backup: &Stored| id.len() >= ID_CHARS && backup.snapshot.starts_with(id);
@@ -192,33 +212,6 @@ pub fn open_or_create(restic: &Restic) -> Result<String, ResticError> {
     }
 }
 
-/// Removes the locks of restic processes that have ended, or that were silent for 30 minutes.
-///
-/// # Errors
-/// When the repository cannot be opened.
-pub(crate) fn remove_stale_locks(restic: &Restic) -> Result<(), ResticError> {
-    restic.run(Effort::Probe, &["unlock"]).map(drop)
-}
-
-/// Removes snapshots. Their files stay in the repository until [`prune`].
-///
-/// # Errors
-/// When the repository is locked or cannot be changed.
-pub(crate) fn forget(restic: &Restic, snapshots: &[&str]) -> Result<(), ResticError> {
-    for some in snapshots.chunks(FORGET_MAX) {
-        restic.run(Effort::Lookup, &[&["forget", "--quiet"], some].concat())?;
-    }
-    Ok(())
-}
-
-/// Deletes the data that no snapshot needs. No unneeded data stays, because of purged HOMEs.
-///
-/// # Errors
-/// When the repository is locked or cannot be changed.
-pub(crate) fn prune(restic: &Restic) -> Result<(), ResticError> {
-    restic.run(Effort::Transfer, &["prune", "--quiet", "--max-unused", "0"]).map(drop)
-}
-
 /// Returns the catalog of a backup.
 ///
 /// # Errors
@@ -227,6 +220,26 @@ pub fn catalog(restic: &Restic, backup: &Stored) -> Result<Catalog, ResticError>
     let path = format!("/{DIRECTORY}/{CATALOG_FILE}");
     let json = restic.run(Effort::Lookup, &["dump", "--no-lock", &backup.snapshot, &path])?;
     Catalog::parse(&json).map_err(ResticError::Invalid)
+}
+
+/// Returns the catalog that the next backup continues. `lineage` has the latest backup first.
+///
+/// # Errors
+/// When the target cannot be read.
+pub(crate) fn latest_catalog(restic: &Restic, lineage: &[Stored]) -> Result<Catalog, ResticError> {
+    for backup in lineage {
+        match catalog(restic, backup) {
+            Ok(mut catalog) => {
+                // An earlier catalog must not bring back the HOMEs that were purged since.
+                catalog.homes.retain(|_, entry| lineage[0].needs.contains(&entry.snapshot));
+                return Ok(catalog);
+            }
+            Err(error) if restic.has_data_of(&[&backup.snapshot])? => return Err(error),
+            // The target has lost this catalog for good.
+            Err(_) => {}
+        }
+    }
+    Ok(Catalog::default())
 }
 
 /// The content of a snapshot of the state.
@@ -247,7 +260,7 @@ impl Content<'_> {
         io::copy(&mut self.state, &mut file)?;
         fs::write(directory.join(CATALOG_FILE), self.catalog.to_json())?;
         // With the code in the encrypted repository, an operator has to keep only one password.
-        let code = RecoveryCode::of(&self.subject.secrets.agent_token_key);
+        let code = self.subject.secrets.sealing.code();
         fs::write(directory.join(CODE_FILE), code.reveal() + "\n")
     }
 }
@@ -312,6 +325,17 @@ mod tests {
         {"id": "other", "tags": ["fleet-cluster-homes", "cluster=ffffffffffffffff"]},
         {"id": "photos"}
     ]"#;
+
+    #[test]
+    fn a_restored_cluster_descends_from_its_backup_and_not_from_a_rejected_one() {
+        let listing = Listing::parse(LISTED.replace("s1", "11111111").as_bytes()).unwrap();
+        let record = Backups {
+            restored: Timestamp(99),
+            restored_from: "11111111".into(),
+            ..Backups::default()
+        };
+        assert_eq!(listing.lineage(&"0123456789abcdef".parse().unwrap(), &record)[0].serial, 1);
+    }
 
     #[test]
     fn only_own_snapshots_that_no_kept_backup_needs_are_removed() {

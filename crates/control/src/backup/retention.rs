@@ -5,42 +5,83 @@
 
 use std::collections::BTreeSet;
 
-use fleet_core::model::Retention;
+use fleet_core::model::{Backups, Retention};
+use fleet_types::Timestamp;
 
 use super::repository::Stored;
 
 const HOUR_MS: u64 = 3_600_000;
+const WEEK_MS: u64 = 168 * HOUR_MS;
+
+/// Returns the backups that nobody may delete, of one cluster's `backups`, the latest first.
+///
+/// The next backup continues the catalog of the latest backup, and a restore needs a sound one.
+pub fn indispensable<'a>(backups: &'a [Stored], damaged: &[String]) -> Vec<&'a Stored> {
+    let sound: Option<&Stored> = backups.iter().find(|it| it.failed == 0 && !it.is_among(damaged));
+    backups.first().filter(|it| !it.is_among(damaged)).into_iter().chain(sound).collect()
+}
+
+/// Returns the positions that the rules name, among the `backups` that are `eligible`.
+fn named(
+    backups: &[Stored],
+    retention: Retention,
+    eligible: impl Fn(&Stored) -> bool,
+) -> BTreeSet<usize> {
+    let Retention { last, hourly, daily, weekly } = retention;
+    let all: Vec<usize> = (0..backups.len()).filter(|index| eligible(&backups[*index])).collect();
+    let mut named: BTreeSet<usize> = all.iter().copied().take(last.max(1) as usize).collect();
+    for (count, period_ms) in [(hourly, HOUR_MS), (daily, 24 * HOUR_MS), (weekly, WEEK_MS)] {
+        let mut periods: BTreeSet<u64> = BTreeSet::new();
+        let is_first =
+            |index: &&usize| -> bool { periods.insert(backups[**index].time.0 / period_ms) };
+        named.extend(all.iter().filter(is_first).take(count as usize));
+    }
+    named
+}
 
 /// Returns the backups that stay, of one cluster's `backups`, which stand the latest first.
 ///
-/// A backup that lacks HOMEs stands for no period, so that it does not push a complete one out.
-pub(crate) fn kept(backups: &[Stored], retention: Retention) -> Vec<&Stored> {
-    let Retention { last, hourly, daily, weekly } = retention;
-    let complete = backups.iter().enumerate().filter(|(_, backup)| backup.failed == 0);
-    let latest = complete.clone().take(last as usize).map(|(index, _)| index);
-    let mut kept: BTreeSet<usize> = latest.chain([0]).collect();
-    for (count, period_ms) in [(hourly, HOUR_MS), (daily, 24 * HOUR_MS), (weekly, 168 * HOUR_MS)] {
-        let mut periods = BTreeSet::new();
-        let firsts = complete.clone().filter(|(_, it)| periods.insert(it.time.0 / period_ms));
-        kept.extend(firsts.take(count as usize).map(|(index, _)| index));
+/// The rules apply twice. They count only the sound and complete backups, so that no other backup
+/// pushes one of these out. And they count all backups, so that a HOME that always fails costs the
+/// other agents no history. For a week after a restore, all earlier backups stay.
+pub(crate) fn kept<'a>(backups: &'a [Stored], record: &Backups, now: Timestamp) -> Vec<&'a Stored> {
+    let retention: Retention = record.target.retention;
+    let mut kept: BTreeSet<usize> = named(backups, retention, |_| true);
+    kept.extend(named(backups, retention, |it| {
+        it.failed == 0 && !it.is_among(&record.checks.damaged)
+    }));
+    if record.restored > Timestamp(0) && now < record.restored.plus_ms(WEEK_MS) {
+        // The clock of the lost cluster may have been ahead.
+        let is_earlier = |it: &Stored| -> bool {
+            it.time <= record.restored || it.snapshot == record.restored_from
+        };
+        kept.extend(backups.iter().position(is_earlier).unwrap_or(backups.len())..backups.len());
     }
-    kept.into_iter().filter_map(|index| backups.get(index)).collect()
+    kept.into_iter().map(|index| &backups[index]).collect()
 }
 
 #[cfg(test)]
 mod tests {
-    use fleet_types::Timestamp;
-
     use super::*;
 
     fn kept_hours(hours: &[(u64, u32)], retention: Retention) -> Vec<u64> {
+        let mut record = Backups::default();
+        record.target.retention = retention;
+        kept_by(hours, &record)
+    }
+
+    fn kept_by(hours: &[(u64, u32)], record: &Backups) -> Vec<u64> {
         let backup = |(hour, failed): &(u64, u32)| Stored {
             time: Timestamp(hour * HOUR_MS),
             failed: *failed,
+            snapshot: format!("{hour:08}"),
             ..Stored::default()
         };
         let backups: Vec<Stored> = hours.iter().map(backup).collect();
-        kept(&backups, retention).iter().map(|backup| backup.time.0 / HOUR_MS).collect()
+        kept(&backups, record, backups[0].time)
+            .iter()
+            .map(|backup| backup.time.0 / HOUR_MS)
+            .collect()
     }
 
     #[test]
@@ -54,6 +95,17 @@ mod tests {
     fn neither_age_nor_failed_backups_remove_a_backup() {
         let hours = [(90_000, 0), (89_999, 1), (89_998, 1), (5, 0), (4, 0)];
         let retention = Retention { last: 2, hourly: 2, daily: 0, weekly: 0 };
-        assert_eq!(kept_hours(&hours, retention), [90_000, 5]);
+        assert_eq!(kept_hours(&hours, retention), [90_000, 89_999, 5]);
+    }
+
+    #[test]
+    fn damage_pushes_no_sound_backup_out_and_a_restore_keeps_all_for_a_week() {
+        let mut record = Backups::default();
+        record.target.retention = Retention { last: 1, hourly: 0, daily: 0, weekly: 0 };
+        record.checks.damaged = vec!["00000009".into(), "00000008".into()];
+        assert_eq!(kept_by(&[(9, 0), (8, 0), (7, 0), (6, 0)], &record), [9, 7]);
+        record.restored = Timestamp(10 * HOUR_MS);
+        assert_eq!(kept_by(&[(177, 0), (11, 0), (7, 1), (6, 0)], &record), [177, 7, 6]);
+        assert_eq!(kept_by(&[(178, 0), (11, 0), (7, 1), (6, 0)], &record), [178]);
     }
 }

@@ -3,15 +3,15 @@
 //! A request is part of the state, so that the next leader makes the backup if the present leader
 //! is lost. The revision of a request is the *ticket* with which the caller recognises the result.
 
-use alloc::vec::Vec;
+use alloc::{string::String, vec::Vec};
 
 use fleet_types::Timestamp;
 
 use crate::{
     commands::{Apply, Context, NoteBackup, Outcome},
-    model::{BackupRun, BackupTarget},
+    model::{BackupChecks, BackupRun, BackupTarget},
     rejection::Rejection,
-    rules::RULES_OF_BACKUP_TARGETS,
+    rules::{RULES_OF_BACKUP_CHECKS, RULES_OF_BACKUP_TARGETS},
     state::State,
 };
 
@@ -40,6 +40,8 @@ impl Apply for SetBackupTarget {
             Some(target) => {
                 if target.location != backups.target.location {
                     backups.complete = Timestamp(0);
+                    backups.checks = BackupChecks::default();
+                    backups.unwanted.clear();
                 }
                 if target.location != backups.target.location || !backups.is_on {
                     backups.since = at;
@@ -57,17 +59,24 @@ impl Apply for SetBackupTarget {
 }
 
 /// Asks for a backup. Changes nothing while backups are off.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct RequestBackup;
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct RequestBackup {
+    /// Set if the attempt reads back all data.
+    pub reads_all: bool,
+    /// Ids of the backups that the attempt deletes.
+    pub unwanted: Vec<String>,
+}
 
 impl Apply for RequestBackup {
     fn min_rules(&self) -> u32 {
-        RULES_OF_BACKUP_TARGETS
+        if *self == Self::default() { RULES_OF_BACKUP_TARGETS } else { RULES_OF_BACKUP_CHECKS }
     }
 
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
         if let Some(mut backups) = state.backups().filter(|backups| backups.is_on).cloned() {
             backups.requested = context.revision;
+            backups.reads_all |= self.reads_all;
+            backups.unwanted.extend(self.unwanted.iter().cloned());
             state.put_backups(backups, context.revision);
         }
         Ok(Outcome::Done(context.revision))
@@ -83,7 +92,10 @@ pub struct NoteBackupRun {
 
 impl Apply for NoteBackupRun {
     fn min_rules(&self) -> u32 {
-        RULES_OF_BACKUP_TARGETS
+        match self.run.checks.is_some() || !self.run.left_out.is_empty() {
+            true => RULES_OF_BACKUP_CHECKS,
+            false => RULES_OF_BACKUP_TARGETS,
+        }
     }
 
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
@@ -102,7 +114,14 @@ impl Apply for NoteBackupRun {
         if run.has_pruned {
             backups.pruned = run.ended;
         }
-        backups.last = Some(run.clone());
+        if let Some(checks) = &run.checks {
+            backups.checks.clone_from(checks);
+        }
+        if backups.requested <= run.ticket {
+            backups.reads_all = false;
+            backups.unwanted.clear();
+        }
+        backups.last = Some(BackupRun { checks: None, ..run.clone() });
         state.put_backups(backups, context.revision);
         Ok(Outcome::Done(context.revision))
     }
@@ -152,10 +171,13 @@ mod tests {
         let (mut state, _) = with_nodes(1);
         set(&mut state, 2_000, Some("/a"));
         assert!(is_due(&state, 0));
-        apply(&mut state, 2_001, &command(Operation::RequestBackup(RequestBackup))).unwrap();
+        let request = RequestBackup { reads_all: true, unwanted: vec!["1a2b3c4d".into()] };
+        apply(&mut state, 2_001, &command(Operation::RequestBackup(request))).unwrap();
         note(&mut state, 2_002, 2_000, true);
+        assert!(state.backups().is_some_and(|it| it.reads_all && it.unwanted.len() == 1));
         assert!(is_due(&state, 0), "the attempt began before the request");
         note(&mut state, 2_003, 2_002, true);
+        assert!(state.backups().is_some_and(|it| !it.reads_all && it.unwanted.is_empty()));
         assert!(!is_due(&state, HOUR_MS - 1) && is_due(&state, HOUR_MS));
         note(&mut state, 2_004, 2_003, false);
         assert!(!is_due(&state, 0) && is_due(&state, HOUR_MS / 6));

@@ -1,6 +1,11 @@
 //! The target of the backups, and their latest results.
 
-use alloc::{collections::BTreeMap, string::String, vec::Vec};
+use alloc::{
+    boxed::Box,
+    collections::{BTreeMap, BTreeSet},
+    string::String,
+    vec::Vec,
+};
 
 use fleet_types::{AgentId, Revision, Timestamp};
 
@@ -30,6 +35,16 @@ pub struct Backups {
     ///
     /// A backup takes over the HOMEs that only the previous backup has, except for these names.
     pub purged: BTreeMap<AgentId, Revision>,
+    /// Results of reading the backups at this location back.
+    pub checks: BackupChecks,
+    /// Set if the next attempt reads back all data.
+    pub reads_all: bool,
+    /// Ids of the backups that the next attempt deletes.
+    pub unwanted: BTreeSet<String>,
+    /// Time of the latest restore of the cluster; 0 for never.
+    pub restored: Timestamp,
+    /// Id of the snapshot with the restored state; empty after a restore from a file.
+    pub restored_from: String,
     /// Revision of the last change.
     pub revision: Revision,
 }
@@ -98,10 +113,42 @@ pub struct BackupRun {
     pub id: String,
     /// Number of HOMEs that the attempt stored.
     pub homes: u32,
-    /// Set if the backup has the HOMEs of all agents.
+    /// Set if the backup has the HOMEs of all agents, and has passed its check.
     pub is_complete: bool,
     /// Set if the leader pruned the repository.
     pub has_pruned: bool,
     /// The failure in words; empty if there was none.
     pub problem: String,
+    /// Files that no backup can keep, in words.
+    pub left_out: Vec<String>,
+    /// New results of reading the backups back. The state moves them to [`Backups::checks`].
+    pub checks: Option<Box<BackupChecks>>,
+}
+
+/// Results of reading the backups back. A time of 0 stands for never.
+///
+/// Each check reads the structure of all backups, and one share of the data. A *round* of checks
+/// reads all shares.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct BackupChecks {
+    /// Start of the latest check.
+    pub checked: Timestamp,
+    /// Number of the latest backup that the check has covered.
+    pub serial: u64,
+    /// Ids of the damaged backups, the latest first.
+    pub damaged: Vec<String>,
+    /// Paths of objects with wrong content that are still in the repository.
+    pub corrupt: Vec<String>,
+    /// The latest damage in words.
+    pub damage: String,
+    /// Time of the latest repair.
+    pub repaired: Timestamp,
+    /// Start of the latest round that has ended with a restore of the state.
+    pub proved: Timestamp,
+    /// Start of the present round.
+    pub round_began: Timestamp,
+    /// Number of shares of the data in the present round.
+    pub shares: u32,
+    /// Number of shares that the present round has read.
+    pub shares_read: u32,
 }

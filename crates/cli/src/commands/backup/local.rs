@@ -15,7 +15,7 @@ use fleet_server::setup::recovery_code;
 use prost_types::Timestamp;
 use serde_json::json;
 
-use super::create;
+use super::{create, rehearsal};
 use crate::{
     args::{CONFIG, Global},
     client::context_path,
@@ -41,17 +41,18 @@ pub enum Local {
         #[arg(long, default_value = CONFIG, value_name = "FILE")]
         config: PathBuf,
     },
-    /// Check that a backup is complete, and that the recovery code opens its keys
+    /// Rehearse a restore from a target or from a file, on any machine
     ///
-    /// Asks for the recovery code, or reads the code from standard input.
-    Check {
-        /// The backup
-        file: PathBuf,
-    },
+    /// With --from, downloads the state and every HOME into a temporary folder, and names each HOME
+    /// that fails. Starts no agent, writes nothing to the target, and needs no cluster. Asks for
+    /// the password, or for the recovery code of a file, or reads it from standard input.
+    ///
+    /// Example: `fleet-cluster backup check --from /mnt/backups`
+    Check(rehearsal::Check),
     /// Print the recovery code, on a voter as root
     ///
-    /// Nobody can restore a backup without this code. The code stays the same, so write it down
-    /// once and keep it apart from the backups.
+    /// Nobody can restore a backup without this code. Only `secret replace-key` changes the code.
+    /// Write it down, and keep it apart from the backups.
     Code {
         /// The daemon's configuration file
         #[arg(long, default_value = CONFIG, value_name = "FILE")]
@@ -135,7 +136,10 @@ fn check(global: &Global, file: &Path) -> Result<()> {
 pub async fn run(global: &Global, command: Local) -> Result<()> {
     match command {
         Local::ExportState { file, config } => create::run(global, file, &config).await?,
-        Local::Check { file } => check(global, &file)?,
+        Local::Check(args) => match &args.from {
+            Some(location) => rehearsal::run(global, location, &args)?,
+            None => check(global, &args.file.unwrap_or_default())?,
+        },
         Local::Code { config } => {
             println!("{}", recovery_code(&data_dir(&config)?)?.reveal());
             eprintln!("write this down, and keep it apart from the backups");

@@ -6,6 +6,8 @@ mod credentials;
 #[cfg(feature = "server")]
 pub mod local;
 #[cfg(feature = "server")]
+mod rehearsal;
+#[cfg(feature = "server")]
 pub mod source;
 mod stored;
 mod target;
@@ -15,7 +17,7 @@ use std::process::ExitCode;
 use anyhow::Result;
 use clap::Subcommand;
 
-pub use self::{credentials::Credentials, target::latest};
+pub use self::{credentials::Credentials, target::summary};
 use crate::{
     args::{Global, Wait},
     client::client,
@@ -26,17 +28,22 @@ use crate::{
 pub enum Backup {
     /// Back up the state and all HOMEs to a folder, an SFTP server or S3, from now on
     ///
-    /// Checks that every node reaches the target, prints the password, and makes the first backup.
-    /// The target becomes a restic repository, so every node needs the program restic. A folder
-    /// must exist, and all nodes must share it. For S3, set AWS_ACCESS_KEY_ID and
+    /// Checks that every voter reaches the target, prints the password, and makes the first backup.
+    /// The target becomes a restic repository, so every voter needs the program restic. A folder
+    /// must exist, and all voters must share it. For S3, set AWS_ACCESS_KEY_ID and
     /// AWS_SECRET_ACCESS_KEY, and AWS_DEFAULT_REGION if the server needs it.
     ///
     /// Repeat the command to change an option. The credentials stay while the location does.
     ///
     /// Example: `fleet-cluster backup to s3:https://s3.example.com/backups/shop`
     To(target::To),
-    /// Make a backup to the target now; fails unless the backup has all HOMEs
+    /// Make a backup to the target now; fails unless the backup has all HOMEs and is sound
+    ///
+    /// Reads the structure of all backups and a share of their data back, and repairs damage.
     Now {
+        /// Read back all data at the target, which proves a restore
+        #[arg(long)]
+        read_all: bool,
         /// Waiting for the result.
         #[command(flatten)]
         wait: Wait,
@@ -63,6 +70,23 @@ pub enum Backup {
         #[command(flatten)]
         wait: Wait,
     },
+    /// Delete backups and their data, also from a full target, and then make a backup
+    ///
+    /// The latest sound backup cannot be deleted.
+    ///
+    /// Example: `fleet-cluster backup delete 3f9a61c2`
+    #[command(alias = "rm")]
+    Delete {
+        /// The backups, as `backup list` shows them
+        #[arg(value_name = "ID", required_unless_present = "damaged")]
+        ids: Vec<String>,
+        /// Delete all damaged backups, provided that a sound backup has all HOMEs
+        #[arg(long, conflicts_with = "ids")]
+        damaged: bool,
+        /// Waiting for the result.
+        #[command(flatten)]
+        wait: Wait,
+    },
     /// Switch backups to the target off; the earlier backups stay
     Off,
     /// The commands for files of backups.
@@ -75,7 +99,10 @@ pub enum Backup {
 pub async fn run(global: &Global, command: Backup) -> Result<ExitCode> {
     match command {
         Backup::To(args) => target::set(global, &client(global)?, &args).await?,
-        Backup::Now { wait } => target::now(&client(global)?, wait).await?,
+        Backup::Now { read_all, wait } => target::now(&client(global)?, read_all, wait).await?,
+        Backup::Delete { ids, damaged, wait } => {
+            Box::pin(stored::delete(&client(global)?, ids, damaged, wait)).await?
+        }
         Backup::Status => target::status(global, &client(global)?).await?,
         Backup::List => stored::list(global, &client(global)?).await?,
         Backup::Restore { agent, backup, wait } => {

@@ -1,19 +1,19 @@
-//! The commands `backup list` and `backup restore`.
+//! The commands `backup list`, `delete` and `restore`.
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use fleet_client::Client;
 use fleet_proto::v1::{
-    Backup, ListBackupsRequest, RestoreHomeFromBackupRequest,
-    backup_service_client::BackupServiceClient,
+    Backup, BackupSoundness, DeleteBackupsRequest, ListBackupsRequest, ListBackupsResponse,
+    RestoreHomeFromBackupRequest, backup_service_client::BackupServiceClient,
 };
 
-use super::target::TARGET_MAX;
+use super::target::{TARGET_MAX, ask, attempt, report};
 use crate::{
     args::{Global, Wait},
-    client::call,
+    client::{call, request_id},
     commands::agent::{follow_accepted, replace_home},
     lookup::{get_agent, parse_agent},
-    output::{age, columns, print},
+    output::{age, columns, number_of, print},
 };
 
 /// Returns backups as a table.
@@ -27,15 +27,61 @@ pub fn table(backups: &[Backup]) -> String {
             backup.homes.to_string(),
             backup.failed_homes.to_string(),
             backup.cluster_id.clone(),
+            match backup.soundness() {
+                BackupSoundness::Sound => "sound".into(),
+                BackupSoundness::Damaged => "DAMAGED".into(),
+                BackupSoundness::Unchecked | BackupSoundness::Unspecified => "-".into(),
+            },
         ]
     };
-    columns(&["ID", "TIME", "AGE", "HOMES", "FAILED", "CLUSTER"], backups.iter().map(row))
+    columns(&["ID", "TIME", "AGE", "HOMES", "FAILED", "CLUSTER", "CHECK"], backups.iter().map(row))
+}
+
+async fn listed(client: &Client) -> Result<ListBackupsResponse> {
+    let (client, request) = (client.with_attempt(TARGET_MAX), ListBackupsRequest {});
+    Ok(call!(client, BackupServiceClient::list_backups, request).await?)
+}
+
+/// Deletes the backups with `ids`, or else the `damaged` backups.
+pub async fn delete(
+    client: &Client,
+    mut ids: Vec<String>,
+    damaged: bool,
+    wait: Wait,
+) -> Result<()> {
+    if damaged {
+        ids = ask(client).await?.status.unwrap_or_default().damaged_backup_ids;
+        let backups: Vec<Backup> = listed(client).await?.backups;
+        ids.retain(|id| backups.iter().any(|backup| backup.id == *id));
+        if ids.is_empty() {
+            eprintln!("no backup is known to be damaged");
+            return Ok(());
+        }
+        ensure!(
+            backups
+                .iter()
+                .any(|it| it.soundness() == BackupSoundness::Sound && it.failed_homes == 0),
+            "no sound backup has all HOMEs, and a damaged one still restores most of them: run \
+             `fleet-cluster backup now` first, or name the backups: {}",
+            ids.join(" ")
+        );
+    }
+    let request: DeleteBackupsRequest =
+        DeleteBackupsRequest { backup_ids: ids.clone(), request_id: request_id() };
+    let patient: Client = client.with_attempt(TARGET_MAX);
+    let ticket: u64 = call!(patient, BackupServiceClient::delete_backups, request).await?.ticket;
+    let Some(status) = attempt(client, ticket, wait).await? else { return Ok(()) };
+    let mut left: Vec<String> = listed(client).await?.backups.into_iter().map(|it| it.id).collect();
+    left.retain(|backup| ids.iter().any(|id| id.starts_with(backup)));
+    eprintln!("deleted {}", number_of(ids.len().saturating_sub(left.len()), "backup"));
+    report(&status)?;
+    ensure!(left.is_empty(), "the target still has {}: repeat the command", left.join(" "));
+    Ok(())
 }
 
 /// Prints the backups at the target.
 pub async fn list(global: &Global, client: &Client) -> Result<()> {
-    let (client, request) = (client.with_attempt(TARGET_MAX), ListBackupsRequest {});
-    let answer = call!(client, BackupServiceClient::list_backups, request).await?;
+    let answer = listed(client).await?;
     print(global.output, "ListBackupsResponse", &answer, |_| table(&answer.backups))
 }
 

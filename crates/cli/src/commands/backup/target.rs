@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use anyhow::{Result, bail};
+use anyhow::{Result, bail, ensure};
 use clap::Parser;
 use fleet_client::Client;
 use fleet_proto::v1::{
-    BackupRetention, BackupStatus, BackupTarget, ClearBackupTargetRequest, GetBackupStatusRequest,
-    GetBackupStatusResponse, SetBackupTargetRequest, StartBackupRequest,
+    BackupRetention, BackupRun, BackupStatus, BackupTarget, ClearBackupTargetRequest,
+    GetBackupStatusRequest, GetBackupStatusResponse, SetBackupTargetRequest, StartBackupRequest,
     backup_service_client::BackupServiceClient,
 };
 use serde_json::json;
@@ -72,16 +72,20 @@ impl To {
     }
 }
 
-async fn ask(client: &Client) -> Result<GetBackupStatusResponse, tonic::Status> {
+pub(super) async fn ask(client: &Client) -> Result<GetBackupStatusResponse, tonic::Status> {
     let request = GetBackupStatusRequest {};
     call!(client, BackupServiceClient::get_backup_status, request).await
 }
 
-/// Waits for the backup with a ticket, and fails unless the backup is complete.
-async fn follow(client: &Client, ticket: u64, wait: Wait) -> Result<()> {
+/// Waits for the attempt with a ticket, and returns the status then; none without waiting.
+pub(super) async fn attempt(
+    client: &Client,
+    ticket: u64,
+    wait: Wait,
+) -> Result<Option<BackupStatus>> {
     if wait.no_wait {
         eprintln!("the backup begins; `fleet-cluster backup status` shows its result");
-        return Ok(());
+        return Ok(None);
     }
     let look = || async {
         let status = match ask(client).await {
@@ -91,10 +95,34 @@ async fn follow(client: &Client, ticket: u64, wait: Wait) -> Result<()> {
         if status.target.is_none() {
             bail!("somebody has switched backups off meanwhile");
         }
-        let run = status.last_run.filter(|run| run.ticket >= ticket);
-        Ok(run.ok_or_else(|| "it goes on, also without this command".to_owned()))
+        let has_ended: bool = status.last_run.as_ref().is_some_and(|run| run.ticket >= ticket);
+        Ok(has_ended
+            .then_some(status)
+            .ok_or_else(|| "it goes on, also without this command".to_owned()))
     };
-    let run = wait_for(wait.timeout, "the backup has not ended", look).await?;
+    Ok(Some(wait_for(wait.timeout, "the backup has not ended", look).await?))
+}
+
+/// Returns whether `time` lies within the latest attempt.
+fn is_of_attempt(status: &BackupStatus, time: Option<prost_types::Timestamp>) -> bool {
+    let start: Option<prost_types::Timestamp> =
+        status.last_run.as_ref().and_then(|run| run.start_time);
+    time.zip(start)
+        .is_some_and(|(at, start)| (at.seconds, at.nanos) >= (start.seconds, start.nanos))
+}
+
+/// Describes the latest attempt, and fails unless its backup is complete.
+pub(super) fn report(status: &BackupStatus) -> Result<()> {
+    let run: BackupRun = status.last_run.clone().unwrap_or_default();
+    if is_of_attempt(status, status.repair_time) {
+        eprintln!("warning: the target needed a repair ({})", status.damage);
+    }
+    if !status.damaged_backup_ids.is_empty() {
+        eprintln!("warning: these backups are damaged: {}", status.damaged_backup_ids.join(" "));
+    }
+    for line in &run.left_out {
+        eprintln!("warning: the backup lacks, of {line}");
+    }
     let id = &run.backup_id;
     if id.is_empty() {
         bail!("no backup was stored: {}", run.problem);
@@ -115,7 +143,7 @@ pub async fn set(global: &Global, client: &Client, args: &To) -> Result<()> {
     let present = ask(client).await?.status.and_then(|status| status.target);
     let target = Some(args.target(present.unwrap_or_default()));
     let request = SetBackupTargetRequest { target, credentials, request_id: request_id() };
-    eprintln!("checking the target from every node");
+    eprintln!("checking the target from every voter");
     let voters = voters(global, client).await?.with_attempt(TARGET_MAX);
     let answer = call!(voters, BackupServiceClient::set_backup_target, request).await?;
     for warning in &answer.warnings {
@@ -134,14 +162,24 @@ pub async fn set(global: &Global, client: &Client, args: &To) -> Result<()> {
             || answer.password.clone(),
         )?;
     }
-    follow(client, answer.ticket, args.wait).await
+    attempt(client, answer.ticket, args.wait).await?.as_ref().map_or(Ok(()), report)
 }
 
 /// Asks for a backup, and waits for it.
-pub async fn now(client: &Client, wait: Wait) -> Result<()> {
-    let request = StartBackupRequest { request_id: request_id() };
+pub async fn now(client: &Client, read_all: bool, wait: Wait) -> Result<()> {
+    let request = StartBackupRequest { request_id: request_id(), read_all };
     let ticket = call!(client, BackupServiceClient::start_backup, request).await?.ticket;
-    follow(client, ticket, wait).await
+    let Some(status) = attempt(client, ticket, wait).await? else { return Ok(()) };
+    report(&status)?;
+    let is_proved: bool = is_of_attempt(&status, status.prove_time);
+    if is_proved {
+        eprintln!("all data was read back, and the state restores");
+    }
+    ensure!(
+        is_proved || !read_all,
+        "--read-all: the leader did not read all data; upgrade all voters"
+    );
+    Ok(())
 }
 
 /// Switches backups to the target off.
@@ -152,10 +190,15 @@ pub async fn off(client: &Client) -> Result<()> {
     Ok(())
 }
 
-/// Returns the age of the latest complete backup, in words.
-pub fn latest(status: &BackupStatus) -> String {
-    let time = status.complete_time.as_ref();
-    time.map_or_else(|| "none yet".into(), |time| format!("{} ago", age(Some(time))))
+/// Returns the age of a time in words, or the text `absent`.
+fn ago(time: Option<prost_types::Timestamp>, absent: &str) -> String {
+    time.map_or_else(|| absent.into(), |time| format!("{} ago", age(Some(&time))))
+}
+
+/// Returns the ages of the latest complete backup and of the latest proof, in words.
+pub fn summary(status: &BackupStatus) -> String {
+    let latest: String = ago(status.complete_time, "none yet");
+    format!("{latest}; restore proved: {}", ago(status.prove_time, "not yet"))
 }
 
 fn describe(status: &BackupStatus) -> String {
@@ -168,8 +211,13 @@ fn describe(status: &BackupStatus) -> String {
         ("target", target.location.clone()),
         ("every", duration(target.interval_seconds.into())),
         ("keeps", format!("the last {last}, {hourly} hourly, {daily} daily, {weekly} weekly")),
-        ("complete", latest(status)),
+        ("complete", ago(status.complete_time, "none yet")),
         ("last attempt", run.end_time.map(|at| age(Some(&at)) + " ago").unwrap_or_default()),
+        ("checked", ago(status.check_time, "not yet")),
+        ("proved", ago(status.prove_time, "not yet")),
+        ("repaired", ago(status.repair_time, "")),
+        ("damaged", status.damaged_backup_ids.join(" ")),
+        ("left out", run.left_out.iter().flat_map(|line| ["\n  ", line]).collect()),
         ("problem", run.problem),
     ])
 }

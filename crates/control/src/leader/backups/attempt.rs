@@ -1,47 +1,51 @@
 //! One attempt to make a backup.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, mem, slice};
 
 use fleet_core::model::{BackupRun, Backups};
 use fleet_proto::{
     convert::api::count,
-    host::{BackUpHomesRequest, BackUpHomesResponse, Repository},
+    host::{BackUpHomesRequest, Repository},
 };
-use fleet_restic::in_background;
+use fleet_restic::{in_background, means_full, means_locked};
 use fleet_runtime::clock;
-use fleet_types::AgentId;
-use futures::{StreamExt, stream};
+use fleet_types::{AgentId, ClusterId};
 
-use super::{NODES_AT_ONCE, UpNode, sources::Sources};
+use super::{
+    parts::{Part, store_homes},
+    sources::Sources,
+};
 use crate::{
     auth::sealing::open_repository,
     backup::{
         Subject,
         catalog::{Catalog, Entry},
         repository::{self, Content, Listing, Restic, ResticError, Stored, short_id},
-        retention::kept,
+        upkeep::Upkeep,
     },
-    leader::Leader,
+    data_dir::VoterSecrets,
+    leader::{Leader, usage},
 };
 
-/// Time between two prunes, in milliseconds. A prune rewrites parts of the repository.
-const PRUNE_PAUSE_MS: u64 = 24 * 3_600_000;
-
-/// The answer of a node, or its failure in words.
-struct Part {
-    node: String,
-    /// The names of the HOMEs that the node was to store.
-    wanted: Vec<String>,
-    answer: Result<BackUpHomesResponse, String>,
-}
+/// Most times that one attempt stores the HOMEs. Locks, damage and a full target each cost a pass.
+const PASSES_MAX: usize = 6;
+/// Most HOMEs that a result names, and most characters about the left-out files of each.
+const NAMED_MAX: usize = 10;
+const LEFT_OUT_CHARS_MAX: usize = 400;
+/// The way out if the retention makes too little room.
+const MAKE_ROOM: &str = "to make room, keep fewer backups with `fleet-cluster backup to`, or use \
+                         `fleet-cluster backup delete`";
 
 /// The catalog of a new backup, while the leader adds the parts.
+#[derive(Default)]
 struct Draft {
     catalog: Catalog,
     /// The names of the HOMEs that the nodes have stored.
     stored: BTreeSet<String>,
     /// The failures of whole nodes.
     failures: Vec<String>,
+    /// A line for each HOME with files that no backup can keep.
+    left_out: Vec<String>,
 }
 
 impl Draft {
@@ -68,6 +72,10 @@ impl Draft {
                 continue;
             };
             self.catalog.add(&name, Entry::new(snapshot, &state), sources.current.contains(&name));
+            if !home.left_out.is_empty() {
+                self.left_out
+                    .push(format!("{name}: {:.LEFT_OUT_CHARS_MAX$}", home.left_out.join("; ")));
+            }
             self.stored.insert(name);
         }
     }
@@ -84,10 +92,22 @@ impl Draft {
     }
 }
 
+/// Sorts lines about HOMEs, and replaces all but the first few by their number.
+fn first_few(mut lines: Vec<String>) -> Vec<String> {
+    lines.sort();
+    let more: usize = lines.len().saturating_sub(NAMED_MAX);
+    lines.truncate(NAMED_MAX);
+    lines.extend((more > 0).then(|| format!("{more} more HOMEs")));
+    lines
+}
+
 struct Attempt<'a> {
     leader: &'a Leader,
     backups: &'a Backups,
     repository: Repository,
+    upkeep: Upkeep,
+    /// The HOMEs that the new backup has taken over from the previous backup.
+    taken_over: Vec<String>,
 }
 
 impl Attempt<'_> {
@@ -97,44 +117,38 @@ impl Attempt<'_> {
         act: impl FnOnce(&Restic) -> Result<T, ResticError> + Send + 'static,
     ) -> Result<T, String> {
         let repository = self.repository.clone();
-        let done = in_background(|cancelled| act(&Restic::new(repository, cancelled)?)).await;
-        done.map_err(|error| {
-            let nodes = |state: &fleet_core::State| {
-                state.nodes().get(&self.leader.raft.id()).map(|node| node.name.to_string())
-            };
-            format!("on node {}, {error}", self.leader.raft.read(nodes).unwrap_or_default())
+        let cluster: ClusterId = self.leader.identity.cluster.clone();
+        let done = in_background(move |cancelled| {
+            act(&Restic::new(repository, cancelled)?.for_cluster(cluster.as_str()))
         })
+        .await;
+        done.map_err(|error| self.own_failure(&error))
     }
 
-    /// Lets all nodes store their HOMEs.
-    async fn store_homes(&self, sources: &Sources) -> Vec<Part> {
-        let identity = &self.leader.identity;
-        let nodes = self.leader.raft.read(|state| UpNode::all(identity, state));
-        let ask = |mut node: UpNode| {
-            let homes = sources.wanted.get(&node.id).cloned().unwrap_or_default();
-            let keys = homes.iter().filter_map(|home| home.agent.as_ref());
-            let wanted = keys.map(|key| format!("{}/{}", key.fleet, key.agent)).collect();
-            let request = BackUpHomesRequest {
-                repository: Some(self.repository.clone()),
-                node_name: node.name.clone(),
-                tags: repository::tags_of_homes(&identity.cluster),
-                homes,
-            };
-            async move {
-                let answer = node.client.back_up_homes(request).await;
-                let answer = answer.map(|it| it.into_inner()).map_err(|it| node.failure(&it));
-                Part { node: node.name, wanted, answer }
-            }
+    fn own_failure(&self, error: &ResticError) -> String {
+        let nodes = |state: &fleet_core::State| {
+            state.nodes().get(&self.leader.raft.id()).map(|node| node.name.to_string())
         };
-        let calls: Vec<_> = nodes.into_iter().map(ask).collect();
-        stream::iter(calls).buffer_unordered(NODES_AT_ONCE).collect().await
+        format!("on node {}, {error}", self.leader.raft.read(nodes).unwrap_or_default())
+    }
+
+    /// Runs a step of the upkeep, and retains its findings even if the step fails.
+    async fn upkeep<T: Send + 'static>(
+        &mut self,
+        step: impl FnOnce(&mut Upkeep, &Restic) -> Result<T, ResticError> + Send + 'static,
+    ) -> Result<T, String> {
+        let mut upkeep: Box<Upkeep> = Box::new(self.upkeep.clone());
+        let (done, upkeep): (Result<T, ResticError>, Box<Upkeep>) =
+            self.restic(move |restic| Ok((step(&mut upkeep, restic), upkeep))).await?;
+        self.upkeep = *upkeep;
+        done.map_err(|error| self.own_failure(&error))
     }
 
     /// Returns the entries of the previous backup that the new backup may take over.
     async fn previous_catalog(&self, listing: &Listing) -> Result<Catalog, String> {
-        let previous = listing.backups_of(&self.leader.identity.cluster).into_iter().next();
-        let Some(previous) = previous else { return Ok(Catalog::default()) };
-        let mut catalog = self.restic(move |restic| repository::catalog(restic, &previous)).await?;
+        let lineage: Vec<Stored> = listing.lineage(&self.leader.identity.cluster, self.backups);
+        let mut catalog =
+            self.restic(move |restic| repository::latest_catalog(restic, &lineage)).await?;
         let purged: BTreeSet<String> = self.backups.purged.keys().map(AgentId::to_string).collect();
         // An operator may have removed snapshots with restic.
         let lost = catalog.snapshots().into_iter().filter(|id| listing.whole_id(id).is_none());
@@ -147,11 +161,15 @@ impl Attempt<'_> {
     /// Stores the state and the catalog, and returns the beginning of the snapshot's id.
     async fn store_state(&self, backup: Stored, catalog: Catalog) -> Result<String, String> {
         let Leader { raft, identity, secrets, data_dir, .. } = self.leader.clone();
+        // A backup without the latest usage is better than none.
+        let _ = usage::commit(self.leader).await;
         // A former leader must not complete a backup, because its successor removes the parts.
         raft.linearize().await.map_err(|_| "the leader has changed".to_owned())?;
         let taken = clock::now();
         let state = raft.copy_state().await;
         let state = state.map_err(|error| format!("the leader cannot copy its state: {error}"))?;
+        // The keys must open the copied state, and must match the recovery code beside them.
+        let secrets: VoterSecrets = secrets.snapshot();
         self.restic(move |restic| {
             let (cluster, ca_pem) = (&identity.cluster, identity.ca_pem.as_str());
             let subject =
@@ -162,35 +180,23 @@ impl Attempt<'_> {
         .await
     }
 
-    /// Removes the backups that the retention does not name. Returns whether it pruned, too.
-    async fn clean(&self, listing: Listing, new: Stored) -> Result<bool, String> {
-        let cluster = self.leader.identity.cluster.clone();
-        let retention = self.backups.target.retention;
-        let is_prune_due = self.backups.pruned.0.abs_diff(clock::now().0) >= PRUNE_PAUSE_MS;
-        self.restic(move |restic| {
-            let backups = [vec![new], listing.backups_of(&cluster)].concat();
-            let unneeded = listing.unneeded(&cluster, &kept(&backups, retention));
-            repository::forget(restic, &unneeded)?;
-            let prunes = is_prune_due && !unneeded.is_empty();
-            if prunes {
-                repository::prune(restic)?;
-            }
-            Ok(prunes)
-        })
-        .await
-    }
-
-    /// Makes the backup, and fills in `run` as it proceeds.
-    async fn run(&self, run: &mut BackupRun) -> Result<(), String> {
+    /// Stores a backup, and describes it in `run`. Returns the failures of nodes and of HOMEs.
+    async fn store(
+        &mut self,
+        sources: &Sources,
+        run: &mut BackupRun,
+    ) -> Result<Vec<String>, String> {
         let cluster = &self.leader.identity.cluster;
-        let (unlocked, sources) =
-            tokio::join!(self.restic(repository::remove_stale_locks), Sources::gather(self.leader));
-        unlocked?;
-        let parts = self.store_homes(&sources).await;
+        let order: BackUpHomesRequest = BackUpHomesRequest {
+            repository: Some(self.repository.clone()),
+            tags: repository::tags_of_homes(cluster),
+            ..Default::default()
+        };
+        let parts = store_homes(self.leader, sources, &order).await;
         let listing = self.restic(Listing::read).await?;
         let catalog = self.previous_catalog(&listing).await?;
-        let mut draft = Draft { catalog, stored: BTreeSet::new(), failures: Vec::new() };
-        parts.into_iter().for_each(|part| draft.add(part, &listing, &sources));
+        let mut draft = Draft { catalog, ..Draft::default() };
+        parts.into_iter().for_each(|part| draft.add(part, &listing, sources));
         for name in sources.needed.difference(&draft.stored) {
             let why = || "no node that is up has the HOME or a copy".to_owned();
             draft.catalog.failed.entry(name.clone()).or_insert_with(why);
@@ -198,34 +204,111 @@ impl Attempt<'_> {
         let backup = Stored {
             snapshot: String::new(),
             cluster: cluster.to_string(),
-            serial: listing.backups_of(cluster).first().map_or(0, |last| last.serial) + 1,
+            serial: listing
+                .backups_of(cluster)
+                .first()
+                .map_or(0, |last| last.serial)
+                .max(self.backups.checks.serial)
+                + 1,
             time: run.began,
             homes: count(draft.catalog.homes.len()),
             failed: count(draft.catalog.failed.len()),
             needs: draft.catalog.snapshots().into_iter().map(str::to_owned).collect(),
         };
+        let id: String = short_id(&self.store_state(backup, draft.catalog.clone()).await?);
+        self.upkeep
+            .replaced
+            .extend(Some(mem::replace(&mut run.id, id)).filter(|id| !id.is_empty()));
         run.problem = draft.problem();
-        run.id = short_id(&self.store_state(backup.clone(), draft.catalog).await?);
+        let Catalog { homes, failed, .. } = draft.catalog;
+        self.upkeep.home_bytes = Some(homes.values().map(|home| home.bytes).sum());
+        self.taken_over = homes.into_keys().filter(|name| !draft.stored.contains(name)).collect();
         run.homes = count(draft.stored.len());
-        run.is_complete = backup.failed == 0;
-        if run.is_complete {
-            let cleaned = self.clean(listing, backup).await;
-            run.has_pruned =
-                cleaned.map_err(|why| format!("old backups are not removed: {why}"))?;
+        run.is_complete = failed.is_empty();
+        run.left_out = first_few(draft.left_out);
+        Ok(draft.failures.into_iter().chain(failed.into_values()).collect())
+    }
+
+    /// Describes a new backup that is damaged in spite of a repair.
+    fn damage(&self) -> String {
+        if self.taken_over.is_empty() {
+            return "the target has lost data of the new backup".into();
         }
-        Ok(())
+        format!(
+            "the target has lost data of the new backup, and no node could store {} again: bring \
+             each HOME back with `fleet-cluster backup restore`, or purge its agent",
+            first_few(self.taken_over.clone()).join(", ")
+        )
+    }
+
+    /// Makes the backup, and fills in `run` as it proceeds. After an error, the backup is not sound.
+    async fn run(&mut self, run: &mut BackupRun) -> Result<(), String> {
+        let leader: &Leader = self.leader;
+        let (prepared, mut sources) =
+            tokio::join!(self.upkeep(Upkeep::prepare), Sources::gather(leader));
+        prepared?;
+        let mut has_unlocked: bool = false;
+        let mut has_made_room: bool = false;
+        for pass in 0..PASSES_MAX {
+            if pass > 0 {
+                sources = Sources::gather(leader).await;
+            }
+            let stored: Result<Vec<String>, String> = self.store(&sources, run).await;
+            let failures: &[String] = stored.as_deref().unwrap_or_else(slice::from_ref);
+            let is_full: bool = failures.iter().any(|it| means_full(it));
+            if failures.iter().any(|it| means_locked(it)) && !mem::replace(&mut has_unlocked, true)
+            {
+                self.restic(Restic::remove_abandoned_locks).await?;
+                continue;
+            }
+            // Damage can be the cause of a failure, so the check follows a failure, too.
+            let listing: Listing = match self.upkeep(Upkeep::check).await {
+                Ok(Some(listing)) => listing,
+                Ok(None) => continue,
+                Err(why) => return stored.and(Err(format!("the backup is not read back: {why}"))),
+            };
+            if is_full {
+                let why: &str = stored.as_ref().err().unwrap_or(&run.problem);
+                if mem::replace(&mut has_made_room, true) {
+                    return Err(format!("{why}; {MAKE_ROOM}"));
+                }
+                self.upkeep(move |upkeep, restic| upkeep.clean(restic, &listing, true))
+                    .await
+                    .map_err(|cause| format!("{why}; no room was made: {cause}"))?;
+                continue;
+            }
+            stored?;
+            listing.backup(&run.id).ok_or("the target has lost the new backup")?;
+            let cleaned: Result<(), String> =
+                self.upkeep(move |upkeep, restic| upkeep.clean(restic, &listing, false)).await;
+            if let Some(why) = cleaned.err().filter(|_| run.problem.is_empty()) {
+                run.problem = format!("old backups are not removed: {why}");
+            }
+            let is_damaged: bool = self.upkeep.record.checks.damaged.contains(&run.id);
+            return if is_damaged { Err(self.damage()) } else { Ok(()) };
+        }
+        Err(format!("the target keeps losing data ({})", self.upkeep.record.checks.damage))
     }
 }
 
 /// Tries to make a backup, and returns the result.
 pub(super) async fn run(leader: &Leader, backups: &Backups) -> BackupRun {
     let mut run = BackupRun { ticket: backups.revision, began: clock::now(), ..Default::default() };
-    let done = match open_repository(&leader.agent_token_key, &backups.target) {
-        Some(repository) => Attempt { leader, backups, repository }.run(&mut run).await,
-        None => Err("the stored credentials do not open; set the target again".into()),
+    let Some(repository) = open_repository(&leader.secrets.sealing, &backups.target) else {
+        let problem: String = "the stored credentials do not open; set the target again".into();
+        return BackupRun { ended: run.began, problem, ..run };
     };
-    if let Err(problem) = done {
+    let upkeep: Upkeep = Upkeep::new(
+        leader.identity.cluster.clone(),
+        backups.clone(),
+        leader.data_dir.join("backup"),
+    );
+    let mut attempt: Attempt<'_> =
+        Attempt { leader, backups, repository, upkeep, taken_over: Vec::new() };
+    if let Err(problem) = Box::pin(attempt.run(&mut run)).await {
         run.problem = problem;
+        run.is_complete = false;
     }
-    BackupRun { ended: clock::now(), ..run }
+    let Upkeep { record, has_pruned, .. } = attempt.upkeep;
+    BackupRun { ended: clock::now(), has_pruned, checks: Some(Box::new(record.checks)), ..run }
 }

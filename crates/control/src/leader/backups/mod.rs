@@ -1,23 +1,30 @@
 //! Makes a backup to the target whenever one is due.
 //!
 //! 1. `sources.rs` chooses for each HOME the node that stores it.
-//! 2. Each node stores its HOMEs in one snapshot.
+//! 2. The voters store the HOMEs (`parts.rs`).
 //! 3. The leader stores the state with the catalog of the HOMEs, which completes the backup.
-//! 4. After a backup with all HOMEs, the leader removes old backups by the retention.
+//! 4. The leader reads the backups back (`backup/upkeep.rs`). After it has repaired damage, removed
+//!    a lock or made room, it begins again at step 1.
+//! 5. The leader removes old backups by the retention.
 //!
 //! An attempt ends when the leader or the target changes. The nodes notice that their caller has
-//! gone, and a later attempt removes their snapshots. `attempt.rs` has the steps 2 to 4.
+//! gone, and a later attempt removes their snapshots. `attempt.rs` orders the steps.
 
 mod attempt;
+mod parts;
 mod sources;
 
 use std::time::Duration;
 
 use fleet_client::{Identity, cause, connect_node};
-use fleet_core::{NodeStatus, Operation, State, commands::NoteBackupRun, model::Backups};
+use fleet_core::{
+    NodeStatus, Operation, State, commands::NoteBackupRun, model::Backups,
+    rules::RULES_OF_BACKUP_CHECKS,
+};
 use fleet_proto::host::{
     DropBackupFilesRequest, agent_host_service_client::AgentHostServiceClient,
 };
+use fleet_restic::QUORUM_LOST_MAX;
 use fleet_runtime::clock;
 use fleet_types::{NodeId, Revision, limits::ASSIGNMENT_BYTES_MAX};
 use futures::future::join_all;
@@ -56,6 +63,14 @@ impl UpNode {
         connected.collect()
     }
 
+    /// Returns the voters that are up. No other node may get the secrets of the target.
+    pub fn voters(identity: &Identity, state: &State) -> Vec<Self> {
+        let is_voter = |node: &Self| -> bool {
+            state.nodes().get(&node.id).is_some_and(|it| it.role == fleet_core::Role::Voter)
+        };
+        Self::all(identity, state).into_iter().filter(is_voter).collect()
+    }
+
     /// Describes a call of this node that failed.
     pub fn failure(&self, status: &Status) -> String {
         match status.code() {
@@ -73,6 +88,20 @@ async fn target_changed(leader: &Leader, configured: Revision) {
     }
 }
 
+/// Returns once a quorum has confirmed that this node leads.
+async fn confirmed(leader: &Leader) {
+    while leader.raft.linearize().await.is_err() {
+        sleep(POLL).await;
+    }
+}
+
+/// Returns once this node may have a successor, which will remove the locks of this node.
+async fn quorum_lost(leader: &Leader) {
+    while timeout(QUORUM_LOST_MAX, confirmed(leader)).await.is_ok() {
+        sleep(QUORUM_LOST_MAX / 10).await;
+    }
+}
+
 /// Lets all nodes delete their files for backups. The next leader asks again.
 async fn drop_files(leader: &Leader) {
     let nodes = leader.raft.read(|state| UpNode::all(&leader.identity, state));
@@ -83,11 +112,15 @@ async fn drop_files(leader: &Leader) {
 }
 
 async fn back_up(leader: &Leader, backups: &Backups) {
-    let run = attempt::run(leader, backups).await;
+    let mut run = attempt::run(leader, backups).await;
     if run.problem.is_empty() {
         tracing::info!(id = run.id, homes = run.homes, "a backup is complete");
     } else {
         tracing::warn!(why = run.problem, "a backup has a problem");
+    }
+    if leader.raft.rules() < RULES_OF_BACKUP_CHECKS {
+        run.checks = None;
+        run.left_out.clear();
     }
     let operation = Operation::NoteBackupRun(NoteBackupRun { run });
     while let Err(status) = leader.proposer.submit(operation.clone()).await {
@@ -111,7 +144,9 @@ pub(super) async fn run(leader: Leader) {
         };
         let changed = target_changed(&leader, backups.configured);
         if backups.is_on {
+            confirmed(&leader).await;
             tokio::select! {
+                () = quorum_lost(&leader) => {}
                 () = Box::pin(back_up(&leader, &backups)) => {}
                 () = changed => {}
             }

@@ -1,6 +1,9 @@
 //! Conversions of the commands and the record about backups.
 
-use fleet_core::model::{BackupRun, BackupTarget, Backups, Retention};
+use fleet_core::{
+    commands::RequestBackup,
+    model::{BackupChecks, BackupRun, BackupTarget, Backups, Retention},
+};
 use fleet_types::{Revision, Timestamp};
 
 use super::{Result, need, parse};
@@ -34,6 +37,44 @@ pub(super) fn get_target(target: wire::BackupTargetRecord) -> BackupTarget {
     }
 }
 
+pub(super) fn put_request(request: &RequestBackup) -> wire::RequestBackup {
+    wire::RequestBackup { reads_all: request.reads_all, unwanted: request.unwanted.clone() }
+}
+
+pub(super) fn get_request(request: wire::RequestBackup) -> RequestBackup {
+    RequestBackup { reads_all: request.reads_all, unwanted: request.unwanted }
+}
+
+fn put_checks(checks: &BackupChecks) -> wire::BackupChecksRecord {
+    wire::BackupChecksRecord {
+        checked_ms: checks.checked.0,
+        repaired_ms: checks.repaired.0,
+        proved_ms: checks.proved.0,
+        round_began_ms: checks.round_began.0,
+        serial: checks.serial,
+        shares: checks.shares,
+        shares_read: checks.shares_read,
+        damaged: checks.damaged.clone(),
+        corrupt: checks.corrupt.clone(),
+        damage: checks.damage.clone(),
+    }
+}
+
+fn get_checks(checks: wire::BackupChecksRecord) -> BackupChecks {
+    BackupChecks {
+        checked: Timestamp(checks.checked_ms),
+        repaired: Timestamp(checks.repaired_ms),
+        proved: Timestamp(checks.proved_ms),
+        round_began: Timestamp(checks.round_began_ms),
+        serial: checks.serial,
+        shares: checks.shares,
+        shares_read: checks.shares_read,
+        damaged: checks.damaged,
+        corrupt: checks.corrupt,
+        damage: checks.damage,
+    }
+}
+
 pub(super) fn put_run(run: &BackupRun) -> wire::BackupRunRecord {
     wire::BackupRunRecord {
         ticket: run.ticket.0,
@@ -44,6 +85,8 @@ pub(super) fn put_run(run: &BackupRun) -> wire::BackupRunRecord {
         is_complete: run.is_complete,
         has_pruned: run.has_pruned,
         problem: run.problem.clone(),
+        left_out: run.left_out.clone(),
+        checks: run.checks.as_deref().map(put_checks),
     }
 }
 
@@ -57,6 +100,8 @@ pub(super) fn get_run(run: wire::BackupRunRecord) -> BackupRun {
         is_complete: run.is_complete,
         has_pruned: run.has_pruned,
         problem: run.problem,
+        left_out: run.left_out,
+        checks: run.checks.map(get_checks).map(Box::new),
     }
 }
 
@@ -72,6 +117,11 @@ pub(super) fn put_backups(backups: &Backups) -> wire::BackupsRecord {
         pruned_ms: backups.pruned.0,
         purged: backups.purged.iter().map(|(agent, at)| (agent.to_string(), at.0)).collect(),
         revision: backups.revision.0,
+        checks: (backups.checks != BackupChecks::default()).then(|| put_checks(&backups.checks)),
+        reads_all: backups.reads_all,
+        unwanted: backups.unwanted.iter().cloned().collect(),
+        restored_ms: backups.restored.0,
+        restored_from: backups.restored_from.clone(),
     }
 }
 
@@ -89,5 +139,10 @@ pub(super) fn get_backups(backups: wire::BackupsRecord) -> Result<Backups> {
         complete: Timestamp(backups.complete_ms),
         pruned: Timestamp(backups.pruned_ms),
         revision: Revision(backups.revision),
+        checks: backups.checks.map(get_checks).unwrap_or_default(),
+        reads_all: backups.reads_all,
+        unwanted: backups.unwanted.into_iter().collect(),
+        restored: Timestamp(backups.restored_ms),
+        restored_from: backups.restored_from,
     })
 }

@@ -1,0 +1,171 @@
+//! The cluster notices and repairs damage at the target, and finds its way out of a full target.
+//!
+//! `long/backup_faults.rs` runs these scenarios and more with both versions of restic, S3 and SFTP.
+
+use std::{
+    collections::BTreeSet,
+    fs,
+    io::Write,
+    path::{Path, PathBuf},
+    process::Command,
+};
+
+use cluster_tests::{CALM, Cluster, Said};
+use serde_json::Value;
+
+use crate::backup_target::{assert_fails, create};
+
+/// A small file system, until this value is dropped.
+pub struct Disk(pub tempfile::TempDir);
+
+impl Disk {
+    /// Mounts the file system. Only hosts that start later can see it.
+    pub fn new(size: &str) -> Self {
+        let folder = tempfile::tempdir_in("/var/tmp").unwrap();
+        let mut mount = Command::new("mount");
+        mount.args(["-t", "tmpfs", "-o", &format!("size={size}"), "tmpfs"]).arg(folder.path());
+        assert!(mount.status().unwrap().success());
+        Self(folder)
+    }
+
+    pub fn fill(&self) {
+        let mut filler = fs::File::options()
+            .create(true)
+            .append(true)
+            .open(self.0.path().join("filler"))
+            .unwrap();
+        while filler.write_all(&[1; 4_096]).is_ok() {}
+    }
+}
+
+impl Drop for Disk {
+    fn drop(&mut self) {
+        let _ = Command::new("umount").arg("--lazy").arg(self.0.path()).status();
+    }
+}
+
+/// A cluster of one node with the agents `f/a` and `f/b`, and its target.
+pub struct Shop {
+    pub cluster: Cluster,
+    /// The folder that has the objects of the repository.
+    pub folder: PathBuf,
+    /// The location, and the options with its credentials.
+    pub target: Vec<String>,
+    pub variables: Vec<(&'static str, String)>,
+    pub password: String,
+}
+
+pub fn files(folder: &Path) -> BTreeSet<PathBuf> {
+    let paths = fs::read_dir(folder).into_iter().flatten().map(|entry| entry.unwrap().path());
+    paths.flat_map(|path| if path.is_dir() { files(&path) } else { [path].into() }).collect()
+}
+
+impl Shop {
+    pub fn new(disk: &Disk) -> Self {
+        let cluster = Cluster::hosts(1).form(1, CALM);
+        cluster.ok(&["fleet", "create", "f"]);
+        ["f/a", "f/b"].iter().for_each(|agent| create(&cluster, agent, &[]));
+        let folder = disk.0.path().join("backups/our shop");
+        fs::create_dir_all(&folder).unwrap();
+        let target = vec![folder.to_str().unwrap().into()];
+        Self { cluster, folder, target, variables: Vec::new(), password: String::new() }
+    }
+
+    /// Runs a `backup` command that ends with the location.
+    pub fn at_target(&self, command: &str) -> Said {
+        let args = ["backup"].into_iter().chain(command.split(' '));
+        let args: Vec<&str> = args.chain(self.target.iter().map(String::as_str)).collect();
+        let variables: Vec<_> = self.variables.iter().map(|(name, it)| (*name, &**it)).collect();
+        self.cluster.on_with(1, &variables, &args, &self.password)
+    }
+
+    #[track_caller]
+    pub fn keep(&mut self, last: u32) {
+        let said = self.at_target(&format!(
+            "to --keep-last {last} --keep-hourly 0 --keep-daily 0 --keep-weekly 0"
+        ));
+        assert_eq!(said.code, 0, "{said:?}");
+        self.password = said.out;
+    }
+
+    /// Replaces the large file of `f/a`.
+    pub fn write(&self, size: &str) {
+        let script = format!("head -c {size} /dev/urandom > large");
+        self.cluster.ok(&["agent", "exec", "f/a", "--", "sh", "-c", &script]);
+    }
+
+    pub fn largest(&self, kind: &str) -> PathBuf {
+        files(&self.folder.join(kind))
+            .into_iter()
+            .max_by_key(|it| it.metadata().unwrap().len())
+            .unwrap()
+    }
+
+    /// Returns the column CHECK of `backup list`.
+    pub fn marks(&self) -> Vec<String> {
+        let listed = self.cluster.ok(&["backup", "list"]);
+        listed.lines().skip(1).map(|it| it.split_whitespace().last().unwrap().into()).collect()
+    }
+
+    /// Rehearses a restore, and returns the agents whose HOMEs fail.
+    #[track_caller]
+    pub fn hurt(&self, options: &str) -> Vec<String> {
+        let before = files(&self.folder);
+        let said = self.at_target(&format!("check {options}-o json --from"));
+        assert_eq!(files(&self.folder), before);
+        let answer: Value = serde_json::from_str(&said.out).unwrap_or_else(|_| panic!("{said:?}"));
+        assert_eq!(answer["restorable"], said.code == 0);
+        let hurt = answer["homes"].as_array().unwrap().iter().filter(|it| it["restored"] == false);
+        hurt.map(|home| home["agent"].as_str().unwrap().into()).collect()
+    }
+
+    #[track_caller]
+    pub fn assert_repairs(&self, options: &[&str]) {
+        let said = self.cluster.cli(&[&["backup", "now"], options].concat());
+        assert!(said.code == 0 && said.err.contains("needed a repair"), "{said:?}");
+    }
+
+    #[track_caller]
+    pub fn assert_status(&self, code: i32, text: &str) {
+        let said = self.cluster.cli(&["status"]);
+        assert!(said.code == code && said.out.contains(text), "{said:?}");
+    }
+
+    /// Loses an object whose data the node still has.
+    pub fn lose_and_heal(&mut self) {
+        self.write("100k");
+        self.keep(20);
+        let status = self.cluster.ok(&["status"]);
+        fs::remove_file(self.largest("data")).unwrap();
+        self.assert_repairs(&[]);
+        assert!(status.contains("restore proved: ") && !status.contains("not yet"), "{status}");
+        assert_eq!(self.marks(), ["sound", "sound"]);
+        self.assert_status(0, "has repaired damage");
+        assert!(self.hurt("").is_empty());
+    }
+
+    /// Fills the target to its last byte, and leaves by a shorter retention.
+    pub fn fill_and_leave(&mut self, disk: &Disk) {
+        for _ in 0..2 {
+            self.write("3M");
+            self.keep(20);
+        }
+        disk.fill();
+        self.write("2M");
+        assert_fails(&self.cluster.cli(&["backup", "now"]), "keep fewer backups");
+        disk.fill();
+        self.keep(1);
+        assert_eq!(self.marks(), ["sound"]);
+        assert!(self.hurt("").is_empty());
+        assert!(self.folder.join("fleet-cluster-reserve-2").exists());
+    }
+}
+
+#[test]
+fn the_next_backup_stores_a_lost_object_again() {
+    let disk = Disk::new("8m");
+    let mut shop = Shop::new(&disk);
+    shop.lose_and_heal();
+    let many = [&["backup", "delete"][..], &["1a2b3c4d"; 1_001]].concat();
+    assert_fails(&shop.cluster.cli(&many), "BACKUP_IDS_INVALID");
+}

@@ -1,0 +1,188 @@
+//! Targets that lose objects, fill up or stay locked, with Debian's restic and with restic 0.18.
+
+use std::{
+    fs,
+    os::unix::fs::FileExt,
+    path::Path,
+    process::Command,
+    time::{Duration, Instant},
+};
+
+use cluster_tests::{Cluster, until};
+
+use super::backup_servers::{S3_KEYS, Server, installed, s3_of_folder, sftp};
+use crate::{
+    backup_checks::{Disk, Shop, files},
+    backup_target::{QUICK_COPIES, assert_fails, create, ids},
+};
+
+fn use_new_restic(shop: &mut Shop) {
+    let folder = installed("backup-servers/new-restic");
+    let path = format!("{}:{}", folder.display(), std::env::var("PATH").unwrap());
+    shop.cluster.end(1, "TERM");
+    shop.cluster.start_with(1, |command| {
+        command.env("PATH", &path);
+    });
+    shop.cluster.wait_active(1);
+    crate::backup_target::memory(&shop.cluster, "f/a");
+    shop.variables.push(("PATH", path));
+}
+
+fn use_s3(shop: &mut Shop, disk: &Disk) -> Server {
+    // The first backup must create the bucket.
+    fs::remove_dir_all(shop.folder.parent().unwrap()).unwrap();
+    let server = s3_of_folder(&shop.cluster, disk.0.path());
+    shop.target = vec!["s3:http://10.87.0.254:8333/backups/our shop".into()];
+    shop.variables.extend([(S3_KEYS[0].0, S3_KEYS[0].1.into()), (S3_KEYS[1].0, "wrong".into())]);
+    let said = shop.at_target("to");
+    assert!(said.err.contains("signature") && !said.err.contains("did not answer"), "{said:?}");
+    shop.variables.push((S3_KEYS[1].0, S3_KEYS[1].1.into()));
+    server
+}
+
+fn use_sftp(shop: &mut Shop, _: &Disk) -> Server {
+    let keys = shop.cluster.shared().join("sshd");
+    shop.target = vec![
+        format!("sftp://backup@10.87.0.254:2222/{}", shop.folder.display()),
+        format!("--ssh-key={}/key", keys.display()),
+        format!("--ssh-known-hosts={}/known_hosts", keys.display()),
+    ];
+    sftp(&shop.cluster, &keys)
+}
+
+fn change(object: &Path) {
+    fs::File::options().write(true).open(object).unwrap().write_all_at(b"rotten", 40).unwrap();
+}
+
+fn on_server(is_new: bool, start: fn(&mut Shop, &Disk) -> Server) {
+    let disk = Disk::new("16m");
+    let mut shop = Shop::new(&disk);
+    if is_new {
+        use_new_restic(&mut shop);
+    }
+    let _server = start(&mut shop, &disk);
+    shop.lose_and_heal();
+    change(&shop.largest("data"));
+    shop.assert_repairs(&["--read-all"]);
+    shop.fill_and_leave(&disk);
+}
+
+#[test]
+fn s3_is_repaired_and_emptied_by_old_restic() {
+    on_server(false, use_s3);
+}
+
+#[test]
+fn s3_is_repaired_and_emptied_by_new_restic() {
+    on_server(true, use_s3);
+}
+
+#[test]
+fn sftp_is_repaired_and_emptied_by_old_restic() {
+    on_server(false, use_sftp);
+}
+
+#[test]
+fn sftp_is_repaired_and_emptied_by_new_restic() {
+    on_server(true, use_sftp);
+}
+
+/// Damages data that only one earlier backup has.
+fn damage_for_good(shop: &mut Shop, disk: &Disk) {
+    shop.keep(20);
+    shop.write("200k");
+    shop.keep(20);
+    change(&shop.largest("data"));
+    assert_eq!(shop.hurt(""), ["f/a"]);
+    shop.write("100k");
+    shop.assert_repairs(&["--read-all"]);
+    let said = shop.cluster.cli(&["backup", "now"]);
+    assert!(said.code == 0 && !said.err.contains("repair"), "{said:?}");
+    assert_eq!(shop.marks(), ["sound", "sound", "DAMAGED", "sound"]);
+    shop.assert_status(6, "BACKUP_DAMAGED");
+    let all = ids(&shop.cluster);
+    assert_eq!(shop.hurt(&format!("--backup {} ", all[2])), ["f/a"]);
+    assert_fails(&shop.cluster.cli(&["backup", "delete", &all[0]]), "BACKUP_NEEDED");
+    assert_fails(&shop.cluster.cli(&["backup", "delete", "latest"]), "BACKUP_NOT_FOUND");
+    disk.fill();
+    assert_fails(&shop.cluster.cli(&["backup", "now"]), "delete --damaged");
+    shop.cluster.ok(&["backup", "delete", "--damaged"]);
+    shop.assert_status(0, "has repaired damage");
+}
+
+/// Damages the structure, of which the node has copies in restic's cache.
+fn damage_structure(shop: &mut Shop, _: &Disk) {
+    shop.write("100k");
+    shop.keep(1);
+    fs::remove_file(shop.largest("index")).unwrap();
+    shop.keep(1);
+    change(&shop.largest("index"));
+    change(&shop.largest("snapshots"));
+    fs::write(shop.largest("data"), "cut").unwrap();
+    shop.assert_repairs(&[]);
+    assert!(shop.hurt("").is_empty());
+    files(&shop.folder.join("data")).iter().for_each(|object| change(object));
+    shop.assert_repairs(&[]);
+    files(&shop.folder.join("data")).iter().for_each(|object| fs::remove_file(object).unwrap());
+    shop.assert_repairs(&[]);
+    assert_eq!(shop.marks(), ["sound"]);
+    assert!(shop.hurt("").is_empty());
+}
+
+fn with_both_versions(scenario: fn(&mut Shop, &Disk)) {
+    for is_new in [false, true] {
+        let disk = Disk::new("16m");
+        let mut shop = Shop::new(&disk);
+        if is_new {
+            use_new_restic(&mut shop);
+        }
+        scenario(&mut shop, &disk);
+    }
+}
+
+#[test]
+fn only_the_hurt_backup_is_marked_and_can_be_deleted() {
+    with_both_versions(damage_for_good);
+}
+
+#[test]
+fn the_cache_hides_no_damage_of_the_structure() {
+    with_both_versions(damage_structure);
+}
+
+#[test]
+fn a_folder_without_a_free_byte_has_a_way_out() {
+    with_both_versions(Shop::fill_and_leave);
+}
+
+#[test]
+fn the_lock_of_a_dead_node_ends_with_the_next_backup() {
+    let mut cluster = Cluster::hosts(3).timers(QUICK_COPIES).form(3, "default");
+    cluster.ok(&["fleet", "create", "f"]);
+    create(&cluster, "f/a", &[]);
+    let folder = cluster.shared().join("backups");
+    fs::create_dir(&folder).unwrap();
+    let keep = ["--keep-last=1", "--keep-hourly=0", "--keep-daily=0", "--keep-weekly=0"];
+    cluster.ok(&[&["backup", "to", folder.to_str().unwrap()], &keep[..]].concat());
+    // Second names retain the shared and the exclusive locks of a whole backup.
+    let (locks, saved) = (folder.join("locks"), cluster.shared().join("locks"));
+    fs::create_dir(&saved).unwrap();
+    let first = files(&folder.join("snapshots"));
+    cluster.ok(&["backup", "now", "--no-wait"]);
+    let began = Instant::now();
+    while first.iter().any(|snapshot| snapshot.exists()) {
+        assert!(began.elapsed() < Duration::from_secs(240), "the first backup stays");
+        for lock in files(&locks).iter().filter(|it| it.file_name().unwrap().len() == 64) {
+            let _ = fs::hard_link(lock, saved.join(lock.file_name().unwrap()));
+        }
+        std::thread::sleep(Duration::from_millis(10));
+    }
+    cluster.power_off(cluster.leader());
+    assert!(files(&saved).len() >= 2);
+    Command::new("cp").arg("-rnT").args([&saved, &locks]).status().unwrap();
+    until(240, "a backup without a problem", || {
+        let said = cluster.cli(&["backup", "now"]);
+        (said.code == 0 && !said.err.contains("warning")).then_some(())
+    });
+    assert!(files(&locks).is_empty());
+}

@@ -1,0 +1,170 @@
+//! Interprets the messages of restic, which has few exit codes, and none of them in version 0.14.
+
+use std::{fs::File, io, os::unix::fs::FileExt};
+
+use fleet_proto::v1::BackupCredentials;
+
+use crate::ResticError;
+
+/// Most bytes to read of the start of restic's messages, and of their end.
+const PIECE_BYTES: usize = 512 << 10;
+/// Most characters to show of one line.
+const LINE_CHARS_MAX: usize = 300;
+/// Words between a failed request and the pause before restic repeats the request.
+const RETRY: &str = "returned error, retrying after ";
+/// Pause from which on a repeated request counts as failed, in seconds. Restic 0.14 gives up
+/// before such a pause, but 0.18 goes on for 15 minutes.
+const RETRY_PAUSE_S_MAX: f64 = 30.0;
+/// Words with which targets say that they are full, that an object is missing, and that a write
+/// has failed for another reason than room.
+const FULL: [&str; 4] = ["no space left", "quota", "minimum free d", "insufficient storage"];
+const ABSENT: [&str; 2] = ["no such file", "does not exist"];
+const NOT_FULL: [&str; 4] = ["connection", "denied", "read-only", "timeout"];
+/// Beginnings of the texts of [`ResticError::Full`] and [`ResticError::Locked`].
+pub(crate) const IS_FULL: &str = "the target takes no more data";
+pub(crate) const IS_LOCKED: &str = "the repository is locked";
+
+fn has_any(line: &str, words: &[&str]) -> bool {
+    let line: String = line.to_lowercase();
+    words.iter().any(|word| line.contains(word))
+}
+
+/// Returns whether the failure of a node, which arrives as text, is that of a full target.
+pub fn means_full(failure: &str) -> bool {
+    // Nodes of release 0.3.0 pass on restic's own words.
+    failure.contains(IS_FULL) || failure.contains("Save(<") && has_any(failure, &FULL)
+}
+
+/// Returns whether the failure of a node, which arrives as text, is that of a locked repository.
+pub fn means_locked(failure: &str) -> bool {
+    failure.contains(IS_LOCKED)
+}
+
+/// Reads the messages so far. The file's position stays, because restic writes there.
+pub(crate) fn read(file: &File) -> io::Result<String> {
+    let piece: u64 = PIECE_BYTES as u64;
+    let end: u64 = file.metadata()?.len().saturating_sub(piece).max(piece);
+    let mut bytes: Vec<u8> = vec![0; 2 * PIECE_BYTES];
+    let mut length: usize = file.read_at(&mut bytes[..PIECE_BYTES], 0)?;
+    length += file.read_at(&mut bytes[length..], end)?;
+    Ok(String::from_utf8_lossy(&bytes[..length]).into_owned())
+}
+
+/// Returns the first of restic's messages, which often has the cause, and its last fatal one.
+pub(crate) fn summary(messages: &str, credentials: &BackupCredentials) -> String {
+    let mut messages = messages.to_owned();
+    for secret in [&credentials.password, &credentials.s3_secret_access_key] {
+        // Hiding a very short secret would make the message unreadable.
+        if secret.len() >= 6 {
+            messages = messages.replace(secret, "***");
+        }
+    }
+    // `ssh` draws a frame around its warning about a changed key.
+    let lines = messages.lines().map(str::trim);
+    let lines = lines.filter(|line| !line.is_empty() && !line.contains("@@@"));
+    let fatal = lines.clone().rfind(|line| line.starts_with("Fatal: "));
+    let mut shown: Vec<&str> = lines.take(1).chain(fatal).collect();
+    shown.dedup();
+    let short =
+        |line: &str| line.trim_start_matches("Fatal: ").chars().take(LINE_CHARS_MAX).collect();
+    shown.into_iter().map(short).collect::<Vec<String>>().join("; ")
+}
+
+fn retries<'a>(messages: &'a str, request: &'a str) -> impl Iterator<Item = &'a str> {
+    messages.lines().filter(move |line| line.contains(request) && line.contains(RETRY))
+}
+
+/// Returns whether restic 0.18 keeps asking for a repository, as after a wrong key of S3.
+fn cannot_open(messages: &str) -> bool {
+    retries(messages, "(<config/").count() >= 3
+}
+
+fn has_long_pause(line: &str) -> bool {
+    let pause: &str = line.split(RETRY).nth(1).and_then(|it| it.split(':').next()).unwrap_or("");
+    let seconds: Option<f64> = pause.trim_end_matches('s').parse().ok();
+    seconds.map_or(pause.contains('m') && !pause.ends_with("ms"), |it| it >= RETRY_PAUSE_S_MAX)
+}
+
+/// Returns whether a restic that still runs only repeats requests that will fail.
+pub(crate) fn is_hopeless(messages: &str) -> bool {
+    // Restic 0.14 asks for 45 s for each directory in a lost object.
+    let is_cut: bool = messages.contains(": unexpected file size");
+    let is_lost = |line: &&str| -> bool { is_cut || has_any(line, &ABSENT) };
+    cannot_open(messages)
+        || retries(messages, "Load(<data/").filter(is_lost).count() >= 2
+        || retries(messages, "Save(<").any(|line| has_any(line, &FULL))
+        || retries(messages, "").any(has_long_pause)
+}
+
+/// Returns whether restic has read wrong bytes, from the target or from its cache.
+pub(crate) fn has_wrong_bytes(messages: &str) -> bool {
+    has_any(messages, &["invalid data returned", "ciphertext verification failed"])
+}
+
+/// Returns the error of a restic that has failed. `said` is the [`summary`] of `messages`.
+pub(crate) fn error(
+    command: &str,
+    code: Option<i32>,
+    said: String,
+    messages: String,
+) -> ResticError {
+    let is_refused = |line: &str| -> bool {
+        // Many servers report a full disk as an internal error.
+        line.contains("Save(<") && !has_any(line, &NOT_FULL)
+            || !matches!(command, "restore" | "check") && has_any(line, &FULL[..1])
+    };
+    if messages.contains("wrong password") {
+        ResticError::WrongPassword
+    } else if messages.contains("Is there a repository") || cannot_open(&messages) {
+        ResticError::NoRepository(said)
+    } else if code == Some(3) || messages.contains("ignoring error for ") {
+        ResticError::Files { said, messages }
+    } else if has_any(&messages, &["is already locked", "invalid lock"]) {
+        ResticError::Locked(said)
+    } else if messages.lines().any(is_refused) {
+        ResticError::Full(said)
+    } else if command == "check" {
+        ResticError::Files { said, messages }
+    } else {
+        ResticError::Failed(said)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_summary_has_the_cause_and_the_verdict_but_no_secret() {
+        let credentials = BackupCredentials { password: "hunter22".into(), ..Default::default() };
+        let messages =
+            "subprocess ssh: Permission denied\nretrying\nFatal: hunter22 failed\nmore\n";
+        assert_eq!(
+            summary(messages, &credentials),
+            "subprocess ssh: Permission denied; *** failed"
+        );
+        assert_eq!(summary("Fatal: full\n", &credentials), "full");
+    }
+
+    #[test]
+    fn only_requests_that_cannot_succeed_end_restic_early() {
+        let retry =
+            |request: &str, pause: &str, why: &str| format!("{request} {RETRY}{pause}: {why}\n");
+        let lost = retry("Load(<data/82504d321a>, 251, 750)", "1.08s", "file does not exist");
+        assert!(is_hopeless(&lost.repeat(2)) && !is_hopeless(&lost));
+        for (pause, why, is_over) in [
+            ("552.3ms", "connection reset", false),
+            ("28.1s", "connection reset", false),
+            ("1m2.5s", "connection reset", true),
+            ("552.3ms", "Bucket quota exceeded", true),
+        ] {
+            let messages = retry("Save(<data/82504d321a>)", pause, why);
+            assert_eq!(is_hopeless(&messages), is_over, "{messages}");
+            let text = error("backup", None, String::new(), messages).to_string();
+            assert_eq!(means_full(&text), why.contains("quota"), "{text}");
+        }
+        let bucket = retry("Stat(<config/0000000000>)", "1s", "no bucket").repeat(3);
+        assert!(is_hopeless(&bucket));
+        assert!(matches!(error("cat", None, String::new(), bucket), ResticError::NoRepository(_)));
+    }
+}
