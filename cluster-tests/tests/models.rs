@@ -179,14 +179,14 @@ fn a_bad_provider_leaks_no_key_and_fakes_no_success() {
     };
     assert_answer(&ask("redirect", false), 502, "redirects (307)");
     assert_answer(&ask("busy", false), 429, "retry-after: 7");
-    assert_answer(&ask("refuses", false), 401, "is wrong");
+    assert_answer(&ask("refuses", false), 502, "temporarily unavailable");
     assert_answer(&ask("tells", true), 200, "Bearer ****");
     assert_answer(&ask("unmetered", false), 200, "hello");
     let cut = ask("cut", true);
     assert!(cut.code != 0 && !cut.out.contains("[DONE]"), "{cut:?}");
     assert_eq!(provider.calls().len(), 6, "a call was repeated");
     let total = usage(&cluster, 6);
-    assert_eq!([&total["failedCalls"], &total["callsWithoutFigures"]], ["3", "2"], "{total}");
+    assert_eq!([&total["failedCalls"], &total["callsWithoutFigures"]], ["4", "2"], "{total}");
     assert!(total["estimatedTokens"].is_string(), "{total}");
 
     let large = format!("head -c 33554433 /dev/zero | {}", curl(CHAT, "--data-binary @-"));
@@ -291,8 +291,21 @@ fn status_names_a_route_whose_provider_is_down_until_a_call_succeeds() {
     (0..3).for_each(|_| assert_answer(&ask(), 502, "does not answer"));
     let is_named = || cluster.cli(&["status"]).out.contains("route main of fleet f has no working");
     until(20, "the problem", || is_named().then_some(()));
+    assert!(cluster.ok(&["fleet", "get", "f"]).contains("main: no working provider on n1"));
     fs::remove_dir_all(cluster.context().with_file_name("provider")).unwrap();
     let _provider = Provider::start(&cluster);
     assert_answer(&ask(), 200, "");
     until(20, "the end of the problem", || (!is_named()).then_some(()));
+}
+
+#[test]
+fn slow_first_bytes_through_a_route_are_measured() {
+    let (cluster, _provider) = with_routes(1, CALM);
+    let program = include_str!("../agents/first_byte.py");
+    let direct = format!("{URL}/v1");
+    let ways = [&*direct, KEY, "$FLEET_URL/models/main", "$FLEET_KEY"];
+    let command = ["agent", "exec", "f/a", "--", "python3", "-c", program];
+    let medians = cluster.ok(&[&command[..], &ways].concat());
+    eprintln!("median microseconds to the first byte, direct and route: {medians}");
+    assert_eq!(medians.split_whitespace().count(), 2);
 }

@@ -5,21 +5,29 @@
 
 use std::{
     io,
-    net::SocketAddr,
-    sync::{Arc, OnceLock},
+    net::{IpAddr, SocketAddr},
+    sync::Arc,
     time::Duration,
 };
 
+use base64::prelude::{BASE64_STANDARD, Engine};
 use futures::{StreamExt, stream::FuturesUnordered};
-use http::Uri;
+use http::{StatusCode, Uri};
+use rustls_native_certs::load_native_certs;
 use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt},
     net::{TcpStream, lookup_host},
-    time::sleep,
+    sync::{Mutex, MutexGuard},
+    task::spawn_blocking,
+    time::{Instant, sleep},
 };
 use tokio_rustls::{
     TlsConnector,
     client::TlsStream,
-    rustls::{ClientConfig, RootCertStore, pki_types::ServerName},
+    rustls::{
+        ClientConfig, RootCertStore,
+        pki_types::{CertificateDer, ServerName, pem::PemObject},
+    },
 };
 use tokio_util::either::Either;
 
@@ -30,26 +38,66 @@ type Error = Box<dyn std::error::Error + Send + Sync>;
 /// Time after which the next address of a server is tried beside the previous ones (RFC 8305).
 const NEXT_ADDRESS: Duration = Duration::from_millis(250);
 
-/// Returns the settings of TLS, with the root certificates of this machine.
-fn tls() -> TlsConnector {
-    static CONFIG: OnceLock<Arc<ClientConfig>> = OnceLock::new();
-    let config = CONFIG.get_or_init(|| {
-        let mut roots = RootCertStore::empty();
-        roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-        if roots.is_empty() {
-            tracing::warn!("this machine has no root certificates: install ca-certificates");
-        }
-        Arc::new(ClientConfig::builder().with_root_certificates(roots).with_no_client_auth())
-    });
-    TlsConnector::from(config.clone())
+/// Shortest time between two readings of the machine's root certificates.
+const ROOTS_KEPT_MIN: Duration = Duration::from_secs(1);
+
+/// Most bytes of a proxy's answer to `CONNECT`.
+const PROXY_ANSWER_BYTES_MAX: usize = 16 << 10;
+
+/// The settings of TLS with the machine's root certificates, and the time of their reading.
+static MACHINE_ROOTS: Mutex<Option<(TlsConnector, Instant)>> = Mutex::const_new(None);
+
+/// A connection with or without TLS.
+pub type Stream = Either<TcpStream, TlsStream<TcpStream>>;
+
+/// The settings of a connection. Empty values connect directly, with the machine's roots.
+#[derive(Clone, Default, PartialEq, Eq, Hash)]
+pub struct Options {
+    /// Root certificates in PEM, which replace the machine's roots.
+    pub ca: String,
+    /// Address of an HTTP proxy.
+    pub proxy: String,
+    /// `user:password` for the proxy.
+    pub proxy_login: String,
+}
+
+/// Reads root certificates in PEM; none unless the text has certificates, and all are valid.
+pub fn parse_roots(pem: &str) -> Option<RootCertStore> {
+    let mut roots: RootCertStore = RootCertStore::empty();
+    for certificate in CertificateDer::pem_slice_iter(pem.as_bytes()) {
+        roots.add(certificate.ok()?).ok()?;
+    }
+    (!roots.is_empty()).then_some(roots)
+}
+
+fn trusting(roots: RootCertStore) -> TlsConnector {
+    Arc::new(ClientConfig::builder().with_root_certificates(roots).with_no_client_auth()).into()
+}
+
+/// Returns the settings of TLS with the machine's roots, as they were at most `age_max` ago.
+async fn machine_tls(age_max: Duration) -> Result<TlsConnector, Error> {
+    let mut known: MutexGuard<'_, Option<(TlsConnector, Instant)>> = MACHINE_ROOTS.lock().await;
+    if let Some((tls, _)) = known.as_ref().filter(|(_, read)| read.elapsed() < age_max) {
+        return Ok(tls.clone());
+    }
+    let mut roots: RootCertStore = RootCertStore::empty();
+    roots.add_parsable_certificates(spawn_blocking(load_native_certs).await?.certs);
+    if roots.is_empty() {
+        return Err("this machine has no root certificates: install ca-certificates".into());
+    }
+    Ok(known.insert((trusting(roots), Instant::now())).0.clone())
+}
+
+fn check_address(address: IpAddr) -> Result<(), Error> {
+    if blocked_addresses().any(|ip| ip == address.to_canonical()) {
+        return Err(format!("this node blocks the address {address} for agents").into());
+    }
+    Ok(())
 }
 
 async fn connect_tcp(host: &str, port: u16) -> Result<TcpStream, Error> {
     let addresses: Vec<SocketAddr> = lookup_host((host, port)).await?.collect();
-    let is_blocked = |it: &&SocketAddr| blocked_addresses().any(|ip| ip == it.ip().to_canonical());
-    if let Some(blocked) = addresses.iter().find(is_blocked) {
-        return Err(format!("this node blocks the address {} for agents", blocked.ip()).into());
-    }
+    addresses.iter().try_for_each(|it| check_address(it.ip()))?;
     let attempt = |(position, address): (u32, SocketAddr)| async move {
         if position > 0 {
             sleep(NEXT_ADDRESS * position).await;
@@ -67,15 +115,75 @@ async fn connect_tcp(host: &str, port: u16) -> Result<TcpStream, Error> {
     Err(failure.into())
 }
 
-/// Connects to the host of an `http` or `https` address.
-pub async fn connect(uri: &Uri) -> Result<Either<TcpStream, TlsStream<TcpStream>>, Error> {
-    let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);
-    let is_encrypted = uri.scheme_str() == Some("https");
-    let stream =
-        connect_tcp(host, uri.port_u16().unwrap_or(if is_encrypted { 443 } else { 80 })).await?;
+fn is_encrypted(uri: &Uri) -> bool {
+    uri.scheme_str() == Some("https")
+}
+
+fn host_of(uri: &Uri) -> &str {
+    uri.host().unwrap_or_default().trim_matches(['[', ']'])
+}
+
+fn port_of(uri: &Uri) -> u16 {
+    uri.port_u16().unwrap_or(if is_encrypted(uri) { 443 } else { 80 })
+}
+
+/// Opens a tunnel through an HTTP proxy, which resolves the host's name.
+async fn tunnel(uri: &Uri, options: &Options) -> Result<TcpStream, Error> {
+    host_of(uri).parse().map_or(Ok(()), check_address)?;
+    let proxy: Uri = options.proxy.parse()?;
+    let mut stream: TcpStream = connect_tcp(host_of(&proxy), port_of(&proxy)).await?;
+    let target: String = format!("{}:{}", uri.host().unwrap_or_default(), port_of(uri));
+    let mut request: String = format!("CONNECT {target} HTTP/1.1\r\nHost: {target}\r\n");
+    if !options.proxy_login.is_empty() {
+        let login: String = BASE64_STANDARD.encode(&options.proxy_login);
+        request += &format!("Proxy-Authorization: Basic {login}\r\n");
+    }
+    stream.write_all((request + "\r\n").as_bytes()).await?;
+    // Read single bytes, so that no byte of the tunnel is lost.
+    let mut answer: Vec<u8> = Vec::new();
+    while !answer.ends_with(b"\n\r\n") && !answer.ends_with(b"\n\n") {
+        if answer.len() >= PROXY_ANSWER_BYTES_MAX {
+            return Err("the answer does not end".into());
+        }
+        answer.push(stream.read_u8().await?);
+    }
+    let status: &[u8] = answer.split(u8::is_ascii_whitespace).nth(1).unwrap_or_default();
+    let status: StatusCode = StatusCode::from_bytes(status)?;
+    if status.is_success() { Ok(stream) } else { Err(format!("status {status}").into()) }
+}
+
+async fn open(uri: &Uri, options: &Options) -> Result<TcpStream, Error> {
+    let stream: TcpStream = if options.proxy.is_empty() {
+        connect_tcp(host_of(uri), port_of(uri)).await?
+    } else {
+        let failed = |error: Error| format!("no tunnel through {}: {error}", options.proxy);
+        tunnel(uri, options).await.map_err(failed)?
+    };
     stream.set_nodelay(true)?;
-    if !is_encrypted {
+    Ok(stream)
+}
+
+/// Connects to the host of an `http` or `https` address.
+pub async fn connect(uri: &Uri) -> Result<Stream, Error> {
+    connect_with(uri, &Options::default()).await
+}
+
+/// Connects like [`connect`], with other roots or through a proxy.
+pub async fn connect_with(uri: &Uri, options: &Options) -> Result<Stream, Error> {
+    let stream: TcpStream = open(uri, options).await?;
+    if !is_encrypted(uri) {
         return Ok(Either::Left(stream));
     }
-    Ok(Either::Right(tls().connect(ServerName::try_from(host.to_owned())?, stream).await?))
+    let name: ServerName<'static> = ServerName::try_from(host_of(uri).to_owned())?;
+    if !options.ca.is_empty() {
+        let roots: RootCertStore = parse_roots(&options.ca).ok_or("`ca` has no certificate")?;
+        return Ok(Either::Right(trusting(roots).connect(name, stream).await?));
+    }
+    match machine_tls(Duration::MAX).await?.connect(name.clone(), stream).await {
+        // The operator may have installed the missing root since the last reading.
+        Err(error) if error.kind() == io::ErrorKind::InvalidData => {}
+        result => return Ok(Either::Right(result?)),
+    }
+    let tls: TlsConnector = machine_tls(ROOTS_KEPT_MIN).await?;
+    Ok(Either::Right(tls.connect(name, open(uri, options).await?).await?))
 }

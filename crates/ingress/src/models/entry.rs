@@ -2,36 +2,36 @@
 //!
 //! # Guarantees
 //! - The provider's key reaches no agent, neither in an answer nor in an error.
-//! - A call reaches the provider at most once, and only while the agent has a lease.
+//! - A call reaches each of its targets at most once, and only while the agent has a lease.
 //! - A call that has begun is finished, even if it spends the rest of a budget.
 
 use std::{
     collections::BTreeMap,
     path::Path,
-    sync::{Arc, Mutex, atomic::Ordering},
+    sync::{Arc, Mutex},
     time::Duration,
 };
 
-use fleet_proto::{
-    host::{Allowance, FleetRoutes, SetRoutesRequest},
-    v1::ModelRoute,
-};
-use fleet_types::{
-    AgentId,
-    limits::{MODEL_CALLS_MAX, MODEL_REQUEST_BYTES_MAX},
-};
+use fleet_proto::host::{FleetRoutes, SetRoutesRequest};
+use fleet_types::{AgentId, limits::MODEL_CALLS_MAX};
 use http::{Request, Response, StatusCode, request::Parts};
-use http_body_util::{BodyExt, LengthLimitError, Limited};
-use hyper::body::{Body as _, Bytes, Frame, Incoming};
+use http_body_util::BodyExt;
+use hyper::body::{Bytes, Incoming};
 use tokio::{sync::watch, time::timeout};
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
 use super::{
     Body,
-    answer::{self, Meter, Refusal, SILENCE_MAX},
+    answer::Refusal,
+    budgets::{Budgets, Permit},
+    buffer::Buffers,
     counters::Counters,
-    formats::{self, Call},
-    upstream::{Upstream, base_of},
+    failures::Failures,
+    fallback::Admitted,
+    formats::{self, Call, Kind},
+    request::Facts,
+    target::Target,
+    upstream::Upstream,
 };
 use crate::backend::Backend;
 
@@ -50,8 +50,10 @@ pub struct Entry {
     /// Reason why agents cannot connect; empty if they can.
     pub(super) problem: Mutex<String>,
     /// Routes whose providers fail.
-    pub(super) failures: Arc<super::failures::Failures>,
-    upstream: Upstream,
+    pub(super) failures: Arc<Failures>,
+    pub(super) upstream: Upstream,
+    pub(super) budgets: Arc<Budgets>,
+    buffers: Buffers,
     open_calls: Arc<Mutex<BTreeMap<AgentId, usize>>>,
 }
 
@@ -75,26 +77,6 @@ impl Drop for OpenCall {
     }
 }
 
-/// A call that has passed all checks.
-struct Checked {
-    /// The route, as `fleet/route`.
-    route: String,
-    /// The request for the provider, without its body.
-    request: Request<()>,
-    is_for_agent: bool,
-    /// Names the route and its provider in errors.
-    provider: String,
-    key: String,
-    uses_tokens: bool,
-    open: OpenCall,
-}
-
-fn too_large() -> Refusal {
-    let why =
-        format!("a request to a model may have {} MiB: send less", MODEL_REQUEST_BYTES_MAX >> 20);
-    Refusal::new(StatusCode::PAYLOAD_TOO_LARGE, "request_too_large", why)
-}
-
 fn not_found(why: String) -> Refusal {
     Refusal::new(StatusCode::NOT_FOUND, "not_found", why)
 }
@@ -108,44 +90,45 @@ fn routes_of<'a>(all: &'a SetRoutesRequest, agent: &AgentId) -> Option<&'a Fleet
     all.fleets.get(agent.fleet.as_str()).filter(|it| it.agents.contains_key(agent.agent.as_str()))
 }
 
-/// Returns the request for the provider of a route, and whether the call uses tokens.
-fn request_for(
-    route: &ModelRoute,
-    key: &str,
+/// Reads a request, and refuses a request that would escape the count or the allowed models.
+fn examine(
+    target: &Target<'_>,
     head: &Parts,
-    path: &str,
-) -> Result<(Request<()>, bool), Refusal> {
-    let api = route.api();
-    let Some(call) = Call::of(api, &head.method, path) else {
-        let (method, known) = (&head.method, formats::known_calls(api));
-        return Err(not_found(format!(
-            "{method} {path:.80} does not pass; this route offers GET models, and {known}"
-        )));
-    };
-    let base = route.target_agent.parse().map_or_else(|_| route.url.clone(), |it| base_of(&it));
-    let mut request = Request::new(());
-    *request.method_mut() = head.method.clone();
-    let uri = call.at(api, &base, head.uri.query());
-    *request.uri_mut() = uri.ok_or_else(|| not_found("the query is not valid".into()))?;
-    *request.headers_mut() =
-        formats::request_headers(api, &head.headers, key).ok_or_else(|| {
-            unavailable(format!(
-                "the secret {} has several lines, so it is no key: set it again",
-                route.secret
-            ))
-        })?;
-    Ok((request, call.uses_tokens))
+    call: &Call<'_>,
+    body: &[u8],
+) -> Result<Facts, Refusal> {
+    let facts: Facts = Facts::of(call.path, &head.headers, body)?;
+    if facts.is_background && !facts.is_stream {
+        let why: &str = "the node cannot count a background response: set `stream`, or leave \
+                         `background` out";
+        return Err(Refusal::new(StatusCode::BAD_REQUEST, "background_not_allowed", why));
+    }
+    if !target.allows(head, call, &facts) {
+        let why: String = format!(
+            "route {} does not allow this request for \"{:.80}\": send JSON or a multipart form \
+             that names exactly one model of {}",
+            target.subject.route,
+            facts.model,
+            target.route.allowed_models.join(", ")
+        );
+        return Err(Refusal::new(StatusCode::BAD_REQUEST, "model_not_allowed", why));
+    }
+    Ok(facts)
 }
 
 impl Entry {
     /// Creates the entry, which keeps its counters in the directory `data`.
     pub fn new(backend: Arc<dyn Backend>, data: &Path) -> Self {
+        let routes: watch::Sender<Option<Arc<SetRoutesRequest>>> = watch::Sender::new(None);
+        let counters: Arc<Counters> = Arc::new(Counters::open(data.join("usage")));
         Self {
             backend: backend.clone(),
-            routes: watch::Sender::new(None),
-            counters: Arc::new(Counters::open(data.join("usage"))),
+            budgets: Budgets::new(counters.clone(), routes.subscribe()),
+            failures: Arc::new(Failures::new(routes.subscribe())),
+            buffers: Buffers::new(),
+            routes,
+            counters,
             problem: Mutex::default(),
-            failures: Arc::default(),
             upstream: Upstream::new(backend),
             open_calls: Arc::default(),
         }
@@ -207,106 +190,53 @@ impl Entry {
         routes.borrow().clone().ok_or_else(|| unavailable(why.into()))
     }
 
-    /// Refuses a call when the budget of the agent or of its fleet is spent.
-    fn check_budgets(&self, day: u32, fleet: &FleetRoutes, agent: &AgentId) -> Result<(), Refusal> {
-        let today = self.counters.today();
-        let check = |allowance: Option<&Allowance>, is_fleet: bool| {
-            let Some(allowance) = allowance.filter(|it| it.tokens_per_day > 0) else {
-                return Ok(());
-            };
-            let is_counted =
-                |it: &AgentId| if is_fleet { it.fleet == agent.fleet } else { it == agent };
-            let elsewhere = if day == today.0 { allowance.used_elsewhere } else { 0 };
-            let used = self.counters.tokens(today, is_counted).saturating_add(elsewhere);
-            if used < allowance.tokens_per_day {
-                return Ok(());
-            }
-            let (kind, name) = if is_fleet {
-                ("fleet", agent.fleet.to_string())
-            } else {
-                ("agent", agent.to_string())
-            };
-            // OpenClaw takes other words for an unpaid bill, and then gives the route up for long.
-            let why = format!(
-                "daily usage limit reached; the budget of {kind} {name} is spent: {used} of {} tokens. \
-                 Try again at 00:00 UTC, or raise it with `fleet-cluster {kind} update {name} --tokens-per-day`",
-                allowance.tokens_per_day
-            );
-            Err(Refusal::new(StatusCode::PAYMENT_REQUIRED, "budget_spent", why))
-        };
-        check(fleet.agents.get(agent.agent.as_str()), false)?;
-        check(fleet.allowance.as_ref(), true)
-    }
-
-    async fn check(&self, head: &Parts, close: &CancellationToken) -> Result<Checked, Refusal> {
-        let open = self.open(head, close)?;
+    async fn pass(
+        &self,
+        head: &Parts,
+        body: &mut Incoming,
+        open: OpenCall,
+    ) -> Result<Response<Body>, Refusal> {
         let agent = &open.agent;
         let parts = head.uri.path().strip_prefix("/models/").and_then(|rest| rest.split_once('/'));
         let (name, path) =
             parts.ok_or_else(|| not_found("call /models/ROUTE/ and the provider's path".into()))?;
         let all = self.routes_with(agent, name).await?;
-        let found = routes_of(&all, agent).and_then(|fleet| Some((fleet, fleet.routes.get(name)?)));
-        let Some((fleet, route)) = found else {
+        let fleet: Option<&FleetRoutes> = routes_of(&all, agent);
+        let Some(mut called) = fleet.and_then(|fleet| Target::called(fleet, agent, name)) else {
             let fleet = &agent.fleet;
             return Err(not_found(format!(
                 "fleet {fleet} has no route {name:.60}: add it to `models`"
             )));
         };
-        let key = fleet.keys.get(name).map_or("", |key| key.trim());
-        if key.is_empty() && !route.secret.is_empty() {
-            let command = format!("fleet-cluster secret set {}/{}", agent.fleet, route.secret);
-            return Err(unavailable(format!("route {name} has no key yet: run `{command}`")));
-        }
-        let (request, uses_tokens) = request_for(route, key, head, path)?;
-        if uses_tokens {
-            self.check_budgets(all.day, fleet, agent)?;
-        }
-        let provider =
-            format!("the provider of route {name} ({}{})", route.url, route.target_agent);
-        Ok(Checked {
-            route: format!("{}/{name}", agent.fleet),
-            request,
-            is_for_agent: route.url.is_empty(),
-            provider,
-            key: key.to_owned(),
-            uses_tokens,
-            open,
-        })
-    }
-
-    async fn pass(&self, checked: Checked, body: Incoming) -> Result<Response<Body>, Refusal> {
-        let Checked { request, is_for_agent, provider, key, uses_tokens, open, .. } = checked;
-        let failed = |status, why: String| {
-            Refusal::new(status, "provider_failed", format!("{provider} {why}"))
+        let Some(call) = Call::of(called.route.api(), &head.method, path) else {
+            let known: String = formats::known_calls(called.route.api());
+            return Err(not_found(format!(
+                "{} {path:.80} does not pass; this route offers {known}",
+                head.method
+            )));
         };
-        let mut meter = Meter::new(self.counters.clone(), open.agent.clone(), uses_tokens);
-        let sent = meter.sent.clone();
-        let measure = move |frame: Frame<Bytes>| {
-            sent.fetch_add(frame.data_ref().map_or(0, Bytes::len) as u64, Ordering::Relaxed);
-            frame
+        called.subject.is_conversation = call.kind == Kind::Conversation;
+        let body: Bytes = self.buffers.read(&agent.fleet, body).await?;
+        let facts: Facts = examine(&called, head, &call, &body)
+            .inspect_err(|refusal| self.failures.note_refusal(&called.subject, refusal.code))?;
+        called.subject.model.clone_from(&facts.model);
+        let mut targets: Vec<Target<'_>> = called.with_fallbacks(head, &call, &facts);
+        let names: Vec<(&str, &str)> = targets.iter().map(Target::names).collect();
+        let permit: Option<Arc<Permit>> = match call.kind {
+            Kind::Free => None,
+            _ => Some(self.budgets.admit(agent, &facts, &names).await?),
         };
-        let body = Limited::new(body, MODEL_REQUEST_BYTES_MAX).map_frame(measure).boxed_unsync();
-        let answer =
-            timeout(SILENCE_MAX, self.upstream.send(request.map(|()| body), is_for_agent)).await;
-        let late = format!("sent nothing for {} s", SILENCE_MAX.as_secs());
-        let answer =
-            answer.map_err(|_| failed(StatusCode::GATEWAY_TIMEOUT, late))?.map_err(|error| {
-                meter.has_failed = true;
-                let first: &dyn std::error::Error = &error;
-                match std::iter::successors(Some(first), |cause| cause.source())
-                    .last()
-                    .unwrap_or(first)
-                {
-                    cause if cause.is::<LengthLimitError>() => too_large(),
-                    cause => failed(StatusCode::BAD_GATEWAY, format!("does not answer: {cause}")),
-                }
-            })?;
-        let response = answer::pass(answer, &key, meter).await;
+        if let Some(permit) = &permit {
+            targets.retain(|it| {
+                !it.subject.is_fallback || permit.allows(&it.subject.route, &it.subject.model)
+            });
+        }
+        let admitted: Admitted<'_> = Admitted { head, call, facts, body, permit };
+        let response: Response<Body> = admitted.pass(self, &targets).await;
         let hold = move |frame| {
             let _held_by_the_body = &open;
             frame
         };
-        let response = response.map_err(|why| failed(StatusCode::BAD_GATEWAY, why))?;
         Ok(response.map(|body| body.map_frame(hold).boxed_unsync()))
     }
 
@@ -317,26 +247,23 @@ impl Entry {
         close: &CancellationToken,
     ) -> Response<Body> {
         let (head, mut body) = request.into_parts();
-        let fits = body.size_hint().lower() <= MODEL_REQUEST_BYTES_MAX as u64;
-        let checked = if fits { self.check(&head, close).await } else { Err(too_large()) };
-        let answered = match checked {
-            Ok(checked) => {
-                let route = checked.uses_tokens.then(|| checked.route.clone());
-                let response =
-                    self.pass(checked, body).await.unwrap_or_else(Refusal::into_response);
-                if let Some(route) = route {
-                    self.failures.note(route, response.status());
-                }
-                Ok(response)
-            }
+        let passing = async {
+            let open: OpenCall = self.open(&head, close)?;
+            let agent: AgentId = open.agent.clone();
+            self.pass(&head, &mut body, open).await.inspect_err(|it| {
+                tracing::info!(%agent, status = it.status.as_u16(), outcome = it.code, "model call");
+            })
+        };
+        // The box keeps idle connections small.
+        match Box::pin(passing).await {
+            Ok(response) => response,
             Err(refusal) => {
                 // A client that is still sending would see a broken connection, and not the
                 // refusal.
                 let discarding = async { while let Some(Ok(_)) = body.frame().await {} };
                 let _ = timeout(DISCARDING_MAX, discarding).await;
-                Err(refusal)
+                refusal.into_response()
             }
-        };
-        answered.unwrap_or_else(Refusal::into_response)
+        }
     }
 }

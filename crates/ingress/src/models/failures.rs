@@ -1,57 +1,255 @@
-//! Remembers the routes whose providers keep failing, so that `status` can name them.
+//! Remembers runs of failed calls, to pause failing providers and so that `status` can name them.
 
 use std::{
     collections::BTreeMap,
-    sync::{Mutex, MutexGuard},
+    sync::{Arc, Mutex, MutexGuard},
     time::Duration,
 };
 
-use http::StatusCode;
-use tokio::time::Instant;
+use fleet_proto::host::{FleetRoutes, SetRoutesRequest};
+use fleet_types::{AgentId, FleetName};
+use tokio::{sync::watch, time::Instant};
 
-/// Failed calls in a row from which on a route counts as failing.
+use super::{
+    faults::{Cause, Fault, is_word},
+    target::fingerprint,
+};
+
+/// Failed calls in a row from which on a run is a problem.
 const FAILURES_MIN: u32 = 3;
 
-/// Time after which a route without further calls no longer counts as failing.
+/// Time after which a run without further calls is forgotten.
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(3_600);
 
-/// The latest failed calls of a route.
-struct Streak {
-    calls: u32,
-    last_at: Instant,
-    last_status: StatusCode,
+/// The same time for one model, which agents may have given up while the route works.
+const MODEL_FORGOTTEN_AFTER: Duration = Duration::from_secs(600);
+
+/// The same time for a refused key or account, which rarely recovers without the operator.
+const REFUSAL_FORGOTTEN_AFTER: Duration = Duration::from_secs(24 * 3_600);
+
+/// Shortest pause of a failing provider.
+const PAUSE_MIN: Duration = Duration::from_secs(10);
+
+/// Longest pause of a failing provider.
+const PAUSE_MAX: Duration = Duration::from_secs(120);
+
+/// Most failing models that the node remembers for a route, because agents choose the names.
+const MODELS_MAX: usize = 64;
+
+/// A route with the fingerprint of its settings, so that a new key begins without failures.
+type RouteKey = (FleetName, String, u64);
+
+/// The calls that one run covers.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+enum Scope {
+    Route,
+    Model(String),
+    /// An agent's conversations (true) or its other calls, so that good embeddings hide no failure.
+    Agent(AgentId, bool),
 }
 
-/// The routes whose latest call has failed, by `fleet/route`.
-#[derive(Default)]
-pub(super) struct Failures(Mutex<BTreeMap<String, Streak>>);
+/// The caller and the target of an attempt.
+#[derive(Clone)]
+pub(super) struct Subject {
+    pub(super) agent: AgentId,
+    pub(super) route: String,
+    pub(super) fingerprint: u64,
+    pub(super) model: String,
+    pub(super) is_conversation: bool,
+    /// True for a fallback.
+    pub(super) is_fallback: bool,
+    /// True for a fallback on the called route, whose success says nothing about the agent's model.
+    pub(super) replaces_model: bool,
+}
 
-impl Failures {
-    fn streaks(&self) -> MutexGuard<'_, BTreeMap<String, Streak>> {
-        self.0.lock().expect("no holder panics")
+impl Subject {
+    fn key(&self) -> RouteKey {
+        (self.agent.fleet.clone(), self.route.clone(), self.fingerprint)
     }
 
-    /// Notes the status of a call. Statuses that may be the fault of one request change nothing.
-    pub(super) fn note(&self, route: String, status: StatusCode) {
-        let refusals =
-            [StatusCode::UNAUTHORIZED, StatusCode::PAYMENT_REQUIRED, StatusCode::FORBIDDEN];
-        let mut streaks = self.streaks();
-        if status.is_success() {
-            streaks.remove(&route);
-        } else if status.is_server_error() || refusals.contains(&status) {
-            let calls = streaks.get(&route).map_or(1, |streak| streak.calls.saturating_add(1));
-            streaks.insert(route, Streak { calls, last_at: Instant::now(), last_status: status });
+    fn model_scope(&self) -> Scope {
+        Scope::Model(if is_word(&self.model) { self.model.clone() } else { "(other)".into() })
+    }
+
+    fn agent_scope(&self) -> Scope {
+        Scope::Agent(self.agent.clone(), self.is_conversation)
+    }
+}
+
+/// Failed calls without a success between them.
+struct Run {
+    calls: u32,
+    /// Number of the calls that failed by no fault of their agents.
+    of_provider: u32,
+    /// The agent of all calls; none if there are several agents.
+    only_agent: Option<AgentId>,
+    /// The latest refusal of the key or the account.
+    refusal: Option<String>,
+    last_why: String,
+    first_at: Instant,
+    last_at: Instant,
+    paused_until: Option<Instant>,
+}
+
+impl Run {
+    fn new(agent: &AgentId) -> Self {
+        Self {
+            calls: 0,
+            of_provider: 0,
+            only_agent: Some(agent.clone()),
+            refusal: None,
+            last_why: String::new(),
+            first_at: Instant::now(),
+            last_at: Instant::now(),
+            paused_until: None,
         }
     }
 
-    /// Returns the failing routes, each with the reason in words.
-    pub(super) fn failing(&self) -> BTreeMap<String, String> {
-        let mut streaks = self.streaks();
-        streaks.retain(|_, streak| streak.last_at.elapsed() < FORGOTTEN_AFTER);
-        let failing = streaks.iter().filter(|(_, streak)| streak.calls >= FAILURES_MIN);
-        let why = |it: &Streak| {
-            format!("its last {} calls failed, the latest with {}", it.calls, it.last_status)
+    fn add(&mut self, agent: &AgentId, fault: &Fault, is_of_agent: bool) {
+        self.calls = self.calls.saturating_add(1);
+        self.of_provider = self.of_provider.saturating_add((!is_of_agent).into());
+        self.only_agent.take_if(|it| it != agent);
+        if fault.cause == Cause::Account {
+            self.refusal = Some(fault.why.clone());
+        }
+        self.last_why.clone_from(&fault.why);
+        self.last_at = Instant::now();
+        // A single customer who stops an answer pauses nothing.
+        if fault.cause != Cause::Abandoned || self.calls >= FAILURES_MIN {
+            // A pause as long as the outage so far doubles, however many calls fail at once.
+            let pause: Duration = self.first_at.elapsed().clamp(PAUSE_MIN, PAUSE_MAX);
+            self.paused_until = Some(self.last_at + pause);
+        }
+    }
+
+    fn is_current(&self, scope: &Scope) -> bool {
+        let kept: Duration = match scope {
+            Scope::Model(_) => MODEL_FORGOTTEN_AFTER,
+            _ if self.refusal.is_some() => REFUSAL_FORGOTTEN_AFTER,
+            _ => FORGOTTEN_AFTER,
         };
-        failing.map(|(route, streak)| (route.clone(), why(streak))).collect()
+        self.last_at.elapsed() < kept
+    }
+
+    /// Describes the run, if the run is a problem.
+    fn problem(&self, scope: &Scope) -> Option<String> {
+        let is_general: bool = self.of_provider >= FAILURES_MIN || self.only_agent.is_none();
+        let which: String = match (scope, &self.refusal) {
+            (Scope::Route, Some(why)) => {
+                return Some(format!("the provider refuses the key or the account ({why})"));
+            }
+            _ if self.calls < FAILURES_MIN => return None,
+            (Scope::Route | Scope::Model(_), _) if !is_general => return None,
+            (Scope::Model(model), _) => format!(" to {model}"),
+            _ => String::new(),
+        };
+        Some(format!("the last {} calls{which} failed (latest: {})", self.calls, self.last_why))
+    }
+}
+
+type Runs = BTreeMap<RouteKey, BTreeMap<Scope, Run>>;
+
+/// The runs of failed calls on this node.
+pub(super) struct Failures {
+    runs: Mutex<Runs>,
+    routes: watch::Receiver<Option<Arc<SetRoutesRequest>>>,
+}
+
+impl Failures {
+    pub(super) fn new(routes: watch::Receiver<Option<Arc<SetRoutesRequest>>>) -> Self {
+        Self { runs: Mutex::default(), routes }
+    }
+
+    fn runs(&self) -> MutexGuard<'_, Runs> {
+        self.runs.lock().expect("no holder panics")
+    }
+
+    /// Ends the runs that a good call disproves.
+    pub(super) fn note_success(&self, subject: &Subject) {
+        if let Some(runs) = self.runs().get_mut(&subject.key()) {
+            runs.remove(&Scope::Route);
+            runs.remove(&subject.model_scope());
+            if !subject.replaces_model {
+                runs.remove(&subject.agent_scope());
+            }
+        }
+    }
+
+    /// Notes a failed attempt.
+    pub(super) fn note_fault(&self, subject: &Subject, fault: &Fault) {
+        let is_of_agent: bool = match fault.cause {
+            Cause::Model => !subject.is_fallback,
+            cause => cause.is_in_request(),
+        };
+        let mut all: MutexGuard<'_, Runs> = self.runs();
+        let runs: &mut BTreeMap<Scope, Run> = all.entry(subject.key()).or_default();
+        // The provider answers again. If the pause went on, the agent's corrected request would go
+        // to the fallback, and a conversation that refers to earlier answers would never return.
+        if fault.cause.is_in_request()
+            && let Some(run) = runs.get_mut(&subject.model_scope())
+        {
+            run.paused_until = None;
+        }
+        let model: Option<Scope> = (!fault.cause.is_in_request()).then(|| subject.model_scope());
+        let agent: Option<Scope> = is_of_agent.then(|| subject.agent_scope());
+        for scope in [Some(Scope::Route), model, agent].into_iter().flatten() {
+            let run: &mut Run = runs.entry(scope).or_insert_with(|| Run::new(&subject.agent));
+            run.add(&subject.agent, fault, is_of_agent);
+        }
+        let models = runs.iter().filter(|(scope, _)| matches!(scope, Scope::Model(_)));
+        if models.clone().count() > MODELS_MAX
+            && let Some(oldest) = models.min_by_key(|(_, run)| run.last_at).map(|it| it.0.clone())
+        {
+            runs.remove(&oldest);
+        }
+    }
+
+    /// Notes a request that the node has refused, which says nothing about the provider.
+    pub(super) fn note_refusal(&self, subject: &Subject, why: &str) {
+        let mut all: MutexGuard<'_, Runs> = self.runs();
+        let runs: &mut BTreeMap<Scope, Run> = all.entry(subject.key()).or_default();
+        let run: &mut Run =
+            runs.entry(subject.agent_scope()).or_insert_with(|| Run::new(&subject.agent));
+        run.add(&subject.agent, &Fault::new(Cause::Request, why), true);
+    }
+
+    /// Returns whether a call should try a target now, which is false during the target's pause.
+    ///
+    /// After a pause, only one call gets its turn, and has the time `trial` to test the target.
+    pub(super) fn take_turn(&self, subject: &Subject, trial: Duration) -> bool {
+        let mut all: MutexGuard<'_, Runs> = self.runs();
+        let run: Option<&mut Run> =
+            all.get_mut(&subject.key()).and_then(|runs| runs.get_mut(&subject.model_scope()));
+        let Some(until) = run.and_then(|run| run.paused_until.as_mut()) else { return true };
+        let is_over: bool = *until <= Instant::now();
+        if is_over {
+            *until = Instant::now() + trial.min(PAUSE_MAX);
+        }
+        is_over
+    }
+
+    /// Returns the problems in words, by `fleet/route` or by `fleet/route/agent`.
+    pub(super) fn failing(&self) -> BTreeMap<String, String> {
+        let routes: Arc<SetRoutesRequest> = self.routes.borrow().clone().unwrap_or_default();
+        let mut found: BTreeMap<String, String> = BTreeMap::new();
+        self.runs().retain(|(name, route, known), runs| {
+            let fleet: Option<&FleetRoutes> = routes.fleets.get(name.as_str());
+            let Some(fleet) = fleet.filter(|it| fingerprint(it, route) == *known) else {
+                return false;
+            };
+            runs.retain(|scope, run| match scope {
+                Scope::Agent(id, _) if !fleet.agents.contains_key(id.agent.as_str()) => false,
+                _ => run.is_current(scope),
+            });
+            for (scope, why) in runs.iter().filter_map(|(it, run)| Some((it, run.problem(it)?))) {
+                let key: String = match scope {
+                    Scope::Agent(id, _) => format!("{name}/{route}/{}", id.agent),
+                    _ => format!("{name}/{route}"),
+                };
+                found.entry(key).or_insert(why);
+            }
+            !runs.is_empty()
+        });
+        found
     }
 }

@@ -3,25 +3,52 @@
 //! Only calls for inference pass, because a provider's key often opens more: files, batches, other
 //! keys, and the stored answers of other agents.
 
-use fleet_proto::v1::model_route::Api;
-use http::{HeaderMap, HeaderName, HeaderValue, Method, Uri, header::AUTHORIZATION};
+use std::collections::BTreeMap;
 
-const ANTHROPIC_KEY: HeaderName = HeaderName::from_static("x-api-key");
-const GEMINI_KEY: HeaderName = HeaderName::from_static("x-goog-api-key");
+use fleet_proto::{
+    convert::route_options::TRANSPORT_HEADERS,
+    v1::{ModelRoute, model_route::Api},
+};
+use http::{
+    HeaderMap, HeaderName, HeaderValue, Method, Uri,
+    header::{ACCEPT_ENCODING, CONNECTION, CONTENT_TYPE},
+    request::Parts,
+};
+use memchr::memmem;
 
-/// Beginnings of the headers that pass to the provider.
-const REQUEST_HEADERS: [&str; 11] = [
-    "content-type",
-    "content-length",
-    "content-encoding",
-    "user-agent",
-    "anthropic-",
-    "openai-beta",
-    "x-stainless-",
-    "x-goog-api-client",
-    "idempotency-key",
-    "http-referer",
-    "x-title",
+/// Headers in which the libraries of OpenAI, Anthropic, Gemini and Azure show a key.
+const KEY_HEADERS: [&str; 4] = ["authorization", "x-api-key", "x-goog-api-key", "api-key"];
+
+/// Shortest shown key that the node looks for in other headers, in bytes. A shorter value is a
+/// placeholder, which any header may contain by chance.
+const SHOWN_KEY_BYTES_MIN: usize = 16;
+
+/// Beginnings of the headers that only the route may set.
+const DENIED_HEADERS: [&str; 20] = [
+    // These headers choose the account that pays.
+    "cookie",
+    "openai-organization",
+    "openai-project",
+    "x-goog-user-project",
+    // These headers choose another method, path, model or sender.
+    "azureml-model-",
+    "forwarded",
+    "x-envoy-",
+    "x-forwarded-",
+    "x-http-method",
+    "x-method-override",
+    "x-ms-model-",
+    "x-original-",
+    "x-real-ip",
+    "x-rewrite-",
+    // These headers can remove the figures from an answer.
+    "range",
+    "x-goog-fieldmask",
+    // These headers configure gateways, some of which then send the key to any address.
+    "cf-aig-",
+    "helicone-",
+    "x-litellm-",
+    "x-portkey-",
 ];
 
 /// Beginnings of the headers that pass to the agent.
@@ -36,86 +63,170 @@ const RESPONSE_HEADERS: [&str; 8] = [
     "anthropic-ratelimit-",
 ];
 
+/// The kinds of calls.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Kind {
+    /// A turn of a conversation, which another model can answer.
+    Conversation,
+    /// Any other call that costs tokens.
+    Paid,
+    /// A call that costs no tokens.
+    Free,
+}
+
+/// Returns the POST requests of a format that pass. Gemini's follow `models/MODEL:`.
+fn actions(api: Api) -> &'static [(&'static str, Kind)] {
+    match api {
+        Api::Openai | Api::Unspecified => &[
+            ("chat/completions", Kind::Conversation),
+            ("completions", Kind::Conversation),
+            ("responses", Kind::Conversation),
+            ("responses/compact", Kind::Paid),
+            ("responses/input_tokens", Kind::Free),
+            ("embeddings", Kind::Paid),
+            ("audio/transcriptions", Kind::Paid),
+            ("audio/translations", Kind::Paid),
+            ("audio/speech", Kind::Paid),
+            ("images/generations", Kind::Paid),
+            ("images/edits", Kind::Paid),
+            ("images/variations", Kind::Paid),
+            ("moderations", Kind::Free),
+        ],
+        Api::Anthropic => {
+            &[("messages", Kind::Conversation), ("messages/count_tokens", Kind::Free)]
+        }
+        Api::Gemini => &[
+            ("generateContent", Kind::Conversation),
+            ("streamGenerateContent", Kind::Conversation),
+            ("countTokens", Kind::Free),
+            ("embedContent", Kind::Paid),
+            ("batchEmbedContents", Kind::Paid),
+            ("predict", Kind::Paid),
+        ],
+    }
+}
+
+/// Returns the calls of a format that pass, in words.
+pub(super) fn known_calls(api: Api) -> String {
+    let names: Vec<&str> = actions(api).iter().map(|(name, _)| *name).collect();
+    let prefix: &str = if api == Api::Gemini { "models/MODEL:" } else { "" };
+    format!("GET models and models/MODEL, and POST {prefix}{}", names.join(", "))
+}
+
+/// Returns whether a name is one segment of a path, and cannot lead to another resource.
+fn is_segment(name: &str) -> bool {
+    !name.is_empty()
+        && !name.starts_with('.')
+        && name.chars().all(|it| it.is_ascii_alphanumeric() || "._-@".contains(it))
+}
+
+/// Returns whether a path names a model. In OpenAI's format, names may have slashes and colons.
+fn is_model(api: Api, name: &str) -> bool {
+    let plain: String = name.replace("%2F", "/").replace("%3A", ":").replace("::", ":");
+    is_segment(name) || api == Api::Openai && plain.split(['/', ':']).all(is_segment)
+}
+
+/// Escapes a text for a path or a query.
+fn escaped(text: &str) -> String {
+    let escape = |byte: u8| match byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {
+        true => char::from(byte).to_string(),
+        false => format!("%{byte:02X}"),
+    };
+    text.bytes().map(escape).collect()
+}
+
 /// A call that may pass.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Call<'a> {
     /// Version of the API that the agent named, such as `v1`; none if it named no version.
     version: Option<&'a str>,
     /// The path after the version, such as `chat/completions`.
-    path: &'a str,
-    /// False for calls that cost no tokens.
-    pub(super) uses_tokens: bool,
-}
-
-/// Returns whether a call of Gemini costs tokens; none for a call that must not pass.
-fn gemini_call(path: &str) -> Option<bool> {
-    let (model, action) = path.strip_prefix("models/")?.split_once(':')?;
-    if !model.chars().all(|it| it.is_ascii_alphanumeric() || "._-".contains(it)) {
-        return None;
-    }
-    match action {
-        "generateContent" | "streamGenerateContent" | "embedContent" | "batchEmbedContents" => {
-            Some(true)
-        }
-        "countTokens" => Some(false),
-        _ => None,
-    }
-}
-
-/// Returns the calls of a format that pass, in words.
-pub(super) fn known_calls(api: Api) -> &'static str {
-    match api {
-        Api::Openai | Api::Unspecified => {
-            "POST chat/completions, completions, responses and embeddings"
-        }
-        Api::Anthropic => "POST v1/messages and v1/messages/count_tokens",
-        Api::Gemini => {
-            "POST v1beta/models/MODEL:generateContent, :streamGenerateContent, :countTokens, \
-             :embedContent and :batchEmbedContents"
-        }
-    }
+    pub(super) path: &'a str,
+    /// The end of the path, after the model or the deployment.
+    action: &'a str,
+    pub(super) kind: Kind,
 }
 
 impl<'a> Call<'a> {
     /// Reads the path that follows the name of the route; none for a call that must not pass.
     pub(super) fn of(api: Api, method: &Method, path: &'a str) -> Option<Self> {
+        // Azure's libraries append `openai` to a base address that may end with a version.
+        let of_azure: Option<&str> =
+            path.strip_prefix("v1/").unwrap_or(path).strip_prefix("openai/");
+        let path: &str = of_azure.filter(|_| api == Api::Openai).unwrap_or(path);
         let versioned = path.split_once('/').filter(|(first, _)| ["v1", "v1beta"].contains(first));
         let (version, path) =
             versioned.map_or((None, path), |(version, rest)| (Some(version), rest));
-        let uses_tokens = match (api, method.as_str(), path) {
-            (_, "GET", "models") | (Api::Anthropic, "POST", "messages/count_tokens") => false,
-            (
-                Api::Openai,
-                "POST",
-                "chat/completions" | "completions" | "responses" | "embeddings",
-            )
-            | (Api::Anthropic, "POST", "messages") => true,
-            (Api::Gemini, "POST", path) => gemini_call(path)?,
-            _ => return None,
+        if method == Method::GET {
+            let passes: bool = path == "models" || is_model(api, path.strip_prefix("models/")?);
+            return passes.then_some(Self { version, path, action: path, kind: Kind::Free });
+        }
+        let after_name = |rest: &'a str, mark: char| {
+            rest.split_once(mark).filter(|(name, _)| is_segment(name)).map(|(_, action)| action)
         };
-        Some(Self { version, path, uses_tokens })
+        let action: &str = match (api, path.strip_prefix("deployments/")) {
+            (Api::Gemini, _) => after_name(path.strip_prefix("models/")?, ':')?,
+            (Api::Openai, Some(rest)) => after_name(rest, '/')?,
+            _ => path,
+        };
+        let kind: Kind = actions(api).iter().find(|(name, _)| *name == action)?.1;
+        (method == Method::POST).then_some(Self { version, path, action, kind })
     }
 
-    /// Returns the address of the call at a provider.
+    /// Returns the address of the call at a provider. `model` replaces the path's model.
     ///
     /// The base address of OpenAI's libraries ends with the version, and that of the others does
     /// not. People write both forms, so both work.
-    pub(super) fn at(&self, api: Api, base: &str, query: Option<&str>) -> Option<Uri> {
+    pub(super) fn at(&self, api: Api, base: &str, model: Option<&str>) -> String {
         let base = base.trim_end_matches('/');
         let bare =
             base.strip_suffix("/v1").or_else(|| base.strip_suffix("/v1beta")).unwrap_or(base);
         let has_path = base.split('/').count() > 3;
+        let has_deployment: bool = api == Api::Openai && self.path != self.action;
+        let path: String = match model.map(escaped) {
+            // Such a base address has no deployments below it, and takes the body's model.
+            _ if has_deployment && (base != bare || base.contains("/deployments/")) => {
+                self.action.into()
+            }
+            Some(model) if has_deployment => format!("deployments/{model}/{}", self.action),
+            Some(model) if api == Api::Gemini => format!("models/{model}:{}", self.action),
+            _ => self.path.into(),
+        };
         let base = match api {
             Api::Openai if has_path => base.to_owned(),
+            Api::Openai if has_deployment => format!("{base}/openai"),
             Api::Gemini => format!("{bare}/{}", self.version.unwrap_or("v1beta")),
             _ => format!("{bare}/v1"),
         };
-        let pairs = query.unwrap_or_default().split('&');
-        let pairs: Vec<&str> =
-            pairs.filter(|it| !it.is_empty() && !it.starts_with("key=")).collect();
-        let mark = if pairs.is_empty() { "" } else { "?" };
-        format!("{base}/{}{mark}{}", self.path, pairs.join("&")).parse().ok()
+        format!("{base}/{path}")
     }
+}
+
+/// Returns the parameters of a query, each as its name and as `name=value`.
+fn parameters(uri: &Uri) -> impl Iterator<Item = (&str, &str)> {
+    let pairs = uri.query().unwrap_or_default().split('&').filter(|it| !it.is_empty());
+    pairs.map(|pair| (pair.split('=').next().unwrap_or(pair), pair))
+}
+
+/// Returns whether a provider may read a model from the query, or from the body as a query.
+pub(super) fn may_name_model(head: &Parts) -> bool {
+    let types: Vec<&HeaderValue> = head.headers.get_all(CONTENT_TYPE).iter().collect();
+    let is_query = |it: &&HeaderValue| {
+        memmem::find(&it.as_bytes().to_ascii_lowercase(), b"urlencoded").is_some()
+    };
+    types.len() > 1
+        || types.iter().any(is_query)
+        || parameters(&head.uri)
+            .any(|(name, _)| name.eq_ignore_ascii_case("model") || name.contains('%'))
+}
+
+/// Returns the query for the provider, with its `?`. The route's parameters replace the agent's.
+pub(super) fn query(uri: &Uri, of_route: &BTreeMap<String, String>) -> String {
+    let own = parameters(uri).filter(|(name, _)| *name != "key" && !of_route.contains_key(*name));
+    let added =
+        of_route.iter().map(|(name, value)| format!("{}={}", escaped(name), escaped(value)));
+    let pairs: Vec<String> = own.map(|(_, pair)| pair.to_owned()).chain(added).collect();
+    if pairs.is_empty() { String::new() } else { format!("?{}", pairs.join("&")) }
 }
 
 /// Returns the keys that a request shows, in any of the places that client libraries use.
@@ -123,42 +234,53 @@ pub(super) fn shown_keys<'a>(
     headers: &'a HeaderMap,
     uri: &'a Uri,
 ) -> impl Iterator<Item = &'a str> {
-    let names = [AUTHORIZATION, ANTHROPIC_KEY, GEMINI_KEY].into_iter();
+    let names = KEY_HEADERS.into_iter();
     let values =
         names.filter_map(|name| headers.get(name)?.to_str().ok()?.split_whitespace().last());
     let pairs = uri.query().unwrap_or_default().split('&');
     values.chain(pairs.filter_map(|pair| pair.strip_prefix("key=")))
 }
 
-fn only(headers: &HeaderMap, beginnings: &[&str]) -> HeaderMap {
-    let passes = |name: &HeaderName| beginnings.iter().any(|it| name.as_str().starts_with(it));
-    let passing = headers.iter().filter(|(name, _)| passes(name));
+fn only(headers: &HeaderMap, passes: impl Fn(&HeaderName, &HeaderValue) -> bool) -> HeaderMap {
+    let passing = headers.iter().filter(|(name, value)| passes(name, value));
     passing.map(|(name, value)| (name.clone(), value.clone())).collect()
 }
 
-/// Returns the headers for the provider; none if the key cannot stand in a header.
-pub(super) fn request_headers(api: Api, of_agent: &HeaderMap, key: &str) -> Option<HeaderMap> {
-    let mut headers = only(of_agent, &REQUEST_HEADERS);
-    headers.extend(of_agent.get(http::header::ACCEPT).map(|it| (http::header::ACCEPT, it.clone())));
+/// Returns the agent's headers that pass to the provider.
+pub(super) fn request_headers(head: &Parts) -> HeaderMap {
+    let shown = shown_keys(&head.headers, &head.uri);
+    let keys: Vec<&str> = shown.filter(|it| it.len() >= SHOWN_KEY_BYTES_MIN).collect();
+    let lists = head.headers.get_all(CONNECTION).iter().filter_map(|it| it.to_str().ok());
+    let hop_by_hop: Vec<&str> = lists.flat_map(|list| list.split(',').map(str::trim)).collect();
+    let mut headers: HeaderMap = only(&head.headers, |name, value| {
+        // Some servers read an underscore as a hyphen.
+        let plain: String = name.as_str().replace('_', "-");
+        let mut exact = TRANSPORT_HEADERS.iter().chain(&KEY_HEADERS).chain(&hop_by_hop);
+        !exact.any(|it| plain.eq_ignore_ascii_case(it))
+            && !DENIED_HEADERS.iter().any(|it| plain.starts_with(it))
+            && !keys.iter().any(|key| memmem::find(value.as_bytes(), key.as_bytes()).is_some())
+    });
     // The entry must read the answer, to count its tokens and to find the key in it.
-    headers.insert(http::header::ACCEPT_ENCODING, HeaderValue::from_static("identity"));
-    if key.is_empty() {
-        return Some(headers);
+    headers.insert(ACCEPT_ENCODING, HeaderValue::from_static("identity"));
+    headers
+}
+
+/// Returns the name of the header that carries the provider's key.
+pub(super) fn key_header<'a>(route: &'a ModelRoute, of_agent: &HeaderMap) -> &'a str {
+    let [openai, anthropic, gemini, azure]: [&str; 4] = KEY_HEADERS;
+    let is_versioned: bool = route.url.trim_end_matches('/').ends_with("/v1");
+    match route.api() {
+        _ if !route.key_header.is_empty() => &route.key_header,
+        Api::Anthropic => anthropic,
+        Api::Gemini => gemini,
+        _ if of_agent.contains_key(azure) && !is_versioned => azure,
+        _ => openai,
     }
-    let (name, value) = match api {
-        Api::Openai | Api::Unspecified => (AUTHORIZATION, format!("Bearer {key}")),
-        Api::Anthropic => (ANTHROPIC_KEY, key.to_owned()),
-        Api::Gemini => (GEMINI_KEY, key.to_owned()),
-    };
-    let mut value = HeaderValue::try_from(value).ok()?;
-    value.set_sensitive(true);
-    headers.insert(name, value);
-    Some(headers)
 }
 
 /// Returns the headers of an answer that pass to the agent.
 pub(super) fn response_headers(of_provider: &HeaderMap) -> HeaderMap {
-    only(of_provider, &RESPONSE_HEADERS)
+    only(of_provider, |name, _| RESPONSE_HEADERS.iter().any(|it| name.as_str().starts_with(it)))
 }
 
 #[cfg(test)]
@@ -166,9 +288,9 @@ mod tests {
     use super::*;
 
     fn address(api: Api, base: &str, path: &str) -> Option<String> {
-        let (path, query) =
-            path.split_once('?').map_or((path, None), |(path, it)| (path, Some(it)));
-        Some(Call::of(api, &Method::POST, path)?.at(api, base, query)?.to_string())
+        let uri: Uri = format!("/{path}").parse().unwrap();
+        let call = Call::of(api, &Method::POST, &uri.path()[1..])?;
+        Some(call.at(api, base, None) + &query(&uri, &BTreeMap::new()))
     }
 
     #[test]

@@ -15,7 +15,7 @@ const KEY_BYTES_MIN: usize = 16;
 /// Returns an error or a header with stars for every piece of the key.
 ///
 /// Pieces count, because a provider may shorten the key or escape some of its characters.
-pub(super) fn without_pieces(text: &[u8], key: &str) -> Vec<u8> {
+fn without_pieces(text: &[u8], key: &str) -> Vec<u8> {
     let mut masked = text.to_vec();
     let size = key.len().clamp(1, PIECE_BYTES);
     let pieces: HashSet<&[u8]> = key.as_bytes().windows(size).collect();
@@ -26,7 +26,8 @@ pub(super) fn without_pieces(text: &[u8], key: &str) -> Vec<u8> {
 }
 
 /// Replaces a key by stars in an answer that arrives piece by piece.
-pub(super) struct Mask {
+#[derive(Clone)]
+struct Mask {
     key: Vec<u8>,
     /// The end of the previous piece, if the key begins like that. A stream has no such end,
     /// because each of its events ends with a line end.
@@ -34,13 +35,13 @@ pub(super) struct Mask {
 }
 
 impl Mask {
-    pub(super) fn new(key: &str) -> Self {
+    fn new(key: &str) -> Self {
         let key = if key.len() < KEY_BYTES_MIN { "" } else { key };
         Self { key: key.into(), held: Vec::new() }
     }
 
     /// Returns the bytes that may pass now.
-    pub(super) fn pass(&mut self, piece: Bytes) -> Bytes {
+    fn pass(&mut self, piece: Bytes) -> Bytes {
         if self.key.is_empty() {
             return piece;
         }
@@ -60,8 +61,31 @@ impl Mask {
     }
 
     /// Returns the last bytes of a complete answer.
-    pub(super) fn rest(&mut self) -> Bytes {
+    fn rest(&mut self) -> Bytes {
         std::mem::take(&mut self.held).into()
+    }
+}
+
+/// Removes all keys of a route: the provider's key, and the secrets in headers.
+#[derive(Clone)]
+pub(super) struct Masks(Vec<(String, Mask)>);
+
+impl Masks {
+    pub(super) fn new(keys: &[&str]) -> Self {
+        Self(keys.iter().map(|key| ((*key).to_owned(), Mask::new(key))).collect())
+    }
+
+    /// Returns an error with stars for every piece of a key.
+    pub(super) fn without_pieces(&self, text: Vec<u8>) -> Vec<u8> {
+        self.0.iter().fold(text, |text, (key, _)| without_pieces(&text, key))
+    }
+
+    /// Returns the bytes of a good answer that may pass now.
+    pub(super) fn pass(&mut self, piece: Bytes, is_last: bool) -> Bytes {
+        self.0.iter_mut().fold(piece, |piece, (_, mask)| {
+            let passed: Bytes = mask.pass(piece);
+            if is_last { [passed, mask.rest()].concat().into() } else { passed }
+        })
     }
 }
 

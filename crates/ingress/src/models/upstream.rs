@@ -1,8 +1,12 @@
 //! Connects to providers, and keeps the connections for later calls.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    collections::HashMap,
+    sync::{Arc, Mutex, MutexGuard},
+    time::Duration,
+};
 
-use fleet_client::outbound;
+use fleet_client::outbound::{self, Options};
 use fleet_types::{AgentId, limits::WAKE_SECONDS_MAX};
 use futures::{FutureExt, future::BoxFuture};
 use http::{Request, Response, Uri};
@@ -56,9 +60,12 @@ async fn connect_agent(backend: &dyn Backend, uri: &Uri) -> Result<Box<dyn Conne
     }
 }
 
-/// Opens connections to agents if it has a way to them, and otherwise to addresses.
+/// Opens connections to agents or to addresses.
 #[derive(Clone)]
-struct Connector(Option<Arc<dyn Backend>>);
+enum Connector {
+    Agents(Arc<dyn Backend>),
+    Urls(Arc<Options>),
+}
 
 impl tower::Service<Uri> for Connector {
     type Response = TokioIo<Box<dyn Connection>>;
@@ -70,15 +77,19 @@ impl tower::Service<Uri> for Connector {
     }
 
     fn call(&mut self, uri: Uri) -> Self::Future {
-        let backend = self.0.clone();
+        let connector: Self = self.clone();
         let connecting = async move {
-            match &backend {
-                Some(backend) => connect_agent(backend.as_ref(), &uri).await,
-                None => Ok(Box::new(outbound::connect(&uri).await?) as Box<dyn Connection>),
+            match &connector {
+                Self::Agents(backend) => connect_agent(backend.as_ref(), &uri).await,
+                Self::Urls(options) => {
+                    Ok(Box::new(outbound::connect_with(&uri, options).await?)
+                        as Box<dyn Connection>)
+                }
             }
         };
         // An agent may have to wake before its node opens the connection.
-        let waking = Duration::from_secs(if self.0.is_some() { WAKE_SECONDS_MAX } else { 0 });
+        let waking =
+            Duration::from_secs(if matches!(self, Self::Agents(_)) { WAKE_SECONDS_MAX } else { 0 });
         let limit = CONNECTING_MAX + waking;
         let late = move || format!("no connection within {} s", limit.as_secs());
         let timed = timeout(limit, connecting);
@@ -86,33 +97,52 @@ impl tower::Service<Uri> for Connector {
     }
 }
 
+type Pool = Client<Connector, Body>;
+
+fn pool(connector: Connector) -> Pool {
+    Client::builder(TokioExecutor::new())
+        .pool_timer(TokioTimer::new())
+        .pool_idle_timeout(IDLE_MAX)
+        .pool_max_idle_per_host(32)
+        .build(connector)
+}
+
 /// The connections of this node to providers.
 pub(super) struct Upstream {
-    to_urls: Client<Connector, Body>,
-    to_agents: Client<Connector, Body>,
+    /// The pools with the times of their last use. Routes share a pool only if their options are
+    /// equal, so that no route uses a connection that only another route's CA has verified.
+    to_urls: Mutex<HashMap<Options, (Pool, Instant)>>,
+    to_agents: Pool,
 }
 
 impl Upstream {
     pub(super) fn new(backend: Arc<dyn Backend>) -> Self {
-        let mut builder = Client::builder(TokioExecutor::new());
-        builder
-            .pool_timer(TokioTimer::new())
-            .pool_idle_timeout(IDLE_MAX)
-            .pool_max_idle_per_host(32);
-        Self {
-            to_urls: builder.build(Connector(None)),
-            to_agents: builder.build(Connector(Some(backend))),
+        Self { to_urls: Mutex::default(), to_agents: pool(Connector::Agents(backend)) }
+    }
+
+    fn pool_for(&self, options: Options) -> Pool {
+        let mut pools: MutexGuard<'_, HashMap<Options, (Pool, Instant)>> =
+            self.to_urls.lock().expect("no holder panics");
+        if let Some((known, used)) = pools.get_mut(&options) {
+            *used = Instant::now();
+            return known.clone();
         }
+        pools.retain(|_, (_, used)| used.elapsed() < IDLE_MAX);
+        let new: Pool = pool(Connector::Urls(Arc::new(options.clone())));
+        pools.insert(options, (new.clone(), Instant::now()));
+        new
     }
 
     /// Sends a request, and returns the beginning of the answer. Follows no redirect.
+    ///
+    /// `options` is none if the provider is an agent.
     pub(super) async fn send(
         &self,
         mut request: Request<Body>,
-        is_for_agent: bool,
+        options: Option<Options>,
     ) -> Result<Response<Incoming>, legacy::Error> {
-        if !is_for_agent {
-            return self.to_urls.request(request).await;
+        if let Some(options) = options {
+            return self.pool_for(options).request(request).await;
         }
         request
             .headers_mut()

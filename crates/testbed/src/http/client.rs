@@ -65,6 +65,11 @@ impl Client {
         Self { tls: Some(Arc::new(tls)), ..Self::plain(address) }
     }
 
+    /// Returns the address of the listener.
+    pub fn address(&self) -> SocketAddr {
+        self.address
+    }
+
     /// Returns a client that also sends this header.
     pub fn with_header(&self, name: &'static str, value: &str) -> Self {
         let mut client: Self = self.clone();

@@ -1,0 +1,114 @@
+//! Finds the model routes that do not work, and the agents whose requests providers refuse.
+
+use std::collections::BTreeMap;
+
+use fleet_control::{auth::caller::Caller, leader::Meters};
+use fleet_core::{
+    Desired, Fleet, NodeStatus, State,
+    model::{ModelRoute, Provider},
+};
+use fleet_proto::{
+    resource,
+    v1::{Problem, RouteHealth},
+};
+use fleet_types::{AgentId, RouteName};
+
+use super::problems::{called, problem};
+
+/// The name of a node and the reason why calls fail there, by `fleet/route` or `fleet/route/agent`.
+struct Reports(BTreeMap<String, (String, String)>);
+
+impl Reports {
+    /// Collects the reports of the nodes that are up.
+    fn of(state: &State, meters: &Meters) -> Self {
+        let mut all: BTreeMap<String, (String, String)> = BTreeMap::new();
+        for (node, reports) in meters.failures() {
+            if state.nodes().get(&node).is_some_and(|it| it.status == NodeStatus::Active) {
+                let name: String = called(state, node).unwrap_or_default();
+                all.extend(reports.into_iter().map(|(key, why)| (key, (name.clone(), why))));
+            }
+        }
+        Self(all)
+    }
+
+    /// Returns the lack of a broken route, and the remedy.
+    fn lack(&self, state: &State, fleet: &Fleet, name: &RouteName) -> Option<(String, String)> {
+        let route: &ModelRoute = fleet.models.routes.get(name)?;
+        if let Some(secret) = route.secrets().find(|it| !state.has_value(fleet, it)) {
+            let action: String = format!("`fleet-cluster secret set {}/{secret}`", fleet.name);
+            return Some((format!("no key in the secret {secret}"), action));
+        }
+        if let Provider::Agent(id) = &route.provider {
+            let Some(agent) = state.agent(id) else {
+                let action: &str = "create that agent, or correct the route";
+                return Some((format!("no agent {id}"), action.into()));
+            };
+            if agent.desired == Desired::Stopped {
+                let action: String = format!("`fleet-cluster agent start {id}`");
+                return Some((format!("the stopped agent {id}"), action));
+            }
+        }
+        let (node, why): &(String, String) = self.0.get(&format!("{}/{name}", fleet.name))?;
+        let mut lack: String = format!("no working provider on {node}: {why}");
+        if !route.options.fallback.is_empty() {
+            lack += &format!("; the fallback is {}", route.options.fallback.join(", "));
+        }
+        let action: &str = "check the route's address and key, and the account at the provider; a \
+                            new key or the next good call ends this";
+        Some((lack, action.into()))
+    }
+
+    /// Returns the running agents whose requests through a route fail, each with the reason.
+    fn agents(&self, state: &State, fleet: &Fleet, route: &RouteName) -> Vec<(AgentId, &String)> {
+        let prefix: String = format!("{}/{route}/", fleet.name);
+        let reports = self.0.range(prefix.clone()..);
+        let reports = reports.map_while(|(key, (_, why))| Some((key.strip_prefix(&prefix)?, why)));
+        let running = reports.filter_map(|(agent, why)| {
+            let id: AgentId = AgentId { fleet: fleet.name.clone(), agent: agent.parse().ok()? };
+            (state.agent(&id)?.desired != Desired::Stopped).then_some((id, why))
+        });
+        running.collect()
+    }
+}
+
+/// Returns the health of each route of a fleet.
+pub(crate) fn health(
+    state: &State,
+    meters: &Meters,
+    fleet: &Fleet,
+) -> BTreeMap<String, RouteHealth> {
+    let reports: Reports = Reports::of(state, meters);
+    let of_route = |name: &RouteName| {
+        let agents = reports.agents(state, fleet, name).into_iter();
+        RouteHealth {
+            problem: reports.lack(state, fleet, name).map(|(lack, _)| lack).unwrap_or_default(),
+            failing_agents: agents.map(|(id, why)| (id.agent.to_string(), why.clone())).collect(),
+        }
+    };
+    fleet.models.routes.keys().map(|name| (name.to_string(), of_route(name))).collect()
+}
+
+/// Describes the broken routes and the agents with failing requests, in fleets that have agents.
+pub(crate) fn find(state: &State, meters: &Meters, caller: &Caller) -> Vec<Problem> {
+    let reports: Reports = Reports::of(state, meters);
+    let mut found: Vec<Problem> = Vec::new();
+    let is_watched =
+        |it: &&Fleet| caller.sees(&it.name) && state.fleet_agents(&it.name).next().is_some();
+    for fleet in state.fleets().values().filter(is_watched) {
+        for name in fleet.models.routes.keys() {
+            if let Some((lack, action)) = reports.lack(state, fleet, name) {
+                let message: String = format!("route {name} of fleet {} has {lack}", fleet.name);
+                let subject: String = resource::fleet(&fleet.name);
+                found.push(Problem { subject, ..problem("ROUTE_BROKEN", message, &action) });
+            }
+            for (id, why) in reports.agents(state, fleet, name) {
+                let message: String = format!("agent {id} gets no answer on route {name}: {why}");
+                let action: &str = "check the agent's model and settings; the agent gets the whole \
+                                    error, and its next good call ends this";
+                let subject: String = resource::agent(&id);
+                found.push(Problem { subject, ..problem("MODEL_CALLS_FAILING", message, action) });
+            }
+        }
+    }
+    found
+}

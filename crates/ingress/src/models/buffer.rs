@@ -1,0 +1,115 @@
+//! Reads the bodies of requests into memory, within limits for each fleet and for the node.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex, MutexGuard},
+    time::Duration,
+};
+
+use fleet_types::{
+    FleetName,
+    limits::{FLEET_MODEL_BUFFER_BYTES_MAX, MODEL_BUFFER_BYTES_MAX, MODEL_REQUEST_BYTES_MAX},
+};
+use http::StatusCode;
+use http_body_util::BodyExt;
+use hyper::body::{Body as _, Bytes, Incoming};
+use tokio::{
+    sync::{OwnedSemaphorePermit, Semaphore},
+    time::timeout,
+};
+
+use super::answer::Refusal;
+
+/// Longest time for which a request waits for memory.
+const WAITING_MAX: Duration = Duration::from_secs(60);
+
+/// Longest time in which an agent must send a body, so that a stalled upload frees its memory.
+const READING_MAX: Duration = Duration::from_secs(45);
+
+/// The free memory for requests. A permit stands for one byte.
+pub(super) struct Buffers {
+    node: Arc<Semaphore>,
+    fleets: Mutex<BTreeMap<FleetName, Arc<Semaphore>>>,
+}
+
+/// A body, which returns its permits when the last reference to its bytes is dropped.
+struct Buffer {
+    bytes: Vec<u8>,
+    permits: Vec<OwnedSemaphorePermit>,
+}
+
+impl AsRef<[u8]> for Buffer {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
+}
+
+fn too_large() -> Refusal {
+    let why: String =
+        format!("a request to a model may have {} MiB: send less", MODEL_REQUEST_BYTES_MAX >> 20);
+    Refusal::new(StatusCode::PAYLOAD_TOO_LARGE, "request_too_large", why)
+}
+
+fn incomplete() -> Refusal {
+    let why: String =
+        format!("the whole request did not arrive within {} s: try again", READING_MAX.as_secs());
+    Refusal::new(StatusCode::REQUEST_TIMEOUT, "request_incomplete", why)
+}
+
+async fn collect(body: &mut Incoming) -> Result<Vec<u8>, Refusal> {
+    let mut bytes: Vec<u8> = Vec::with_capacity(body.size_hint().lower().try_into().unwrap_or(0));
+    while let Some(frame) = body.frame().await {
+        let piece: Bytes = frame.map_err(|_| incomplete())?.into_data().unwrap_or_default();
+        if bytes.len() + piece.len() > MODEL_REQUEST_BYTES_MAX {
+            return Err(too_large());
+        }
+        bytes.extend_from_slice(&piece);
+    }
+    bytes.shrink_to_fit();
+    Ok(bytes)
+}
+
+impl Buffers {
+    pub(super) fn new() -> Self {
+        Self { node: Arc::new(Semaphore::new(MODEL_BUFFER_BYTES_MAX)), fleets: Mutex::default() }
+    }
+
+    fn of_fleet(&self, fleet: &FleetName) -> Arc<Semaphore> {
+        let mut fleets: MutexGuard<'_, BTreeMap<FleetName, Arc<Semaphore>>> =
+            self.fleets.lock().expect("no holder panics");
+        fleets.retain(|_, it| Arc::strong_count(it) > 1);
+        let new = || Arc::new(Semaphore::new(FLEET_MODEL_BUFFER_BYTES_MAX));
+        fleets.entry(fleet.clone()).or_insert_with(new).clone()
+    }
+
+    async fn reserve(&self, fleet: &FleetName, bytes: u32) -> Option<Vec<OwnedSemaphorePermit>> {
+        let own: OwnedSemaphorePermit =
+            self.of_fleet(fleet).acquire_many_owned(bytes).await.ok()?;
+        Some(vec![own, self.node.clone().acquire_many_owned(bytes).await.ok()?])
+    }
+
+    /// Reads a whole body. Waits while other requests use the memory.
+    pub(super) async fn read(
+        &self,
+        fleet: &FleetName,
+        body: &mut Incoming,
+    ) -> Result<Bytes, Refusal> {
+        // A body of unknown length reserves the maximum, because growing reservations can deadlock.
+        let size: u64 = body.size_hint().exact().unwrap_or(MODEL_REQUEST_BYTES_MAX as u64);
+        let size: u32 = size.try_into().unwrap_or(u32::MAX);
+        if size as usize > MODEL_REQUEST_BYTES_MAX {
+            return Err(too_large());
+        }
+        let Ok(Some(permits)) = timeout(WAITING_MAX, self.reserve(fleet, size)).await else {
+            let why: &str = "this node is overloaded with large requests: try again";
+            return Err(Refusal::new(StatusCode::SERVICE_UNAVAILABLE, "route_unavailable", why));
+        };
+        let bytes: Vec<u8> =
+            timeout(READING_MAX, collect(body)).await.map_err(|_| incomplete())??;
+        let mut buffer: Buffer = Buffer { bytes, permits };
+        for permit in &mut buffer.permits {
+            drop(permit.split(permit.num_permits().saturating_sub(buffer.bytes.len())));
+        }
+        Ok(Bytes::from_owner(buffer))
+    }
+}

@@ -1,0 +1,101 @@
+//! Tries the targets of a call in order, until a target answers.
+
+use std::{collections::VecDeque, sync::Arc, time::Duration};
+
+use http::{Request, Response, StatusCode, request::Parts};
+use hyper::body::Bytes;
+
+use super::{
+    Body, Entry,
+    answer::{Refusal, whole},
+    attempt::{Attempt, Failed},
+    budgets::Permit,
+    faults::{Cause, Fault},
+    formats::Call,
+    meter::Meter,
+    request::Facts,
+    target::Target,
+};
+
+/// Default wait for the first output of a stream. OpenClaw gives up after 120 s or more.
+const STREAM_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Default wait for an answer that is no stream. The official libraries give up after 600 s.
+const WHOLE_TIMEOUT: Duration = Duration::from_secs(300);
+
+/// A call that has passed all checks.
+pub(super) struct Admitted<'a> {
+    pub(super) head: &'a Parts,
+    pub(super) call: Call<'a>,
+    pub(super) facts: Facts,
+    pub(super) body: Bytes,
+    /// The call's share of the budgets; none for a call that costs no tokens.
+    pub(super) permit: Option<Arc<Permit>>,
+}
+
+impl Admitted<'_> {
+    fn timeout_of(&self, target: &Target<'_>) -> Duration {
+        match target.route.timeout_seconds {
+            0 if self.facts.is_stream => STREAM_TIMEOUT,
+            0 => WHOLE_TIMEOUT,
+            seconds => Duration::from_secs(seconds.into()),
+        }
+    }
+
+    async fn attempt(
+        &mut self,
+        entry: &Entry,
+        target: &Target<'_>,
+        is_last: bool,
+    ) -> Result<Response<Body>, Failed> {
+        let (route, model): (&str, &str) = target.names();
+        let other_model: Option<&str> = Some(model).filter(|it| *it != self.facts.model);
+        let request: Request<()> =
+            target.request(self.head, &self.call, other_model).map_err(|why| {
+                entry.failures.note_fault(&target.subject, &Fault::new(Cause::Provider, &why));
+                let status: StatusCode = StatusCode::SERVICE_UNAVAILABLE;
+                Failed::new(Cause::Provider, Refusal::new(status, "route_unavailable", why))
+            })?;
+        let body: Bytes = match other_model {
+            Some(model) => self.facts.body_with_model(&self.body, model),
+            // The memory is free as soon as the last target has the request.
+            None if is_last => std::mem::take(&mut self.body),
+            None => self.body.clone(),
+        };
+        let meter: Meter = match &self.permit {
+            Some(permit) => Meter::new(permit.clone(), route, model),
+            None => Meter::free(&target.subject.agent, route),
+        };
+        // Free calls say nothing about health, because they also succeed with an empty account.
+        let attempt: Attempt =
+            Attempt::new(target, meter, self.permit.is_some().then(|| entry.failures.clone()));
+        let sending = entry.upstream.send(request.map(|()| whole(body)), target.connection());
+        attempt.run(sending, &self.facts, (!is_last).then(|| self.timeout_of(target))).await
+    }
+
+    /// Returns the first good answer, or else the error of the target that the agent has called.
+    pub(super) async fn pass(mut self, entry: &Entry, targets: &[Target<'_>]) -> Response<Body> {
+        let mut queue: VecDeque<(&Target<'_>, bool)> =
+            targets.iter().map(|it| (it, false)).collect();
+        let mut error: Option<Box<Response<Body>>> = None;
+        while let Some((target, is_deferred)) = queue.pop_front() {
+            // A paused target comes last, so that a pause never refuses a call.
+            if !is_deferred
+                && self.permit.is_some()
+                && !entry.failures.take_turn(&target.subject, self.timeout_of(target))
+            {
+                queue.push_back((target, true));
+                continue;
+            }
+            match self.attempt(entry, target, queue.is_empty()).await {
+                Ok(response) => return response,
+                // The agent can repeat the call without the reference, but only if it gets the error.
+                Err(Failed { cause: Cause::Reference, response }) => return *response,
+                Err(_) if target.subject.is_fallback => {}
+                Err(Failed { cause: Cause::Request, response }) => return *response,
+                Err(Failed { response, .. }) => error = Some(response),
+            }
+        }
+        error.map_or_else(|| Refusal::neutral().into_response(), |it| *it)
+    }
+}

@@ -1,0 +1,24 @@
+//! An example of a model route with all optional settings.
+
+use fleet_core::{Operation as Op, model::RouteOptions};
+
+pub fn operation() -> Op {
+    let mut creations = super::team::operations().into_iter().filter_map(|it| match it {
+        Op::CreateFleet(create) => Some(create),
+        _ => None,
+    });
+    let mut create = creations.next().unwrap();
+    create.models.routes.values_mut().last().unwrap().options = RouteOptions {
+        fallback: vec!["other/small".into()],
+        timeout_seconds: 20,
+        allowed_models: vec!["large*".into()],
+        query: [("api-version".into(), "1".into())].into(),
+        headers: [("x-title".into(), "shop".into())].into(),
+        secret_headers: [("x-auth".into(), "gateway".parse().unwrap())].into(),
+        key_header: "api-key".into(),
+        ca: "pem".into(),
+        proxy: "http://proxy:3128".into(),
+        proxy_secret: Some("login".parse().unwrap()),
+    };
+    Op::CreateFleet(create)
+}
