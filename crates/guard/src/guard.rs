@@ -17,7 +17,7 @@ use std::{
     time::Duration,
 };
 
-use fleet_guard::{Delegation, Lease, Status};
+use fleet_guard::{Delegation, Lease, Status, port};
 use fleet_mutants::{Mutant, planted};
 use fleet_types::AgentClass;
 use nix::{
@@ -130,9 +130,12 @@ pub(crate) fn run(options: Options, start: Start) -> io::Result<()> {
         end_after(Duration::ZERO)?;
     }
     guard.publish();
+    let port_socket: PathBuf = guard.options.socket.with_file_name(port::SOCKET);
+    remove(&port_socket)?;
+    let for_port: UnixListener = UnixListener::bind(&port_socket)?;
     remove(&guard.options.socket)?;
     let listener = UnixListener::bind(&guard.options.socket)?;
-    guard.serve(&listener, &signals)
+    guard.serve(&listener, &for_port, &signals)
 }
 
 /// Returns whether the process at the other end of the socket runs as root.
@@ -330,16 +333,24 @@ impl Guard {
     }
 
     /// Handles requests and signals. Returns when the guard must end.
-    fn serve(mut self, listener: &UnixListener, signals: &SignalFd) -> io::Result<()> {
+    fn serve(
+        mut self,
+        listener: &UnixListener,
+        for_port: &UnixListener,
+        signals: &SignalFd,
+    ) -> io::Result<()> {
+        let mut holder: port::Holder = port::Holder::default();
         let mut client: Option<(UnixStream, Vec<u8>)> = None;
         loop {
             let mut fds = vec![
                 PollFd::new(signals.as_fd(), PollFlags::POLLIN),
                 PollFd::new(listener.as_fd(), PollFlags::POLLIN),
+                PollFd::new(for_port.as_fd(), PollFlags::POLLIN),
             ];
             if let Some((stream, _)) = &client {
                 fds.push(PollFd::new(stream.as_fd(), PollFlags::POLLIN));
             }
+            fds.extend(holder.daemon().map(|it| PollFd::new(it, PollFlags::POLLIN)));
             match poll(&mut fds, PollTimeout::NONE) {
                 Err(nix::errno::Errno::EINTR) => continue,
                 other => other?,
@@ -354,6 +365,13 @@ impl Guard {
                     }
                 }
             }
+            holder.receive();
+            if ready[2]
+                && let Ok((daemon, _)) = for_port.accept()
+                && from_root(&daemon)
+            {
+                holder.greet(daemon);
+            }
             if ready[1] {
                 let (stream, _) = listener.accept()?;
                 // Only the newest daemon counts. An older one has ended or should have.
@@ -362,7 +380,7 @@ impl Guard {
                     continue;
                 }
             }
-            if ready.get(2) == Some(&true)
+            if ready.get(3) == Some(&true)
                 && let Some((mut stream, mut buffer)) = client.take()
             {
                 match self.hear(&mut stream, &mut buffer)? {

@@ -2,6 +2,8 @@
 //! binary explains the guard itself.
 #![forbid(unsafe_code)]
 
+pub mod port;
+
 use std::{fmt, str::FromStr};
 
 pub use fleet_init::delegation::Delegation;

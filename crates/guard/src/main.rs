@@ -37,6 +37,8 @@
 //! SIGHUP, the guard replaces its program by the current file at its path, keeps the lease and
 //! touches no agent.
 //!
+//! The guard also holds the listener for models between two daemons, see [`fleet_guard::port`].
+//!
 //! Other programs have the neighbouring tasks: `fleet-init` starts agents, `fleet-launch`
 //! configures and confines them, and the daemon renews the lease.
 #![deny(unsafe_code)]

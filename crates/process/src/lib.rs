@@ -44,7 +44,7 @@ pub use limits::{Limiter, missing_controllers};
 pub use load::Load;
 pub use logs::{LogFile, READ_BYTES_MAX, read_from};
 pub use memory::{Charge, MemoryGroup};
-pub use network::{AddressRule, lift_network_limits, limit_network, own_addresses};
+pub use network::{AddressRule, lift_network_limits, limit_network, own_addresses, refuse_binding};
 pub use ports::{Holder, holders, unused};
 pub use sandbox::{Confinement, lacking};
 pub use swap::{MachineMemory, SwapAreas};

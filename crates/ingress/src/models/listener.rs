@@ -6,6 +6,7 @@
 use std::{
     collections::BTreeMap,
     convert::Infallible,
+    io,
     net::Ipv4Addr,
     pin::Pin,
     sync::{Arc, Mutex},
@@ -16,8 +17,8 @@ use http::Request;
 use http_body_util::BodyExt;
 use hyper::{body::Incoming, server::conn::http1, service::service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
-use tokio::net::{TcpListener, TcpStream};
-use tokio_util::sync::CancellationToken;
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
+use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use super::Entry;
 use crate::http_api::{self, HttpApi};
@@ -32,6 +33,36 @@ const WAITING_MAX: Duration = Duration::from_secs(620);
 /// Pause between two attempts to bind the port or to accept, and between two savings of the
 /// counters.
 const PAUSE: Duration = Duration::from_secs(1);
+
+/// Most connections that the kernel queues, for example while the daemon restarts.
+const BACKLOG: u32 = 4_096;
+
+/// Longest time for which a stopping daemon lets open calls end. New calls wait for that long.
+const DRAINING_MAX: Duration = Duration::from_secs(20);
+
+/// The running listener.
+#[derive(Clone)]
+pub struct Listening {
+    draining: CancellationToken,
+    /// Closes all connections.
+    cutting: CancellationToken,
+    connections: TaskTracker,
+}
+
+impl Listening {
+    /// Leaves new connections to the next daemon, and waits a limited time for open calls to end.
+    pub async fn drain(&self) {
+        self.draining.cancel();
+        self.connections.close();
+        tracing::info!(connections = self.connections.len(), "waiting for open calls of agents");
+        if tokio::time::timeout(DRAINING_MAX, self.connections.wait()).await.is_err() {
+            tracing::warn!(calls = self.connections.len(), "cutting the open calls of agents");
+            // A call is counted when it ends, which must be before the daemon saves its counters.
+            self.cutting.cancel();
+            self.connections.wait().await;
+        }
+    }
+}
 
 /// The connections without a call of an agent, by the numbers that they got when they began to
 /// wait.
@@ -89,12 +120,16 @@ async fn converse(
     api: Arc<HttpApi>,
     stream: TcpStream,
     connection: Arc<Connection>,
+    draining: CancellationToken,
 ) {
+    let has_request: CancellationToken = CancellationToken::new();
+    let first_request: CancellationToken = has_request.clone();
     // The first bytes of an answer must not wait for more.
     let _ = stream.set_nodelay(true);
     let close = connection.close.clone();
     let answer = service_fn(move |request: Request<Incoming>| {
         connection.end_waiting();
+        has_request.cancel();
         let (entry, exchange) = (entry.clone(), Exchange(connection.clone()));
         let api = api.clone();
         async move {
@@ -113,18 +148,43 @@ async fn converse(
     });
     let mut server = http1::Builder::new();
     server.timer(TokioTimer::new()).header_read_timeout(WAITING_MAX).max_buf_size(64 << 10);
+    let mut http = Box::pin(server.serve_connection(TokioIo::new(stream), answer));
+    let mut must_end = Box::pin(futures::FutureExt::fuse(async move {
+        draining.cancelled().await;
+        // The first request of a new connection may still be on its way.
+        let _ = tokio::time::timeout(PAUSE, first_request.cancelled()).await;
+    }));
     // Without the box, the compiler cannot prove that the task may change its thread.
     let served: Pin<Box<dyn Future<Output = hyper::Result<()>> + Send>> =
-        Box::pin(server.serve_connection(TokioIo::new(stream), answer));
+        Box::pin(std::future::poll_fn(move |context| {
+            if must_end.as_mut().poll(context).is_ready() {
+                http.as_mut().graceful_shutdown();
+            }
+            http.as_mut().poll(context)
+        }));
     if let Some(Err(error)) = close.run_until_cancelled(served).await {
         tracing::debug!(%error, "a connection to the entry for models ended");
     }
 }
 
-/// Binds the port, and keeps trying while another program has it. The node's agents run meanwhile.
-async fn bind(entry: &Entry, port: u16) -> TcpListener {
+/// Binds a port of loopback. The listener does not block.
+///
+/// # Errors
+/// When another program has the port.
+pub fn bind(port: u16) -> io::Result<std::net::TcpListener> {
+    let socket: TcpSocket = TcpSocket::new_v4()?;
+    socket.set_reuseaddr(true)?;
+    socket.bind((Ipv4Addr::LOCALHOST, port).into())?;
+    socket.listen(BACKLOG)?.into_std()
+}
+
+/// Opens the port, and keeps trying while another program has it. The node's agents run meanwhile.
+async fn keep_opening<F>(entry: &Entry, port: u16, open: impl Fn(u16) -> F) -> TcpListener
+where
+    F: Future<Output = io::Result<std::net::TcpListener>>,
+{
     loop {
-        let bound = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).await;
+        let bound: io::Result<TcpListener> = open(port).await.and_then(TcpListener::from_std);
         let problem =
             bound.as_ref().err().map(|error| format!("cannot bind 127.0.0.1:{port}: {error}"));
         *entry.problem.lock().expect("no holder panics") = problem.unwrap_or_default();
@@ -135,17 +195,22 @@ async fn bind(entry: &Entry, port: u16) -> TcpListener {
     }
 }
 
-async fn accept(entry: Arc<Entry>, api: Arc<HttpApi>, port: u16) {
-    let socket = bind(&entry, port).await;
+async fn accept(entry: Arc<Entry>, api: Arc<HttpApi>, socket: TcpListener, listening: Listening) {
     let waiting = Arc::new(Mutex::default());
     loop {
         match socket.accept().await {
             Ok((stream, _)) => {
-                let close = CancellationToken::new();
+                let close: CancellationToken = listening.cutting.child_token();
                 let connection =
                     Connection { waiting: waiting.clone(), number: Mutex::default(), close };
                 connection.begin_waiting();
-                tokio::spawn(converse(entry.clone(), api.clone(), stream, Arc::new(connection)));
+                listening.connections.spawn(converse(
+                    entry.clone(),
+                    api.clone(),
+                    stream,
+                    Arc::new(connection),
+                    listening.draining.clone(),
+                ));
             }
             Err(error) => {
                 // The kernel may have no file descriptors or memory for the moment.
@@ -165,9 +230,29 @@ async fn keep_saving(entry: Arc<Entry>) {
     }
 }
 
-/// Serves the entry and `api` on a port of loopback until `stop`.
-pub fn listen(entry: &Arc<Entry>, api: HttpApi, port: u16, stop: &CancellationToken) {
-    let accepting = accept(entry.clone(), Arc::new(api), port);
-    tokio::spawn(stop.clone().run_until_cancelled_owned(accepting));
+/// Serves the entry and `api` on a port of loopback until `stop`. `open` returns the port's
+/// listener, which stems from [`bind`].
+pub fn listen<F>(
+    entry: &Arc<Entry>,
+    api: HttpApi,
+    port: u16,
+    open: impl Fn(u16) -> F + Send + Sync + 'static,
+    stop: &CancellationToken,
+) -> Listening
+where
+    F: Future<Output = io::Result<std::net::TcpListener>> + Send + 'static,
+{
     tokio::spawn(stop.clone().run_until_cancelled_owned(keep_saving(entry.clone())));
+    let listening: Listening = Listening {
+        draining: stop.child_token(),
+        cutting: CancellationToken::new(),
+        connections: TaskTracker::new(),
+    };
+    let handle: Listening = listening.clone();
+    let entry: Arc<Entry> = entry.clone();
+    tokio::spawn(handle.draining.clone().run_until_cancelled_owned(async move {
+        let socket: TcpListener = keep_opening(&entry, port, open).await;
+        accept(entry, Arc::new(api), socket, listening).await;
+    }));
+    handle
 }

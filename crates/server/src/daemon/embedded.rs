@@ -8,6 +8,7 @@ use std::sync::Arc;
 use anyhow::Result;
 use fleet_control::{
     data_dir::{DataDir, NodeFile},
+    leader::keys::Replacement,
     lease::table::Leases,
 };
 use fleet_definition::Runtimes;
@@ -44,11 +45,18 @@ impl Embedded {
             daemon.listen(voter.as_ref(), host, &leases, Threads::Shared).await?;
         daemon.receive_webhooks(backend.clone(), inbox).await;
         let api: HttpApi = HttpApi::new(backend, daemon.identity.clone());
-        models::listen(&entry, api, daemon.entry_port()?, &daemon.stop);
+        let open = |port: u16| std::future::ready(models::bind(port));
+        models::listen(&entry, api, daemon.entry_port()?, open, &daemon.stop);
         if let Some(voter) = &voter {
             daemon.bootstrap(voter).await?;
         }
         Ok(Self { daemon, voter })
+    }
+
+    /// Returns the state and the keys of a voter, for single steps of a replacement of the key.
+    pub fn key_replacement(&self) -> Option<Replacement<'_>> {
+        let VoterServices { raft, proposer, api } = self.voter.as_ref()?;
+        Some(Replacement { raft, proposer, identity: &api.identity, keyring: &api.secrets.sealing })
     }
 
     /// Stops the listeners and Raft. The other tasks end with the caller's runtime.

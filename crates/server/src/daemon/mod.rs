@@ -8,7 +8,8 @@
 //! 4. Bind the listeners.
 //! 5. Register with the leader, and renew the lease.
 //! 6. Wait for a signal, a failure or a change of the node's role.
-//! 7. Hand the agents over if they must stop (`shutdown.rs`), and then leadership.
+//! 7. Hand the agents over if they must stop (`shutdown.rs`), or else let their open calls to
+//!    models end. Then hand leadership over.
 //!
 //! # Long-running tasks
 //!
@@ -29,6 +30,7 @@ mod groups;
 pub(crate) mod host_services;
 mod listeners;
 mod machine;
+mod model_port;
 mod reflection;
 pub mod restore;
 pub mod setup;
@@ -275,7 +277,7 @@ impl Daemon {
         self.watch_own_address();
         let degraded = self.prepare_network(&host, &leased, range);
         let api = HttpApi::new(backend, self.identity.clone());
-        models::listen(&entry, api, self.entry_port()?, &self.stop);
+        let calls: models::Listening = self.serve_agents(&entry, api)?;
         let about = self.about(&host, degraded)?;
         if let Some(voter) = voter {
             self.bootstrap(voter).await?;
@@ -314,9 +316,16 @@ impl Daemon {
         // Stop registering. The lease is still renewed while the agents stop, but no new lease is
         // requested.
         session.abort();
-        self.end(voter, &host, ended, epoch).await;
+        self.end(voter, &host, &calls, ended, epoch).await;
         entry.save_counters().await;
         Ok(ended)
+    }
+
+    /// Serves the calls of agents, on the listener that the guards hold.
+    fn serve_agents(&self, entry: &Arc<models::Entry>, api: HttpApi) -> Result<models::Listening> {
+        let guard_dir: std::path::PathBuf = self.config.guard_dir.clone();
+        let open = move |port: u16| model_port::open(guard_dir.clone(), port);
+        Ok(models::listen(entry, api, self.entry_port()?, open, &self.stop))
     }
 
     /// Restricts the network for agents. Returns everything that this node lacks, in words.
@@ -509,6 +518,7 @@ impl Daemon {
         &self,
         voter: Option<&VoterServices>,
         host: &Host,
+        calls: &models::Listening,
         ended: Ended,
         epoch: watch::Sender<Epoch>,
     ) {
@@ -519,6 +529,12 @@ impl Daemon {
         };
         if ended == Ended::Stopped && on_shutdown == OnShutdown::Stop {
             shutdown::hand_over(&self.identity, host, voter.is_some()).await;
+        }
+        // Agents that stop need their models until their end, so the listener stays for them.
+        if matches!(ended, Ended::RoleChanged | Ended::Renewed)
+            || (ended == Ended::Stopped && on_shutdown == OnShutdown::Keep)
+        {
+            calls.drain().await;
         }
         if let Some(voter) = voter {
             voter.raft.transfer_leadership(HANDOVER_TIMEOUT).await;
