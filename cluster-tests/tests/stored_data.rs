@@ -269,6 +269,11 @@ fn assert_records_and_grants(cluster: &Cluster, stored: &TempDir) {
         let differs = differences(file, &before, &cluster.json(command));
         assert!(differs.is_empty(), "{differs:#?}");
     }
+    let bill = cluster.ok(&["usage", "kept", "--since", "2026-01-01", "-o", "csv"]);
+    assert!(
+        bill.contains(r#""kept","shell","","",1,0,"#) && bill.trim().ends_with(",1,"),
+        "{bill}"
+    );
     let history = cluster.ok(&["change", "history", "kept"]);
     assert!(history.contains("labels") && history.contains("done"), "{history}");
 

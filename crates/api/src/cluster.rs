@@ -91,6 +91,7 @@ impl Api {
             .chain(problems::of_clocks(state, &links))
             .chain(super::status::memory_problems::of_nodes(state, &self.observed))
             .chain(self.authority.ends().and_then(|ends| problems::of_certificates(ends, now)))
+            .chain(super::status::disk_problems::of_nodes(state, &self.copies))
             .chain(problems::of_grants(state, now))
             .chain(
                 self.deliveries
@@ -112,9 +113,10 @@ impl Api {
         problems::of_changes(state, caller)
             .into_iter()
             .chain(problems::of_stalled_changes(&self.observed, caller))
+            .chain(super::status::disk_problems::of_homes(&self.copies, caller))
             .chain(problems::of_copies(&lagging))
-            .chain(problems::of_routes(state, &self.meters, caller))
-            .chain(problems::of_budgets(&self.budgets(state, caller)))
+            .chain(crate::status::route_problems::find(state, &self.meters, caller))
+            .chain(self.budget_problems(state, caller))
             .chain(self.uncopied_problems(state, caller))
             .chain(task::overview::problems(state, caller))
             .chain(crate::status::webhook_problems::find(state, caller))

@@ -15,6 +15,7 @@
 mod agent;
 mod audit;
 mod backup;
+mod budgets;
 mod change;
 mod cluster;
 mod event;
@@ -22,6 +23,7 @@ mod files;
 mod fleet;
 mod grant;
 mod home;
+mod home_files;
 mod interruption;
 mod join;
 mod models;

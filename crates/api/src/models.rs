@@ -1,15 +1,16 @@
 //! Checks that the model routes of a fleet and the definitions of its agents fit together.
 
+use fleet_client::outbound::parse_roots;
 use fleet_core::{
     AgentSpec, ChangeFleet, State,
-    model::{Models, Network},
-    rules::{RULES_OF_MODELS, RULES_OF_NETWORKS, RULES_OF_TASKS},
+    model::{Models, Network, allows_model},
+    rules::{RULES_OF_MODELS, RULES_OF_NETWORKS, RULES_OF_ROUTE_OPTIONS, RULES_OF_TASKS},
 };
 use fleet_proto::error::{invalid_field, status};
 use fleet_types::SecretName;
 use tonic::{Code, Status};
 
-use super::Api;
+use super::{Api, budgets::without_routes};
 
 /// Refuses to give agents a secret that is the key of a route. `field` lists the `secrets`.
 fn check_hidden(models: &Models, field: &str, secrets: &[SecretName]) -> Result<(), Status> {
@@ -64,6 +65,8 @@ impl Api {
         models: &Models,
         secrets: &[SecretName],
     ) -> Result<(), Status> {
+        self.check_prices(models)?;
+        self.check_quota("fleet", models.quota, models)?;
         if !models.callers.is_empty() {
             self.check_node_rules(RULES_OF_TASKS)?;
         }
@@ -73,6 +76,21 @@ impl Api {
         self.check_node_rules(RULES_OF_MODELS)?;
         if models.routes.is_empty() {
             return Err(without_routes("fleet.tokens_per_day", models.tokens_per_day));
+        }
+        if models.has_route_options() {
+            self.check_node_rules(RULES_OF_ROUTE_OPTIONS)?;
+        }
+        for (name, route) in &models.routes {
+            if !route.options.ca.is_empty() && parse_roots(&route.options.ca).is_none() {
+                let why: &str =
+                    "is no certificate: state the text of a PEM file, with its line ends";
+                return Err(invalid_field(
+                    "ROUTE_INVALID",
+                    &format!("fleet.models.{name}.ca"),
+                    "",
+                    why,
+                ));
+            }
         }
         check_hidden(models, "fleet.secrets", secrets)
     }
@@ -99,16 +117,19 @@ impl Api {
             );
             return Err(invalid_field("MODEL_INVALID", "agent.spec.model", &spec.model, why));
         }
+        self.check_quota("agent.spec", spec.quota, models)?;
         if spec.tokens_per_day > 0 && models.routes.is_empty() {
             return Err(without_routes("agent.spec.tokens_per_day", spec.tokens_per_day));
         }
+        if let Some((route, (name, model))) = models.route_of(spec).zip(spec.model.split_once('/'))
+            && !allows_model(&route.options.allowed_models, model)
+        {
+            let why: String = format!(
+                "route {name} does not allow {model}: choose from {}, or extend `allowed_models`",
+                route.options.allowed_models.join(", ")
+            );
+            return Err(invalid_field("MODEL_INVALID", "agent.spec.model", &spec.model, why));
+        }
         check_hidden(models, "agent.spec.secrets", &spec.secrets)
     }
-}
-
-/// Returns the refusal of a budget that could limit nothing.
-fn without_routes(field: &str, tokens: u64) -> Status {
-    let why = "a budget counts only calls through the fleet's routes, and the fleet has none: add a \
-               route to `models`, or leave the budget out";
-    invalid_field("ROUTE_INVALID", field, &tokens.to_string(), why)
 }

@@ -1,82 +1,149 @@
-//! `fleet.v1.UsageService`, and the budgets that run low.
+//! `fleet.v1.UsageService`.
 
 use std::{
-    collections::BTreeMap,
-    ops::{Bound, RangeBounds},
+    collections::{BTreeMap, BTreeSet},
+    ops::{Bound, RangeBounds, RangeInclusive},
 };
 
-use fleet_control::auth::caller::Caller;
-use fleet_core::{Rejection, State, model::TokenCounts};
+use fleet_control::{auth::caller::Caller, leader::Ledger};
+use fleet_core::{
+    AgentSpec, Fleet, Rejection, State,
+    model::{Tally, TokenCounts, Usage},
+    usage_days, usage_on,
+};
 use fleet_proto::{
-    convert::api::timestamp,
+    convert::usage::lines,
     error::{from_rejection, invalid_field},
     resource,
     v1::{
-        AgentUsage, FleetBudget, ListUsageRequest, ListUsageResponse,
+        AgentUsage, BudgetUsage, FleetBudget, ListUsageRequest, ListUsageResponse, ModelUsage,
         usage_service_server::UsageService,
     },
 };
 use fleet_runtime::clock;
-use fleet_types::{AgentId, Day, FleetName, limits::USAGE_DAYS};
+use fleet_types::{AgentId, Day, FleetName, InvalidDate, Month, limits::USAGE_DAYS};
 use tonic::{Request, Response, Status};
 
-use super::{Api, paging::Page};
+use super::{Api, budgets::Standing, paging::Page};
 
-/// The budget of a fleet or an agent, with the tokens of today.
-pub(super) struct Budget {
-    pub(super) fleet: FleetName,
-    /// The agent; none for the budget of the fleet.
-    pub(super) agent: Option<AgentId>,
-    pub(super) used: u64,
-    pub(super) tokens_per_day: u64,
+/// Returns the days that a request asks for, if the state can give their exact sum.
+fn period(
+    state: &State,
+    request: &ListUsageRequest,
+    today: Day,
+) -> Result<RangeInclusive<Day>, Status> {
+    if request.days > USAGE_DAYS {
+        let why: String = format!(
+            "{} days are too many: the cluster keeps {USAGE_DAYS} single days, so ask for a month \
+             or begin on the first day of a month",
+            request.days
+        );
+        return Err(invalid_field("LIMIT_REACHED", "days", &request.days.to_string(), why));
+    }
+    let (field, value): (&str, &str) = match (&*request.month, &*request.first_day, request.days) {
+        ("", "", days) => return Ok(Day(today.0.saturating_sub(days.max(1) - 1))..=today),
+        (month, "", 0) => ("month", month),
+        ("", day, 0) => ("first_day", day),
+        (month, ..) => {
+            let why: &str = "state only one of `days`, `first_day` and `month`";
+            return Err(invalid_field("PERIOD_INVALID", "month", month, why));
+        }
+    };
+    let refuse =
+        |why: String| invalid_field("PERIOD_INVALID", field, value, format!("{value:.40} {why}"));
+    let days: Result<(Day, Day), InvalidDate> = match request.month.is_empty() {
+        true => value.parse().map(|first| (first, today)),
+        false => value.parse().map(|it: Month| (it.first_day(), Day(it.next().first_day().0 - 1))),
+    };
+    let (first, last): (Day, Day) =
+        days.map_err(|why| refuse(format!("is not possible: {why}")))?;
+    let month_start: Day = first.month().first_day();
+    let first_kept: Day = state.first_monthly_usage_day();
+    let first_single: Day = state.first_usage_day();
+    if first > today {
+        Err(refuse(format!("is in the future: today is {today} in UTC")))
+    } else if first < first_kept {
+        Err(refuse(format!("is too early: the cluster has the usage since {first_kept}")))
+    } else if first < first_single && first != month_start {
+        Err(refuse(format!(
+            "is too early: before {first_single}, the cluster has only whole months, so begin on \
+             {month_start}"
+        )))
+    } else {
+        Ok(first..=last.min(today))
+    }
 }
 
-/// Returns a day in the form `2026-12-24`.
-fn date(day: Day) -> String {
-    timestamp(day.start()).to_string().split('T').next().unwrap_or_default().to_owned()
+/// The records that answer a request.
+struct Selection {
+    today: Day,
+    period: RangeInclusive<Day>,
+    /// The single days of the period that have usage.
+    days: BTreeSet<Day>,
+    reprice: bool,
 }
 
-fn show(state: &State, id: &AgentId, days: &[(Day, TokenCounts)], today: Day) -> AgentUsage {
-    let spec = state.agent(id).map(|agent| agent.wanted());
-    let total =
-        days.iter().map(|(_, counts)| *counts).fold(TokenCounts::default(), TokenCounts::plus);
-    AgentUsage {
-        name: resource::agent(id),
-        is_known: !days.is_empty() || spec.is_some_and(|spec| !spec.model.is_empty()),
-        total: Some(total.into()),
-        days: days.iter().map(|(day, counts)| (date(*day), (*counts).into())).collect(),
-        tokens_today: days.iter().find(|(day, _)| *day == today).map_or(0, |(_, it)| it.tokens()),
-        tokens_per_day: spec.map_or(0, |spec| spec.tokens_per_day),
+impl Selection {
+    /// Returns the first days of the period's months that have sums, the earliest first.
+    fn months(&self, state: &State) -> BTreeSet<Day> {
+        usage_days(state.monthly_usage()).filter(|it| self.period.contains(it)).collect()
+    }
+
+    /// Sums up an agent within one read, so that a day that moves into its month counts once.
+    fn agent_usage(&self, state: &State, ledger: &Ledger, id: &AgentId) -> AgentUsage {
+        let on = |day: Day| -> Option<Usage> { ledger.get(state, day, id) };
+        let months = self.months(state).into_iter().filter_map(|day| {
+            Some((day.month().to_string(), state.monthly_usage().get(&(day, id.clone()))?.tally()))
+        });
+        let single = self.days.iter().filter_map(|day| Some((day.to_string(), on(*day)?.tally())));
+        let repriced: Option<&Fleet> = state.fleets().get(&id.fleet).filter(|_| self.reprice);
+        let mut usage: AgentUsage = AgentUsage::default();
+        let mut sum: Tally = Tally::default();
+        for (date, mut tally) in months.chain(single) {
+            if let Some(fleet) = repriced {
+                tally.reprice(&fleet.models.prices);
+            }
+            sum.add_all(&tally);
+            usage.days.insert(date, tally.total.into());
+        }
+        let rest: Option<ModelUsage> = (sum.rest() != TokenCounts::default())
+            .then(|| ModelUsage { counts: Some(sum.rest().into()), ..ModelUsage::default() });
+        let spec: Option<&AgentSpec> = state.agent(id).map(|it| &**it.wanted());
+        AgentUsage {
+            name: resource::agent(id),
+            is_known: !usage.days.is_empty() || spec.is_some_and(|spec| !spec.model.is_empty()),
+            total: Some(sum.total.into()),
+            models: rest.into_iter().chain(lines(&sum)).collect(),
+            tokens_today: on(self.today).map_or(0, |it| it.total().tokens()),
+            tokens_per_day: spec.map_or(0, |spec| spec.tokens_per_day),
+            ..usage
+        }
     }
 }
 
 impl Api {
-    /// Returns the budgets of all fleets, and of the agents that have used tokens today.
-    pub(super) fn budgets(&self, state: &State, caller: &Caller) -> Vec<Budget> {
-        let mut of_fleets: BTreeMap<FleetName, u64> = BTreeMap::new();
-        let mut of_agents = Vec::new();
-        for (id, usage) in self.meters.on(state, Day::of(clock::now()), None) {
-            let used = usage.total().tokens();
-            let sum = of_fleets.entry(id.fleet.clone()).or_default();
-            *sum = sum.saturating_add(used);
-            let tokens_per_day = state.agent(&id).map_or(0, |agent| agent.wanted().tokens_per_day);
-            of_agents.push(Budget {
-                fleet: id.fleet.clone(),
-                agent: Some(id),
-                used,
-                tokens_per_day,
-            });
+    /// Returns the agents that exist, and the deleted agents that have usage in the period.
+    async fn billed_agents(
+        &self,
+        fleet: Option<&FleetName>,
+        selection: &Selection,
+    ) -> BTreeSet<AgentId> {
+        let mut agents: BTreeSet<AgentId> = BTreeSet::new();
+        // Read one day at a time, because commands wait while the state is read.
+        for day in &selection.days {
+            agents.extend(self.raft.read(|state| self.meters.ledger.agents_on(state, *day, fleet)));
+            tokio::task::yield_now().await;
         }
-        let fleets = state.fleets().values().map(|fleet| Budget {
-            fleet: fleet.name.clone(),
-            agent: None,
-            used: of_fleets.get(&fleet.name).copied().unwrap_or(0),
-            tokens_per_day: fleet.models.tokens_per_day,
-        });
-        fleets
-            .chain(of_agents)
-            .filter(|it| it.tokens_per_day > 0 && caller.sees(&it.fleet))
-            .collect()
+        for day in self.raft.read(|state| selection.months(state)) {
+            self.raft.read(|state| {
+                agents
+                    .extend(usage_on(state.monthly_usage(), day, fleet).map(|it| it.agent.clone()));
+            });
+            tokio::task::yield_now().await;
+        }
+        let is_asked = |id: &&AgentId| fleet.is_none_or(|it| *it == id.fleet);
+        self.raft.read(|state| agents.extend(state.agents().keys().filter(is_asked).cloned()));
+        agents
     }
 }
 
@@ -92,49 +159,101 @@ impl UsageService for Api {
             "fleets/-" => None,
             parent => Some(resource::parse_fleet("parent", parent)?),
         };
-        if request.days > USAGE_DAYS {
-            let why = format!("{} days are too many: the cluster keeps {USAGE_DAYS}", request.days);
-            return Err(invalid_field("LIMIT_REACHED", "days", &request.days.to_string(), why));
-        }
         let mut page = Page::new(request.page_size, &request.page_token)?;
         let names =
             (page.start(|name| resource::parse_agent("page_token", name))?, Bound::Unbounded);
         let is_asked = |of: &FleetName| caller.sees(of) && fleet.as_ref().is_none_or(|it| it == of);
-        let is_listed = |id: &AgentId| is_asked(&id.fleet) && names.contains(id);
         let today = Day::of(clock::now());
         self.linearize().await?;
-        let mut agents: BTreeMap<AgentId, Vec<(Day, TokenCounts)>> = BTreeMap::new();
-        // Read one day at a time, because commands wait while the state is read.
-        for day in (0..request.days.max(1)).map(|back| Day(today.0.saturating_sub(back))) {
-            let usage = self.raft.read(|state| self.meters.on(state, day, fleet.as_ref()));
-            for (id, usage) in usage.into_iter().filter(|(id, _)| is_listed(id)) {
-                agents.entry(id).or_default().push((day, usage.total()));
-            }
-            tokio::task::yield_now().await;
+        let period: RangeInclusive<Day> = self.raft.read(|state| period(state, &request, today))?;
+        let mut days: BTreeSet<Day> = self.raft.read(|state| self.meters.ledger.days(state));
+        days.retain(|day| period.contains(day));
+        let selection: Selection = Selection { today, period, days, reprice: request.reprice };
+        let agents: BTreeSet<AgentId> = self.billed_agents(fleet.as_ref(), &selection).await;
+        if let Some(fleet) = fleet.as_ref().filter(|_| agents.is_empty())
+            && !self.raft.read(|state| state.fleets().contains_key(fleet))
+        {
+            return Err(from_rejection(&Rejection::FleetUnknown(fleet.clone())));
         }
-        let budgets = self.raft.read(|state| {
-            let unknown =
-                fleet.as_ref().filter(|it| agents.is_empty() && !state.fleets().contains_key(it));
-            if let Some(fleet) = unknown {
-                return Err(from_rejection(&Rejection::FleetUnknown(fleet.clone())));
-            }
-            for id in state.agents().keys().filter(|id| is_listed(id)) {
-                agents.entry(id.clone()).or_default();
-            }
-            page.fill(agents.iter().map(|(id, days)| show(state, id, days, today)));
-            Ok(if request.page_token.is_empty() {
-                self.budgets(state, &caller)
-            } else {
-                Vec::new()
-            })
-        })?;
-        let budgets = budgets.into_iter().filter(|it| it.agent.is_none() && is_asked(&it.fleet));
-        let budgets = budgets.map(|it| FleetBudget {
-            name: resource::fleet(&it.fleet),
-            tokens_today: it.used,
-            tokens_per_day: it.tokens_per_day,
+        let standings: Vec<Standing> = self.raft.read(|state| self.standings(state, is_asked));
+        let mut of_agents: BTreeMap<&AgentId, Vec<BudgetUsage>> =
+            standings.iter().filter_map(|it| Some((it.agent.as_ref()?, it.show()))).collect();
+        let listed = agents.iter().filter(|id| is_asked(&id.fleet) && names.contains(*id));
+        page.fill(listed.map(|id| AgentUsage {
+            budgets: of_agents.remove(id).unwrap_or_default(),
+            ..self.raft.read(|state| selection.agent_usage(state, &self.meters.ledger, id))
+        }));
+        let of_fleets =
+            standings.iter().filter(|it| it.agent.is_none() && request.page_token.is_empty());
+        let budgets = of_fleets.map(|of| FleetBudget {
+            name: resource::fleet(&of.fleet),
+            tokens_today: of.spent.today.tokens(),
+            tokens_per_day: of
+                .budgets
+                .iter()
+                .find(|it| !it.is_cost && !it.is_monthly)
+                .map_or(0, |it| it.limit),
+            budgets: of.show(),
         });
         let (agents, next_page_token) = page.finish(|agent| &agent.name);
-        Ok(Response::new(ListUsageResponse { agents, budgets: budgets.collect(), next_page_token }))
+        Ok(Response::new(ListUsageResponse {
+            agents,
+            budgets: budgets.collect(),
+            next_page_token,
+            first_day: selection.period.start().to_string(),
+            last_day: selection.period.end().to_string(),
+        }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use fleet_core::Record;
+
+    use super::*;
+
+    /// Returns the calls in a period on 2026-12-28. Each stored month has 100 calls, and each day 1.
+    fn calls(month: &str, first_day: &str) -> Result<u64, String> {
+        let (today, id): (Day, AgentId) = ("2026-12-28".parse().unwrap(), "f/a".parse().unwrap());
+        let usage = |day, calls| {
+            let runs = vec![(0, TokenCounts { calls, ..TokenCounts::default() }.into())];
+            Usage { day, agent: id.clone(), runs }
+        };
+        let days = (0..35).map(|back| Record::Usage(usage(Day(today.0 - back), 1)));
+        let months = (1..=13).map(|back| usage(Month(today.month().0 - back).first_day(), 100));
+        let state = State::restore(days.chain(months.map(Record::MonthlyUsage)));
+        let request = ListUsageRequest {
+            month: month.into(),
+            first_day: first_day.into(),
+            ..Default::default()
+        };
+        let period = period(&state, &request, today).map_err(|it| it.message().to_owned())?;
+        let days = usage_days(state.usage()).filter(|it| period.contains(it)).collect();
+        let selection = Selection { today, period, days, reprice: false };
+        let sum = selection.agent_usage(&state, &Ledger::default(), &id);
+        assert_eq!(sum.models[0].counts, sum.total);
+        Ok(sum.total.unwrap().calls)
+    }
+
+    #[test]
+    fn a_period_has_its_exact_sum_or_is_refused() {
+        for (month, day, sum) in [
+            ("2026-12", "", 28),
+            ("2026-11", "", 107),
+            ("2025-11", "", 100),
+            ("", "2026-11-24", 35),
+            ("", "2026-10-01", 235),
+        ] {
+            assert_eq!(calls(month, day), Ok(sum), "{month}{day}");
+        }
+        for (month, day, why) in [
+            ("2025-10", "", "since 2025-11-01"),
+            ("2027-01", "", "future"),
+            ("December", "", "like 2026-12"),
+            ("", "2026-11-23", "begin on 2026-11-01"),
+            ("2026-12", "2026-12-01", "only one"),
+        ] {
+            assert!(calls(month, day).unwrap_err().contains(why), "{month}{day}");
+        }
     }
 }

@@ -67,6 +67,8 @@ pub enum Format {
     Json,
     /// The same answer as YAML
     Yaml,
+    /// Lines for a spreadsheet; only `usage` has them
+    Csv,
 }
 
 /// The daemon's configuration file, unless `--config` names another.

@@ -85,6 +85,7 @@ pub use state::{
     headroom::{Headroom, headroom},
     placing::{is_failover_allowed, why_pending},
     recovery::{Circumstances, LEAP, NewVoter, recovered},
+    sealed::{SealedPlace, SealedValue},
     tasks::{Obstacle, TaskCounts},
-    usage::usage_on,
+    usage::{UsageRecords, usage_days, usage_on},
 };

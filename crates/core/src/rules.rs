@@ -90,8 +90,14 @@ pub const RULES_OF_IDLING: u32 = 9;
 /// First version that stores tasks, schedules, descriptions and callers, and whose hosts run tasks.
 pub const RULES_OF_TASKS: u32 = 9;
 
+/// First version whose hosts read the key `fleet-cluster.model` of a configuration.
+pub const RULES_OF_MODEL_PROPERTIES: u32 = 10;
+
 /// First version whose keepers update a copy when the agent's node asks for an update.
 pub const RULES_OF_COPIES_ON_DEMAND: u32 = 10;
+
+/// First version that stores the results of reading backups back, and orders to delete backups.
+pub const RULES_OF_BACKUP_CHECKS: u32 = 10;
 
 /// First version that records times without a majority.
 pub const RULES_OF_OUTAGES: u32 = 10;
@@ -101,6 +107,18 @@ pub const RULES_OF_WEBHOOKS: u32 = 10;
 
 /// First version that stores the node to which an operator has moved an agent.
 pub const RULES_OF_CHOSEN_NODES: u32 = 10;
+
+/// First version that stores the optional settings of routes, and whose hosts obey them.
+pub const RULES_OF_ROUTE_OPTIONS: u32 = 10;
+
+/// First version whose voters can replace the key that encrypts secrets.
+pub const RULES_OF_NEW_KEYS: u32 = 10;
+
+/// First version whose voters back up and restore the HOMEs of workers.
+pub const RULES_OF_FETCHED_HOMES: u32 = 10;
+
+/// First version that stores prices, usage by model and by month, and the limits of a `Quota`.
+pub const RULES_OF_BILLS: u32 = 10;
 
 /// Returns the version that content needs: `rules` if the content `is_used`, and otherwise the
 /// version of the first release.

@@ -7,10 +7,16 @@
 
 #[path = "golden_storage/backups.rs"]
 mod backups;
+#[path = "golden_storage/bills.rs"]
+mod bills;
 #[path = "golden_storage/changes.rs"]
 mod changes;
 #[path = "golden_storage/commands.rs"]
 mod commands;
+#[path = "golden_storage/reseal.rs"]
+mod reseal;
+#[path = "golden_storage/routes.rs"]
+mod routes;
 #[path = "golden_storage/tasks.rs"]
 mod tasks;
 #[path = "golden_storage/team.rs"]
@@ -114,6 +120,7 @@ fn spec() -> core::AgentSpec {
         network: core::model::Network::All,
         idle: None,
         tokens_per_day: 0,
+        quota: core::model::Quota::default(),
     }
 }
 
@@ -388,12 +395,14 @@ fn records() -> Vec<core::Record> {
             earlier: Vec::new(),
         }),
         backups::record(),
+        backups::checked_record(),
         quarantine(core::QuarantineCause::Freed),
         quarantine(core::QuarantineCause::Foreign("nginx".into())),
     ]
     .into_iter()
     .chain(happenings().into_iter().map(event))
     .chain(team::records())
+    .chain([core::Record::MonthlyUsage(bills::usage())])
     .chain(tasks::records())
     .chain(webhooks::records())
     .collect()
@@ -447,6 +456,7 @@ fn stored_bytes_stay_what_they_are() {
         .chain(agent_on_chosen_node())
         .chain(team::changed_records())
         .chain(team::resting_records())
+        .chain(bills::changed_record())
         .chain(tasks::changed_records())
     {
         let bytes = encode_record(&record);
@@ -458,6 +468,9 @@ fn stored_bytes_stay_what_they_are() {
     let all = all.chain(team::operations().into_iter().enumerate());
     let all = all.chain(tasks::operations().into_iter().enumerate());
     let all = all.chain(webhooks::operations().into_iter().enumerate());
+    let all = all.chain([(0, routes::operation())]);
+    let all = all.chain(reseal::operations().into_iter().enumerate());
+    let all = all.chain(bills::operations().into_iter().enumerate());
     let choice = core::EvictAgents { agents: Vec::new(), cause: core::Cause::Choice };
     let all = all.chain([(0, Op::EvictAgents(choice))]);
     for (number, operation) in all.chain(operations_with_bundles().into_iter().enumerate()) {
@@ -534,7 +547,10 @@ fn every_kind_and_every_command_has_golden_bytes() {
     let command = |operation| stored_command(&pool, operation);
     let operations = operations().into_iter().chain(operations_of_rules_9());
     let operations = operations.chain(operations_with_bundles()).chain(team::operations());
-    let operations = operations.chain(tasks::operations()).chain(webhooks::operations());
+    let operations = operations
+        .chain(tasks::operations())
+        .chain(webhooks::operations())
+        .chain(reseal::operations());
     assert_every_choice(&operations.map(command).collect::<Vec<_>>());
 }
 
@@ -582,6 +598,7 @@ fn stored_keys_stay_what_they_are_and_each_kind_has_its_own_letter() {
         "gapp",
         "d00000000000000000003",
         "m0000020000/shop/support",
+        "y0000019997/shop/support",
         "ophone",
         "k0000000000000401",
         "x0000000000000401/result",
@@ -616,8 +633,11 @@ fn a_command_needs_newer_rules_exactly_if_a_release_cannot_read_it() {
             .chain(operations_with_bundles())
             .chain(changes::operations())
             .chain(team::operations())
+            .chain(bills::operations())
             .chain(tasks::operations())
             .chain(webhooks::operations())
+            .chain(reseal::operations())
+            .chain([routes::operation()])
         {
             let read = Value::Message(stored_command(&pool, operation.clone()));
             let is_refused = operation.min_rules() > *rules;

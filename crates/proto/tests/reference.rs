@@ -30,7 +30,10 @@ const INTERNAL_REASONS: &[&str] = &["CLUSTER_EXISTS", "NOT_STOPPING", "STALE_GEN
 /// Files in [`PUBLIC_ERRORS`] whose upper-case texts are no reasons of errors.
 const OTHER_CODES: &[&str] = &[
     PROBLEMS,
+    ROUTE_PROBLEMS,
+    BUDGET_PROBLEMS,
     MEMORY_PROBLEMS,
+    DISK_PROBLEMS,
     WEBHOOK_PROBLEMS,
     TASK_PROBLEMS,
     COPY_PROBLEMS,
@@ -49,6 +52,12 @@ const OTHER_CODES: &[&str] = &[
 const PROBLEMS: &str = "crates/api/src/status/problems.rs";
 /// The file that finds the problems about memory and swap.
 const MEMORY_PROBLEMS: &str = "crates/api/src/status/memory_problems.rs";
+/// The file that finds the problems about model routes.
+const ROUTE_PROBLEMS: &str = "crates/api/src/status/route_problems.rs";
+/// The file that finds the problems about budgets and prices.
+const BUDGET_PROBLEMS: &str = "crates/api/src/status/budget_problems.rs";
+/// The file that finds the problems about disks.
+const DISK_PROBLEMS: &str = "crates/api/src/status/disk_problems.rs";
 /// The file that finds the problems about webhooks.
 const WEBHOOK_PROBLEMS: &str = "crates/api/src/status/webhook_problems.rs";
 /// The file that finds the problems about answers without a copy.
@@ -177,8 +186,17 @@ fn the_page_of_the_api_names_the_status_codes() {
 #[test]
 fn the_page_of_problems_lists_every_problem() {
     let page = read("docs/reference/problems.md");
-    let source = [PROBLEMS, MEMORY_PROBLEMS, WEBHOOK_PROBLEMS, TASK_PROBLEMS, COPY_PROBLEMS]
-        .map(|path| without_tests(&read(path)).to_owned());
+    let source = [
+        PROBLEMS,
+        ROUTE_PROBLEMS,
+        BUDGET_PROBLEMS,
+        MEMORY_PROBLEMS,
+        DISK_PROBLEMS,
+        WEBHOOK_PROBLEMS,
+        TASK_PROBLEMS,
+        COPY_PROBLEMS,
+    ]
+    .map(|path| without_tests(&read(path)).to_owned());
     assert_same("problems.md", &first_column(&page), &codes(&source.concat(), '"'));
     let described = fleet_proto::problems::KINDS.iter().map(|kind| kind.reason).collect();
     assert_same("problems.md", &first_column(&page), &described);
@@ -249,6 +267,7 @@ fn the_page_of_limits_has_the_numbers_of_the_code() {
             "value of a secret, all values of a fleet",
             &[SECRET_BYTES_MAX, FLEET_SECRETS_BYTES_MAX],
         ),
+        row("replacements of the key that encrypts secrets", &[SEALING_KEYS_MAX]),
         row("secrets that a fleet names, secrets of a cluster", &[FLEET_SECRETS_MAX, SECRETS_MAX]),
         row("join tokens at once, joins with one token, life of a token", &tokens),
         row("age of a copy that an agent may start with", &[HOME_AGE_S_LONGEST]),
@@ -266,6 +285,14 @@ fn the_page_of_limits_has_the_numbers_of_the_code() {
         row(
             "model routes of a fleet, address of a provider or name of a model",
             &[ROUTES_MAX, ROUTE_TEXT_BYTES_MAX],
+        ),
+        row(
+            "fallbacks of a route, entries in its other lists, all routes of a fleet",
+            &[ROUTE_FALLBACKS_MAX, ROUTE_ENTRIES_MAX, ROUTES_BYTES_MAX],
+        ),
+        row(
+            "requests to models that a node buffers for a fleet, and in all",
+            &[FLEET_MODEL_BUFFER_BYTES_MAX, MODEL_BUFFER_BYTES_MAX],
         ),
         row(
             "request to a model, open calls of an agent to models",
@@ -329,6 +356,12 @@ fn the_page_of_limits_has_the_numbers_of_the_code() {
         row("events that the cluster keeps", &[EVENTS_MAX]),
         row("entries of the audit", &[AUDIT_ENTRIES_MAX]),
         row("time for which the cluster keeps usage", &[USAGE_DAYS * 24 * 3_600]),
+        row("months for which the cluster keeps the sums of earlier usage", &[USAGE_MONTHS]),
+        row(
+            "models in the usage of an agent, name of such a model",
+            &[USAGE_MODELS_MAX, USAGE_MODEL_BYTES_MAX],
+        ),
+        row("prices of a fleet", &[PRICES_MAX]),
         row(
             "ended tasks that the cluster remembers",
             &[TASKS_REMEMBERED_MAX as u64, TASKS_REMEMBERED_MS / 1_000],

@@ -8,6 +8,7 @@
 extern crate alloc;
 
 mod address;
+mod calendar;
 mod class;
 mod descent;
 mod id;
@@ -15,6 +16,7 @@ mod label;
 mod lease;
 pub mod letters;
 pub mod limits;
+mod money;
 mod name;
 mod port;
 mod principal;
@@ -25,11 +27,13 @@ pub mod units;
 mod version;
 
 pub use address::{Host, HostPort, InvalidAddress};
+pub use calendar::{InvalidDate, Month};
 pub use class::{AgentClass, UnknownClass};
 pub use descent::{Descent, Owner, Standing, Start};
 pub use id::{ClusterId, Epoch, Generation, InvalidId, NodeId, RequestId, Revision, TokenId};
 pub use label::{InvalidLabel, Labels};
 pub use lease::{LeaseProfile, LeaseTiming, UnknownProfile};
+pub use money::{InvalidMoney, Money};
 pub use name::{
     AgentId, AgentName, FleetName, GrantName, InvalidName, NodeName, NotifierName, RouteName,
     RuntimeName, ScheduleName, SecretName,

@@ -168,8 +168,32 @@ pub const ROUTE_TEXT_BYTES_MAX: usize = 512;
 pub const MODEL_REQUEST_BYTES_MAX: usize = 32 << 20;
 /// Maximum number of calls to models that one agent has open.
 pub const MODEL_CALLS_MAX: usize = 128;
+/// Maximum number of fallbacks of a route.
+pub const ROUTE_FALLBACKS_MAX: usize = 4;
+/// Maximum number of a route's allowed models, of its headers, and of its query parameters.
+pub const ROUTE_ENTRIES_MAX: usize = 64;
+/// Longest time for which a provider may send nothing, in seconds.
+pub const ROUTE_TIMEOUT_S_MAX: u32 = 600;
+/// Maximum size of all routes of a fleet, in bytes.
+pub const ROUTES_BYTES_MAX: usize = 32 << 10;
+/// Maximum size of the requests to models that a node buffers for one fleet, in bytes.
+pub const FLEET_MODEL_BUFFER_BYTES_MAX: usize = 96 << 20;
+/// Maximum size of all requests to models that a node buffers, in bytes.
+pub const MODEL_BUFFER_BYTES_MAX: usize = 256 << 20;
 /// Number of days for which the cluster keeps the usage of models.
 pub const USAGE_DAYS: u32 = 35;
+/// Number of months for which the cluster keeps the sums of earlier days.
+pub const USAGE_MONTHS: usize = 13;
+/// Maximum number of models that the usage of an agent names in one sum.
+pub const USAGE_MODELS_MAX: usize = 32;
+/// Maximum length of a model's name in the usage and in prices, in bytes.
+pub const USAGE_MODEL_BYTES_MAX: usize = 128;
+/// Maximum number of lines by model that all runs of daemons store for one agent and day.
+pub const USAGE_LINES_MAX: usize = 128;
+/// Maximum number of totals and lines of usage in one command.
+pub const USAGE_ROWS_MAX: usize = 1_000;
+/// Maximum number of prices of a fleet.
+pub const PRICES_MAX: usize = 256;
 /// Maximum number of notifiers.
 pub const NOTIFIERS_MAX: usize = 32;
 /// Maximum length of the address of a notifier, in bytes.
@@ -243,3 +267,6 @@ pub const WEBHOOKS_KEPT_MS: u64 = 24 * 3_600 * 1_000;
 pub const AGENT_WEBHOOKS_RATE_MAX: usize = 80 << 10;
 /// Maximum rate at which the cluster stores webhooks, in bytes a second.
 pub const WEBHOOKS_RATE_MAX: usize = 400 << 10;
+
+/// Most replacements of the key that encrypts secrets. The head of each backup has all keys.
+pub const SEALING_KEYS_MAX: usize = 256;

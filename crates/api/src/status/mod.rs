@@ -3,7 +3,9 @@
 //! Read `problems.rs` first, which finds the problems that `status` lists.
 //!
 //! - `memory_problems.rs` finds the problems about memory and swap.
+//! - `disk_problems.rs` finds the problems about the room on disks.
 //! - `webhook_problems.rs` finds the problems about webhooks.
+//! - `route_problems.rs` finds the problems about model routes.
 //! - `absences.rs` finds the agents that have not served for long.
 //! - `listing.rs` limits the problems in an answer.
 //! - `remedies.rs` says what to do about the things that a node lacks.
@@ -12,11 +14,14 @@
 
 mod absences;
 pub(crate) mod agent_counts;
+mod budget_problems;
+pub(crate) mod disk_problems;
 pub(crate) mod listing;
 pub(crate) mod memory_problems;
 pub(crate) mod notifier;
 pub(crate) mod overview;
 pub(crate) mod problems;
 pub(crate) mod remedies;
+pub(crate) mod route_problems;
 mod uncopied;
 pub(crate) mod webhook_problems;

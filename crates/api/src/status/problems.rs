@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 
 use fleet_control::{
     auth::caller::Caller,
-    leader::{Meters, Observed, copies::Lagging, links::Findings},
+    leader::{Observed, copies::Lagging, links::Findings},
     lease::machines::Instability,
     network::ports,
 };
 use fleet_core::{
     Agent, ChangeState, Cluster, Desired, MoveRule, Node, NodeStatus, PendingReason, Role,
     Schedulable, State,
-    model::{Backups, Provider, Rollout},
+    model::{Backups, Rollout},
     scheduler::pending::{waits_for, waits_for_its_node},
 };
 use fleet_proto::{
@@ -24,13 +24,12 @@ use fleet_proto::{
 use fleet_types::{AgentId, FleetName, NodeId, NotifierName, SecretName, Timestamp};
 
 use super::remedies::remedy;
-use crate::usage::Budget;
 
 pub(crate) fn problem(reason: &str, message: String, action: &str) -> Problem {
     Problem { reason: reason.into(), message, action: action.into(), ..Problem::default() }
 }
 
-fn about(subject: String, problem: Problem) -> Problem {
+pub(crate) fn about(subject: String, problem: Problem) -> Problem {
     Problem { subject, ..problem }
 }
 
@@ -201,7 +200,25 @@ pub(crate) fn of_target(backups: &Backups, now: Timestamp) -> Vec<Problem> {
             "`fleet-cluster backup now` says why; a first large backup may still be running";
         problem("BACKUP_STALE", message, action)
     });
-    failing.into_iter().chain(stale).collect()
+    failing.into_iter().chain(stale).chain(of_damage(backups, now)).collect()
+}
+
+/// Warns of damaged backups, or hints at damage that the leader has repaired within a week.
+fn of_damage(backups: &Backups, now: Timestamp) -> Option<Problem> {
+    let fleet_core::model::BackupChecks { damaged, damage, repaired, .. } = &backups.checks;
+    let location: &str = &backups.target.location;
+    if let Some(latest) = damaged.first() {
+        let count: usize = damaged.len();
+        let message: String =
+            format!("damaged backups at {location}: {count}, the latest is {latest} ({damage})");
+        let action: &str = "`fleet-cluster backup check --from LOCATION --backup ID` names the hurt \
+                            HOMEs; the target only grows until `fleet-cluster backup delete --damaged`";
+        return Some(problem("BACKUP_DAMAGED", message, action));
+    }
+    (repaired.0 > 0 && repaired.0.abs_diff(now.0) < BACKUP_MS).then(|| {
+        let message: String = format!("the cluster has repaired damage at {location} ({damage})");
+        problem("BACKUP_REPAIRED", message, "check the target's disks, and its rules for expiry")
+    })
 }
 
 /// Describes the running changes that make no progress.
@@ -328,16 +345,13 @@ fn of_node(state: &State, node: &Node, found: &mut Vec<Problem>) {
         let message = format!("{name} gets no strict agents: {why}");
         found.push(problem("NODE_UNFIT", message, &remedy(why)));
     }
-    for why in &report.degraded {
+    for why in report.degraded.iter().filter(|why| *why != LOW_DISK) {
         if let Some(problem) = of_webhooks(&name, why) {
             found.push(problem);
             continue;
         }
-        // A nearly full disk has its own reason, because it is temporary. Operators who accept
-        // a node's lasting problems still want to hear of the disk.
-        let reason = if why == LOW_DISK { "NODE_DISK_LOW" } else { "NODE_DEGRADED" };
         let message = format!("{name} cannot keep every promise: {why}");
-        found.push(problem(reason, message, &remedy(why)));
+        found.push(problem("NODE_DEGRADED", message, &remedy(why)));
     }
 }
 
@@ -490,7 +504,7 @@ pub(crate) fn of_own_address(state: &State, own: NodeId, why: &str) -> Option<Pr
 }
 
 /// Returns a node as messages name it; none if the node was removed.
-fn called(state: &State, id: NodeId) -> Option<String> {
+pub(super) fn called(state: &State, id: NodeId) -> Option<String> {
     state.nodes().get(&id).map(|node| format!("node {id} ({})", node.name))
 }
 
@@ -592,67 +606,6 @@ pub(crate) fn of_entries(state: &State, down: &BTreeMap<NodeId, String>) -> Vec<
     messages
         .map(|(node, message)| about_node(node, problem("MODEL_ENTRY_DOWN", message, action)))
         .collect()
-}
-
-/// Describes the routes that lack their key, a running agent or a working provider, in
-/// fleets that have agents.
-pub(crate) fn of_routes(state: &State, meters: &Meters, caller: &Caller) -> Vec<Problem> {
-    let fleets = state.fleets().values().filter(|it| caller.sees(&it.name));
-    let routes =
-        fleets.flat_map(|fleet| fleet.models.routes.iter().map(move |route| (fleet, route)));
-    let broken = routes.filter_map(|(fleet, (name, route))| {
-        state.fleet_agents(&fleet.name).next()?;
-        let (lack, action) = match (&route.secret, &route.provider) {
-            (Some(secret), _) if !state.has_value(fleet, secret) => {
-                ("no key".to_owned(), format!("`fleet-cluster secret set {}/{secret}`", fleet.name))
-            }
-            (_, Provider::Agent(agent)) if state.agent(agent).is_none() => {
-                (format!("no agent {agent}"), "create that agent, or correct the route".into())
-            }
-            (_, Provider::Agent(agent))
-                if state.agent(agent)?.desired == fleet_core::Desired::Stopped =>
-            {
-                (
-                    format!("the stopped agent {agent}"),
-                    format!("`fleet-cluster agent start {agent}`"),
-                )
-            }
-            _ => {
-                let (node, why) = meters.failing(state, &format!("{}/{name}", fleet.name))?;
-                let action = "check the route's address and key, and the provider; the next good \
-                              call ends this";
-                (format!("no working provider on {}: {why}", called(state, node)?), action.into())
-            }
-        };
-        let message: String = format!("route {name} of fleet {} has {lack}", fleet.name);
-        Some(about_fleet(&fleet.name, problem("ROUTE_BROKEN", message, &action)))
-    });
-    broken.collect()
-}
-
-/// Share of a budget from which on `status` warns, in percent.
-const BUDGET_WARNING_PERCENT: u128 = 80;
-
-/// Describes the budgets that are spent, and those that are nearly spent.
-pub(crate) fn of_budgets(budgets: &[Budget]) -> Vec<Problem> {
-    let describe = |Budget { fleet, agent, used, tokens_per_day }: &Budget| {
-        let (reason, effect) = match u128::from(*used) * 100 / u128::from(*tokens_per_day) {
-            ..BUDGET_WARNING_PERCENT => return None,
-            100.. => ("BUDGET_SPENT", "its calls to models are refused until 00:00 UTC"),
-            _ => ("BUDGET_LOW", "its calls to models will be refused at the end"),
-        };
-        let (kind, name) =
-            agent.as_ref().map_or(("fleet", fleet.to_string()), |it| ("agent", it.to_string()));
-        let message =
-            format!("{kind} {name} has used {used} of {tokens_per_day} tokens today, and {effect}");
-        let action = format!(
-            "look for a loop with `fleet-cluster usage {fleet}`, or raise the budget with \
-             `fleet-cluster {kind} update {name} --tokens-per-day`"
-        );
-        let subject = agent.as_ref().map_or_else(|| resource::fleet(fleet), resource::agent);
-        Some(about(subject, problem(reason, message, &action)))
-    };
-    budgets.iter().filter_map(describe).collect()
 }
 
 /// Sums up the agents with problems that are not listed one by one.

@@ -36,8 +36,8 @@ fn command_groups(path: &str) -> &'static [Group] {
             ("Membership", "promote demote remove confirm-dead"),
         ],
         "backup" => &[
-            ("State and HOMEs, at a target", "status list now restore to off"),
-            ("State without HOMEs, in a file", "export-state check code"),
+            ("State and HOMEs, at a target", "status list now check restore delete to off"),
+            ("State without HOMEs, in a file", "export-state code"),
         ],
         _ => &[],
     }
@@ -51,7 +51,12 @@ const CREDENTIALS: Group = ("Credentials", "password-file ssh-key ssh-known-host
 const DEFINITION: &[Group] = &[
     ("Configuration", "config config-file version"),
     ("Environment and secrets", "env secret secret-env remove-env remove-secret"),
-    ("Models", "model route tokens-per-day remove-route"),
+    ("Models", "model route remove-route"),
+    (
+        "Budgets and prices",
+        "tokens-per-day tokens-per-month cost-per-day cost-per-month calls-per-minute price \
+         remove-price",
+    ),
     (
         "Network and callers",
         "network ports public-path stored-path caller remove-public-path remove-stored-path \
@@ -75,6 +80,7 @@ fn option_groups(path: &str) -> &'static [Group] {
             ("Limits", "attempts attempt-timeout deadline"),
             WAITING,
         ],
+        "backup check" => &[CREDENTIALS],
         "backup to" => {
             &[("Retention", "keep-last keep-hourly keep-daily keep-weekly"), CREDENTIALS, WAITING]
         }

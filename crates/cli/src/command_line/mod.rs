@@ -61,7 +61,7 @@ Exit codes:
 - 3: no node answers
 - 4: not found
 - 5: refused in the present state of the cluster
-- 6: something is wrong (only `status` and `doctor`)
+- 6: something is wrong (only `status`, `doctor`, and a `restore` that lacks HOMEs)
 - 7: the result did not come in time
 
 `plan` exits with 0 when nothing would change, with 1 when something would, and with 2 or more when it failed.";
@@ -69,7 +69,15 @@ Exit codes:
 impl Args {
     /// Reads the command line. Ends the process when the command line asks for help, or is refused.
     pub fn read() -> Self {
-        Self::read_from(std::env::args_os().collect()).unwrap_or_else(|refusal| refusal.exit())
+        let args: Self =
+            Self::read_from(std::env::args_os().collect()).unwrap_or_else(|refusal| refusal.exit());
+        if args.global.output == crate::args::Format::Csv
+            && !matches!(args.command, Command::Usage(_))
+        {
+            let why: &str = "only `usage` writes `-o csv`: use table, wide, json or yaml\n";
+            clap::Error::raw(ErrorKind::InvalidValue, why).exit();
+        }
+        args
     }
 
     /// Returns the definitions of all commands, with the groups and headings of the help.
@@ -154,11 +162,12 @@ pub enum Command {
     ///
     /// Example: `fleet-cluster audit --by app --since 1d`
     Audit(Audit),
-    /// Show the tokens that agents have used through the model routes of their fleets
+    /// Show the tokens and the cost of the calls that agents have made through model routes
     ///
     /// Days are counted in UTC. The usage of an agent that calls its provider itself is unknown.
+    /// `-o csv` writes a line for each agent, route and model.
     ///
-    /// Example: `fleet-cluster usage shop --since 7d`
+    /// Example: `fleet-cluster usage shop --month 2026-12 -o csv`
     Usage(Usage),
     /// Manage nodes, the machines of the cluster
     #[command(subcommand, alias = "nodes")]

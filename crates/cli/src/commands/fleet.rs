@@ -16,6 +16,7 @@ use crate::{
     args::{Configuration, Global, pair, seconds, unique},
     client::{call, client, request_id},
     commands::{
+        budgets::{self, Limits, QuotaOptions},
         change::{
             Mask, effect,
             follow::{Follow, Followed, Trial, awaited, until_done},
@@ -23,6 +24,7 @@ use crate::{
         manifest::delete,
         models,
         placement::{Wants, home_rule},
+        routes,
         secret::name_missing,
         upgrade::{Options, upgrade},
     },
@@ -60,12 +62,25 @@ pub struct Definition {
     ///
     /// FORMAT is openai, anthropic or gemini. Write agent=FLEET/AGENT in place of the url for a
     /// provider that is an agent. The node adds the secret to each call, so no agent gets it.
-    #[arg(long = "route", value_parser = models::route, value_name = "ROUTE")]
+    ///
+    /// Further keys: fallback=ROUTE or ROUTE/MODEL, timeout=TIME, allowed_models=MODEL,
+    /// query=NAME=VALUE, headers=NAME=VALUE, secret_headers=NAME=SECRET, key_header=NAME,
+    /// ca_file=FILE, proxy=URL and proxy_secret=SECRET. Repeat a key for each entry of a list.
+    #[arg(long = "route", value_parser = routes::route, value_name = "ROUTE")]
     routes: Vec<(String, v1::ModelRoute)>,
     /// Most tokens that all agents together may use through routes on one day, like 50M; 0 for no
     /// limit
     #[arg(long, value_parser = units::tokens, value_name = "COUNT")]
     tokens_per_day: Option<u64>,
+    /// Further limits for calls to models.
+    #[command(flatten)]
+    quota: QuotaOptions,
+    /// Price of a million tokens, like main/gpt-5,input=1.25,output=10; may be repeated
+    ///
+    /// Further keys are `cached_input`, `cache_write`, and `call` for a price of each call. A name
+    /// that ends in * stands for all models that begin alike. The price applies to later calls.
+    #[arg(long = "price", value_parser = budgets::price, value_name = "PRICE")]
+    prices: Vec<(String, v1::ModelPrice)>,
     /// Fleet whose agents may give tasks to the agents of this fleet; may be repeated
     ///
     /// The agents of one fleet may call each other only if the fleet names itself. A caller can ask
@@ -85,6 +100,8 @@ impl Definition {
         mask.extend("environment", &mut fleet.environment, unique("--env", self.environment)?);
         mask.extend("models", &mut fleet.models, unique("--route", self.routes)?);
         mask.set("tokens_per_day", &mut fleet.tokens_per_day, self.tokens_per_day);
+        self.quota.write_fleet(fleet, mask);
+        mask.extend("prices", &mut fleet.prices, unique("--price", self.prices)?);
         mask.add("callers", &mut fleet.callers, self.callers);
         // The cluster keeps the callers in this order.
         fleet.callers.sort();
@@ -115,6 +132,9 @@ pub struct UpdateFleet {
     /// Remove this model route; may be repeated
     #[arg(long, value_name = "NAME")]
     remove_route: Vec<String>,
+    /// Remove this price; may be repeated
+    #[arg(long, value_name = "ROUTE/MODEL")]
+    remove_price: Vec<String>,
     /// Take no more tasks from the agents of this fleet; may be repeated
     #[arg(long, value_name = "FLEET", value_delimiter = ',')]
     remove_caller: Vec<String>,
@@ -150,6 +170,10 @@ impl UpdateFleet {
             eprintln!("note: fleet {name} has no route {unknown}");
         }
         mask.remove("models", &mut fleet.models, &self.remove_route);
+        if let Some(unknown) = self.remove_price.iter().find(|it| !fleet.prices.contains_key(*it)) {
+            eprintln!("note: fleet {name} has no price for {unknown}");
+        }
+        mask.remove("prices", &mut fleet.prices, &self.remove_price);
         if let Some(unknown) = self.remove_caller.iter().find(|it| !fleet.callers.contains(it)) {
             eprintln!("note: fleet {name} has no caller {unknown}");
         }
@@ -236,7 +260,7 @@ pub enum Fleet {
 
 /// Returns the secrets that a fleet names for its agents and for its routes.
 pub(super) fn named_secrets(fleet: &v1::Fleet) -> Vec<String> {
-    let keys = fleet.models.values().map(|route| &route.secret);
+    let keys = fleet.models.values().flat_map(fleet_proto::convert::route_options::secrets_of);
     // An invalid name may be a pasted key, which must not be printed.
     let keys = keys.filter(|name| name.parse::<fleet_types::SecretName>().is_ok());
     fleet.secrets.iter().chain(keys).cloned().collect()
@@ -256,7 +280,7 @@ fn table(fleets: &[v1::Fleet]) -> String {
 }
 
 /// Returns a line for each known fact about a fleet.
-fn sheet(fleet: &v1::Fleet) -> String {
+fn sheet(fleet: &v1::Fleet, route_health: String) -> String {
     let in_force = fleet.in_force.as_ref().map(|_| {
         let name = last(&fleet.name);
         format!(
@@ -279,8 +303,10 @@ fn sheet(fleet: &v1::Fleet) -> String {
         ("ports", number(fleet.ports.into())),
         ("priority", number(fleet.priority.into())),
         ("secrets", fleet.secrets.join(", ")),
-        ("models", models::routes(&fleet.models)),
-        ("budget", models::budget(fleet.tokens_per_day)),
+        ("models", routes::routes(&fleet.models)),
+        ("health", route_health),
+        ("budget", Limits::of_fleet(fleet).line()),
+        ("prices", budgets::prices(&fleet.prices)),
         ("callers", fleet.callers.join(", ")),
         // Only the names, because the values may be secrets.
         ("environment", fleet.environment.keys().cloned().collect::<Vec<_>>().join(" ")),
@@ -330,8 +356,8 @@ pub(super) async fn update(global: &Global, client: &Client, args: UpdateFleet) 
     mask.require_some()?;
     name_missing(client, &name, &named_secrets(&fleet)).await?;
     let is_same = fleet == before;
-    let are_routes_changed =
-        (&fleet.models, fleet.tokens_per_day) != (&before.models, before.tokens_per_day);
+    let are_routes_changed = (&fleet.models, &fleet.prices, Limits::of_fleet(&fleet))
+        != (&before.models, &before.prices, Limits::of_fleet(&before));
     let callers = (fleet.callers != before.callers).then(|| callers_in_words(&fleet, args.dry_run));
     let request = UpdateFleetRequest {
         fleet: Some(v1::Fleet { name: format!("fleets/{name}"), ..fleet }),
@@ -411,7 +437,9 @@ pub async fn run(global: &Global, command: Fleet) -> Result<ExitCode> {
         Fleet::Get { name } => {
             let answer = get_fleet(&client, &name).await?;
             let shown = answer.fleet.clone().unwrap_or_default();
-            print(global.output, "GetFleetResponse", &answer, |_| sheet(&shown))?;
+            print(global.output, "GetFleetResponse", &answer, |_| {
+                sheet(&shown, routes::health(&answer.route_health))
+            })?;
         }
         Fleet::Delete { name, with_agents, timeout } => {
             delete::fleet(&client, &name, with_agents, timeout).await?;

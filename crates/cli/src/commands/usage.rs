@@ -5,12 +5,14 @@ use std::{collections::BTreeMap, process::ExitCode};
 use anyhow::Result;
 use clap::Parser;
 use fleet_proto::v1::{
-    AgentUsage, ListUsageRequest, ListUsageResponse, TokenCounts,
+    AgentUsage, BudgetUsage, ListUsageRequest, ListUsageResponse, TokenCounts,
     usage_service_client::UsageServiceClient,
 };
+use fleet_types::{Day, Money, Month};
+use tonic::Status;
 
 use crate::{
-    args::{Global, seconds},
+    args::{Format, Global, seconds},
     client::{call, client},
     lookup::display_agent,
     output::{columns, last, number_of, print},
@@ -21,38 +23,92 @@ use crate::{
 pub struct Usage {
     /// Show only the agents of this fleet
     fleet: Option<String>,
-    /// Number of days to sum up, including today, like 7d; at most 35d
-    #[arg(long, default_value = "1d", value_parser = seconds, value_name = "TIME")]
-    since: u64,
+    /// First day, like 2026-12-01, or the number of days including today, like 7d; at most 35d
+    #[arg(long, default_value = "1d", value_parser = since, value_name = "TIME")]
+    since: Since,
+    /// Calendar month to sum up, like 2026-12
+    #[arg(long, conflicts_with = "since")]
+    month: Option<Month>,
     /// Show a line for each day of each agent
     #[arg(long)]
     by_day: bool,
+    /// Show a line for each route and model of each agent, as `-o csv` does
+    #[arg(long, conflicts_with = "by_day")]
+    by_model: bool,
+    /// Compute the cost with the present prices instead of those at the time of each call
+    #[arg(long)]
+    reprice: bool,
 }
 
-const COUNTS: [&str; 6] = ["CALLS", "FAILED", "INPUT", "CACHED", "OUTPUT", "ESTIMATED"];
+/// The start of a period that ends today.
+#[derive(Clone, Copy)]
+enum Since {
+    Day(Day),
+    Seconds(u64),
+}
 
-/// Returns the numbers in the order of [`COUNTS`].
-fn numbers(counts: &TokenCounts) -> [u64; 6] {
+fn since(text: &str) -> Result<Since, String> {
+    match text.contains('-') {
+        true => text.parse::<Day>().map(Since::Day).map_err(|why| why.to_string()),
+        false => seconds(text)
+            .map(Since::Seconds)
+            .map_err(|why| format!("{why}, or a day like 2026-12-01")),
+    }
+}
+
+const COUNTS: [&str; 8] =
+    ["CALLS", "FAILED", "INPUT", "CACHED", "CACHE-WRITE", "OUTPUT", "ESTIMATED", "COST"];
+
+/// The names of [`Numbers`] in CSV.
+const CSV_COUNTS: &str = "calls,failed_calls,input_tokens,cache_read_tokens,cache_write_tokens,\
+    output_tokens,estimated_tokens,estimated_calls,unpriced_calls,cost";
+
+/// The figures of a line, in the order of [`CSV_COUNTS`]. No token is in two figures.
+type Numbers = [u64; 10];
+
+fn numbers(counts: Option<TokenCounts>) -> Numbers {
+    let counts: TokenCounts = counts.unwrap_or_default();
     [
         counts.calls,
         counts.failed_calls,
-        counts.input_tokens,
+        counts.input_tokens.saturating_sub(counts.cache_write_tokens),
         counts.cached_input_tokens,
+        counts.cache_write_tokens,
         counts.output_tokens,
         counts.estimated_tokens,
+        counts.calls_without_figures,
+        counts.calls.saturating_sub(counts.priced_calls),
+        counts.cost_nanos,
     ]
 }
 
-fn row(name: String, numbers: [u64; 6], today: u64, tokens_per_day: u64) -> Vec<String> {
-    let budget = match u128::from(tokens_per_day) {
-        0 => "-".into(),
-        budget => format!("{budget} ({} %)", u128::from(today) * 100 / budget),
+fn sum<'a>(agents: impl IntoIterator<Item = &'a AgentUsage>) -> Numbers {
+    agents.into_iter().map(|it| numbers(it.total)).fold(Numbers::default(), |sums, own| {
+        std::array::from_fn(|at| sums[at].saturating_add(own[at]))
+    })
+}
+
+/// Returns the cells for [`COUNTS`].
+fn cells([counts @ .., estimated_calls, unpriced, cost]: Numbers) -> Vec<String> {
+    let about: &str = if estimated_calls > 0 { "~" } else { "" };
+    let cost: String = match (cost, unpriced) {
+        (_, 0) => format!("{about}{}", Money(cost)),
+        (0, _) => "unpriced".into(),
+        _ => format!("{about}{}+unpriced", Money(cost)),
     };
-    [name]
-        .into_iter()
-        .chain(numbers.map(|it| it.to_string()))
-        .chain([today.to_string(), budget])
-        .collect()
+    counts.iter().map(u64::to_string).chain([cost]).collect()
+}
+
+fn percent(used: u64, limit: u64) -> u128 {
+    u128::from(used) * 100 / u128::from(limit.max(1))
+}
+
+fn row(name: String, numbers: Numbers, today: u64, tokens_per_day: u64) -> Vec<String> {
+    let budget: String = match tokens_per_day {
+        0 => "-".into(),
+        budget => format!("{budget} ({} %)", percent(today, budget)),
+    };
+    [vec![name], cells(numbers), vec![today.to_string(), budget]].concat()
 }
 
 /// Returns a line for each agent, and a line with the sums of each fleet.
@@ -62,17 +118,14 @@ fn by_agent(all: &ListUsageResponse) -> String {
         fleets.entry(last(&budget.name)).or_default();
     }
     for agent in &all.agents {
-        fleets.entry(agent.name.split('/').nth(1).unwrap_or_default()).or_default().push(agent);
+        fleets.entry(fleet_of(agent)).or_default().push(agent);
     }
     let mut rows = Vec::new();
     for (fleet, agents) in fleets {
-        let mut sums = [0_u64; 6];
         for agent in &agents {
-            let (name, own) =
-                (display_agent(&agent.name), numbers(&agent.total.unwrap_or_default()));
-            sums = std::array::from_fn(|at| sums[at].saturating_add(own[at]));
+            let name: String = display_agent(&agent.name);
             rows.push(match agent.is_known {
-                true => row(name, own, agent.tokens_today, agent.tokens_per_day),
+                true => row(name, numbers(agent.total), agent.tokens_today, agent.tokens_per_day),
                 false => vec![name, "unknown".into()],
             });
         }
@@ -81,55 +134,202 @@ fn by_agent(all: &ListUsageResponse) -> String {
             let today = agents.iter().map(|it| it.tokens_today).fold(0, u64::saturating_add);
             rows.push(row(
                 format!("{fleet} (all)"),
-                sums,
+                sum(agents),
                 today,
                 budget.map_or(0, |it| it.tokens_per_day),
             ));
         }
     }
-    columns(&[&["AGENT"][..], &COUNTS, &["TODAY", "BUDGET"]].concat(), rows)
+    columns(&[&["AGENT"][..], &COUNTS, &["TODAY", "BUDGET"]].concat(), rows) + &other_budgets(all)
 }
 
-fn by_day(agents: &[AgentUsage]) -> String {
+/// Returns a second table with the budgets other than `tokens_per_day`; empty if there are none.
+fn other_budgets(all: &ListUsageResponse) -> String {
+    let row = |name: &str, budget: &BudgetUsage| -> Vec<String> {
+        let amount = |value: u64| match budget.setting.starts_with("cost") {
+            true => Money(value).to_string(),
+            false => value.to_string(),
+        };
+        let lack: &str = if budget.unpriced_calls > 0 { "+unpriced" } else { "" };
+        let used: String =
+            format!("{}{lack} ({} %)", amount(budget.used), percent(budget.used, budget.limit));
+        vec![name.into(), budget.setting.clone(), amount(budget.limit), used]
+    };
+    let of_agents = all.agents.iter().map(|it| (display_agent(&it.name), &it.budgets));
+    let of_fleets = all.budgets.iter().map(|it| (format!("{} (all)", last(&it.name)), &it.budgets));
+    let mut rows: Vec<Vec<String>> = Vec::new();
+    for (name, budgets) in of_agents.chain(of_fleets) {
+        rows.extend(
+            budgets.iter().filter(|it| it.setting != "tokens_per_day").map(|it| row(&name, it)),
+        );
+    }
+    match rows.is_empty() {
+        true => String::new(),
+        false => format!("\n\n{}", columns(&["AGENT", "BUDGET", "LIMIT", "USED NOW"], rows)),
+    }
+}
+
+fn fleet_of(agent: &AgentUsage) -> &str {
+    agent.name.split('/').nth(1).unwrap_or_default()
+}
+
+/// Returns the names and the figures of an agent's lines, by day or else by route and model.
+fn details(agent: &AgentUsage, by_day: bool) -> Vec<(Vec<&str>, Numbers)> {
+    match by_day {
+        true => agent.days.iter().map(|(day, it)| (vec![&**day], numbers(Some(*it)))).collect(),
+        false => agent
+            .models
+            .iter()
+            .map(|it| (vec![&*it.route, &*it.model], numbers(it.counts)))
+            .collect(),
+    }
+}
+
+fn detailed(agents: &[AgentUsage], by_day: bool) -> String {
     let rows = agents.iter().flat_map(|agent| {
-        agent.days.iter().map(|(day, counts)| {
-            let start = [display_agent(&agent.name), day.clone()].into_iter();
-            start.chain(numbers(counts).map(|it| it.to_string())).collect()
+        details(agent, by_day).into_iter().map(|(names, numbers)| {
+            let names =
+                names.into_iter().map(|it| if it.is_empty() { "(other)" } else { it }.into());
+            [vec![display_agent(&agent.name)], names.collect(), cells(numbers)].concat()
         })
     });
-    columns(&[&["AGENT", "DAY"][..], &COUNTS].concat(), rows)
+    let names: &[&str] = if by_day { &["AGENT", "DAY"] } else { &["AGENT", "ROUTE", "MODEL"] };
+    columns(&[names, &COUNTS].concat(), rows)
+}
+
+/// Returns whether a spreadsheet might read a name as a formula, a number, a date or a boolean.
+fn looks_like_value(name: &str) -> bool {
+    const MONTHS: &str =
+        "january february march april may june july august september october november december";
+    let name: String = name.to_ascii_lowercase();
+    let word: &str = name.trim_end_matches(|it: char| !it.is_ascii_alphabetic());
+    let is_month: bool = word.len() >= 3 && MONTHS.split(' ').any(|it| it.starts_with(word));
+    name.starts_with(|it: char| !it.is_ascii_alphabetic())
+        || (is_month && word != name)
+        || matches!(&*name, "true" | "false")
+}
+
+/// Returns a name as a CSV field that stays text in a spreadsheet.
+fn text_field(name: &str) -> String {
+    let mark: &str = if looks_like_value(name) { "'" } else { "" };
+    // Some locales split lines at semicolons, where a new cell would begin inside the quotes.
+    format!("\"{mark}{}\"", name.replace('"', "\"\"").replace(';', ";'"))
+}
+
+fn csv(all: &ListUsageResponse, by_day: bool) -> String {
+    let names: &str = if by_day { "day" } else { "route,model" };
+    let mut lines: Vec<String> =
+        vec![format!("first_day,last_day,fleet,agent,{names},{CSV_COUNTS}")];
+    for agent in &all.agents {
+        for (names, [counts @ .., unpriced, cost]) in details(agent, by_day) {
+            let mut fields: Vec<String> = vec![all.first_day.clone(), all.last_day.clone()];
+            fields.extend([fleet_of(agent), last(&agent.name)].map(text_field));
+            fields.extend(
+                names.into_iter().map(|it| if by_day { it.into() } else { text_field(it) }),
+            );
+            fields.extend(counts.iter().chain([&unpriced]).map(u64::to_string));
+            fields.push(if cost == 0 && unpriced > 0 {
+                String::new()
+            } else {
+                Money(cost).to_string()
+            });
+            lines.push(fields.join(","));
+        }
+    }
+    lines.join("\n")
+}
+
+impl Usage {
+    fn request(&self) -> ListUsageRequest {
+        let mut request: ListUsageRequest = ListUsageRequest {
+            parent: format!("fleets/{}", self.fleet.as_deref().unwrap_or("-")),
+            reprice: self.reprice,
+            ..ListUsageRequest::default()
+        };
+        match (self.month, self.since) {
+            (Some(month), _) => request.month = month.to_string(),
+            (None, Since::Day(day)) => request.first_day = day.to_string(),
+            (None, Since::Seconds(seconds)) => {
+                request.days =
+                    u32::try_from(seconds.div_ceil(24 * 3_600).max(1)).unwrap_or(u32::MAX);
+                if !seconds.is_multiple_of(24 * 3_600) {
+                    eprintln!("note: usage is counted in whole days, from 00:00 UTC");
+                }
+            }
+        }
+        request
+    }
 }
 
 /// Carries out `usage`.
 pub async fn run(global: &Global, args: Usage) -> Result<ExitCode> {
     let client = client(global)?;
-    let mut request = ListUsageRequest {
-        parent: format!("fleets/{}", args.fleet.as_deref().unwrap_or("-")),
-        days: u32::try_from(args.since.div_ceil(24 * 3_600)).unwrap_or(u32::MAX),
-        ..ListUsageRequest::default()
-    };
-    if !args.since.is_multiple_of(24 * 3_600) {
-        eprintln!("note: usage is counted in whole days, from 00:00 UTC");
-    }
+    let mut request: ListUsageRequest = args.request();
+    let is_csv: bool = global.output == Format::Csv;
+    let is_bill: bool = is_csv || args.by_model || args.reprice || request.days == 0;
     let mut all = ListUsageResponse::default();
     loop {
         let page = call!(client, UsageServiceClient::list_usage, request).await?;
+        // An older leader ignores the period, and answers with the usage of today.
+        if is_bill && page.first_day.is_empty() {
+            let why: &str = "the node that leads runs an older version without usage by date or \
+                             model: upgrade all nodes, or use `--since 35d --by-day`";
+            return Err(Status::failed_precondition(why).into());
+        }
         all.agents.extend(page.agents);
         all.budgets.extend(page.budgets);
+        all.first_day = page.first_day;
+        all.last_day = page.last_day;
         request.page_token = page.next_page_token;
         if request.page_token.is_empty() {
             break;
         }
     }
-    let table = |_| if args.by_day { by_day(&all.agents) } else { by_agent(&all) };
+    let table = |_| match (is_csv, args.by_day || args.by_model) {
+        (true, _) => csv(&all, args.by_day),
+        (false, true) => detailed(&all.agents, args.by_day),
+        (false, false) => by_agent(&all),
+    };
     print(global.output, "ListUsageResponse", &all, table)?;
-    let without: u64 =
-        all.agents.iter().filter_map(|it| it.total).map(|it| it.calls_without_figures).sum();
+    let [.., without, unpriced, cost]: Numbers = sum(&all.agents);
     if without > 0 {
         let calls = number_of(usize::try_from(without)?, "call");
         eprintln!(
             "ESTIMATED stands for {calls} without the provider's figures, and counts towards budgets."
         );
     }
+    if unpriced > 0 && (is_bill || cost > 0) {
+        eprintln!(
+            "The cost lacks {} without a price. `fleet update --price` states a price, and \
+             `usage --reprice` applies it to earlier calls of that model.",
+            number_of(usize::try_from(unpriced)?, "call")
+        );
+    }
     Ok(ExitCode::SUCCESS)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_stay_text_in_a_spreadsheet() {
+        for name in ["=1+1", "+1", "-1", "@a", " =1", "007", "1e5", "3-4", "dec-1", "sept2", "TRUE"]
+        {
+            assert_eq!(text_field(name), format!("\"'{name}\""));
+        }
+        for name in ["", "gpt-5", "o3", "may", "market-1", "a,b"] {
+            assert_eq!(text_field(name), format!("\"{name}\""));
+        }
+        assert_eq!(text_field("a\";=1"), "\"a\"\";'=1\"");
+    }
+
+    #[test]
+    fn a_cost_says_what_it_lacks() {
+        let cost = |estimated, unpriced, cost| {
+            cells([0, 0, 0, 0, 0, 0, 0, estimated, unpriced, cost]).remove(7)
+        };
+        assert_eq!([cost(0, 0, 0), cost(0, 1, 0)], ["0.00", "unpriced"]);
+        assert_eq!(cost(1, 1, 500_000_000), "~0.50+unpriced");
+    }
 }

@@ -29,7 +29,7 @@ pub fn print(
     match format {
         Format::Json => println!("{:#}", to_json(&name, message)),
         Format::Yaml => print!("{}", yaml::to_string(&to_json(&name, message))?),
-        Format::Table => println!("{}", table(false)),
+        Format::Table | Format::Csv => println!("{}", table(false)),
         Format::Wide => println!("{}", table(true)),
     }
     Ok(())
@@ -44,7 +44,7 @@ pub fn print_json(
     match format {
         Format::Json => println!("{:#}", json()),
         Format::Yaml => print!("{}", yaml::to_string(&json())?),
-        Format::Table | Format::Wide => println!("{}", table()),
+        Format::Table | Format::Wide | Format::Csv => println!("{}", table()),
     }
     Ok(())
 }

@@ -10,7 +10,7 @@
 //! - `raft_members.rs` keeps the members of Raft in step with the nodes.
 //! - `backups/` makes backups to the target.
 //! - `tasks/` gives tasks to agents, and fires schedules.
-//! - `usage.rs` commits the tokens that agents have used.
+//! - `usage.rs` commits the tokens that agents have used, and `ledger.rs` sums them up.
 //! - `links.rs` looks for blocked ports and wrong clocks.
 //! - `hosts/` assigns agents to the hosts, and receives their reports.
 //!
@@ -29,6 +29,8 @@ mod evictions;
 mod fencing;
 mod host_view;
 mod hosts;
+pub mod keys;
+mod ledger;
 pub mod links;
 mod meeting;
 mod outages;
@@ -49,6 +51,7 @@ use fleet_runtime::{Timers, watchdog::Watchdog};
 use fleet_types::LeaseTiming;
 pub use host_view::HostView;
 pub use hosts::observations::Observed;
+pub use ledger::{Ledger, Spending};
 use tokio::{sync::watch, task::JoinSet};
 pub use usage::Meters;
 
@@ -134,6 +137,7 @@ impl Leader {
             loops.spawn(backups::run(leader.clone()));
             loops.spawn(raft_members::run(leader.clone()));
             loops.spawn(voters::run(leader.clone()));
+            loops.spawn(keys::run(leader.clone()));
             loops.spawn(links::run(leader.clone()));
             loops.spawn(tasks::run(leader.clone(), term));
             loops.spawn(tasks::schedules::run(leader.clone()));

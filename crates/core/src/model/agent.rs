@@ -8,7 +8,7 @@ use fleet_types::{
 };
 
 use crate::{
-    model::{Edits, Fleet, Shared, Wants},
+    model::{Edits, Fleet, Quota, Shared, Wants},
     rules::{
         RULES_OF_AGENT_SECRETS, RULES_OF_BUNDLES, RULES_OF_IDLING, RULES_OF_MODELS,
         RULES_OF_NETWORKS, RULES_OF_PUBLIC_PATHS, RULES_OF_SECRET_ENVIRONMENT, RULES_OF_TASKS,
@@ -58,6 +58,8 @@ pub struct AgentSpec {
     pub model: String,
     /// Most tokens that the agent may use through routes on one day; 0 for no limit.
     pub tokens_per_day: u64,
+    /// Further limits for its calls to models.
+    pub quota: Quota,
     /// Addresses that the agent may connect to.
     pub network: Network,
     /// Treatment of the agent while it has nothing to do; none for the default of its runtime.
@@ -114,6 +116,7 @@ impl AgentSpec {
             wants: Wants::default(),
             model: String::new(),
             tokens_per_day: 0,
+            quota: Quota::default(),
             network: Network::All,
             idle: None,
             description: String::new(),
@@ -152,6 +155,7 @@ impl AgentSpec {
             wants,
             model,
             tokens_per_day,
+            quota,
             network,
             idle,
             description,
@@ -163,6 +167,7 @@ impl AgentSpec {
             .max(needed_if(!files.is_empty(), RULES_OF_BUNDLES))
             .max(shared.min_rules())
             .max(needed_if(!model.is_empty() || *tokens_per_day > 0, RULES_OF_MODELS))
+            .max(quota.min_rules())
             .max(needed_if(*network != Network::All, RULES_OF_NETWORKS))
             .max(needed_if(idle.is_some(), RULES_OF_IDLING))
             .max(needed_if(!description.is_empty(), RULES_OF_TASKS))

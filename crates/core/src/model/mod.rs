@@ -18,11 +18,15 @@ mod models;
 mod node;
 mod notifier;
 mod parts;
+mod prices;
+mod quota;
 mod request;
 mod rollout;
+mod route_options;
 mod schedule;
 mod secret;
 mod spec_fields;
+mod tally;
 mod task;
 mod token;
 mod usage;
@@ -33,7 +37,7 @@ pub use agent::{
     Predecessor,
 };
 pub use audit::{AuditEntry, AuditNote, fleet_in};
-pub use backups::{BackupRun, BackupTarget, Backups, Retention};
+pub use backups::{BackupChecks, BackupRun, BackupTarget, Backups, Retention};
 pub use bundle::{Bundle, BundleFile, Shared};
 pub use change::{Change, ChangeState, Cost, FleetDefinition};
 pub use cluster::{Cluster, MovePolicy, MoveRule, PlacementPolicy, Recovery};
@@ -52,11 +56,15 @@ pub use parts::{
     Chooser, FleetSpec, Parts, RESTART_PART, Settings, field_of, is_secret_value, secret_value_part,
 };
 pub(crate) use parts::{may_fail, secret_of};
+pub use prices::{Price, Prices};
+pub use quota::{Budget, Quota, Spent};
 pub use request::RequestRecord;
 pub use rollout::{Edits, Rollout, Rollouts};
+pub use route_options::{RouteOptions, allows_model, split_fallback};
 pub use schedule::{Schedule, ScheduleKey, ScheduleTerms};
 pub use secret::{Secret, SecretValue};
 pub(crate) use spec_fields::FieldCost;
+pub use tally::{Tally, UsageLine};
 pub use task::{
     Attempt, AttemptEnd, Delegation, Task, TaskReason, TaskState, TaskTerms, TaskText, TextKey,
 };
@@ -105,6 +113,8 @@ pub enum Key {
     Audit(u64),
     /// The usage of an agent on a day.
     Usage(Day, AgentId),
+    /// The usage of an agent in the month that begins on this day.
+    MonthlyUsage(Day, AgentId),
     /// A notifier.
     Notifier(NotifierName),
     /// A task.
@@ -157,6 +167,8 @@ pub enum Record {
     Audit(Box<AuditEntry>),
     /// The tokens that an agent used on one day.
     Usage(Usage),
+    /// The sums of an agent's old days of one month, as one run on the first day of the month.
+    MonthlyUsage(Usage),
     /// A notifier.
     Notifier(Notifier),
     /// A task.
@@ -185,6 +197,7 @@ impl Record {
             Self::WebhookCounts(agent, _) => Key::WebhookCounts(agent.clone()),
             Self::Grant(grant) => Key::Grant(grant.name.clone()),
             Self::Audit(entry) => Key::Audit(entry.serial),
+            Self::MonthlyUsage(usage) => Key::MonthlyUsage(usage.day, usage.agent.clone()),
             Self::Usage(usage) => Key::Usage(usage.day, usage.agent.clone()),
             Self::Node(node) => Key::Node(node.id),
             Self::Fleet(fleet) => Key::Fleet(fleet.name.clone()),

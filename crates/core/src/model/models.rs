@@ -4,9 +4,11 @@ use alloc::{collections::BTreeMap, string::String, vec::Vec};
 
 use fleet_types::{AgentId, FleetName, RouteName, SecretName};
 
+use super::RouteOptions;
+use super::{Prices, Quota};
 use crate::{
     model::AgentSpec,
-    rules::{RULES_OF_MODELS, RULES_OF_TASKS, needed_if},
+    rules::{RULES_OF_BILLS, RULES_OF_MODELS, RULES_OF_ROUTE_OPTIONS, RULES_OF_TASKS, needed_if},
 };
 
 /// The format of the calls to a provider.
@@ -38,6 +40,15 @@ pub struct ModelRoute {
     pub provider: Provider,
     /// Secret of the fleet with the provider's key; none if the provider needs no key.
     pub secret: Option<SecretName>,
+    /// The optional settings.
+    pub options: RouteOptions,
+}
+
+impl ModelRoute {
+    /// Returns the secrets of the key, of headers and of the proxy.
+    pub fn secrets(&self) -> impl Iterator<Item = &SecretName> {
+        self.secret.iter().chain(self.options.secrets())
+    }
 }
 
 /// The routes, the budget and the callers of a fleet.
@@ -50,6 +61,10 @@ pub struct Models {
     pub routes: BTreeMap<RouteName, ModelRoute>,
     /// Most tokens that all agents together may use on one day; 0 for no limit.
     pub tokens_per_day: u64,
+    /// Further limits for the calls of its agents.
+    pub quota: Quota,
+    /// The owner's prices.
+    pub prices: Prices,
     /// Fleets whose agents may give tasks to the agents of this fleet, sorted by name.
     pub callers: Vec<FleetName>,
 }
@@ -58,21 +73,29 @@ impl Models {
     /// Returns the oldest rules version whose voters can read these settings.
     pub fn min_rules(&self) -> u32 {
         needed_if(*self != Self::default(), RULES_OF_MODELS)
+            .max(self.quota.min_rules())
+            .max(needed_if(!self.prices.0.is_empty(), RULES_OF_BILLS))
+            .max(needed_if(self.has_route_options(), RULES_OF_ROUTE_OPTIONS))
             .max(needed_if(!self.callers.is_empty(), RULES_OF_TASKS))
     }
 
-    /// Returns the routes that have a secret as their key.
+    /// Returns whether a route has an optional setting.
+    pub fn has_route_options(&self) -> bool {
+        self.routes.values().any(|route| route.options != RouteOptions::default())
+    }
+
+    /// Returns the routes that use a secret.
     pub fn routes_with<'a>(
         &'a self,
         secret: &'a SecretName,
     ) -> impl Iterator<Item = &'a RouteName> {
-        let routes = self.routes.iter().filter(|(_, it)| it.secret.as_ref() == Some(secret));
+        let routes = self.routes.iter().filter(move |(_, it)| it.secrets().any(|it| it == secret));
         routes.map(|(name, _)| name)
     }
 
-    /// Returns the secrets that are the keys of routes.
+    /// Returns the secrets that routes use.
     pub fn secrets(&self) -> impl Iterator<Item = &SecretName> {
-        self.routes.values().filter_map(|route| route.secret.as_ref())
+        self.routes.values().flat_map(ModelRoute::secrets)
     }
 
     /// Returns the route of an agent's model; none if the agent names no route of these.

@@ -9,7 +9,7 @@ use core::fmt::Display;
 
 use fleet_types::{Labels, ResourceLimits, SecretName};
 
-use crate::model::{AgentSpec, Models, Shared, Wants};
+use crate::model::{AgentSpec, Models, Quota, Shared, Wants};
 
 /// Begins the parts that are the values of secrets.
 const SECRET_VALUES: &str = "fleet.secret_values";
@@ -173,6 +173,7 @@ impl Parts for AgentSpec {
             wants,
             model,
             tokens_per_day,
+            quota,
             network,
             idle,
             description,
@@ -198,6 +199,7 @@ impl Parts for AgentSpec {
         offer_wants(wants, &other.wants, chooser);
         chooser.field("spec.model", model, &other.model);
         chooser.field("spec.tokens_per_day", tokens_per_day, &other.tokens_per_day);
+        offer_quota("spec", quota, &other.quota, chooser);
         chooser.field("spec.network", network, &other.network);
         chooser.field("spec.idle", idle, &other.idle);
         chooser.field("spec.description", description, &other.description);
@@ -237,6 +239,17 @@ fn offer_wants(own: &mut Wants, other: &Wants, chooser: &mut Chooser<'_>) {
     chooser.field("spec.version", version, &other.version);
 }
 
+fn offer_quota(owner: &str, own: &mut Quota, other: &Quota, chooser: &mut Chooser<'_>) {
+    if own == other {
+        return;
+    }
+    let Quota { tokens_per_month, cost_per_day, cost_per_month, calls_per_minute } = own;
+    chooser.field(&format!("{owner}.tokens_per_month"), tokens_per_month, &other.tokens_per_month);
+    chooser.field(&format!("{owner}.cost_per_day"), cost_per_day, &other.cost_per_day);
+    chooser.field(&format!("{owner}.cost_per_month"), cost_per_month, &other.cost_per_month);
+    chooser.field(&format!("{owner}.calls_per_minute"), calls_per_minute, &other.calls_per_minute);
+}
+
 impl Parts for Settings {
     #[deny(unused_variables, reason = "each field needs a row")]
     fn offer(&mut self, other: &Self, chooser: &mut Chooser<'_>) {
@@ -252,7 +265,7 @@ impl Parts for FleetSpec {
     #[deny(unused_variables, reason = "each field needs a row")]
     fn offer(&mut self, other: &Self, chooser: &mut Chooser<'_>) {
         let Self { settings, shared, labels, wants, ports, priority, models } = self;
-        let Models { routes, tokens_per_day, callers } = models;
+        let Models { routes, tokens_per_day, quota, prices, callers } = models;
         settings.offer(&other.settings, chooser);
         offer_shared(shared, &other.shared, chooser);
         chooser.field("fleet.labels", labels, &other.labels);
@@ -261,6 +274,8 @@ impl Parts for FleetSpec {
         chooser.field("fleet.priority", priority, &other.priority);
         chooser.map("fleet.models", routes, &other.models.routes);
         chooser.field("fleet.tokens_per_day", tokens_per_day, &other.models.tokens_per_day);
+        offer_quota("fleet", quota, &other.models.quota, chooser);
+        chooser.map("fleet.prices", &mut prices.0, &other.models.prices.0);
         chooser.field("fleet.callers", callers, &other.models.callers);
     }
 }
@@ -288,12 +303,21 @@ pub(crate) fn secret_of(part: &str) -> Option<SecretName> {
 /// Returns whether a part can be the reason why a change has failed. Only a new value of such a
 /// part corrects the change.
 pub(crate) fn may_fail(part: &str) -> bool {
-    const HARMLESS: [&str; 13] = [
+    const HARMLESS: &[&str] = &[
         "spec.description",
         "fleet.callers",
         "spec.tokens_per_day",
         "fleet.models",
         "fleet.tokens_per_day",
+        "fleet.prices",
+        "spec.tokens_per_month",
+        "spec.cost_per_day",
+        "spec.cost_per_month",
+        "spec.calls_per_minute",
+        "fleet.tokens_per_month",
+        "fleet.cost_per_day",
+        "fleet.cost_per_month",
+        "fleet.calls_per_minute",
         "spec.labels",
         "spec.priority",
         "spec.public_paths",

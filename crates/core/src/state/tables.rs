@@ -39,6 +39,7 @@ pub(super) struct Tables {
     pub(super) grants: Table<GrantName, Box<Grant>>,
     pub(super) audit: Table<u64, Box<AuditEntry>>,
     pub(super) usage: Table<(Day, AgentId), Usage>,
+    pub(super) monthly_usage: Table<(Day, AgentId), Usage>,
     pub(super) notifiers: Table<NotifierName, Notifier>,
     pub(super) tasks: Table<TaskId, Box<Task>>,
     pub(super) texts: Table<TextKey, TaskText>,
@@ -67,6 +68,7 @@ impl Tables {
         let mut grants = Vec::new();
         let mut audit = Vec::new();
         let mut usage = Vec::new();
+        let mut monthly_usage: Vec<((Day, AgentId), Usage)> = Vec::new();
         let mut notifiers = Vec::new();
         let mut tasks = Vec::new();
         let mut texts = Vec::new();
@@ -97,6 +99,7 @@ impl Tables {
                 Record::Webhook(it) => webhooks.push(((it.agent.clone(), it.serial), it)),
                 Record::WebhookCounts(agent, it) => webhook_counts.push((agent, it)),
                 Record::Usage(it) => usage.push(((it.day, it.agent.clone()), it)),
+                Record::MonthlyUsage(it) => monthly_usage.push(((it.day, it.agent.clone()), it)),
             }
         }
         Self {
@@ -116,6 +119,7 @@ impl Tables {
             grants: Table::restore(grants),
             audit: Table::restore(audit),
             usage: Table::restore(usage),
+            monthly_usage: Table::restore(monthly_usage),
             notifiers: Table::restore(notifiers),
             tasks: Table::restore(tasks),
             texts: Table::restore(texts),
@@ -144,6 +148,7 @@ impl Tables {
             grants,
             audit,
             usage,
+            monthly_usage,
             notifiers,
             tasks,
             texts,
@@ -167,6 +172,7 @@ impl Tables {
             .chain(grants.values().cloned().map(Record::Grant))
             .chain(audit.values().cloned().map(Record::Audit))
             .chain(usage.values().cloned().map(Record::Usage))
+            .chain(monthly_usage.values().cloned().map(Record::MonthlyUsage))
             .chain(notifiers.values().cloned().map(Record::Notifier))
             .chain(tasks.values().cloned().map(Record::Task))
             .chain(texts.values().cloned().map(Record::TaskText))
@@ -199,6 +205,9 @@ impl Tables {
             Key::Audit(serial) => self.audit.get(serial).cloned().map(Record::Audit),
             Key::Usage(day, agent) => {
                 self.usage.get(&(*day, agent.clone())).cloned().map(Record::Usage)
+            }
+            Key::MonthlyUsage(day, agent) => {
+                self.monthly_usage.get(&(*day, agent.clone())).cloned().map(Record::MonthlyUsage)
             }
             Key::Token(id) => self.tokens.get(id).cloned().map(Record::Token),
             Key::Request(id) => self.requests.get(id).cloned().map(Record::Request),
@@ -236,6 +245,7 @@ impl Tables {
             grants,
             audit,
             usage,
+            monthly_usage,
             notifiers,
             tasks,
             texts,
@@ -260,6 +270,7 @@ impl Tables {
         keys.extend(grants.take_changed().map(Key::Grant));
         keys.extend(audit.take_changed().map(Key::Audit));
         keys.extend(usage.take_changed().map(|(day, agent)| Key::Usage(day, agent)));
+        keys.extend(monthly_usage.take_changed().map(|(day, agent)| Key::MonthlyUsage(day, agent)));
         keys.extend(notifiers.take_changed().map(Key::Notifier));
         keys.extend(tasks.take_changed().map(Key::Task));
         keys.extend(texts.take_changed().map(Key::TaskText));

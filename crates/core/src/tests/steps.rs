@@ -69,6 +69,7 @@ pub(super) enum Step {
     Purged { purge: usize },
     PlaceWithHome { agent: usize, source: usize },
     Secret { fleet: usize, name: u8, stale: bool },
+    Reseal,
     DeleteSecret { secret: usize },
     Bundle { fleet: u8, content: u8 },
     Change { fleet: usize, config: u8, secrets: u8, agents: usize },
@@ -142,6 +143,7 @@ pub(super) fn step() -> impl Strategy<Value = Step> {
         3 => (any::<usize>(), 0_u8..2, prop::bool::weighted(0.2))
             .prop_map(|(fleet, name, stale)| Step::Secret { fleet, name, stale }),
         1 => (0_u8..3, 0_u8..3).prop_map(|(fleet, content)| Step::Bundle { fleet, content }),
+        1 => Just(Step::Reseal),
         1 => any::<usize>().prop_map(|secret| Step::DeleteSecret { secret }),
         4 => (any::<usize>(), 0_u8..3, 0_u8..3, 0_usize..4)
             .prop_map(|(fleet, config, secrets, agents)| {
@@ -470,7 +472,7 @@ pub(super) fn propose(state: &State, number: usize, step: &Step) -> Option<Comma
         Step::BackupTarget { is_on } => Operation::SetBackupTarget(SetBackupTarget {
             target: is_on.then(BackupTarget::default),
         }),
-        Step::BackupRequest => Operation::RequestBackup(RequestBackup),
+        Step::BackupRequest => Operation::RequestBackup(RequestBackup::default()),
         Step::BackupRun { is_complete } => {
             let ticket = state.backups()?.revision;
             let run = BackupRun { ticket, is_complete, ..BackupRun::default() };
@@ -580,10 +582,14 @@ pub(super) fn propose(state: &State, number: usize, step: &Step) -> Option<Comma
             return Some(Command { audit: Some(Box::new(note)), ..command });
         }
         Step::Usage { agent: n, run, input } => {
-            let runs = vec![(run, TokenCounts { input, ..TokenCounts::default() })];
-            let usage = vec![Usage { day: Day::of(NOW), agent: agent(n)?, runs }];
-            Operation::RecordUsage(RecordUsage { usage })
+            let runs = vec![(run, TokenCounts { input, ..TokenCounts::default() }.into())];
+            let first = Usage { day: Day::of(NOW), agent: agent(n)?, runs };
+            let days = 0..if input < 50 { 1 } else { 37 };
+            let usage =
+                days.map(|it| Usage { day: Day(first.day.0 + it), ..first.clone() }).collect();
+            Operation::RecordUsage(RecordUsage { usage, keeps_months: input % 4 > 0 })
         }
+        Step::Reseal => Operation::Reseal(commands::Reseal::of_all(state)),
         Step::DeleteSecret { secret } => {
             let (fleet, name) = pick(state.secrets().keys(), secret)?.clone();
             Operation::DeleteSecret(DeleteSecret { fleet, name })

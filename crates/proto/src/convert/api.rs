@@ -197,6 +197,11 @@ fn fleet_definition(
         files: files::reference(&spec.shared.files),
         models: models::routes(&spec.models),
         tokens_per_day: spec.models.tokens_per_day,
+        tokens_per_month: spec.models.quota.tokens_per_month,
+        cost_per_day: super::usage::cost_limit(spec.models.quota.cost_per_day),
+        cost_per_month: super::usage::cost_limit(spec.models.quota.cost_per_month),
+        calls_per_minute: spec.models.quota.calls_per_minute,
+        prices: super::usage::prices(&spec.models.prices),
         callers: spec.models.callers.iter().map(ToString::to_string).collect(),
         values_hidden: false,
         environment: shared.iter().flat_map(|bundle| &bundle.environment).cloned().collect(),
@@ -278,7 +283,7 @@ pub fn pending(reason: core::PendingReason, spec: &core::AgentSpec) -> String {
                 .into()
         }
         core::PendingReason::HomeAway => {
-            "its HOME is on a node that is down or has lost it, and no other node has a copy".into()
+            "its HOME is on a node that is down or has lost it, or was not restored, and no other node has a copy".into()
         }
         core::PendingReason::NodesAwaited => {
             "the cluster was recovered, and an earlier copy may still run on a node that has not come \
@@ -381,6 +386,10 @@ pub fn agent_spec(spec: &core::AgentSpec) -> v1::AgentSpec {
         version: exact_version(spec),
         model: spec.model.clone(),
         tokens_per_day: spec.tokens_per_day,
+        tokens_per_month: spec.quota.tokens_per_month,
+        cost_per_day: super::usage::cost_limit(spec.quota.cost_per_day),
+        cost_per_month: super::usage::cost_limit(spec.quota.cost_per_month),
+        calls_per_minute: spec.quota.calls_per_minute,
         network: models::network(spec.network),
         idle: placement::idle(spec.idle).into(),
         description: spec.description.clone(),
@@ -511,6 +520,7 @@ pub fn agent(state: &core::State, agent: &core::Agent) -> v1::Agent {
         double_run: String::new(),
         channels: Vec::new(),
         missing_tuning: Vec::new(),
+        model_properties: None,
         own_config_keys: Vec::new(),
         config_notice: String::new(),
         ignored_environment: Vec::new(),
@@ -625,6 +635,7 @@ pub fn parse_agent_spec(
     let public_paths = parse_public_paths(&spec.public_paths, ports)?;
     Ok(core::AgentSpec {
         runtime,
+        quota: super::usage::parse_agent_quota(&spec)?,
         config: parse_config("agent.spec.config_json", spec.config_json)?,
         command: spec.command,
         environment: spec.environment.into_iter().collect(),

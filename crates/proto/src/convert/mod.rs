@@ -10,6 +10,8 @@ pub mod files;
 pub mod host;
 pub mod models;
 pub mod placement;
+pub mod route_options;
 pub mod storage;
 pub mod tasks;
+pub mod usage;
 mod webhooks;

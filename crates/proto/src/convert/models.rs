@@ -9,6 +9,7 @@ use fleet_types::{
 };
 use tonic::{Status, codegen::http::Uri};
 
+use super::route_options;
 use crate::{
     error::invalid_field,
     v1::{self, agent_spec, model_route::Api},
@@ -44,13 +45,19 @@ pub fn routes(models: &Models) -> BTreeMap<String, v1::ModelRoute> {
             Provider::Agent(agent) => (String::new(), agent.to_string()),
         };
         let secret = route.secret.as_ref().map(ToString::to_string).unwrap_or_default();
-        v1::ModelRoute { api: api(route.api).into(), url, target_agent, secret }
+        v1::ModelRoute {
+            api: api(route.api).into(),
+            url,
+            target_agent,
+            secret,
+            ..route_options::show(&route.options)
+        }
     };
     models.routes.iter().map(|(name, route)| (name.to_string(), show(route))).collect()
 }
 
 /// Returns the mistake in the base address of a provider, if it has one.
-fn url_mistake(url: &str) -> Option<String> {
+pub(super) fn url_mistake(url: &str) -> Option<String> {
     if url.len() > ROUTE_TEXT_BYTES_MAX {
         return Some(format!(
             "has {} bytes; at most {ROUTE_TEXT_BYTES_MAX} are possible",
@@ -58,7 +65,8 @@ fn url_mistake(url: &str) -> Option<String> {
         ));
     }
     if url.contains(['@', '?', '#']) {
-        let why = "has a user, a query or a fragment: leave that out, and put a key into `secret`";
+        let why = "has a user, a query or a fragment: put parameters into `query`, and a key \
+                   into `secret`";
         return Some(why.into());
     }
     let is_web = |uri: &Uri| {
@@ -116,7 +124,12 @@ pub fn parse_route(field: &str, route: &v1::ModelRoute) -> Result<ModelRoute, St
         invalid("secret", "", why.into())
     };
     let secret = (!route.secret.is_empty()).then(|| route.secret.parse().map_err(no_name));
-    Ok(ModelRoute { api, provider, secret: secret.transpose()? })
+    Ok(ModelRoute {
+        api,
+        provider,
+        secret: secret.transpose()?,
+        options: route_options::parse(field, route)?,
+    })
 }
 
 /// Parses the routes, the budget and the callers of a fleet.
@@ -135,8 +148,15 @@ pub fn parse_models(fleet: &v1::Fleet) -> Result<Models, Status> {
             name.parse().map_err(|e| invalid_field("INVALID_NAME", "fleet.models", name, e))?;
         routes.insert(parsed, parse_route(&format!("fleet.models.{name}"), route)?);
     }
+    route_options::check_together(&fleet.models)?;
     let callers = super::tasks::parse_callers(&fleet.callers)?;
-    Ok(Models { routes, tokens_per_day: fleet.tokens_per_day, callers })
+    Ok(Models {
+        routes,
+        tokens_per_day: fleet.tokens_per_day,
+        quota: super::usage::parse_fleet_quota(fleet)?,
+        prices: super::usage::parse_prices(&fleet.prices)?,
+        callers,
+    })
 }
 
 /// Checks the model of an agent, which is empty or has the form `route/model`.
@@ -194,6 +214,10 @@ impl From<TokenCounts> for v1::TokenCounts {
             cached_input_tokens: counts.cached_input,
             output_tokens: counts.output,
             estimated_tokens: counts.estimated,
+            cache_write_tokens: counts.cache_write,
+            estimated_output_tokens: counts.estimated_output,
+            cost_nanos: counts.cost,
+            priced_calls: counts.priced_calls,
             calls: counts.calls,
             calls_without_figures: counts.calls_without_figures,
             failed_calls: counts.failed_calls,
@@ -208,6 +232,10 @@ impl From<v1::TokenCounts> for TokenCounts {
             cached_input: counts.cached_input_tokens,
             output: counts.output_tokens,
             estimated: counts.estimated_tokens,
+            cache_write: counts.cache_write_tokens,
+            estimated_output: counts.estimated_output_tokens,
+            cost: counts.cost_nanos,
+            priced_calls: counts.priced_calls,
             calls: counts.calls,
             calls_without_figures: counts.calls_without_figures,
             failed_calls: counts.failed_calls,

@@ -85,6 +85,24 @@ pub struct FleetRoutes {
         ::prost::alloc::string::String,
         Allowance,
     >,
+    /// Values of the secrets for headers and proxies, by the names of the secrets.
+    #[prost(btree_map = "string, string", tag = "10")]
+    pub secrets: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
+    /// The fleet's prices.
+    #[prost(btree_map = "string, message", tag = "20")]
+    pub prices: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        super::super::super::v1::ModelPrice,
+    >,
+    /// Number of nodes with agents of the fleet; 0 if the fleet has no budget of its own.
+    #[prost(uint32, tag = "30")]
+    pub nodes: u32,
+    /// Sum of the reservations of the other nodes for this fleet.
+    #[prost(message, optional, tag = "31")]
+    pub reserved_elsewhere: ::core::option::Option<Reserved>,
 }
 impl ::prost::Name for FleetRoutes {
     const NAME: &'static str = "FleetRoutes";
@@ -96,7 +114,7 @@ impl ::prost::Name for FleetRoutes {
         "/fleet.internal.host.v1.FleetRoutes".into()
     }
 }
-/// A budget for one day.
+/// The limits of an agent or a fleet. Costs are in billionths, and a limit of 0 is no limit.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Allowance {
     /// The budget in tokens; 0 for no limit.
@@ -105,6 +123,27 @@ pub struct Allowance {
     /// Tokens that others than the present run of the node's daemon have counted; 0 without a limit.
     #[prost(uint64, tag = "2")]
     pub used_elsewhere: u64,
+    /// Budget of tokens for the month.
+    #[prost(uint64, tag = "3")]
+    pub tokens_per_month: u64,
+    /// Tokens of the month, except those that the present run has counted on the request's day.
+    #[prost(uint64, tag = "4")]
+    pub month_tokens_elsewhere: u64,
+    /// Budget in money for the day.
+    #[prost(uint64, tag = "5")]
+    pub cost_per_day: u64,
+    /// Cost of the day that others than the present run have counted.
+    #[prost(uint64, tag = "6")]
+    pub cost_elsewhere: u64,
+    /// Budget in money for the month.
+    #[prost(uint64, tag = "7")]
+    pub cost_per_month: u64,
+    /// Cost of the month, except the cost that the present run has counted on the request's day.
+    #[prost(uint64, tag = "8")]
+    pub month_cost_elsewhere: u64,
+    /// Most calls in a minute. Only agents have this limit, which includes their fleet's setting.
+    #[prost(uint32, tag = "9")]
+    pub calls_per_minute: u32,
 }
 impl ::prost::Name for Allowance {
     const NAME: &'static str = "Allowance";
@@ -157,11 +196,18 @@ pub struct ReadCountersResponse {
     /// Reason why agents cannot call the entry, in words. Empty if there is none.
     #[prost(string, tag = "4")]
     pub problem: ::prost::alloc::string::String,
-    /// Reasons why the latest calls through routes have failed, by "fleet/route".
+    /// Reasons why the latest calls through routes have failed, by "fleet/route". The key is
+    /// "fleet/route/agent" if the fault lies in the requests of that agent.
     #[prost(btree_map = "string, string", tag = "5")]
     pub failing_routes: ::prost::alloc::collections::BTreeMap<
         ::prost::alloc::string::String,
         ::prost::alloc::string::String,
+    >,
+    /// Reservations of the node's open calls, by fleet.
+    #[prost(btree_map = "string, message", tag = "30")]
+    pub reserved: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        Reserved,
     >,
 }
 impl ::prost::Name for ReadCountersResponse {
@@ -175,7 +221,7 @@ impl ::prost::Name for ReadCountersResponse {
     }
 }
 /// The usage of an agent that one run of a daemon has counted on one day. The numbers only rise.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Counter {
     /// The agent, as "fleet/agent".
     #[prost(string, tag = "1")]
@@ -189,6 +235,9 @@ pub struct Counter {
     /// The numbers.
     #[prost(message, optional, tag = "4")]
     pub counts: ::core::option::Option<super::super::super::v1::TokenCounts>,
+    /// The parts of `counts` by route and model.
+    #[prost(message, repeated, tag = "5")]
+    pub lines: ::prost::alloc::vec::Vec<super::super::super::v1::ModelUsage>,
 }
 impl ::prost::Name for Counter {
     const NAME: &'static str = "Counter";
@@ -198,6 +247,26 @@ impl ::prost::Name for Counter {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "/fleet.internal.host.v1.Counter".into()
+    }
+}
+/// The most that open calls may still use.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Reserved {
+    /// Number of tokens.
+    #[prost(uint64, tag = "1")]
+    pub tokens: u64,
+    /// Cost in billionths.
+    #[prost(uint64, tag = "2")]
+    pub cost: u64,
+}
+impl ::prost::Name for Reserved {
+    const NAME: &'static str = "Reserved";
+    const PACKAGE: &'static str = "fleet.internal.host.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.host.v1.Reserved".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.host.v1.Reserved".into()
     }
 }
 /// Generated client implementations.
@@ -1453,7 +1522,7 @@ impl ::prost::Name for TakeOfficeRequest {
     }
 }
 /// Response of RegistrationService.TakeOffice.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct TakeOfficeResponse {
     /// Secrets that every voter stores.
     #[prost(message, optional, tag = "1")]
@@ -1627,6 +1696,10 @@ pub struct Assignment {
     /// Format of the route that `spec.model` names. Unspecified if it names none.
     #[prost(enumeration = "super::super::super::v1::model_route::Api", tag = "200")]
     pub model_api: i32,
+    /// Base address of that route's provider, by which a runtime recognises a provider that it knows.
+    /// Empty if the route leads to an agent, or may fall back to a server with fewer features.
+    #[prost(string, tag = "440")]
+    pub model_provider_url: ::prost::alloc::string::String,
     /// True if a fleet lets the agent give tasks to its agents.
     #[prost(bool, tag = "230")]
     pub may_delegate: bool,
@@ -2036,6 +2109,11 @@ pub struct Observation {
     /// Parts of the runtime's tuning that the agent needs and that its process has not applied.
     #[prost(message, repeated, tag = "340")]
     pub missing_tuning: ::prost::alloc::vec::Vec<super::super::super::v1::MissingTuning>,
+    /// Properties that the runtime assumes for the agent's model.
+    #[prost(message, optional, tag = "440")]
+    pub model_properties: ::core::option::Option<
+        super::super::super::v1::ModelProperties,
+    >,
     /// True if the agent is gone, and the host has not fetched its HOME from `home_source` yet.
     #[prost(bool, tag = "30")]
     pub has_not_arrived: bool,
@@ -2362,6 +2440,13 @@ pub struct SyncHomesRequest {
     /// True if a new leader has not chosen keepers yet. The host then ignores `copies` and `keepers`.
     #[prost(bool, tag = "61")]
     pub is_undecided: bool,
+    /// Orders about the room on the disk of the HOMEs.
+    #[prost(message, optional, tag = "90")]
+    pub room: ::core::option::Option<RoomOrders>,
+    /// The nodes that may read HOMEs on the called node. Absent from a leader of release 0.3.0, whose
+    /// signed permissions are enough.
+    #[prost(message, optional, tag = "170")]
+    pub readers: ::core::option::Option<HomeReaders>,
 }
 impl ::prost::Name for SyncHomesRequest {
     const NAME: &'static str = "SyncHomesRequest";
@@ -2438,6 +2523,9 @@ pub struct KeptCopy {
     /// Earlier states that the host lacks, and should fetch once it has the copy.
     #[prost(message, repeated, tag = "50")]
     pub lacking: ::prost::alloc::vec::Vec<EarlierStates>,
+    /// Size of the HOME, in bytes. 0 unless a lack of room has made the leader ask for the size.
+    #[prost(uint64, tag = "90")]
+    pub home_bytes: u64,
 }
 impl ::prost::Name for KeptCopy {
     const NAME: &'static str = "KeptCopy";
@@ -2464,6 +2552,9 @@ pub struct SyncHomesResponse {
     /// The earlier states on the node. Absent if the caller knows them.
     #[prost(message, optional, tag = "50")]
     pub histories: ::core::option::Option<Histories>,
+    /// The room on the disk of the HOMEs.
+    #[prost(message, optional, tag = "90")]
+    pub room: ::core::option::Option<DiskRoom>,
 }
 impl ::prost::Name for SyncHomesResponse {
     const NAME: &'static str = "SyncHomesResponse";
@@ -2894,6 +2985,12 @@ pub struct BackUpHomesRequest {
     /// The HOMEs to store. The host takes its newest state of each.
     #[prost(message, repeated, tag = "4")]
     pub homes: ::prost::alloc::vec::Vec<WantedHome>,
+    /// The HOMEs that the host fetches from workers, and stores too.
+    #[prost(message, repeated, tag = "170")]
+    pub fetched: ::prost::alloc::vec::Vec<FetchedHome>,
+    /// True if the host takes over HOMEs from another voter, after its own part of the backup.
+    #[prost(bool, tag = "171")]
+    pub is_further: bool,
 }
 impl ::prost::Name for BackUpHomesRequest {
     const NAME: &'static str = "BackUpHomesRequest";
@@ -2937,6 +3034,9 @@ pub struct BackUpHomesResponse {
     /// The result for each wanted HOME of which the node has a state.
     #[prost(message, repeated, tag = "2")]
     pub homes: ::prost::alloc::vec::Vec<BackedUpHome>,
+    /// The results for fetched HOMEs that the host had to store in further snapshots.
+    #[prost(message, repeated, tag = "170")]
+    pub further: ::prost::alloc::vec::Vec<BackUpHomesResponse>,
 }
 impl ::prost::Name for BackUpHomesResponse {
     const NAME: &'static str = "BackUpHomesResponse";
@@ -2960,6 +3060,12 @@ pub struct BackedUpHome {
     /// The failure, in words.
     #[prost(string, tag = "3")]
     pub problem: ::prost::alloc::string::String,
+    /// The first paths that the snapshot lacks, each with the reason.
+    #[prost(string, repeated, tag = "60")]
+    pub left_out: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// True if the host has no room to fetch the HOME, so that another voter should try.
+    #[prost(bool, tag = "170")]
+    pub lacks_room: bool,
 }
 impl ::prost::Name for BackedUpHome {
     const NAME: &'static str = "BackedUpHome";
@@ -2989,6 +3095,12 @@ pub struct DownloadHomeRequest {
     /// Generation for the label of the HOME.
     #[prost(uint64, tag = "5")]
     pub generation: u64,
+    /// Room that the HOME needs, in bytes; 0 if it is unknown.
+    #[prost(uint64, tag = "60")]
+    pub bytes: u64,
+    /// The worker whose HOME is replaced instead of the called node's.
+    #[prost(message, optional, tag = "170")]
+    pub recipient: ::core::option::Option<HomeRecipient>,
 }
 impl ::prost::Name for DownloadHomeRequest {
     const NAME: &'static str = "DownloadHomeRequest";
@@ -3041,6 +3153,335 @@ impl ::prost::Name for DropBackupFilesResponse {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "/fleet.internal.host.v1.DropBackupFilesResponse".into()
+    }
+}
+/// A HOME on a worker that belongs into a backup.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FetchedHome {
+    /// The agent.
+    #[prost(message, optional, tag = "1")]
+    pub home: ::core::option::Option<WantedHome>,
+    /// The worker.
+    #[prost(message, optional, tag = "2")]
+    pub source: ::core::option::Option<HomeSource>,
+    /// The state that the worker has reported. Its size is an estimate.
+    #[prost(message, optional, tag = "3")]
+    pub state: ::core::option::Option<Point>,
+}
+impl ::prost::Name for FetchedHome {
+    const NAME: &'static str = "FetchedHome";
+    const PACKAGE: &'static str = "fleet.internal.host.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.host.v1.FetchedHome".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.host.v1.FetchedHome".into()
+    }
+}
+/// A worker that fetches a downloaded HOME from a voter.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct HomeRecipient {
+    /// Number of the worker.
+    #[prost(uint64, tag = "1")]
+    pub node_id: u64,
+    /// Address of the worker's peer listener.
+    #[prost(string, tag = "2")]
+    pub peer_address: ::prost::alloc::string::String,
+    /// The voter, with the worker's permission.
+    #[prost(message, optional, tag = "3")]
+    pub source: ::core::option::Option<HomeSource>,
+}
+impl ::prost::Name for HomeRecipient {
+    const NAME: &'static str = "HomeRecipient";
+    const PACKAGE: &'static str = "fleet.internal.host.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.host.v1.HomeRecipient".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.host.v1.HomeRecipient".into()
+    }
+}
+/// The nodes that may read the HOMEs on one node.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct HomeReaders {
+    /// The readers.
+    #[prost(message, repeated, tag = "1")]
+    pub readers: ::prost::alloc::vec::Vec<HomeReader>,
+    /// False until a new leader has chosen keepers. The host then retains its previous readers, too.
+    #[prost(bool, tag = "2")]
+    pub is_complete: bool,
+}
+impl ::prost::Name for HomeReaders {
+    const NAME: &'static str = "HomeReaders";
+    const PACKAGE: &'static str = "fleet.internal.host.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.host.v1.HomeReaders".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.host.v1.HomeReaders".into()
+    }
+}
+/// A node that may read the HOME, the copy and the earlier states of an agent.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct HomeReader {
+    /// Number of the node.
+    #[prost(uint64, tag = "1")]
+    pub node_id: u64,
+    /// Name of the agent.
+    #[prost(message, optional, tag = "2")]
+    pub agent: ::core::option::Option<AgentKey>,
+}
+impl ::prost::Name for HomeReader {
+    const NAME: &'static str = "HomeReader";
+    const PACKAGE: &'static str = "fleet.internal.host.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.host.v1.HomeReader".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.host.v1.HomeReader".into()
+    }
+}
+/// Request for RegistrationService.ExchangeKeys.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ExchangeKeysRequest {
+    /// The keys of the calling voter.
+    #[prost(message, repeated, tag = "1")]
+    pub keys: ::prost::alloc::vec::Vec<super::super::super::v1::SealingKey>,
+}
+impl ::prost::Name for ExchangeKeysRequest {
+    const NAME: &'static str = "ExchangeKeysRequest";
+    const PACKAGE: &'static str = "fleet.internal.host.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.host.v1.ExchangeKeysRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.host.v1.ExchangeKeysRequest".into()
+    }
+}
+/// Response of RegistrationService.ExchangeKeys.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ExchangeKeysResponse {
+    /// The keys of both voters.
+    #[prost(message, repeated, tag = "1")]
+    pub keys: ::prost::alloc::vec::Vec<super::super::super::v1::SealingKey>,
+}
+impl ::prost::Name for ExchangeKeysResponse {
+    const NAME: &'static str = "ExchangeKeysResponse";
+    const PACKAGE: &'static str = "fleet.internal.host.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.host.v1.ExchangeKeysResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.host.v1.ExchangeKeysResponse".into()
+    }
+}
+/// The room on the disk with the HOMEs of a node.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct DiskRoom {
+    /// Bytes that agents can still write.
+    #[prost(uint64, tag = "1")]
+    pub free_bytes: u64,
+    /// Bytes that the cluster leaves to the agents.
+    #[prost(uint64, tag = "2")]
+    pub reserve_bytes: u64,
+    /// Bytes that the cluster may still write.
+    #[prost(uint64, tag = "3")]
+    pub available_bytes: u64,
+    /// True if the host asks for the files that it may drop.
+    #[prost(bool, tag = "4")]
+    pub wants_room: bool,
+    /// True if the host has no room for earlier states of other nodes.
+    #[prost(bool, tag = "5")]
+    pub refuses_states: bool,
+    /// Agents whose copies were last not updated for lack of room.
+    #[prost(message, repeated, tag = "6")]
+    pub refused: ::prost::alloc::vec::Vec<AgentKey>,
+    /// Sizes of the HOMEs in `RoomOrders.measured` in bytes, by "FLEET/AGENT".
+    #[prost(btree_map = "string, uint64", tag = "7")]
+    pub home_bytes: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        u64,
+    >,
+    /// The largest users of the disk, while the reserve is in use.
+    #[prost(message, repeated, tag = "8")]
+    pub users: ::prost::alloc::vec::Vec<DiskUser>,
+}
+impl ::prost::Name for DiskRoom {
+    const NAME: &'static str = "DiskRoom";
+    const PACKAGE: &'static str = "fleet.internal.host.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.host.v1.DiskRoom".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.host.v1.DiskRoom".into()
+    }
+}
+/// Files that take room on a disk.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DiskUser {
+    /// The files in words, such as "HOME of shop/support".
+    #[prost(string, tag = "1")]
+    pub files: ::prost::alloc::string::String,
+    /// Their room, in bytes.
+    #[prost(uint64, tag = "2")]
+    pub bytes: u64,
+}
+impl ::prost::Name for DiskUser {
+    const NAME: &'static str = "DiskUser";
+    const PACKAGE: &'static str = "fleet.internal.host.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.host.v1.DiskUser".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.host.v1.DiskUser".into()
+    }
+}
+/// Orders about the room on a disk.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RoomOrders {
+    /// Agents whose HOMEs the host should measure.
+    #[prost(message, repeated, tag = "1")]
+    pub measured: ::prost::alloc::vec::Vec<AgentKey>,
+    /// Files that the host may drop within the next 3 seconds.
+    #[prost(message, repeated, tag = "2")]
+    pub dispensable: ::prost::alloc::vec::Vec<Dispensable>,
+}
+impl ::prost::Name for RoomOrders {
+    const NAME: &'static str = "RoomOrders";
+    const PACKAGE: &'static str = "fleet.internal.host.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.host.v1.RoomOrders".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.host.v1.RoomOrders".into()
+    }
+}
+/// Says which files of an agent other nodes have.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Dispensable {
+    /// Name of the agent.
+    #[prost(message, optional, tag = "1")]
+    pub agent: ::core::option::Option<AgentKey>,
+    /// Unix user id of the agent.
+    #[prost(uint32, tag = "2")]
+    pub uid: u32,
+    /// Present generation of the agent.
+    #[prost(uint64, tag = "3")]
+    pub generation: u64,
+    /// True if the HOME and a current copy are on two other nodes.
+    #[prost(bool, tag = "4")]
+    pub is_superseded: bool,
+    /// True if another node has just reported the HOME.
+    #[prost(bool, tag = "5")]
+    pub has_live_home: bool,
+    /// Earlier states on the called node that another node has, too.
+    #[prost(message, repeated, tag = "6")]
+    pub points: ::prost::alloc::vec::Vec<Point>,
+}
+impl ::prost::Name for Dispensable {
+    const NAME: &'static str = "Dispensable";
+    const PACKAGE: &'static str = "fleet.internal.host.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.host.v1.Dispensable".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.host.v1.Dispensable".into()
+    }
+}
+/// Request for AgentHostService.TidyHome.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TidyHomeRequest {
+    /// Name of the agent.
+    #[prost(message, optional, tag = "1")]
+    pub agent: ::core::option::Option<AgentKey>,
+    /// The kind of this request.
+    #[prost(enumeration = "tidy_home_request::Action", tag = "2")]
+    pub action: i32,
+    /// Paths below HOME.
+    #[prost(string, repeated, tag = "3")]
+    pub paths: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// Nested message and enum types in `TidyHomeRequest`.
+pub mod tidy_home_request {
+    /// The kinds of requests.
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Action {
+        /// Not valid.
+        Unspecified = 0,
+        /// Lists the one directory in `paths`.
+        List = 1,
+        /// Removes the files in `paths`.
+        RemoveFiles = 2,
+        /// Removes all earlier states.
+        RemoveStates = 3,
+    }
+    impl Action {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Unspecified => "ACTION_UNSPECIFIED",
+                Self::List => "ACTION_LIST",
+                Self::RemoveFiles => "ACTION_REMOVE_FILES",
+                Self::RemoveStates => "ACTION_REMOVE_STATES",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "ACTION_UNSPECIFIED" => Some(Self::Unspecified),
+                "ACTION_LIST" => Some(Self::List),
+                "ACTION_REMOVE_FILES" => Some(Self::RemoveFiles),
+                "ACTION_REMOVE_STATES" => Some(Self::RemoveStates),
+                _ => None,
+            }
+        }
+    }
+}
+impl ::prost::Name for TidyHomeRequest {
+    const NAME: &'static str = "TidyHomeRequest";
+    const PACKAGE: &'static str = "fleet.internal.host.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.host.v1.TidyHomeRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.host.v1.TidyHomeRequest".into()
+    }
+}
+/// Response of AgentHostService.TidyHome.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct TidyHomeResponse {
+    /// The largest entries of the listed directory.
+    #[prost(message, repeated, tag = "1")]
+    pub files: ::prost::alloc::vec::Vec<super::super::super::v1::HomeFile>,
+    /// Number of all entries of the directory, or of the removed states.
+    #[prost(uint64, tag = "2")]
+    pub count: u64,
+    /// Room of all listed or removed files, in bytes.
+    #[prost(uint64, tag = "3")]
+    pub bytes: u64,
+}
+impl ::prost::Name for TidyHomeResponse {
+    const NAME: &'static str = "TidyHomeResponse";
+    const PACKAGE: &'static str = "fleet.internal.host.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.host.v1.TidyHomeResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.host.v1.TidyHomeResponse".into()
     }
 }
 /// Generated client implementations.
@@ -3313,6 +3754,36 @@ pub mod agent_host_service_client {
                 );
             self.inner.unary(req, path, codec).await
         }
+        /// Lists or removes files of a HOME, or removes its earlier states.
+        pub async fn tidy_home(
+            &mut self,
+            request: impl tonic::IntoRequest<super::TidyHomeRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::TidyHomeResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.internal.host.v1.AgentHostService/TidyHome",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new(
+                        "fleet.internal.host.v1.AgentHostService",
+                        "TidyHome",
+                    ),
+                );
+            self.inner.unary(req, path, codec).await
+        }
         /// Streams a HOME as a tar archive.
         pub async fn export_home(
             &mut self,
@@ -3561,6 +4032,14 @@ pub mod agent_host_service_server {
             request: tonic::Request<super::RestorePointRequest>,
         ) -> std::result::Result<
             tonic::Response<super::RestorePointResponse>,
+            tonic::Status,
+        >;
+        /// Lists or removes files of a HOME, or removes its earlier states.
+        async fn tidy_home(
+            &self,
+            request: tonic::Request<super::TidyHomeRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::TidyHomeResponse>,
             tonic::Status,
         >;
         /// Server streaming response type for the ExportHome method.
@@ -3954,6 +4433,51 @@ pub mod agent_host_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = RestorePointSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.internal.host.v1.AgentHostService/TidyHome" => {
+                    #[allow(non_camel_case_types)]
+                    struct TidyHomeSvc<T: AgentHostService>(pub Arc<T>);
+                    impl<
+                        T: AgentHostService,
+                    > tonic::server::UnaryService<super::TidyHomeRequest>
+                    for TidyHomeSvc<T> {
+                        type Response = super::TidyHomeResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::TidyHomeRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as AgentHostService>::tidy_home(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = TidyHomeSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
@@ -4441,6 +4965,36 @@ pub mod registration_service_client {
                 );
             self.inner.unary(req, path, codec).await
         }
+        /// Merges the sealing keys of two voters. The called voter answers once the keys are on its disk.
+        pub async fn exchange_keys(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ExchangeKeysRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ExchangeKeysResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.internal.host.v1.RegistrationService/ExchangeKeys",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new(
+                        "fleet.internal.host.v1.RegistrationService",
+                        "ExchangeKeys",
+                    ),
+                );
+            self.inner.unary(req, path, codec).await
+        }
         /// Tells a node where the voters are after a recovery.
         ///
         /// All other calls of this service go to the leader. This one comes from the leader, because the node
@@ -4530,6 +5084,14 @@ pub mod registration_service_server {
             request: tonic::Request<super::TakeOfficeRequest>,
         ) -> std::result::Result<
             tonic::Response<super::TakeOfficeResponse>,
+            tonic::Status,
+        >;
+        /// Merges the sealing keys of two voters. The called voter answers once the keys are on its disk.
+        async fn exchange_keys(
+            &self,
+            request: tonic::Request<super::ExchangeKeysRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ExchangeKeysResponse>,
             tonic::Status,
         >;
         /// Tells a node where the voters are after a recovery.
@@ -4702,6 +5264,52 @@ pub mod registration_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = TakeOfficeSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.internal.host.v1.RegistrationService/ExchangeKeys" => {
+                    #[allow(non_camel_case_types)]
+                    struct ExchangeKeysSvc<T: RegistrationService>(pub Arc<T>);
+                    impl<
+                        T: RegistrationService,
+                    > tonic::server::UnaryService<super::ExchangeKeysRequest>
+                    for ExchangeKeysSvc<T> {
+                        type Response = super::ExchangeKeysResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ExchangeKeysRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as RegistrationService>::exchange_keys(&inner, request)
+                                    .await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ExchangeKeysSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -882,7 +882,7 @@ pub struct Record {
     /// The kind of record, with its content.
     #[prost(
         oneof = "record::Kind",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 80, 60, 200, 201, 202, 210, 230, 231, 232, 270, 271"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 80, 60, 200, 201, 202, 320, 210, 230, 231, 232, 270, 271"
     )]
     pub kind: ::core::option::Option<record::Kind>,
 }
@@ -939,6 +939,9 @@ pub mod record {
         /// The tokens that an agent used on one day.
         #[prost(message, tag = "202")]
         Usage(super::UsageRecord),
+        /// The sums of an agent's old days of one month, under the first day of the month.
+        #[prost(message, tag = "320")]
+        MonthlyUsage(super::UsageRecord),
         /// A target of notifications.
         #[prost(message, tag = "210")]
         Notifier(super::NotifierRecord),
@@ -1647,6 +1650,9 @@ pub struct AgentSpec {
     /// Budget in tokens a day; 0 for none.
     #[prost(uint64, tag = "201")]
     pub tokens_per_day: u64,
+    /// Further limits for calls to models.
+    #[prost(message, optional, tag = "320")]
+    pub quota: ::core::option::Option<Quota>,
     /// Reachable addresses: 0 all, 1 the internet, 2 only local ones.
     #[prost(uint32, tag = "202")]
     pub network: u32,
@@ -2558,6 +2564,21 @@ pub struct BackupsRecord {
     /// Revision of the last change.
     #[prost(uint64, tag = "10")]
     pub revision: u64,
+    /// Results of reading the backups back. Absent before the first check.
+    #[prost(message, optional, tag = "11")]
+    pub checks: ::core::option::Option<BackupChecksRecord>,
+    /// True if the next attempt reads back all data.
+    #[prost(bool, tag = "12")]
+    pub reads_all: bool,
+    /// Ids of the backups that the next attempt deletes.
+    #[prost(string, repeated, tag = "13")]
+    pub unwanted: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Time of the latest restore of the cluster, in milliseconds since 1970; 0 for never.
+    #[prost(uint64, tag = "14")]
+    pub restored_ms: u64,
+    /// Id of the snapshot with the restored state; empty after a restore from a file.
+    #[prost(string, tag = "15")]
+    pub restored_from: ::prost::alloc::string::String,
 }
 impl ::prost::Name for BackupsRecord {
     const NAME: &'static str = "BackupsRecord";
@@ -2634,6 +2655,12 @@ pub struct BackupRunRecord {
     /// The failure in words; empty for none.
     #[prost(string, tag = "8")]
     pub problem: ::prost::alloc::string::String,
+    /// Files that no backup can keep, in words.
+    #[prost(string, repeated, tag = "9")]
+    pub left_out: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// New results of reading the backups back. Only a command has this field.
+    #[prost(message, optional, tag = "10")]
+    pub checks: ::core::option::Option<BackupChecksRecord>,
 }
 impl ::prost::Name for BackupRunRecord {
     const NAME: &'static str = "BackupRunRecord";
@@ -2643,6 +2670,50 @@ impl ::prost::Name for BackupRunRecord {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "/fleet.internal.storage.v1.BackupRunRecord".into()
+    }
+}
+/// Results of reading the backups back. Times are in milliseconds since 1970, with 0 for never.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BackupChecksRecord {
+    /// Start of the latest check.
+    #[prost(uint64, tag = "1")]
+    pub checked_ms: u64,
+    /// Number of the latest backup that the check has covered.
+    #[prost(uint64, tag = "2")]
+    pub serial: u64,
+    /// Ids of the damaged backups.
+    #[prost(string, repeated, tag = "3")]
+    pub damaged: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Paths of objects with wrong content that are still in the repository.
+    #[prost(string, repeated, tag = "4")]
+    pub corrupt: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The latest damage in words.
+    #[prost(string, tag = "5")]
+    pub damage: ::prost::alloc::string::String,
+    /// Time of the latest repair.
+    #[prost(uint64, tag = "6")]
+    pub repaired_ms: u64,
+    /// Start of the latest round that has ended.
+    #[prost(uint64, tag = "7")]
+    pub proved_ms: u64,
+    /// Start of the present round.
+    #[prost(uint64, tag = "8")]
+    pub round_began_ms: u64,
+    /// Number of shares of the data in the present round.
+    #[prost(uint32, tag = "9")]
+    pub shares: u32,
+    /// Number of shares that the present round has read.
+    #[prost(uint32, tag = "10")]
+    pub shares_read: u32,
+}
+impl ::prost::Name for BackupChecksRecord {
+    const NAME: &'static str = "BackupChecksRecord";
+    const PACKAGE: &'static str = "fleet.internal.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.storage.v1.BackupChecksRecord".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.storage.v1.BackupChecksRecord".into()
     }
 }
 /// A change that stopped without a failed trial.
@@ -2913,6 +2984,15 @@ pub struct Models {
     /// Fleets whose agents may give tasks to the agents of this fleet.
     #[prost(string, repeated, tag = "3")]
     pub callers: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Further limits for calls to models.
+    #[prost(message, optional, tag = "20")]
+    pub quota: ::core::option::Option<Quota>,
+    /// Prices by "route/model".
+    #[prost(btree_map = "string, message", tag = "21")]
+    pub prices: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        Price,
+    >,
 }
 impl ::prost::Name for Models {
     const NAME: &'static str = "Models";
@@ -2925,7 +3005,7 @@ impl ::prost::Name for Models {
     }
 }
 /// The way to a provider of models.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ModelRoute {
     /// Format: 1 OpenAI, 2 Anthropic, 3 Gemini.
     #[prost(uint32, tag = "1")]
@@ -2939,6 +3019,9 @@ pub struct ModelRoute {
     /// Secret with the key; empty for none.
     #[prost(string, tag = "4")]
     pub secret: ::prost::alloc::string::String,
+    /// The optional settings; absent if all have their defaults.
+    #[prost(message, optional, tag = "5")]
+    pub options: ::core::option::Option<RouteOptions>,
 }
 impl ::prost::Name for ModelRoute {
     const NAME: &'static str = "ModelRoute";
@@ -2948,6 +3031,61 @@ impl ::prost::Name for ModelRoute {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "/fleet.internal.storage.v1.ModelRoute".into()
+    }
+}
+/// The optional settings of a model route.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RouteOptions {
+    /// Targets to try in order when the provider fails, each as "{route}" or "{route}/{model}".
+    /// At most 4, all with the same `api`.
+    #[prost(string, repeated, tag = "1")]
+    pub fallback: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Longest wait for the first output before a node tries a fallback, at most 600 seconds.
+    /// 0 stands for 60 seconds in a stream, and otherwise for 300.
+    #[prost(uint32, tag = "2")]
+    pub timeout_seconds: u32,
+    /// Models that agents may name, at most 64. A final "\*" matches any ending. Empty for all.
+    #[prost(string, repeated, tag = "3")]
+    pub allowed_models: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Query parameters that the node sets in each call.
+    #[prost(btree_map = "string, string", tag = "4")]
+    pub query: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
+    /// Headers that the node sets in each call. Credentials belong in `secret_headers`.
+    #[prost(btree_map = "string, string", tag = "5")]
+    pub headers: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
+    /// Further headers, each with the name of the fleet's secret that holds the value.
+    #[prost(btree_map = "string, string", tag = "6")]
+    pub secret_headers: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
+    /// Header that carries the key, such as "api-key". Empty for the header of the format.
+    #[prost(string, tag = "7")]
+    pub key_header: ::prost::alloc::string::String,
+    /// Root certificates in PEM, which replace the machine's roots for this route.
+    #[prost(string, tag = "8")]
+    pub ca: ::prost::alloc::string::String,
+    /// HTTP proxy, as "<http://{host}:{port}".> Empty for a direct connection.
+    #[prost(string, tag = "9")]
+    pub proxy: ::prost::alloc::string::String,
+    /// Name of the fleet's secret with "{user}:{password}" for the proxy. Empty for no login.
+    #[prost(string, tag = "10")]
+    pub proxy_secret: ::prost::alloc::string::String,
+}
+impl ::prost::Name for RouteOptions {
+    const NAME: &'static str = "RouteOptions";
+    const PACKAGE: &'static str = "fleet.internal.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.storage.v1.RouteOptions".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.storage.v1.RouteOptions".into()
     }
 }
 /// The tokens that an agent used on one day.
@@ -2974,7 +3112,7 @@ impl ::prost::Name for UsageRecord {
     }
 }
 /// The numbers that one run of a daemon has counted. See fleet.v1.TokenCounts.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RunCounts {
     /// Identifies the run.
     #[prost(fixed64, tag = "1")]
@@ -3000,6 +3138,21 @@ pub struct RunCounts {
     /// Calls that failed.
     #[prost(uint64, tag = "8")]
     pub failed_calls: u64,
+    /// Part of `input` that was written to the cache.
+    #[prost(uint64, tag = "9")]
+    pub cache_write: u64,
+    /// Part of `estimated` that stands for answers.
+    #[prost(uint64, tag = "10")]
+    pub estimated_output: u64,
+    /// Cost in billionths.
+    #[prost(uint64, tag = "11")]
+    pub cost: u64,
+    /// Calls whose cost is known.
+    #[prost(uint64, tag = "12")]
+    pub priced_calls: u64,
+    /// The parts by route and model, sorted by both.
+    #[prost(message, repeated, tag = "13")]
+    pub lines: ::prost::alloc::vec::Vec<UsageLine>,
 }
 impl ::prost::Name for RunCounts {
     const NAME: &'static str = "RunCounts";
@@ -3089,6 +3242,84 @@ impl ::prost::Name for Outage {
         "/fleet.internal.storage.v1.Outage".into()
     }
 }
+/// The usage of one model on one route.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct UsageLine {
+    /// Name of the route.
+    #[prost(string, tag = "1")]
+    pub route: ::prost::alloc::string::String,
+    /// Name of the model; empty for all other models.
+    #[prost(string, tag = "2")]
+    pub model: ::prost::alloc::string::String,
+    /// The numbers, without `run` and `lines`.
+    #[prost(message, optional, tag = "3")]
+    pub counts: ::core::option::Option<RunCounts>,
+}
+impl ::prost::Name for UsageLine {
+    const NAME: &'static str = "UsageLine";
+    const PACKAGE: &'static str = "fleet.internal.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.storage.v1.UsageLine".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.storage.v1.UsageLine".into()
+    }
+}
+/// Limits for calls to models; 0 for no limit.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Quota {
+    /// Tokens in a month.
+    #[prost(uint64, tag = "1")]
+    pub tokens_per_month: u64,
+    /// Cost on a day, in billionths.
+    #[prost(uint64, tag = "2")]
+    pub cost_per_day: u64,
+    /// Cost in a month, in billionths.
+    #[prost(uint64, tag = "3")]
+    pub cost_per_month: u64,
+    /// Calls of one agent in a minute.
+    #[prost(uint32, tag = "4")]
+    pub calls_per_minute: u32,
+}
+impl ::prost::Name for Quota {
+    const NAME: &'static str = "Quota";
+    const PACKAGE: &'static str = "fleet.internal.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.storage.v1.Quota".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.storage.v1.Quota".into()
+    }
+}
+/// The price of a model, in billionths. See fleet.v1.ModelPrice.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Price {
+    /// Price of a million tokens of prompts.
+    #[prost(uint64, optional, tag = "1")]
+    pub input: ::core::option::Option<u64>,
+    /// Price of a million tokens from the cache.
+    #[prost(uint64, optional, tag = "2")]
+    pub cached_input: ::core::option::Option<u64>,
+    /// Price of a million tokens into the cache.
+    #[prost(uint64, optional, tag = "3")]
+    pub cache_write: ::core::option::Option<u64>,
+    /// Price of a million tokens of answers.
+    #[prost(uint64, optional, tag = "4")]
+    pub output: ::core::option::Option<u64>,
+    /// Price of a call.
+    #[prost(uint64, optional, tag = "5")]
+    pub call: ::core::option::Option<u64>,
+}
+impl ::prost::Name for Price {
+    const NAME: &'static str = "Price";
+    const PACKAGE: &'static str = "fleet.internal.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.storage.v1.Price".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.storage.v1.Price".into()
+    }
+}
 /// The commands of one log entry. Nodes apply them in order.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Batch {
@@ -3129,7 +3360,7 @@ pub struct Command {
     /// The change to apply.
     #[prost(
         oneof = "command::Operation",
-        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 50, 49, 80, 60, 61, 62, 200, 201, 202, 203, 204, 210, 211, 212, 213, 230, 231, 232, 233, 234, 235, 236, 237, 238, 239, 270, 271, 272"
+        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 50, 49, 80, 60, 61, 62, 200, 201, 202, 203, 204, 210, 211, 212, 213, 230, 231, 232, 233, 234, 235, 236, 237, 238, 239, 270, 271, 272, 370"
     )]
     pub operation: ::core::option::Option<command::Operation>,
 }
@@ -3339,6 +3570,9 @@ pub mod command {
         /// Counts failed webhooks.
         #[prost(message, tag = "272")]
         CountWebhooks(super::CountWebhooks),
+        /// Stores values under a new key.
+        #[prost(message, tag = "370")]
+        Reseal(super::Reseal),
     }
 }
 impl ::prost::Name for Command {
@@ -4535,8 +4769,15 @@ impl ::prost::Name for SetBackupTarget {
     }
 }
 /// Asks for a backup.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct RequestBackup {}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RequestBackup {
+    /// True if the attempt reads back all data.
+    #[prost(bool, tag = "1")]
+    pub reads_all: bool,
+    /// Ids of the backups that the attempt deletes.
+    #[prost(string, repeated, tag = "2")]
+    pub unwanted: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
 impl ::prost::Name for RequestBackup {
     const NAME: &'static str = "RequestBackup";
     const PACKAGE: &'static str = "fleet.internal.storage.v1";
@@ -4599,6 +4840,9 @@ pub struct RecordUsage {
     /// The latest numbers.
     #[prost(message, repeated, tag = "1")]
     pub usage: ::prost::alloc::vec::Vec<UsageRecord>,
+    /// True if old days are added to their months, and false if they are forgotten.
+    #[prost(bool, tag = "2")]
+    pub keeps_months: bool,
 }
 impl ::prost::Name for RecordUsage {
     const NAME: &'static str = "RecordUsage";
@@ -4631,5 +4875,120 @@ impl ::prost::Name for RecordOutage {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "/fleet.internal.storage.v1.RecordOutage".into()
+    }
+}
+/// Stores values under a new key.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Reseal {
+    /// The values.
+    #[prost(message, repeated, tag = "1")]
+    pub values: ::prost::alloc::vec::Vec<Resealed>,
+}
+impl ::prost::Name for Reseal {
+    const NAME: &'static str = "Reseal";
+    const PACKAGE: &'static str = "fleet.internal.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.storage.v1.Reseal".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.storage.v1.Reseal".into()
+    }
+}
+/// A value under a new key.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Resealed {
+    /// Kind of the value.
+    #[prost(enumeration = "resealed::Kind", tag = "1")]
+    pub kind: i32,
+    /// Fleet of a secret, a schedule or a webhook.
+    #[prost(string, tag = "2")]
+    pub fleet: ::prost::alloc::string::String,
+    /// Name of a secret, a notifier, a schedule or a webhook's agent.
+    #[prost(string, tag = "3")]
+    pub name: ::prost::alloc::string::String,
+    /// Number of a secret's value, id of a task, or serial number of a webhook.
+    #[prost(uint64, tag = "4")]
+    pub number: u64,
+    /// Last bytes of the replaced value.
+    #[prost(bytes = "vec", tag = "5")]
+    pub previous_tag: ::prost::alloc::vec::Vec<u8>,
+    /// The encrypted value.
+    #[prost(bytes = "vec", tag = "6")]
+    pub sealed: ::prost::alloc::vec::Vec<u8>,
+}
+/// Nested message and enum types in `Resealed`.
+pub mod resealed {
+    /// Kind of an encrypted value.
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Kind {
+        /// Not set.
+        Unspecified = 0,
+        /// A value of a secret.
+        Secret = 1,
+        /// The credentials for backups.
+        BackupTarget = 2,
+        /// The target of a notifier.
+        Notifier = 3,
+        /// The text of a schedule.
+        Schedule = 4,
+        /// The prompt of a task.
+        Prompt = 5,
+        /// The result of a task.
+        Result = 6,
+        /// A stored webhook.
+        Webhook = 7,
+    }
+    impl Kind {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Unspecified => "KIND_UNSPECIFIED",
+                Self::Secret => "KIND_SECRET",
+                Self::BackupTarget => "KIND_BACKUP_TARGET",
+                Self::Notifier => "KIND_NOTIFIER",
+                Self::Schedule => "KIND_SCHEDULE",
+                Self::Prompt => "KIND_PROMPT",
+                Self::Result => "KIND_RESULT",
+                Self::Webhook => "KIND_WEBHOOK",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "KIND_UNSPECIFIED" => Some(Self::Unspecified),
+                "KIND_SECRET" => Some(Self::Secret),
+                "KIND_BACKUP_TARGET" => Some(Self::BackupTarget),
+                "KIND_NOTIFIER" => Some(Self::Notifier),
+                "KIND_SCHEDULE" => Some(Self::Schedule),
+                "KIND_PROMPT" => Some(Self::Prompt),
+                "KIND_RESULT" => Some(Self::Result),
+                "KIND_WEBHOOK" => Some(Self::Webhook),
+                _ => None,
+            }
+        }
+    }
+}
+impl ::prost::Name for Resealed {
+    const NAME: &'static str = "Resealed";
+    const PACKAGE: &'static str = "fleet.internal.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.storage.v1.Resealed".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.storage.v1.Resealed".into()
     }
 }

@@ -3,7 +3,7 @@
 ///
 /// An agent calls "$FLEET_URL/models/{route}" with "$FLEET_KEY" as its key. Its node replaces that
 /// key by the value of `secret`, so that the agent never has the provider's key.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ModelRoute {
     /// Format of the calls. Required. The node translates nothing.
     #[prost(enumeration = "model_route::Api", tag = "1")]
@@ -20,6 +20,47 @@ pub struct ModelRoute {
     /// Neither the fleet nor its agents may list this secret in `secrets`.
     #[prost(string, tag = "4")]
     pub secret: ::prost::alloc::string::String,
+    /// Targets to try in order when the provider fails, each as "{route}" or "{route}/{model}".
+    /// At most 4, all with the same `api`.
+    #[prost(string, repeated, tag = "10")]
+    pub fallback: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Longest wait for the first output before a node tries a fallback, at most 600 seconds.
+    /// 0 stands for 60 seconds in a stream, and otherwise for 300.
+    #[prost(uint32, tag = "11")]
+    pub timeout_seconds: u32,
+    /// Models that agents may name, at most 64. A final "\*" matches any ending. Empty for all.
+    #[prost(string, repeated, tag = "12")]
+    pub allowed_models: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Query parameters that the node sets in each call.
+    #[prost(btree_map = "string, string", tag = "13")]
+    pub query: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
+    /// Headers that the node sets in each call. Credentials belong in `secret_headers`.
+    #[prost(btree_map = "string, string", tag = "14")]
+    pub headers: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
+    /// Further headers, each with the name of the fleet's secret that holds the value.
+    #[prost(btree_map = "string, string", tag = "15")]
+    pub secret_headers: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
+    /// Header that carries the key, such as "api-key". Empty for the header of the format.
+    #[prost(string, tag = "16")]
+    pub key_header: ::prost::alloc::string::String,
+    /// Root certificates in PEM, which replace the machine's roots for this route.
+    #[prost(string, tag = "17")]
+    pub ca: ::prost::alloc::string::String,
+    /// HTTP proxy, as "<http://{host}:{port}".> Empty for a direct connection.
+    #[prost(string, tag = "18")]
+    pub proxy: ::prost::alloc::string::String,
+    /// Name of the fleet's secret with "{user}:{password}" for the proxy. Empty for no login.
+    #[prost(string, tag = "19")]
+    pub proxy_secret: ::prost::alloc::string::String,
 }
 /// Nested message and enum types in `ModelRoute`.
 pub mod model_route {
@@ -39,7 +80,7 @@ pub mod model_route {
     pub enum Api {
         /// Not valid in a request.
         Unspecified = 0,
-        /// Chat completions, completions, responses and embeddings of OpenAI.
+        /// Chat completions, completions, responses, embeddings, audio and images of OpenAI.
         Openai = 1,
         /// Messages of Anthropic.
         Anthropic = 2,
@@ -81,7 +122,7 @@ impl ::prost::Name for ModelRoute {
         "/fleet.v1.ModelRoute".into()
     }
 }
-/// Numbers of calls and tokens. A budget counts all four kinds of tokens.
+/// Numbers of calls and tokens. A budget counts input, cached input, output and estimated tokens.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TokenCounts {
     /// Tokens of prompts that the provider did not read from its cache.
@@ -105,6 +146,18 @@ pub struct TokenCounts {
     /// Calls that did not reach the provider, or that the provider refused.
     #[prost(uint64, tag = "7")]
     pub failed_calls: u64,
+    /// Part of `input_tokens` that the provider wrote to its cache.
+    #[prost(uint64, tag = "8")]
+    pub cache_write_tokens: u64,
+    /// Part of `estimated_tokens` that stands for answers.
+    #[prost(uint64, tag = "9")]
+    pub estimated_output_tokens: u64,
+    /// Cost of the priced calls, in billionths of the currency of the fleet's prices.
+    #[prost(uint64, tag = "10")]
+    pub cost_nanos: u64,
+    /// Calls whose cost is known. The cost is incomplete if this number is less than `calls`.
+    #[prost(uint64, tag = "11")]
+    pub priced_calls: u64,
 }
 impl ::prost::Name for TokenCounts {
     const NAME: &'static str = "TokenCounts";
@@ -130,6 +183,7 @@ pub struct AgentUsage {
     #[prost(message, optional, tag = "3")]
     pub total: ::core::option::Option<TokenCounts>,
     /// Usage by day in UTC, such as "2026-12-24". Days without calls are left out.
+    /// Days that the cluster no longer keeps singly are summed up under their month, such as "2026-11".
     #[prost(btree_map = "string, message", tag = "4")]
     pub days: ::prost::alloc::collections::BTreeMap<
         ::prost::alloc::string::String,
@@ -141,6 +195,12 @@ pub struct AgentUsage {
     /// The agent's own budget; 0 for none.
     #[prost(uint64, tag = "6")]
     pub tokens_per_day: u64,
+    /// Usage by route and model, sorted by both. The sum is `total`.
+    #[prost(message, repeated, tag = "7")]
+    pub models: ::prost::alloc::vec::Vec<ModelUsage>,
+    /// The agent's own budgets.
+    #[prost(message, repeated, tag = "8")]
+    pub budgets: ::prost::alloc::vec::Vec<BudgetUsage>,
 }
 impl ::prost::Name for AgentUsage {
     const NAME: &'static str = "AgentUsage";
@@ -153,7 +213,7 @@ impl ::prost::Name for AgentUsage {
     }
 }
 /// The budget of a fleet.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct FleetBudget {
     /// Resource name of the fleet: "fleets/{fleet}".
     #[prost(string, tag = "1")]
@@ -161,9 +221,12 @@ pub struct FleetBudget {
     /// Tokens that all its agents have used today.
     #[prost(uint64, tag = "2")]
     pub tokens_today: u64,
-    /// The fleet's budget.
+    /// The fleet's budget of tokens for a day; 0 for none.
     #[prost(uint64, tag = "3")]
     pub tokens_per_day: u64,
+    /// All budgets of the fleet.
+    #[prost(message, repeated, tag = "4")]
+    pub budgets: ::prost::alloc::vec::Vec<BudgetUsage>,
 }
 impl ::prost::Name for FleetBudget {
     const NAME: &'static str = "FleetBudget";
@@ -190,6 +253,17 @@ pub struct ListUsageRequest {
     /// `next_page_token` of the previous response; empty for the first page.
     #[prost(string, tag = "4")]
     pub page_token: ::prost::alloc::string::String,
+    /// A month in UTC, such as "2026-12". Set at most one of `days`, `month` and `first_day`.
+    #[prost(string, tag = "5")]
+    pub month: ::prost::alloc::string::String,
+    /// First day of a period that ends today, such as "2026-12-01". Before the days that the cluster
+    /// keeps singly, only the first day of a month is possible.
+    #[prost(string, tag = "6")]
+    pub first_day: ::prost::alloc::string::String,
+    /// True to compute the cost of each model that has a price from the fleet's present prices.
+    /// The stored cost and the budgets do not change.
+    #[prost(bool, tag = "7")]
+    pub reprice: bool,
 }
 impl ::prost::Name for ListUsageRequest {
     const NAME: &'static str = "ListUsageRequest";
@@ -213,6 +287,13 @@ pub struct ListUsageResponse {
     /// Token for the next page; empty after the last page.
     #[prost(string, tag = "3")]
     pub next_page_token: ::prost::alloc::string::String,
+    /// First day of the period, such as "2026-12-01". Empty from a leader of an earlier release, which
+    /// ignores `month`, `first_day` and `reprice`.
+    #[prost(string, tag = "4")]
+    pub first_day: ::prost::alloc::string::String,
+    /// Last day of the period, at the latest today.
+    #[prost(string, tag = "5")]
+    pub last_day: ::prost::alloc::string::String,
 }
 impl ::prost::Name for ListUsageResponse {
     const NAME: &'static str = "ListUsageResponse";
@@ -222,6 +303,109 @@ impl ::prost::Name for ListUsageResponse {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "/fleet.v1.ListUsageResponse".into()
+    }
+}
+/// The known problems of a route. Nodes judge a provider by the calls of agents, and send no probes.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RouteHealth {
+    /// Reason why the route does not work, in words. Empty if no reason is known.
+    #[prost(string, tag = "1")]
+    pub problem: ::prost::alloc::string::String,
+    /// Reasons why the requests of single agents keep failing, by the ids of the agents.
+    #[prost(btree_map = "string, string", tag = "2")]
+    pub failing_agents: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
+}
+impl ::prost::Name for RouteHealth {
+    const NAME: &'static str = "RouteHealth";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.RouteHealth".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.RouteHealth".into()
+    }
+}
+/// The usage of one model on one route.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ModelUsage {
+    /// Name of the route. Empty if unknown, as for calls that an earlier release has counted.
+    #[prost(string, tag = "1")]
+    pub route: ::prost::alloc::string::String,
+    /// Name of the model in the calls. Empty for calls without a name, or beyond the limits for names.
+    #[prost(string, tag = "2")]
+    pub model: ::prost::alloc::string::String,
+    /// The numbers.
+    #[prost(message, optional, tag = "3")]
+    pub counts: ::core::option::Option<TokenCounts>,
+}
+impl ::prost::Name for ModelUsage {
+    const NAME: &'static str = "ModelUsage";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.ModelUsage".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.ModelUsage".into()
+    }
+}
+/// One budget, with the usage of the present day or month.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BudgetUsage {
+    /// "tokens_per_day", "tokens_per_month", "cost_per_day" or "cost_per_month".
+    #[prost(string, tag = "1")]
+    pub setting: ::prost::alloc::string::String,
+    /// The budget, in tokens or in billionths of the currency.
+    #[prost(uint64, tag = "2")]
+    pub limit: u64,
+    /// The used amount, in the same unit.
+    #[prost(uint64, tag = "3")]
+    pub used: u64,
+    /// Calls that a budget in money does not count, because they had no price.
+    #[prost(uint64, tag = "4")]
+    pub unpriced_calls: u64,
+}
+impl ::prost::Name for BudgetUsage {
+    const NAME: &'static str = "BudgetUsage";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.BudgetUsage".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.BudgetUsage".into()
+    }
+}
+/// The price of a model. Each amount is a decimal number with at most 9 places, such as "1.25".
+///
+/// Set both `input` and `output`, or only `call`.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ModelPrice {
+    /// Price of a million tokens of prompts.
+    #[prost(string, tag = "1")]
+    pub input: ::prost::alloc::string::String,
+    /// Price of a million tokens that the provider reads from its cache. Default: `input`.
+    #[prost(string, tag = "2")]
+    pub cached_input: ::prost::alloc::string::String,
+    /// Price of a million tokens that the provider writes to its cache. Default: `input`.
+    #[prost(string, tag = "3")]
+    pub cache_write: ::prost::alloc::string::String,
+    /// Price of a million tokens of answers.
+    #[prost(string, tag = "4")]
+    pub output: ::prost::alloc::string::String,
+    /// Price of each call that succeeds, in addition to its tokens. Default: 0.
+    #[prost(string, tag = "5")]
+    pub call: ::prost::alloc::string::String,
+}
+impl ::prost::Name for ModelPrice {
+    const NAME: &'static str = "ModelPrice";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.ModelPrice".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.ModelPrice".into()
     }
 }
 /// Generated client implementations.
@@ -316,7 +500,7 @@ pub mod usage_service_client {
             self.inner = self.inner.max_encoding_message_size(limit);
             self
         }
-        /// Lists the usage of each agent by day, also of agents that were deleted.
+        /// Lists the usage of each agent by day and by model, also of agents that were deleted.
         pub async fn list_usage(
             &mut self,
             request: impl tonic::IntoRequest<super::ListUsageRequest>,
@@ -356,7 +540,7 @@ pub mod usage_service_server {
     /// Generated trait containing gRPC methods that should be implemented for use with UsageServiceServer.
     #[async_trait]
     pub trait UsageService: std::marker::Send + std::marker::Sync + 'static {
-        /// Lists the usage of each agent by day, also of agents that were deleted.
+        /// Lists the usage of each agent by day and by model, also of agents that were deleted.
         async fn list_usage(
             &self,
             request: tonic::Request<super::ListUsageRequest>,
@@ -746,6 +930,26 @@ pub struct Fleet {
     /// Most tokens that all agents together may use through `models` on one day in UTC; 0 for no limit.
     #[prost(uint64, tag = "201")]
     pub tokens_per_day: u64,
+    /// Most tokens of all agents together in a calendar month in UTC; 0 for no limit.
+    #[prost(uint64, tag = "320")]
+    pub tokens_per_month: u64,
+    /// Highest cost of all agents together on one day in UTC, such as "2.50"; empty for no limit.
+    /// Under a budget in money, calls to models without a price are refused.
+    #[prost(string, tag = "321")]
+    pub cost_per_day: ::prost::alloc::string::String,
+    /// Highest cost of all agents together in a calendar month in UTC; empty for no limit.
+    #[prost(string, tag = "322")]
+    pub cost_per_month: ::prost::alloc::string::String,
+    /// Most calls of each agent to models in a minute; 0 for no limit.
+    #[prost(uint32, tag = "323")]
+    pub calls_per_minute: u32,
+    /// Prices by "{route}/{model}"; at most 256. A name that ends in "\*" stands for all models that
+    /// begin alike. A change applies to later calls.
+    #[prost(btree_map = "string, message", tag = "324")]
+    pub prices: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ModelPrice,
+    >,
     /// Output only. True if the caller's role may not read `config_json` and the values of
     /// `environment`, which are empty then.
     #[prost(bool, tag = "202")]
@@ -910,6 +1114,12 @@ pub struct GetFleetResponse {
     /// The fleet.
     #[prost(message, optional, tag = "1")]
     pub fleet: ::core::option::Option<Fleet>,
+    /// Health of each route in `fleet.models`, by name.
+    #[prost(btree_map = "string, message", tag = "2")]
+    pub route_health: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        RouteHealth,
+    >,
 }
 impl ::prost::Name for GetFleetResponse {
     const NAME: &'static str = "GetFleetResponse";
@@ -1811,6 +2021,10 @@ pub struct Agent {
     /// until the process has been ready. Output only.
     #[prost(message, repeated, tag = "340")]
     pub missing_tuning: ::prost::alloc::vec::Vec<MissingTuning>,
+    /// Properties that the runtime assumes for `spec.model`. Unset while the agent does not run, and
+    /// if the agent or its runtime has no setting for a model. Set by the server.
+    #[prost(message, optional, tag = "440")]
+    pub model_properties: ::core::option::Option<ModelProperties>,
     /// True while the agent has no node because no node has a HOME with which the agent may start.
     /// HomeService.AcceptHome ends the wait. Output only.
     #[prost(bool, tag = "30")]
@@ -2063,6 +2277,38 @@ impl ::prost::Name for FromFleet {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "/fleet.v1.FromFleet".into()
+    }
+}
+/// Properties of an agent's model. The server sets all fields.
+///
+/// An unset property is left to the runtime. The key "fleet-cluster.model" of the configuration
+/// states properties.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ModelProperties {
+    /// Size of the context window, in tokens.
+    #[prost(uint32, optional, tag = "1")]
+    pub context_tokens: ::core::option::Option<u32>,
+    /// Most tokens of one answer, including thoughts.
+    #[prost(uint32, optional, tag = "2")]
+    pub output_tokens: ::core::option::Option<u32>,
+    /// True if the model gets images.
+    #[prost(bool, optional, tag = "3")]
+    pub images: ::core::option::Option<bool>,
+    /// True if the model can think before it answers.
+    #[prost(bool, optional, tag = "4")]
+    pub thinking: ::core::option::Option<bool>,
+    /// Origin of the properties, in words.
+    #[prost(string, tag = "5")]
+    pub source: ::prost::alloc::string::String,
+}
+impl ::prost::Name for ModelProperties {
+    const NAME: &'static str = "ModelProperties";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.ModelProperties".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.ModelProperties".into()
     }
 }
 /// A part of a runtime's tuning that an agent lacks. The server sets all fields.
@@ -2361,6 +2607,19 @@ pub struct AgentSpec {
     /// limit.
     #[prost(uint64, tag = "201")]
     pub tokens_per_day: u64,
+    /// Most tokens of the agent in a calendar month in UTC; 0 for no limit.
+    #[prost(uint64, tag = "320")]
+    pub tokens_per_month: u64,
+    /// Highest cost of the agent on one day in UTC, such as "2.50"; empty for no limit.
+    /// Under a budget in money, calls to models without a price are refused.
+    #[prost(string, tag = "321")]
+    pub cost_per_day: ::prost::alloc::string::String,
+    /// Highest cost of the agent in a calendar month in UTC; empty for no limit.
+    #[prost(string, tag = "322")]
+    pub cost_per_month: ::prost::alloc::string::String,
+    /// Most calls of the agent to models in a minute; 0 for no limit.
+    #[prost(uint32, tag = "323")]
+    pub calls_per_minute: u32,
     /// Addresses that the agent may connect to. A change restarts the agent.
     #[prost(enumeration = "agent_spec::Network", tag = "202")]
     pub network: i32,
@@ -5259,6 +5518,116 @@ impl ::prost::Name for GetImportRulesResponse {
         "/fleet.v1.GetImportRulesResponse".into()
     }
 }
+/// Request for HomeService.ListHomeFiles.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListHomeFilesRequest {
+    /// Name of the agent, as "fleets/FLEET/agents/AGENT".
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// Path of a directory below HOME; empty for HOME itself.
+    #[prost(string, tag = "2")]
+    pub directory: ::prost::alloc::string::String,
+}
+impl ::prost::Name for ListHomeFilesRequest {
+    const NAME: &'static str = "ListHomeFilesRequest";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.ListHomeFilesRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.ListHomeFilesRequest".into()
+    }
+}
+/// Response of HomeService.ListHomeFiles.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListHomeFilesResponse {
+    /// The 200 largest entries of the directory, the largest first.
+    #[prost(message, repeated, tag = "1")]
+    pub files: ::prost::alloc::vec::Vec<HomeFile>,
+    /// Number of all entries.
+    #[prost(uint64, tag = "2")]
+    pub total_count: u64,
+    /// Room that all entries take, in bytes.
+    #[prost(uint64, tag = "3")]
+    pub total_bytes: u64,
+}
+impl ::prost::Name for ListHomeFilesResponse {
+    const NAME: &'static str = "ListHomeFilesResponse";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.ListHomeFilesResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.ListHomeFilesResponse".into()
+    }
+}
+/// A file or a directory in a HOME.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct HomeFile {
+    /// Path below HOME. The path of a directory ends with a slash.
+    #[prost(string, tag = "1")]
+    pub path: ::prost::alloc::string::String,
+    /// Room on the disk in bytes, for a directory with everything in it.
+    #[prost(uint64, tag = "2")]
+    pub bytes: u64,
+}
+impl ::prost::Name for HomeFile {
+    const NAME: &'static str = "HomeFile";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.HomeFile".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.HomeFile".into()
+    }
+}
+/// Request for HomeService.RemoveHomeFiles.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RemoveHomeFilesRequest {
+    /// Name of the agent, as "fleets/FLEET/agents/AGENT".
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// Files or whole directories below HOME; at most 1,000. The last part of a path may have one
+    /// asterisk. Nothing is removed if a path names nothing.
+    #[prost(string, repeated, tag = "2")]
+    pub paths: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// True to remove all earlier states of the HOME, on all nodes.
+    #[prost(bool, tag = "3")]
+    pub earlier_states: bool,
+}
+impl ::prost::Name for RemoveHomeFilesRequest {
+    const NAME: &'static str = "RemoveHomeFilesRequest";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.RemoveHomeFilesRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.RemoveHomeFilesRequest".into()
+    }
+}
+/// Response of HomeService.RemoveHomeFiles.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RemoveHomeFilesResponse {
+    /// Room that the files in `paths` took, in bytes.
+    #[prost(uint64, tag = "1")]
+    pub bytes: u64,
+    /// Number of removed earlier states, summed over the nodes.
+    #[prost(uint64, tag = "2")]
+    pub state_count: u64,
+    /// Nodes that may still have earlier states, each with the reason in words.
+    #[prost(string, repeated, tag = "3")]
+    pub failures: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+impl ::prost::Name for RemoveHomeFilesResponse {
+    const NAME: &'static str = "RemoveHomeFilesResponse";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.RemoveHomeFilesResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.RemoveHomeFilesResponse".into()
+    }
+}
 /// Generated client implementations.
 pub mod home_service_client {
     #![allow(
@@ -5543,6 +5912,58 @@ pub mod home_service_client {
                 .insert(GrpcMethod::new("fleet.v1.HomeService", "PurgeHome"));
             self.inner.unary(req, path, codec).await
         }
+        /// Lists the largest files in a directory of a HOME. The agent need not run.
+        pub async fn list_home_files(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListHomeFilesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListHomeFilesResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.v1.HomeService/ListHomeFiles",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("fleet.v1.HomeService", "ListHomeFiles"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Removes files from the HOME of a parked or stopped agent, or the earlier states of a HOME.
+        ///
+        /// The call needs no room on any disk, and saves no earlier state first.
+        pub async fn remove_home_files(
+            &mut self,
+            request: impl tonic::IntoRequest<super::RemoveHomeFilesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RemoveHomeFilesResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.v1.HomeService/RemoveHomeFiles",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("fleet.v1.HomeService", "RemoveHomeFiles"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -5629,6 +6050,24 @@ pub mod home_service_server {
             request: tonic::Request<super::PurgeHomeRequest>,
         ) -> std::result::Result<
             tonic::Response<super::PurgeHomeResponse>,
+            tonic::Status,
+        >;
+        /// Lists the largest files in a directory of a HOME. The agent need not run.
+        async fn list_home_files(
+            &self,
+            request: tonic::Request<super::ListHomeFilesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListHomeFilesResponse>,
+            tonic::Status,
+        >;
+        /// Removes files from the HOME of a parked or stopped agent, or the earlier states of a HOME.
+        ///
+        /// The call needs no room on any disk, and saves no earlier state first.
+        async fn remove_home_files(
+            &self,
+            request: tonic::Request<super::RemoveHomeFilesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RemoveHomeFilesResponse>,
             tonic::Status,
         >;
     }
@@ -6030,6 +6469,96 @@ pub mod home_service_server {
                     };
                     Box::pin(fut)
                 }
+                "/fleet.v1.HomeService/ListHomeFiles" => {
+                    #[allow(non_camel_case_types)]
+                    struct ListHomeFilesSvc<T: HomeService>(pub Arc<T>);
+                    impl<
+                        T: HomeService,
+                    > tonic::server::UnaryService<super::ListHomeFilesRequest>
+                    for ListHomeFilesSvc<T> {
+                        type Response = super::ListHomeFilesResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ListHomeFilesRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as HomeService>::list_home_files(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ListHomeFilesSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.v1.HomeService/RemoveHomeFiles" => {
+                    #[allow(non_camel_case_types)]
+                    struct RemoveHomeFilesSvc<T: HomeService>(pub Arc<T>);
+                    impl<
+                        T: HomeService,
+                    > tonic::server::UnaryService<super::RemoveHomeFilesRequest>
+                    for RemoveHomeFilesSvc<T> {
+                        type Response = super::RemoveHomeFilesResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::RemoveHomeFilesRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as HomeService>::remove_home_files(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = RemoveHomeFilesSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
                 _ => {
                     Box::pin(async move {
                         let mut response = http::Response::new(
@@ -6235,6 +6764,24 @@ pub struct BackupStatus {
     /// Start of the latest backup that has all HOMEs. Absent if there is none at this target.
     #[prost(message, optional, tag = "3")]
     pub complete_time: ::core::option::Option<::prost_types::Timestamp>,
+    /// Start of the latest check of the structure of all backups. Absent before the first check.
+    #[prost(message, optional, tag = "4")]
+    pub check_time: ::core::option::Option<::prost_types::Timestamp>,
+    /// Start of the latest proof of a restore. Absent before the first proof.
+    ///
+    /// Since that time, the leader has read back all data that the target had then, and has restored
+    /// the state of a sound backup.
+    #[prost(message, optional, tag = "5")]
+    pub prove_time: ::core::option::Option<::prost_types::Timestamp>,
+    /// Time at which the leader last found damage and repaired the repository. Absent for never.
+    #[prost(message, optional, tag = "6")]
+    pub repair_time: ::core::option::Option<::prost_types::Timestamp>,
+    /// Ids of the backups that the latest check found damaged.
+    #[prost(string, repeated, tag = "7")]
+    pub damaged_backup_ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The latest damage in words; empty if there never was any.
+    #[prost(string, tag = "8")]
+    pub damage: ::prost::alloc::string::String,
 }
 impl ::prost::Name for BackupStatus {
     const NAME: &'static str = "BackupStatus";
@@ -6264,13 +6811,16 @@ pub struct BackupRun {
     /// Number of HOMEs that the attempt stored.
     #[prost(uint32, tag = "5")]
     pub homes: u32,
-    /// True if the backup has the state and the HOMEs of all agents.
+    /// True if the backup has the state and the HOMEs of all agents, and has passed its check.
     #[prost(bool, tag = "6")]
     pub complete: bool,
     /// The failure in words; empty if there was none. After a complete backup, the reason why old
     /// backups were not removed.
     #[prost(string, tag = "7")]
     pub problem: ::prost::alloc::string::String,
+    /// Files that no backup can keep, such as sockets: one line for each of the first ten HOMEs.
+    #[prost(string, repeated, tag = "8")]
+    pub left_out: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 impl ::prost::Name for BackupRun {
     const NAME: &'static str = "BackupRun";
@@ -6301,6 +6851,12 @@ pub struct Backup {
     /// backup for such an agent, if there is one.
     #[prost(uint32, tag = "5")]
     pub failed_homes: u32,
+    /// Result of the latest check.
+    #[prost(enumeration = "BackupSoundness", tag = "6")]
+    pub soundness: i32,
+    /// Start of that check. Absent for an unchecked backup.
+    #[prost(message, optional, tag = "7")]
+    pub check_time: ::core::option::Option<::prost_types::Timestamp>,
 }
 impl ::prost::Name for Backup {
     const NAME: &'static str = "Backup";
@@ -6426,6 +6982,9 @@ pub struct StartBackupRequest {
     /// Idempotency key; see ConfirmBackupRequest.
     #[prost(string, tag = "1")]
     pub request_id: ::prost::alloc::string::String,
+    /// If true, the attempt reads back all data at the target, instead of the next share.
+    #[prost(bool, tag = "2")]
+    pub read_all: bool,
 }
 impl ::prost::Name for StartBackupRequest {
     const NAME: &'static str = "StartBackupRequest";
@@ -6528,6 +7087,81 @@ impl ::prost::Name for RestoreHomeFromBackupResponse {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "/fleet.v1.RestoreHomeFromBackupResponse".into()
+    }
+}
+/// Request for BackupService.DeleteBackups.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DeleteBackupsRequest {
+    /// Ids of 1 to 1000 backups. The latest backup, and the latest one that is complete and not
+    /// damaged, cannot be deleted. Required.
+    #[prost(string, repeated, tag = "1")]
+    pub backup_ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Idempotency key; see ConfirmBackupRequest.
+    #[prost(string, tag = "2")]
+    pub request_id: ::prost::alloc::string::String,
+}
+impl ::prost::Name for DeleteBackupsRequest {
+    const NAME: &'static str = "DeleteBackupsRequest";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.DeleteBackupsRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.DeleteBackupsRequest".into()
+    }
+}
+/// Response of BackupService.DeleteBackups.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DeleteBackupsResponse {
+    /// Ticket of the attempt that deletes the backups; see StartBackup.
+    #[prost(uint64, tag = "1")]
+    pub ticket: u64,
+}
+impl ::prost::Name for DeleteBackupsResponse {
+    const NAME: &'static str = "DeleteBackupsResponse";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.DeleteBackupsResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.DeleteBackupsResponse".into()
+    }
+}
+/// The result of reading a backup back from its target.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum BackupSoundness {
+    /// The server is of a release that checks no backups.
+    Unspecified = 0,
+    /// This cluster has not checked the backup.
+    Unchecked = 1,
+    /// The target had every object of the backup, and all data that was read back was right.
+    Sound = 2,
+    /// The state or a HOME may fail to restore.
+    Damaged = 3,
+}
+impl BackupSoundness {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "BACKUP_SOUNDNESS_UNSPECIFIED",
+            Self::Unchecked => "BACKUP_SOUNDNESS_UNCHECKED",
+            Self::Sound => "BACKUP_SOUNDNESS_SOUND",
+            Self::Damaged => "BACKUP_SOUNDNESS_DAMAGED",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "BACKUP_SOUNDNESS_UNSPECIFIED" => Some(Self::Unspecified),
+            "BACKUP_SOUNDNESS_UNCHECKED" => Some(Self::Unchecked),
+            "BACKUP_SOUNDNESS_SOUND" => Some(Self::Sound),
+            "BACKUP_SOUNDNESS_DAMAGED" => Some(Self::Damaged),
+            _ => None,
+        }
     }
 }
 /// Generated client implementations.
@@ -6757,6 +7391,34 @@ pub mod backup_service_client {
                 .insert(GrpcMethod::new("fleet.v1.BackupService", "ListBackups"));
             self.inner.unary(req, path, codec).await
         }
+        /// Deletes backups of this cluster with their data, also from a full target, and asks for a backup.
+        ///
+        /// The attempt with the ticket of the response deletes the backups first; see StartBackup. Call
+        /// ListBackups afterwards, because an attempt that cannot reach the target deletes nothing.
+        pub async fn delete_backups(
+            &mut self,
+            request: impl tonic::IntoRequest<super::DeleteBackupsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::DeleteBackupsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.v1.BackupService/DeleteBackups",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("fleet.v1.BackupService", "DeleteBackups"));
+            self.inner.unary(req, path, codec).await
+        }
         /// Replaces the HOME of a stopped or waiting agent by its HOME in a backup at the target.
         ///
         /// The replaced HOME becomes an earlier state, see HomeService. The call lasts until the files
@@ -6904,6 +7566,17 @@ pub mod backup_service_server {
             request: tonic::Request<super::ListBackupsRequest>,
         ) -> std::result::Result<
             tonic::Response<super::ListBackupsResponse>,
+            tonic::Status,
+        >;
+        /// Deletes backups of this cluster with their data, also from a full target, and asks for a backup.
+        ///
+        /// The attempt with the ticket of the response deletes the backups first; see StartBackup. Call
+        /// ListBackups afterwards, because an attempt that cannot reach the target deletes nothing.
+        async fn delete_backups(
+            &self,
+            request: tonic::Request<super::DeleteBackupsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::DeleteBackupsResponse>,
             tonic::Status,
         >;
         /// Replaces the HOME of a stopped or waiting agent by its HOME in a backup at the target.
@@ -7255,6 +7928,51 @@ pub mod backup_service_server {
                     };
                     Box::pin(fut)
                 }
+                "/fleet.v1.BackupService/DeleteBackups" => {
+                    #[allow(non_camel_case_types)]
+                    struct DeleteBackupsSvc<T: BackupService>(pub Arc<T>);
+                    impl<
+                        T: BackupService,
+                    > tonic::server::UnaryService<super::DeleteBackupsRequest>
+                    for DeleteBackupsSvc<T> {
+                        type Response = super::DeleteBackupsResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::DeleteBackupsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as BackupService>::delete_backups(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = DeleteBackupsSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
                 "/fleet.v1.BackupService/RestoreHomeFromBackup" => {
                     #[allow(non_camel_case_types)]
                     struct RestoreHomeFromBackupSvc<T: BackupService>(pub Arc<T>);
@@ -7590,7 +8308,7 @@ impl ::prost::Name for JoinClusterResponse {
     }
 }
 /// Secrets that a voter needs in order to act as leader.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct VoterSecrets {
     /// Private key of the cluster's CA, in PEM.
     #[prost(string, tag = "1")]
@@ -7598,6 +8316,9 @@ pub struct VoterSecrets {
     /// Key from which the leader derives the agents' gateway tokens, in hexadecimal.
     #[prost(string, tag = "2")]
     pub agent_token_key: ::prost::alloc::string::String,
+    /// Keys that have replaced `agent_token_key` for the encryption of secrets.
+    #[prost(message, repeated, tag = "3")]
+    pub sealing_keys: ::prost::alloc::vec::Vec<SealingKey>,
 }
 impl ::prost::Name for VoterSecrets {
     const NAME: &'static str = "VoterSecrets";
@@ -7636,6 +8357,29 @@ impl ::prost::Name for Member {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "/fleet.v1.Member".into()
+    }
+}
+/// A key with which voters encrypt secrets.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SealingKey {
+    /// Number of the key. The active key with the highest number encrypts new values.
+    #[prost(uint32, tag = "1")]
+    pub number: u32,
+    /// The key, 32 bytes.
+    #[prost(bytes = "vec", tag = "2")]
+    pub key: ::prost::alloc::vec::Vec<u8>,
+    /// True once every voter has stored the key.
+    #[prost(bool, tag = "3")]
+    pub active: bool,
+}
+impl ::prost::Name for SealingKey {
+    const NAME: &'static str = "SealingKey";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.SealingKey".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.SealingKey".into()
     }
 }
 /// Generated client implementations.
@@ -19371,6 +20115,52 @@ impl ::prost::Name for DeleteSecretResponse {
         "/fleet.v1.DeleteSecretResponse".into()
     }
 }
+/// Request for SecretService.ReplaceSealingKey.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReplaceSealingKeyRequest {
+    /// Optional id of the request. The repetition of a completed request makes no further key.
+    #[prost(string, tag = "1")]
+    pub request_id: ::prost::alloc::string::String,
+}
+impl ::prost::Name for ReplaceSealingKeyRequest {
+    const NAME: &'static str = "ReplaceSealingKeyRequest";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.ReplaceSealingKeyRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.ReplaceSealingKeyRequest".into()
+    }
+}
+/// Response of SecretService.ReplaceSealingKey.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReplaceSealingKeyResponse {
+    /// The recovery code for later backups. Earlier backups keep their code.
+    #[prost(string, tag = "1")]
+    pub recovery_code: ::prost::alloc::string::String,
+    /// Number of values that the new key encrypts.
+    #[prost(uint32, tag = "2")]
+    pub values: u32,
+    /// Number of values that no key of the cluster decrypts. They stay as they are.
+    #[prost(uint32, tag = "3")]
+    pub unreadable_values: u32,
+    /// Location of the target for backups, whose password has not changed. Empty while backups are off.
+    #[prost(string, tag = "4")]
+    pub backup_location: ::prost::alloc::string::String,
+    /// The password of that target, if the password is an earlier recovery code.
+    #[prost(string, tag = "5")]
+    pub backup_password: ::prost::alloc::string::String,
+}
+impl ::prost::Name for ReplaceSealingKeyResponse {
+    const NAME: &'static str = "ReplaceSealingKeyResponse";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.ReplaceSealingKeyResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.ReplaceSealingKeyResponse".into()
+    }
+}
 /// Generated client implementations.
 pub mod secret_service_client {
     #![allow(
@@ -19544,6 +20334,33 @@ pub mod secret_service_client {
                 .insert(GrpcMethod::new("fleet.v1.SecretService", "DeleteSecret"));
             self.inner.unary(req, path, codec).await
         }
+        /// Encrypts all secrets, texts, stored webhooks and credentials with a new key.
+        ///
+        /// Every voter must answer. No agent restarts. Call a voter, because the response has secrets.
+        pub async fn replace_sealing_key(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ReplaceSealingKeyRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ReplaceSealingKeyResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.v1.SecretService/ReplaceSealingKey",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("fleet.v1.SecretService", "ReplaceSealingKey"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -19584,6 +20401,16 @@ pub mod secret_service_server {
             request: tonic::Request<super::DeleteSecretRequest>,
         ) -> std::result::Result<
             tonic::Response<super::DeleteSecretResponse>,
+            tonic::Status,
+        >;
+        /// Encrypts all secrets, texts, stored webhooks and credentials with a new key.
+        ///
+        /// Every voter must answer. No agent restarts. Call a voter, because the response has secrets.
+        async fn replace_sealing_key(
+            &self,
+            request: tonic::Request<super::ReplaceSealingKeyRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ReplaceSealingKeyResponse>,
             tonic::Status,
         >;
     }
@@ -19787,6 +20614,52 @@ pub mod secret_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = DeleteSecretSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.v1.SecretService/ReplaceSealingKey" => {
+                    #[allow(non_camel_case_types)]
+                    struct ReplaceSealingKeySvc<T: SecretService>(pub Arc<T>);
+                    impl<
+                        T: SecretService,
+                    > tonic::server::UnaryService<super::ReplaceSealingKeyRequest>
+                    for ReplaceSealingKeySvc<T> {
+                        type Response = super::ReplaceSealingKeyResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ReplaceSealingKeyRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as SecretService>::replace_sealing_key(&inner, request)
+                                    .await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ReplaceSealingKeySvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

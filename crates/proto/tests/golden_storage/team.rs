@@ -43,20 +43,22 @@ fn usage() -> Usage {
         calls: 7,
         calls_without_figures: 5,
         failed_calls: 1,
+        ..TokenCounts::default()
     };
-    Usage { day: Day(20_000), agent: agent(), runs: vec![(9, counts)] }
+    Usage { day: Day(20_000), agent: agent(), runs: vec![(9, counts.into())] }
 }
 
 fn models() -> Models {
     let url = Provider::Url("https://models.example.com".into());
-    let route = |api, provider, secret| ModelRoute { api, provider, secret };
+    let route =
+        |api, provider, secret| ModelRoute { api, provider, secret, options: Default::default() };
     let routes = [
         ("main", route(ModelApi::Anthropic, url.clone(), Some("openai".parse().unwrap()))),
         ("cheap", route(ModelApi::OpenAi, Provider::Agent(agent()), None)),
         ("other", route(ModelApi::Gemini, url, None)),
     ];
     let routes = routes.map(|(name, route)| (name.parse().unwrap(), route));
-    Models { routes: routes.into(), tokens_per_day: 9_000, callers: Vec::new() }
+    Models { routes: routes.into(), tokens_per_day: 9_000, ..Models::default() }
 }
 
 fn notifier() -> Notifier {
@@ -132,7 +134,7 @@ pub fn operations() -> Vec<Op> {
         Op::RevokeGrant(RevokeGrant { name: grant().name }),
         Op::EndCertificates(EndCertificates),
         Op::RecordAccess(RecordAccess),
-        Op::RecordUsage(RecordUsage { usage: vec![usage()] }),
+        Op::RecordUsage(RecordUsage { usage: vec![usage()], keeps_months: false }),
     ];
     let Notifier { name, salt, told, .. } = notifier();
     let of_notifiers = [

@@ -6,7 +6,7 @@
 use std::{collections::BTreeMap, convert::Infallible, sync::Arc, time::Duration};
 
 use fleet_control::{auth::caller::Caller, proposer::COMMIT_SECONDS};
-use fleet_core::State;
+use fleet_core::{State, model::Spent};
 use fleet_proto::{
     convert::tasks::task_counts,
     problems::KINDS,
@@ -149,11 +149,7 @@ impl Scrape {
         for ((fleet, state), count) in counts {
             by_state.with_label_values(&[fleet, &label(state.as_str_name())]).set(count.into());
         }
-        let help = "Tokens that the agents have used through model routes since 00:00 UTC.";
-        let tokens = self.gauge("fleet_tokens_today", help, &["fleet"]);
-        for (id, usage) in api.meters.on(state, Day::of(clock::now()), None) {
-            tokens.with_label_values(&[id.fleet.as_str()]).add(float(usage.total().tokens()));
-        }
+        self.of_usage(api, state);
         let help: &str = "Acknowledgements without a copy, since the agents came to their nodes.";
         let uncopied: GaugeVec = self.gauge("fleet_answers_uncopied", help, &["fleet"]);
         for (id, answers) in api.copies.uncopied() {
@@ -162,6 +158,37 @@ impl Scrape {
         let help = "Time of the latest backup of the state; 0 for none.";
         let backed_up = state.cluster().map_or(0, |cluster| cluster.backed_up.0 / 1_000);
         self.single("fleet_backup_timestamp_seconds", help, backed_up);
+    }
+
+    fn of_usage(&self, api: &Api, state: &State) {
+        let gauges: [GaugeVec; 5] = [
+            ("fleet_tokens_today", "Tokens through model routes since 00:00 UTC."),
+            ("fleet_tokens_month", "Tokens through model routes in this month."),
+            ("fleet_cost_today", "Cost of the calls to models since 00:00 UTC."),
+            ("fleet_cost_month", "Cost of the calls to models in this month."),
+            ("fleet_unpriced_calls_month", "Calls of this month that the cost lacks."),
+        ]
+        .map(|(name, help)| self.gauge(name, help, &["fleet"]));
+        let used: GaugeVec =
+            self.gauge("fleet_budget_used_ratio", "Used share of a budget.", &["fleet", "budget"]);
+        for (name, fleet) in state.fleets().iter().filter(|(_, it)| !it.models.routes.is_empty()) {
+            let spent: Spent =
+                api.meters.ledger.spending(state, name, Day::of(clock::now())).of(None);
+            let values: [f64; 5] = [
+                float(spent.today.tokens()),
+                float(spent.month.tokens()),
+                float(spent.today.cost) / 1e9,
+                float(spent.month.cost) / 1e9,
+                float(spent.month.unpriced_calls()),
+            ];
+            for (gauge, value) in gauges.iter().zip(values) {
+                gauge.with_label_values(&[name.as_str()]).set(value);
+            }
+            for budget in fleet.models.budgets() {
+                used.with_label_values(&[name.as_str(), budget.key()])
+                    .set(float(budget.used(&spent)) / float(budget.limit));
+            }
+        }
     }
 
     fn of_tasks(&self, state: &State) {

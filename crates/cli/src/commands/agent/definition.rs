@@ -52,6 +52,9 @@ pub struct Definition {
     /// limit
     #[arg(long, value_parser = units::tokens, value_name = "COUNT")]
     pub tokens_per_day: Option<u64>,
+    /// Further limits for calls to models.
+    #[command(flatten)]
+    pub quota: crate::commands::budgets::QuotaOptions,
     /// Addresses that the agent may connect to: all, internet (no private ones) or local (only the
     /// routes of its fleet)
     #[arg(long, value_parser = models::network)]
@@ -143,6 +146,7 @@ impl Definition {
         mask.set("description", &mut spec.description, self.description);
         mask.set("model", &mut spec.model, self.model);
         mask.set("tokens_per_day", &mut spec.tokens_per_day, self.tokens_per_day);
+        self.quota.write_agent(spec, mask);
         mask.set("network", &mut spec.network, self.network);
         mask.set("idle", &mut spec.idle, self.idle);
         mask.set("ports", &mut spec.ports, self.ports);

@@ -73,8 +73,11 @@ pub fn stopped(change: &Change) -> String {
         0 => "No agent has the change".to_owned(),
         have => format!("{have} of {} agents have the change", have + change.waiting),
     };
-    let is_of_routes =
-        |it: &String| it.starts_with("fleet.models") || it.ends_with("tokens_per_day");
+    let is_of_routes = |it: &String| {
+        it.starts_with("fleet.models")
+            || it.starts_with("fleet.prices")
+            || it.split('.').nth(1).is_some_and(|key| key.contains("_per_"))
+    };
     let routes = if change.fields.iter().any(is_of_routes) {
         ", but its routes and budgets are in force"
     } else {

@@ -189,6 +189,14 @@ pub async fn compare(client: &Client, stated: &[Stated]) -> Result<Vec<Compared>
     if all.iter().flat_map(Compared::specs).any(|(_, spec)| !spec.stored_paths.is_empty()) {
         crate::commands::models::check_stored_paths_known(client).await?;
     }
+    for compared in &all {
+        crate::commands::routes::check_options_known(client, &compared.fleet).await?;
+    }
+    if all.iter().any(|it| {
+        crate::commands::budgets::needs_bills(Some(&it.fleet), it.specs().map(|(_, spec)| spec))
+    }) {
+        crate::commands::models::check_bills_known(client).await?;
+    }
     if all.iter().any(Compared::needs_new_leader) {
         check_known(client).await?;
     }

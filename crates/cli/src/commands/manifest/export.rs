@@ -146,7 +146,9 @@ pub async fn run(global: &Global, export: Export) -> Result<ExitCode> {
     let file = File { fleets };
     match global.output {
         Format::Json => println!("{:#}", serde_json::json!(file)),
-        Format::Yaml | Format::Table | Format::Wide => print!("{}", yaml::to_string(&file)?),
+        Format::Yaml | Format::Table | Format::Wide | Format::Csv => {
+            print!("{}", yaml::to_string(&file)?)
+        }
     }
     Ok(ExitCode::SUCCESS)
 }

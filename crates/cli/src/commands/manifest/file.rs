@@ -20,8 +20,10 @@ use super::{
     schedules::ScheduleEntry,
 };
 use crate::commands::{
+    budgets::{Price, read_cost, stated_cost},
     idle::{idle, idle_name},
-    models::{Route, network, network_name},
+    models::{network, network_name},
+    routes::Route,
 };
 
 /// A manifest.
@@ -107,6 +109,17 @@ pub struct FleetEntry {
     models: Option<BTreeMap<String, Route>>,
     #[serde(deserialize_with = "stated_tokens", skip_serializing_if = "is_default")]
     tokens_per_day: Option<u64>,
+    #[serde(deserialize_with = "stated_tokens", skip_serializing_if = "is_default")]
+    tokens_per_month: Option<u64>,
+    #[serde(deserialize_with = "stated_cost", skip_serializing_if = "is_default")]
+    cost_per_day: Option<String>,
+    #[serde(deserialize_with = "stated_cost", skip_serializing_if = "is_default")]
+    cost_per_month: Option<String>,
+    #[serde(skip_serializing_if = "is_default")]
+    calls_per_minute: Option<u32>,
+    /// Prices by `route/model`.
+    #[serde(skip_serializing_if = "is_default")]
+    prices: Option<BTreeMap<String, Price>>,
     /// Fleets whose agents may give tasks to its agents.
     #[serde(skip_serializing_if = "is_default")]
     callers: Option<Vec<String>>,
@@ -166,6 +179,14 @@ pub struct AgentEntry {
     model: String,
     #[serde(default, deserialize_with = "amount::tokens", skip_serializing_if = "is_default")]
     tokens_per_day: u64,
+    #[serde(default, deserialize_with = "amount::tokens", skip_serializing_if = "is_default")]
+    tokens_per_month: u64,
+    #[serde(default, deserialize_with = "read_cost", skip_serializing_if = "is_default")]
+    cost_per_day: String,
+    #[serde(default, deserialize_with = "read_cost", skip_serializing_if = "is_default")]
+    cost_per_month: String,
+    #[serde(default, skip_serializing_if = "is_default")]
+    calls_per_minute: u32,
     #[serde(default, skip_serializing_if = "is_default")]
     network: String,
     #[serde(default, skip_serializing_if = "is_default")]
@@ -218,6 +239,10 @@ impl FleetEntry {
             ports: self.ports.unwrap_or(present.ports),
             priority: self.priority.unwrap_or(present.priority),
             tokens_per_day: self.tokens_per_day.unwrap_or(present.tokens_per_day),
+            tokens_per_month: self.tokens_per_month.unwrap_or(present.tokens_per_month),
+            cost_per_day: self.cost_per_day.as_ref().unwrap_or(&present.cost_per_day).clone(),
+            cost_per_month: self.cost_per_month.as_ref().unwrap_or(&present.cost_per_month).clone(),
+            calls_per_minute: self.calls_per_minute.unwrap_or(present.calls_per_minute),
             ..present.clone()
         };
         if let Some(config) = &self.config {
@@ -240,6 +265,10 @@ impl FleetEntry {
             fleet.models =
                 routes.iter().map(|(name, it)| (name.clone(), it.clone().into())).collect();
         }
+        if let Some(prices) = &self.prices {
+            fleet.prices =
+                prices.iter().map(|(name, it)| (name.clone(), it.clone().into())).collect();
+        }
         if let Some(wants) = &self.wants {
             wants.write_fleet(&mut fleet);
         }
@@ -260,6 +289,11 @@ impl From<Fleet> for FleetEntry {
             environment: stated(fleet.environment),
             models: stated(fleet.models.into_iter().map(|(name, it)| (name, it.into())).collect()),
             tokens_per_day: stated(fleet.tokens_per_day),
+            tokens_per_month: stated(fleet.tokens_per_month),
+            cost_per_day: stated(fleet.cost_per_day),
+            cost_per_month: stated(fleet.cost_per_month),
+            calls_per_minute: stated(fleet.calls_per_minute),
+            prices: stated(fleet.prices.into_iter().map(|(name, it)| (name, it.into())).collect()),
             callers: stated(fleet.callers),
             // `sets::export` replaces the digest by the files.
             files: fleet.files.map(|set| Files::Text(set.digest)),
@@ -327,6 +361,10 @@ impl AgentEntry {
             stored_paths: self.stored_paths.clone(),
             model: self.model.trim().to_owned(),
             tokens_per_day: self.tokens_per_day,
+            tokens_per_month: self.tokens_per_month,
+            cost_per_day: self.cost_per_day.clone(),
+            cost_per_month: self.cost_per_month.clone(),
+            calls_per_minute: self.calls_per_minute,
             network: network(&self.network).map_err(|why| anyhow!(why))?,
             idle: idle(&self.idle).map_err(|why| anyhow!(why))?,
             ports: self.ports,
@@ -369,6 +407,10 @@ impl From<Agent> for AgentEntry {
             model: spec.model,
             description: spec.description,
             tokens_per_day: spec.tokens_per_day,
+            tokens_per_month: spec.tokens_per_month,
+            cost_per_day: spec.cost_per_day,
+            cost_per_month: spec.cost_per_month,
+            calls_per_minute: spec.calls_per_minute,
             runtime: spec.runtime,
             // A manifest that is applied later must not take agents back to an older version.
             version: String::new(),

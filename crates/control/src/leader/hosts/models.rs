@@ -2,11 +2,19 @@
 //!
 //! The keys of providers travel only here, and never in an assignment, which the host stores.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    cell::LazyCell,
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
-use fleet_core::{Fleet, State, model::Usage, rules::RULES_OF_MODELS};
+use fleet_core::{
+    Fleet, State,
+    model::{Quota, Spent},
+    rules::RULES_OF_MODELS,
+};
 use fleet_proto::{
-    convert::models,
+    convert::{models, usage::prices},
     host::{
         Addressee, Allowance, FleetRoutes, ReadCountersRequest, SetRoutesRequest,
         model_entry_service_client::ModelEntryServiceClient,
@@ -21,6 +29,33 @@ use crate::{auth::sealing::open, leader::Leader};
 /// Pause between two exchanges with a host. A fleet can exceed its budget by the calls that begin
 /// on other nodes within two such pauses.
 const PAUSE: Duration = Duration::from_secs(1);
+
+/// Returns limits with the usage that the host has not counted today.
+///
+/// Usage without a limit is left out, so that the routes are not sent again after each call.
+fn allowance(tokens_per_day: u64, quota: Quota, elsewhere: impl FnOnce() -> Spent) -> Allowance {
+    let Spent { today, month } =
+        quota.budgets(tokens_per_day).next().map(|_| elsewhere()).unwrap_or_default();
+    let under = |limit: u64, used: u64| if limit > 0 { used } else { 0 };
+    Allowance {
+        tokens_per_day,
+        used_elsewhere: under(tokens_per_day, today.tokens()),
+        tokens_per_month: quota.tokens_per_month,
+        month_tokens_elsewhere: under(quota.tokens_per_month, month.tokens()),
+        cost_per_day: quota.cost_per_day.0,
+        cost_elsewhere: under(quota.cost_per_day.0, today.cost),
+        cost_per_month: quota.cost_per_month.0,
+        month_cost_elsewhere: under(quota.cost_per_month.0, month.cost),
+        calls_per_minute: 0,
+    }
+}
+
+/// Returns the number of nodes on which agents of a fleet are placed.
+fn nodes_of(state: &State, fleet: &FleetName) -> u32 {
+    let nodes: BTreeSet<NodeId> =
+        state.fleet_agents(fleet).filter_map(|it| Some(it.placement.as_ref()?.node)).collect();
+    u32::try_from(nodes.len()).unwrap_or(u32::MAX)
+}
 
 /// The leader's side of the exchange with one host.
 struct Exchange<'a> {
@@ -43,17 +78,7 @@ impl Exchange<'_> {
     /// Returns the value of a secret that the fleet asks for; none if the secret has no value.
     fn key(&self, state: &State, fleet: &Fleet, name: &SecretName) -> Option<String> {
         let version = *state.settings(fleet, fleet.config_revision).secret_values.get(name)?;
-        open(&self.leader.agent_token_key, &state.secret(&fleet.name, name)?.with_version(version)?)
-    }
-
-    fn allowance<'u>(
-        &self,
-        tokens_per_day: u64,
-        usage: impl Iterator<Item = &'u Usage>,
-    ) -> Allowance {
-        let runs = usage.filter(|_| tokens_per_day > 0).flat_map(|usage| &usage.runs);
-        let others = runs.filter(|(run, _)| *run != self.read.0).map(|(_, counts)| counts.tokens());
-        Allowance { tokens_per_day, used_elsewhere: others.fold(0, u64::saturating_add) }
+        open(&self.leader.secrets.sealing, &state.secret(&fleet.name, name)?.with_version(version)?)
     }
 
     fn fleet_routes(
@@ -63,21 +88,38 @@ impl Exchange<'_> {
         agents: &[&AgentId],
         day: Day,
     ) -> FleetRoutes {
-        let budget =
-            |id: &AgentId| state.agent(id).map_or(0, |agent| agent.wanted().tokens_per_day);
-        let has_budget = fleet.models.tokens_per_day > 0 || agents.iter().any(|id| budget(id) > 0);
-        let usage = has_budget.then(|| self.leader.meters.on(state, day, Some(&fleet.name)));
-        let usage = usage.unwrap_or_default();
+        let spending =
+            LazyCell::new(|| self.leader.meters.ledger.spending(state, &fleet.name, day));
+        let elsewhere = |agent: Option<&AgentId>| spending.without_run(agent, Some(self.read.0));
+        let has_budget: bool = fleet.models.budgets().next().is_some();
         let keys = fleet.models.routes.iter().filter_map(|(name, route)| {
             Some((name.to_string(), self.key(state, fleet, route.secret.as_ref()?)?))
         });
         let of_agent = |id: &&AgentId| {
-            (id.agent.to_string(), self.allowance(budget(id), usage.get(*id).into_iter()))
+            let (tokens_per_day, quota): (u64, Quota) = state
+                .agent(id)
+                .map(|it| (it.wanted().tokens_per_day, it.wanted().quota))
+                .unwrap_or_default();
+            let rates: [u32; 2] = [quota.calls_per_minute, fleet.models.quota.calls_per_minute];
+            let own: Allowance = Allowance {
+                calls_per_minute: rates.into_iter().filter(|it| *it > 0).min().unwrap_or(0),
+                ..allowance(tokens_per_day, quota, || elsewhere(Some(id)))
+            };
+            (id.agent.to_string(), own)
         };
         FleetRoutes {
             routes: models::routes(&fleet.models),
             keys: keys.collect(),
-            allowance: Some(self.allowance(fleet.models.tokens_per_day, usage.values())),
+            secrets: (fleet.models.routes.values().flat_map(|it| it.options.secrets()))
+                .filter_map(|name| Some((name.to_string(), self.key(state, fleet, name)?)))
+                .collect(),
+            allowance: Some(allowance(fleet.models.tokens_per_day, fleet.models.quota, || {
+                elsewhere(None)
+            })),
+            prices: prices(&fleet.models.prices),
+            nodes: if has_budget { nodes_of(state, &fleet.name) } else { 0 },
+            reserved_elsewhere: has_budget
+                .then(|| self.leader.meters.reserved_elsewhere(self.node(), &fleet.name)),
             agents: agents.iter().map(of_agent).collect(),
         }
     }
@@ -112,6 +154,7 @@ impl Exchange<'_> {
         meters.note_problem(self.node(), if is_needed { answer.problem } else { String::new() });
         meters.note_failing(self.node(), answer.failing_routes);
         self.leader.raft.read(|state| meters.note(state, self.node(), answer.counters));
+        meters.note_reserved(self.node(), answer.reserved);
         Ok(())
     }
 

@@ -17,7 +17,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use fleet_core::{
     Agent, Lifecycle, State,
     commands::StartAttempt,
-    model::{TaskState, Usage},
+    model::{Budget, Spent, TaskState},
 };
 use fleet_definition::Runtimes;
 use fleet_proto::v1::agent::State as Seen;
@@ -27,7 +27,7 @@ use tokio::{task::JoinSet, time::Instant};
 pub(crate) use turns::Turns;
 
 use self::attempt::{Channels, Follower};
-use super::{Leader, Meters};
+use super::{Leader, Meters, Spending};
 
 /// Pause between two looks while tasks are open, because the hosts' reports change no record.
 const POLL: Duration = Duration::from_millis(100);
@@ -55,26 +55,24 @@ pub fn members(state: &State, runtimes: &Runtimes, group: &Group) -> Vec<AgentNa
     agents.map(|agent| agent.id.agent.clone()).collect()
 }
 
-/// The tokens of today, read once for each fleet with a budget.
+/// The usage, read once for each fleet with a budget.
 #[derive(Default)]
-pub struct Budgets(BTreeMap<FleetName, (u64, BTreeMap<AgentId, Usage>)>);
+pub struct Budgets(BTreeMap<FleetName, (Spent, Spending)>);
 
 impl Budgets {
     /// Returns whether the budget of an agent or of its fleet is spent, so that a task would fail.
     pub fn is_spent(&mut self, state: &State, meters: &Meters, agent: &Agent) -> bool {
         let fleet = &agent.id.fleet;
-        let of_fleet = state.fleets().get(fleet).map_or(0, |it| it.models.tokens_per_day);
-        let of_agent = agent.wanted().tokens_per_day;
-        if of_fleet == 0 && of_agent == 0 {
-            return false;
-        }
-        let (by_fleet, usage) = self.0.entry(fleet.clone()).or_insert_with(|| {
-            let usage = meters.on(state, Day::of(clock::now()), Some(fleet));
-            (usage.values().map(|it| it.total().tokens()).fold(0, u64::saturating_add), usage)
-        });
-        let by_agent = usage.get(&agent.id).map_or(0, |it| it.total().tokens());
-        let is_over = |budget: u64, used: u64| budget > 0 && used >= budget;
-        is_over(of_fleet, *by_fleet) || is_over(of_agent, by_agent)
+        let mut is_over = |budget: Budget, agent: Option<&AgentId>| -> bool {
+            let (by_fleet, spending) = self.0.entry(fleet.clone()).or_insert_with(|| {
+                let spending: Spending =
+                    meters.ledger.spending(state, fleet, Day::of(clock::now()));
+                (spending.of(None), spending)
+            });
+            budget.used(&agent.map_or(*by_fleet, |id| spending.of(Some(id)))) >= budget.limit
+        };
+        state.fleets().get(fleet).is_some_and(|of| of.models.budgets().any(|it| is_over(it, None)))
+            || agent.wanted().budgets().any(|it| is_over(it, Some(&agent.id)))
     }
 }
 

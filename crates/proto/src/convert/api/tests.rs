@@ -41,6 +41,10 @@ fn every_field_of_a_spec_is_kept_and_its_change_is_named() {
         network: v1::agent_spec::Network::Local.into(),
         idle: v1::agent_spec::Idle::Sleep.into(),
         tokens_per_day: 5_000,
+        tokens_per_month: 6_000,
+        cost_per_day: "0.125".into(),
+        cost_per_month: "3.00".into(),
+        calls_per_minute: 7,
     };
     let parsed = parse_agent_spec(Some(stated.clone()), |_| Some(1)).unwrap();
     assert_eq!(agent_spec(&parsed), stated);

@@ -203,6 +203,7 @@ pub(super) fn put_operation(operation: &core::Operation) -> wire::command::Opera
         }),
         Op::CreateNotifier(o) => Wire::CreateNotifier(notifiers::put_notifier(&o.notifier)),
         Op::DeleteNotifier(o) => Wire::DeleteNotifier(o.name.to_string()),
+        Op::Reseal(o) => Wire::Reseal(super::reseal::put(o)),
         Op::RecordOutage(o) => Wire::RecordOutage(super::events::put_outage(o)),
         Op::RecordTold(o) => Wire::RecordTold(notifiers::put_record_told(o)),
         Op::SubmitTasks(o) => Wire::SubmitTasks(tasks::put_submit(o)),
@@ -222,8 +223,8 @@ pub(super) fn put_operation(operation: &core::Operation) -> wire::command::Opera
         Op::RevokeGrant(o) => Wire::RevokeGrant(o.name.to_string()),
         Op::EndCertificates(_) => Wire::EndCertificates(wire::EndCertificates {}),
         Op::RecordAccess(_) => Wire::RecordAccess(wire::RecordAccess {}),
-        Op::RecordUsage(o) => Wire::RecordUsage(models::put_record_usage(o)),
-        Op::RequestBackup(_) => Wire::RequestBackup(wire::RequestBackup {}),
+        Op::RecordUsage(o) => Wire::RecordUsage(super::usage::put_record_usage(o)),
+        Op::RequestBackup(o) => Wire::RequestBackup(backups::put_request(o)),
         Op::NoteBackupRun(o) => Wire::NoteBackupRun(backups::put_run(&o.run)),
         Op::SetNodeAddress(o) => Wire::SetNodeAddress(wire::SetNodeAddress {
             node: o.node.0,
@@ -627,6 +628,7 @@ pub(super) fn get_operation(operation: wire::command::Operation) -> Result<core:
         Wire::DeleteNotifier(name) => {
             Op::DeleteNotifier(core::commands::DeleteNotifier { name: parse("notifier", &name)? })
         }
+        Wire::Reseal(o) => Op::Reseal(super::reseal::get(o)?),
         Wire::RecordOutage(o) => Op::RecordOutage(super::events::get_outage(o)),
         Wire::RecordTold(o) => Op::RecordTold(notifiers::get_record_told(o)?),
         Wire::SubmitTasks(o) => Op::SubmitTasks(tasks::get_submit(o)?),
@@ -656,7 +658,7 @@ pub(super) fn get_operation(operation: wire::command::Operation) -> Result<core:
         }
         Wire::EndCertificates(_) => Op::EndCertificates(core::commands::EndCertificates),
         Wire::RecordAccess(_) => Op::RecordAccess(core::commands::RecordAccess),
-        Wire::RecordUsage(o) => Op::RecordUsage(models::get_record_usage(&o)?),
+        Wire::RecordUsage(o) => Op::RecordUsage(super::usage::get_record_usage(&o)?),
         Wire::RevokeToken(token) => {
             Op::RevokeToken(core::RevokeToken { token: parse("token id", &token)? })
         }
@@ -758,7 +760,7 @@ pub(super) fn get_operation(operation: wire::command::Operation) -> Result<core:
         Wire::SetBackupTarget(o) => Op::SetBackupTarget(core::commands::SetBackupTarget {
             target: o.target.map(backups::get_target),
         }),
-        Wire::RequestBackup(_) => Op::RequestBackup(core::commands::RequestBackup),
+        Wire::RequestBackup(o) => Op::RequestBackup(backups::get_request(o)),
         Wire::NoteBackupRun(o) => {
             Op::NoteBackupRun(core::commands::NoteBackupRun { run: backups::get_run(o) })
         }

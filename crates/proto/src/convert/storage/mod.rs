@@ -13,8 +13,11 @@ mod homes;
 mod models;
 mod notifiers;
 mod records;
+mod reseal;
 mod rollouts;
+mod route_options;
 mod tasks;
+mod usage;
 mod webhooks;
 
 use fleet_core::{

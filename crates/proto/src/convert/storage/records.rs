@@ -215,6 +215,7 @@ pub(super) fn put_spec(s: &core::AgentSpec) -> wire::AgentSpec {
         shared: bundles::put_shared(&s.shared),
         model: s.model.clone(),
         tokens_per_day: s.tokens_per_day,
+        quota: super::usage::put_quota(s.quota),
         network: put_network(s.network),
         idle: s.idle.map_or(0, put_idle),
         description: s.description.clone(),
@@ -250,6 +251,7 @@ pub(super) fn get_spec(s: Option<wire::AgentSpec>) -> Result<core::AgentSpec> {
         shared: bundles::get_shared(s.shared),
         model: s.model,
         tokens_per_day: s.tokens_per_day,
+        quota: super::usage::get_quota(s.quota),
         network: get_network(s.network)?,
         idle: (s.idle > 0).then(|| get_idle(s.idle)).transpose()?,
         description: s.description,
@@ -586,15 +588,16 @@ pub fn encode_key(key: &core::Key) -> Vec<u8> {
         Key::Grant(name) => ('g', name.to_string()),
         Key::Audit(serial) => ('d', format!("{serial:020}")),
         Key::Usage(day, agent) => ('m', format!("{:010}/{agent}", day.0)),
+        Key::MonthlyUsage(day, agent) => ('y', format!("{:010}/{agent}", day.0)),
         Key::Home(agent) => ('h', agent.to_string()),
         Key::Secret(fleet, name) => ('s', format!("{fleet}/{name}")),
     };
     format!("{kind}{name}").into_bytes()
 }
 
-/// Returns whether an encoded key belongs to a task, to its texts or to a stored webhook.
+/// Returns whether an encoded key belongs to a text of a task or to a stored webhook.
 pub fn is_queued_work(key: &[u8]) -> bool {
-    matches!(key.first(), Some(b'k' | b'x' | b'w'))
+    matches!(key.first(), Some(b'x' | b'w'))
 }
 
 /// Encodes a record for storage.
@@ -673,7 +676,8 @@ pub fn encode_record(record: &core::Record) -> Vec<u8> {
         }
         core::Record::Grant(grant) => Kind::Grant(access::put_grant(grant)),
         core::Record::Audit(entry) => Kind::Audit(access::put_entry(entry)),
-        core::Record::Usage(usage) => Kind::Usage(models::put_usage(usage)),
+        core::Record::Usage(usage) => Kind::Usage(super::usage::put_usage(usage)),
+        core::Record::MonthlyUsage(usage) => Kind::MonthlyUsage(super::usage::put_usage(usage)),
         core::Record::Home(home) => Kind::Home(put_home(home)),
         core::Record::Secret(secret) => Kind::Secret(put_secret(secret)),
     };
@@ -754,7 +758,8 @@ pub fn decode_record(bytes: &[u8]) -> Result<core::Record> {
         Kind::Notifier(it) => core::Record::Notifier(notifiers::get_notifier(it)?),
         Kind::Grant(grant) => core::Record::Grant(Box::new(access::get_grant(&grant)?)),
         Kind::Audit(entry) => core::Record::Audit(Box::new(access::get_entry(entry)?)),
-        Kind::Usage(usage) => core::Record::Usage(models::get_usage(&usage)?),
+        Kind::Usage(usage) => core::Record::Usage(super::usage::get_usage(&usage)?),
+        Kind::MonthlyUsage(usage) => core::Record::MonthlyUsage(super::usage::get_usage(&usage)?),
         Kind::Home(home) => core::Record::Home(get_home(&home)?),
         Kind::Secret(secret) => core::Record::Secret(get_secret(secret)?),
     })

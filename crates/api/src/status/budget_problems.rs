@@ -1,0 +1,114 @@
+//! Describes budgets that run out, and models without a price.
+
+use std::collections::BTreeSet;
+
+use fleet_control::auth::caller::Caller;
+use fleet_core::{Agent, AgentSpec, Fleet, State, model::Budget};
+use fleet_proto::{resource, v1::Problem};
+use fleet_runtime::clock;
+use fleet_types::Day;
+
+use super::problems::{about, problem};
+use crate::{
+    Api,
+    budgets::{Standing, amount},
+};
+
+/// Share of a budget from which on `status` warns, in percent.
+const WARNING_PERCENT: u128 = 80;
+
+/// Most models that one problem names.
+const NAMES_MAX: usize = 5;
+
+/// Describes the budget that is nearest to its end, or the spent budget that is renewed last.
+fn of_budgets(standing: &Standing, today: Day) -> Option<Problem> {
+    let Standing { fleet, agent, budgets, spent } = standing;
+    let percent = |it: &Budget| (u128::from(it.used(spent)) * 100 / u128::from(it.limit)).min(100);
+    let budget: Budget = *budgets.iter().max_by_key(|it| (percent(it), it.is_monthly))?;
+    let (period, end): (&str, String) = match budget.is_monthly {
+        true => ("this month", format!(" on {}", today.month().next().first_day())),
+        false => ("today", String::new()),
+    };
+    let (reason, effect): (&str, String) = match percent(&budget) {
+        ..WARNING_PERCENT => return None,
+        100.. => ("BUDGET_SPENT", format!("are refused until 00:00 UTC{end}")),
+        _ => ("BUDGET_LOW", "will be refused at the end".into()),
+    };
+    let (kind, name, subject): (&str, String, String) = match agent {
+        Some(id) => ("agent", id.to_string(), resource::agent(id)),
+        None => ("fleet", fleet.to_string(), resource::fleet(fleet)),
+    };
+    let message: String = format!(
+        "{kind} {name} has used {} of {} {} {period}, and its calls to models {effect}",
+        amount(budget, budget.used(spent)),
+        amount(budget, budget.limit),
+        if budget.is_cost { "in money" } else { "tokens" },
+    );
+    let action: String = format!(
+        "look for a loop with `fleet-cluster usage {fleet}`, or raise the budget with \
+         `fleet-cluster {kind} update {name} --{}`",
+        budget.key().replace('_', "-")
+    );
+    Some(about(subject, problem(reason, message, &action)))
+}
+
+fn add_price(fleet: &Fleet) -> String {
+    format!("state the price with `fleet-cluster fleet update {} --price`", fleet.name)
+}
+
+/// Describes an agent whose own model is refused, because a budget could not count its cost.
+fn of_refused_model(fleet: &Fleet, agent: &Agent) -> Option<Problem> {
+    let spec: &AgentSpec = agent.wanted();
+    let (route, model): (&str, &str) = spec.model.split_once('/')?;
+    let needs_price: bool = spec.quota.limits_cost() || fleet.models.quota.limits_cost();
+    (needs_price && fleet.models.prices.of(route, model).is_none()).then(|| {
+        let message: String = format!(
+            "the calls of agent {} to {} are refused, because a budget in money applies and the \
+             model has no price",
+            agent.id, spec.model
+        );
+        about(resource::agent(&agent.id), problem("PRICE_MISSING", message, &add_price(fleet)))
+    })
+}
+
+impl Api {
+    /// Describes the models that a fleet with prices has used today, and that still have no price.
+    fn unpriced_usage(&self, state: &State, fleet: &Fleet, today: Day) -> Option<Problem> {
+        if fleet.models.prices.0.is_empty() {
+            return None;
+        }
+        let agents = self.meters.ledger.agents_on(state, today, Some(&fleet.name)).into_iter();
+        let models: BTreeSet<String> = agents
+            .filter_map(|id| self.meters.ledger.get(state, today, &id))
+            .flat_map(|usage| usage.runs)
+            .flat_map(|(_, tally)| tally.lines)
+            .filter(|it| it.counts.unpriced_calls() > 0)
+            .filter(|it| fleet.models.prices.of(&it.route, &it.model).is_none())
+            .map(|it| format!("{}/{}", it.route, if it.model.is_empty() { "*" } else { &it.model }))
+            .collect();
+        let named: Vec<&str> = models.iter().take(NAMES_MAX).map(String::as_str).collect();
+        let message: String = format!(
+            "the cost of fleet {} lacks today's calls to models without a price: {}{}",
+            fleet.name,
+            named.join(", "),
+            if models.len() > NAMES_MAX { " and others" } else { "" }
+        );
+        let found: Problem = problem("USAGE_UNPRICED", message, &add_price(fleet));
+        (!models.is_empty()).then(|| about(resource::fleet(&fleet.name), found))
+    }
+
+    /// Returns the problems with budgets and prices in the fleets that a caller sees.
+    pub(crate) fn budget_problems(&self, state: &State, caller: &Caller) -> Vec<Problem> {
+        let today: Day = Day::of(clock::now());
+        let standings: Vec<Standing> = self.standings(state, |fleet| caller.sees(fleet));
+        let mut all: Vec<Problem> =
+            standings.iter().filter_map(|it| of_budgets(it, today)).collect();
+        for fleet in state.fleets().values().filter(|it| caller.sees(&it.name)) {
+            all.extend(
+                state.fleet_agents(&fleet.name).filter_map(|it| of_refused_model(fleet, it)),
+            );
+            all.extend(self.unpriced_usage(state, fleet, today));
+        }
+        all
+    }
+}
