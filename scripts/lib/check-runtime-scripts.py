@@ -147,7 +147,7 @@ def check_scenes(home: Path, tuning: str, expected: dict[str, object]) -> None:
     home.mkdir()
     command: list[str] = ["unshare", "--net", "sh", "-c", 'ip link set lo up && exec "$@"', "sh"]
     command += ["env", "-i", f"HOME={home}", f"TMPDIR={home}", f"GATEWAY_TUNING={tuning}"]
-    command += ["FLEET_CRASHES=0", "FLEET_KEY=made-up", "FLEET_URL=http://127.0.0.1:7403"]
+    command += ["FLEET_CRASHES=0", "FLEET_KEY=made-up", "FLEET_URL=http://127.0.0.1:7403", f"FLEET_MODEL_URL={ROUTE}"]
     command += [NODE, "--require", str(TUNING / "preload.cjs"), "scripts/lib/tuning-scenes.mjs"]
     command += [str(TUNING.parent / "node_modules/openclaw/dist")]
     said: str = subprocess.check_output(command, text=True, timeout=240).splitlines()[-1]
@@ -155,7 +155,10 @@ def check_scenes(home: Path, tuning: str, expected: dict[str, object]) -> None:
         sys.exit(f"with the tuning {tuning}, the scenes end with {said} instead of {expected}")
 
 
+ROUTE: str = "http://127.0.0.1:7403/models/main"
 WITH_PARTS: dict[str, object] = {
+    "reminders": ["available", "unavailable"],
+    "route": ["https://api.openai.com/v1", f"{ROUTE}/responses", "https://api.openai.com/v1/responses"],
     "telegram": [
         *("poll 0", "spool 7", "copy 503", "copy 401", "copy drop", "copy 200"),
         *("poll 8", "spool 8", "copy 404", "poll 9", "spool 9", "copy hang"),
@@ -166,6 +169,8 @@ WITH_PARTS: dict[str, object] = {
 }
 # An OpenClaw that does better than this may no longer need the part.
 WITHOUT_PARTS: dict[str, object] = {
+    "reminders": ["unavailable", "unavailable"],
+    "route": [ROUTE, f"{ROUTE}/responses", f"{ROUTE}/responses"],
     "telegram": ["poll 8", "spool 8", "poll 9", "spool 9", "poll 10"],
     "breaker": [True, True, True],
     "slack": ["ack a", "ack b", "ack c"],
@@ -179,5 +184,5 @@ with tempfile.TemporaryDirectory() as folder:
     check_preflight(Path(folder))
     check_tuning(Path(folder))
     check_stall(Path(folder))
-    check_scenes(Path(folder) / "with", "imports,breaker,slack,telegram,whatsapp", WITH_PARTS)
+    check_scenes(Path(folder) / "with", "imports,breaker,reminders,route,slack,telegram,whatsapp", WITH_PARTS)
     check_scenes(Path(folder) / "without", "imports", WITHOUT_PARTS)

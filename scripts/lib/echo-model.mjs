@@ -1,7 +1,7 @@
 // A model provider that repeats what it is told, in the shape of the OpenAI chat completions API. It also says how
 // the conversation began, which shows that the agent remembers it. It signs with the name in a system prompt's
 // "Sign as NAME.", and names a key that begins with "key-". It answers "run: BASE64" with a call of the exec
-// tool, and then repeats the output.
+// tool, and then repeats the output. The account of "key-empty" has no credit.
 // Usage: node echo-model.mjs HOST PORT
 import { createServer } from "node:http";
 
@@ -27,6 +27,11 @@ createServer((request, response) => {
   request.on("end", () => {
     if (!request.url.endsWith("/chat/completions")) {
       response.writeHead(404).end();
+      return;
+    }
+    if (request.headers.authorization === "Bearer key-empty") {
+      response.writeHead(402, { "content-type": "application/json" });
+      response.end(JSON.stringify({ error: { code: 402, message: "Insufficient credits" } }));
       return;
     }
     const { messages = [], model = "echo-1", stream } = JSON.parse(body);

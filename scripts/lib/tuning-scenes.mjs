@@ -49,6 +49,10 @@ function note(step) {
 }
 
 const server = createServer(async (request, response) => {
+  if (request.url.startsWith("/models/away")) {
+    request.socket.destroy();
+    return;
+  }
   if (request.url === "/home/sync") {
     const isAgent = request.headers.authorization === `Bearer ${process.env.FLEET_KEY}`;
     const answer = isAgent && request.method === "POST" ? answers.shift() : 401;
@@ -192,10 +196,44 @@ async function whatsapp() {
   return steps.toSorted();
 }
 
+/**
+ * Probes a route that gives no answer, and an owner's own server that is down.
+ * @returns {Promise<string[]>}
+ */
+async function reminders() {
+  const probe = await load("model-preflight.runtime-*", "preflightCronModelProvider");
+  for (const baseUrl of [`${process.env.FLEET_URL}/models/away`, "http://127.0.0.1:7404"]) {
+    const cfg = { models: { providers: { fleet: { baseUrl, api: "openai-completions" } } } };
+    note((await probe({ cfg, provider: "fleet", model: "large" })).status);
+  }
+  return steps;
+}
+
+/**
+ * Reads the provider's address, and calls the provider with the agent's key and with another key.
+ * @returns {Promise<string[]>}
+ */
+async function route() {
+  const resolve = await load("io.read-helpers-*", "resolveConfigForRead");
+  const config = { models: { providers: { openai: { baseUrl: "${FLEET_MODEL_URL}" } } } };
+  const { baseUrl } = resolve(config, process.env).resolvedConfigRaw.models.providers.openai;
+  note(baseUrl);
+  const call = await load("fetch-guard-*", "fetchWithSsrFGuard");
+  const lookupFn = () => Promise.resolve([{ address: "127.0.0.1", family: 4 }]);
+  /** @param {string} url */
+  const fetchImpl = async (url) => new Response(note(url));
+  for (const key of [process.env.FLEET_KEY, "another"]) {
+    const init = { headers: { authorization: `Bearer ${key}` } };
+    const policy = { allowPrivateNetwork: true };
+    await (await call({ url: `${baseUrl}/responses`, init, policy, lookupFn, fetchImpl })).release();
+  }
+  return steps;
+}
+
 await once(server.listen(new URL(process.env.FLEET_URL).port, "127.0.0.1"), "listening");
 /** @type {Record<string, unknown[]>} */
 const outcomes = {};
-for (const scene of [telegram, breaker, slack, whatsapp]) {
+for (const scene of [telegram, breaker, slack, whatsapp, reminders, route]) {
   steps = [];
   outcomes[scene.name] = await scene();
 }

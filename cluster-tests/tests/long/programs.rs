@@ -21,22 +21,28 @@ struct Workshop {
     cluster: Cluster,
 }
 
+/// Mounts the programs, and configures the hosts to use them.
+pub fn mount_runtimes(cluster: &Cluster, nodes: u32, with_openclaw: bool) -> Vec<Installation> {
+    let mut installations = vec![Installation::at(cluster, "FLEET_RUNTIMES", "runtimes")];
+    let mut settings = "[runtime_variables]\n".to_owned();
+    for name in RUNTIMES {
+        let path = installations[0].0.join(format!("{name}-{{version}}"));
+        settings += &format!("{} = {path:?}\n", name.replace('-', "_"));
+    }
+    if with_openclaw {
+        let mounted = Installation::at(cluster, "FLEET_OPENCLAW", "openclaw");
+        let [node, package] = ["node", "node_modules/openclaw"].map(|it| mounted.0.join(it));
+        settings += &format!("node = {node:?}\nopenclaw = {package:?}\n");
+        installations.push(mounted);
+    }
+    (1..=nodes).for_each(|host| cluster.configure(host, &settings));
+    installations
+}
+
 impl Workshop {
     fn new(nodes: u32, with_openclaw: bool) -> Self {
         let cluster = Cluster::hosts(nodes);
-        let mut installations = vec![Installation::at(&cluster, "FLEET_RUNTIMES", "runtimes")];
-        let mut settings = "[runtime_variables]\n".to_owned();
-        for name in RUNTIMES {
-            let path = installations[0].0.join(format!("{name}-{{version}}"));
-            settings += &format!("{} = {path:?}\n", name.replace('-', "_"));
-        }
-        if with_openclaw {
-            let mounted = Installation::at(&cluster, "FLEET_OPENCLAW", "openclaw");
-            let [node, package] = ["node", "node_modules/openclaw"].map(|it| mounted.0.join(it));
-            settings += &format!("node = {node:?}\nopenclaw = {package:?}\n");
-            installations.push(mounted);
-        }
-        (1..=nodes).for_each(|host| cluster.configure(host, &settings));
+        let installations = mount_runtimes(&cluster, nodes, with_openclaw);
         let cluster = cluster.form(nodes, "default");
         let program = include_str!("../../agents/tool_model.py");
         let model = cluster.spawn_at_switch("python3", &["-c", program, "8086"]);

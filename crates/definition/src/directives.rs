@@ -6,6 +6,8 @@
 use serde::Deserialize;
 use serde_json::Value;
 
+use crate::models::Properties;
+
 /// Name of the key.
 pub const KEY: &str = "fleet-cluster";
 
@@ -17,6 +19,8 @@ pub struct Directives {
     pub(crate) locked: bool,
     /// Message that the agent must answer after a change.
     pub test: Option<TestMessage>,
+    /// Properties of the agent's model.
+    pub(crate) model: Properties,
 }
 
 /// Message that an agent must answer after a change.
@@ -47,6 +51,7 @@ impl Directives {
                 "{KEY}.test.message is empty: write a message, or remove the test"
             ));
         }
+        directives.model.check().map_err(|why| format!("{KEY}.model.{why}"))?;
         Ok(directives)
     }
 }

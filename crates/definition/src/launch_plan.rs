@@ -158,6 +158,21 @@ struct AgentSettings<'a> {
     plan: Plan,
 }
 
+/// Inputs of an agent's configuration file that change without a new revision of the agent.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Surroundings {
+    may_delegate: bool,
+    model_provider_url: String,
+}
+
+impl Surroundings {
+    /// Reads the inputs from an assignment.
+    pub fn of(assignment: &Assignment) -> Self {
+        let model_provider_url: String = assignment.model_provider_url.clone();
+        Self { may_delegate: assignment.may_delegate, model_provider_url }
+    }
+}
+
 /// Converts a port block of the API.
 pub fn port_block(block: v1::PortBlock) -> PortBlock {
     let narrow = |n: u32| u16::try_from(n).unwrap_or(0);
@@ -442,9 +457,8 @@ impl NodeContext {
         for (key, value) in &definition.reserved_environment {
             environment.insert(key.clone(), variables.fill(value).map_err(fatal)?);
         }
-        if let Some(table) = definition.config.as_ref().and_then(|config| config.model.as_ref()) {
-            let of_model = table.environment(variables, assignment, self.entry_port);
-            environment.extend(of_model.map_err(fatal)?);
+        if let Some(model) = self.model_settings(assignment, variables).map_err(fatal)? {
+            environment.extend(model.environment().map_err(fatal)?);
         }
         Ok(environment)
     }
@@ -521,8 +535,8 @@ fn config_files(
     let Some(config) = &definition.config else { return Ok(Rewrite::default()) };
     let (block, has_secrets) = (block(assignment), assignment.secrets.is_some());
     let mut stated = configuration(config, overlay, variables, block, has_secrets)?;
-    if let Some(table) = &config.model {
-        table.write(&mut stated, variables, assignment, node.entry_port).map_err(fatal)?;
+    if let Some(model) = node.model_settings(assignment, variables).map_err(fatal)? {
+        model.write(&mut stated).map_err(fatal)?;
     }
     if assignment.may_delegate {
         let server = variables.fill_json(&config.delegation).map_err(fatal)?;

@@ -148,11 +148,11 @@ impl Runtimes {
     /// Returns whether running agents of a runtime take the differences between two merged configs.
     pub fn takes_live(&self, name: &RuntimeName, old: &Value, new: &Value) -> bool {
         let config = self.get(name).and_then(|definition| definition.config.as_ref());
-        // The lock is part of the agent's environment.
-        let is_locked = |config| Directives::of(config).is_ok_and(|it| it.locked);
-        let has_same_lock = is_locked(old) == is_locked(new);
+        // The lock and the model's properties are part of the agent's environment.
+        let fixed = |config| Directives::of(config).map(|it| (it.locked, it.model));
+        let is_same: bool = fixed(old).unwrap_or_default() == fixed(new).unwrap_or_default();
         let (old, new) = (directives::stripped(old), directives::stripped(new));
-        has_same_lock && (old == new || config.is_some_and(|config| config.takes_live(&old, &new)))
+        is_same && (old == new || config.is_some_and(|config| config.takes_live(&old, &new)))
     }
 
     /// Returns whether running agents of a runtime read new secrets.
@@ -183,7 +183,9 @@ impl Runtimes {
             if let Some(key) = config_merge::first_conflict(overlay, &config.reserved) {
                 return Err(format!("{key} is set by fleet-cluster and cannot be overridden"));
             }
-            let has_test = Directives::of(overlay)?.test.is_some();
+            let stated: Directives = Directives::of(overlay)?;
+            crate::models::ModelTable::check(definition.model(), stated.model)?;
+            let has_test: bool = stated.test.is_some();
             if has_test && definition.conversation.as_ref().is_none_or(|it| it.message.is_none()) {
                 let key = directives::KEY;
                 return Err(format!(

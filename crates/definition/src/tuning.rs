@@ -52,6 +52,9 @@ pub struct Part {
     pub without: String,
     /// Channel without which an agent does not need the part.
     channel: Option<String>,
+    /// True if only an agent that names a model needs the part.
+    #[serde(default)]
+    model: bool,
     /// Treatment that the host withholds from an agent without the part.
     pub needed_for: Option<Treatment>,
 }
@@ -67,14 +70,16 @@ pub enum Treatment {
 }
 
 impl Part {
-    /// Returns whether an agent with this treatment and these channels needs the part.
-    pub fn is_needed(&self, idle: IdleMode, channels: &[&str]) -> bool {
+    /// Returns whether an agent with this treatment, these channels and this model needs the part.
+    pub fn is_needed(&self, idle: IdleMode, channels: &[&str], model: &str) -> bool {
         let is_treated: bool = match self.needed_for {
             None => true,
             Some(Treatment::Freeze) => idle != IdleMode::Stay,
             Some(Treatment::Sleep) => idle == IdleMode::Sleep,
         };
-        is_treated && self.channel.as_deref().is_none_or(|channel| channels.contains(&channel))
+        is_treated
+            && !(self.model && model.is_empty())
+            && self.channel.as_deref().is_none_or(|channel| channels.contains(&channel))
     }
 }
 
@@ -174,10 +179,12 @@ mod tests {
     fn an_agent_needs_the_parts_of_its_channels_and_of_its_rest() {
         let parts = of_openclaw().parts;
         let needed = |idle, channels: &[&str]| {
-            ["stall", "wake", "whatsapp"].map(|name| parts[name].is_needed(idle, channels))
+            ["stall", "wake", "whatsapp"].map(|name| parts[name].is_needed(idle, channels, ""))
         };
         assert_eq!(needed(IdleMode::Stay, &["whatsapp"]), [false, false, true]);
         assert_eq!(needed(IdleMode::Doze, &["telegram"]), [true, false, false]);
         assert_eq!(needed(IdleMode::Sleep, &[]), [true, true, false]);
+        let needs_route = |model| parts["route"].is_needed(IdleMode::Stay, &[], model);
+        assert_eq!(["", "main/large"].map(needs_route), [false, true]);
     }
 }

@@ -1,6 +1,9 @@
 //! Refuses configurations with which an agent would run, but could not serve its customers.
 
-use fleet_core::{AgentSpec, rules::RULES_OF_DIRECTIVES};
+use fleet_core::{
+    AgentSpec,
+    rules::{RULES_OF_DIRECTIVES, RULES_OF_MODEL_PROPERTIES},
+};
 use fleet_definition::{config_merge, directives};
 use fleet_proto::error::invalid_field;
 use fleet_types::SecretName;
@@ -22,6 +25,9 @@ impl Api {
         let merged = config_merge::combine([fleet_config, &spec.config]).unwrap_or_default();
         if merged.get(directives::KEY).is_some() {
             self.check_node_rules(RULES_OF_DIRECTIVES)?;
+        }
+        if merged[directives::KEY].get("model").is_some() {
+            self.check_node_rules(RULES_OF_MODEL_PROPERTIES)?;
         }
         self.check_stored_paths(spec, &merged)?;
         let runtime = &spec.runtime;

@@ -37,7 +37,9 @@ impl Api {
             let kept = || state.agent(&id)?.wanted().wants.version.as_ref();
             let version: Option<&str> =
                 spec.wants.version.as_ref().or_else(kept).map(|version| version.as_str());
-            for (name, part) in tuning.parts.iter().filter(|it| it.1.is_needed(mode, &channels)) {
+            for (name, part) in
+                tuning.parts.iter().filter(|it| it.1.is_needed(mode, &channels, &spec.model))
+            {
                 let of_nodes = || {
                     let nodes: String = self.nodes_without(state, &runtime.name, version, name)?;
                     Some(format!("{nodes} no such part for this version; {}", tuning.advice))

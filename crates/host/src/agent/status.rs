@@ -70,6 +70,7 @@ impl Task {
             refusal,
             channels: self.customers.channels(),
             missing_tuning: self.missing_tuning(),
+            model_properties: self.model_properties(),
             own_config_keys: self.edits.keys.clone(),
             config_notice: self.edits.notice.clone(),
         };

@@ -1,5 +1,7 @@
 //! Reads which parts of its runtime's tuning the agent's process has applied.
 //!
+//! The same read finds the properties of the agent's model, which depend on the installation, too.
+//!
 //! The process writes its report into HOME, where the next daemon finds it, too. The host withholds
 //! each treatment that needs a missing part.
 
@@ -14,7 +16,7 @@ use fleet_process::{LaunchFile, LaunchSpec};
 use fleet_proto::{
     convert::api::home,
     host::Assignment,
-    v1::{ChannelStatus, MissingTuning, channel_status::State as ChannelState},
+    v1::{ChannelStatus, MissingTuning, ModelProperties, channel_status::State as ChannelState},
 };
 use fleet_supervision::State;
 use fleet_types::AgentId;
@@ -36,6 +38,7 @@ pub(super) struct Parts {
     wanted: PartNames,
     installed: PartNames,
     applied: PartNames,
+    model: Option<ModelProperties>,
 }
 
 /// The host's knowledge of the tuning of the present process.
@@ -43,6 +46,8 @@ pub(super) struct Parts {
 pub(super) struct Tuned {
     /// None until the host has read the report.
     parts: Option<Box<Parts>>,
+    /// True if the process has got another configuration since the host began to read.
+    pub(super) is_outdated: bool,
     pub(super) reading: Pending<Box<Parts>>,
 }
 
@@ -61,10 +66,16 @@ fn read(
     assignment: &Assignment,
     version: Option<&str>,
 ) -> Option<Parts> {
-    let tuning: &Tuning = node.context.definition(assignment).ok()?.tuning.as_ref()?;
+    let installed: Option<Installed> = node.context.installed(assignment, version).ok();
+    let model: Option<ModelProperties> = node.context.model_properties(
+        assignment,
+        &node.context.variables(id, assignment, Path::new(&home(id)), installed.as_ref()),
+    );
+    let Some(tuning) = &node.context.definition(assignment).ok()?.tuning else {
+        return Some(Parts { model, ..Parts::default() });
+    };
     let stated: Option<&String> = assignment.spec.as_ref()?.environment.get(&tuning.variable);
     let wanted: PartNames = tuning.wanted(stated.map(String::as_str));
-    let installed: Option<Installed> = node.context.installed(assignment, version).ok();
     let report: Option<Vec<u8>> =
         home_files::read_record(Path::new(&home(id)), assignment.uid, REPORT, REPORT_BYTES_MAX);
     let applied: PartNames = match (report, &installed) {
@@ -73,7 +84,7 @@ fn read(
         (_, None) => PartNames::new(),
     };
     let installed: PartNames = installed.map(|it| tuning.find_installed(&it)).unwrap_or_default();
-    Some(Parts { wanted, installed, applied })
+    Some(Parts { wanted, installed, applied, model })
 }
 
 impl Task {
@@ -81,15 +92,26 @@ impl Task {
         self.node.context.definition(&self.assignment).ok()?.tuning.as_ref()
     }
 
+    fn model(&self) -> &str {
+        self.assignment.spec.as_ref().map_or("", |spec| &spec.model)
+    }
+
+    /// Returns the properties that the running process assumes for its model.
+    pub(super) fn model_properties(&self) -> Option<ModelProperties> {
+        self.child.as_ref().and(self.tuned.parts.as_ref())?.model.clone()
+    }
+
     /// Begins to read the report once the process is up.
     pub(super) fn read_tuning_next(&mut self) {
         let is_up: bool = matches!(self.life.state(), State::Ready | State::Unready);
-        let has_begun: bool = self.tuned.parts.is_some() || self.tuned.reading.is_some();
+        let has_begun: bool =
+            (self.tuned.parts.is_some() && !self.tuned.is_outdated) || self.tuned.reading.is_some();
         if !is_up || has_begun || self.child.is_none() {
             return;
         }
         self.allow_freezes();
-        if self.tuning().is_none() {
+        self.tuned.is_outdated = false;
+        if self.tuning().is_none() && self.model().is_empty() {
             self.tuned.parts = Some(Box::default());
             return;
         }
@@ -137,7 +159,9 @@ impl Task {
         }
         let mut missing: Vec<MissingTuning> = Vec::new();
         for (name, part) in &tuning.parts {
-            if parts.applied.contains(name) || !part.is_needed(self.idle_mode(), &channels) {
+            if parts.applied.contains(name)
+                || !part.is_needed(self.idle_mode(), &channels, self.model())
+            {
                 continue;
             }
             let cause: String = if !parts.wanted.contains(name) {

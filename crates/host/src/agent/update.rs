@@ -7,7 +7,7 @@ use std::{sync::Arc, time::Duration};
 
 use fleet_definition::{
     directives,
-    launch_plan::{Plan, block, overlay},
+    launch_plan::{Plan, Surroundings, block, overlay},
 };
 use fleet_proto::host::{Assignment, observation::Update};
 use fleet_supervision::State;
@@ -124,10 +124,10 @@ impl LiveUpdate {
     }
 }
 
-/// Returns the configuration of an agent and of its fleet, as the agent sees it, and whether the
-/// configuration gets the keys for delegation.
-fn config(assignment: &Assignment) -> (serde_json::Value, bool) {
-    (directives::stripped(&overlay(assignment)), assignment.may_delegate)
+/// Returns the configuration of an agent and of its fleet, as the agent sees it, and the other
+/// inputs of the configuration file.
+fn config(assignment: &Assignment) -> (serde_json::Value, Surroundings) {
+    (directives::stripped(&overlay(assignment)), Surroundings::of(assignment))
 }
 
 impl Task {
@@ -156,10 +156,9 @@ impl Task {
         };
         // A change of both parts has given everything while its last answer is still unreported.
         let is_unreported = self.update.as_ref().is_some_and(|it| it.state == Update::Pending);
-        // The right to delegate comes from other fleets, so it changes without a new definition.
-        let may_delegate = self.given.config.as_ref().map(|it| it.may_delegate);
+        let surroundings: Option<Surroundings> = self.given.config.as_deref().map(Surroundings::of);
         let has_latest = self.given.definition() == Some(latest)
-            && may_delegate == Some(self.assignment.may_delegate)
+            && surroundings == Some(Surroundings::of(&self.assignment))
             && !is_unreported;
         let is_busy = self.is_updating() || self.update.as_deref().is_some_and(is_busy);
         if has_latest || is_busy || self.child.is_none() || !self.life.probed() {
@@ -251,6 +250,7 @@ impl Task {
             Part::Config => self.given.config = Some(from),
             Part::Secrets => self.given.secrets = Some(from),
         }
+        self.tuned.is_outdated |= part == Part::Config;
         let has_words = self.plan.as_ref().is_some_and(|plan| !plan.taken.is_empty());
         let Some(update) = &mut self.update else { return };
         let is_news = !update.is_repeated && result != Ok(true);

@@ -119,5 +119,6 @@ function setTimeoutOfRunningTime(callback, limitMs) {
 }
 
 module.exports = {
+  ...require("./route.cjs"),
   awaitCopy, collectMessages, endOfHistoryMs, setTimeoutOfRunningTime, withAckAfterCopy,
 };

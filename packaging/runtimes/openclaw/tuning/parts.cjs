@@ -41,6 +41,35 @@ const PARTS = {
 
   imports: { edits: [] },
 
+  // Before a scheduled job, a gateway probes a provider on loopback for 2.5 s. After a failure, it
+  // skips all jobs for 5 minutes, and disables those that run only once. A route can take longer
+  // while the daemon restarts.
+  reminders: {
+    isUsed: (environment) => environment.FLEET_URL,
+    edits: [{
+      prefix: "model-preflight.runtime-",
+      text: "!isLocalProviderBaseUrl(baseUrl)",
+      to: '$& || baseUrl.startsWith(process.env.FLEET_URL + "/")',
+    }],
+  },
+
+  // `route.cjs` explains this part.
+  route: {
+    isUsed: (environment) => environment.FLEET_MODEL_URL,
+    edits: [
+      {
+        prefix: "io.read-helpers-",
+        text: "const resolvedConfigRaw = resolveConfigEnvVars(resolvedIncludes, env, {",
+        to: `env = ${HELPERS}.withProviderUrl(resolvedIncludes, env); $&`,
+      },
+      {
+        prefix: "fetch-guard-",
+        text: "async function fetchWithSsrFGuardInternal(params) {",
+        to: `$& params = ${HELPERS}.throughRoute(params);`,
+      },
+    ],
+  },
+
   // Only the receiver of socket mode has a client. In HTTP mode, the node holds the response.
   slack: {
     edits: [

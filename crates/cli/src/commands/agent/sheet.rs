@@ -17,8 +17,8 @@ use super::{
 use crate::{
     commands::change::words::field,
     commands::idle,
-    commands::models::{budget, network_name},
     commands::placement::home_rule,
+    commands::{budgets::Limits, models::network_name},
     lookup::display_agent,
     output::{self, age, amount, cores, labels, masked, requests, short},
 };
@@ -92,7 +92,11 @@ fn stated(spec: &AgentSpec) -> Vec<(&'static str, String)> {
         apart: _,
         spread_by: _,
         model,
-        tokens_per_day,
+        tokens_per_day: _,
+        tokens_per_month: _,
+        cost_per_day: _,
+        cost_per_month: _,
+        calls_per_minute: _,
         network: _,
         idle: _,
         description,
@@ -115,7 +119,7 @@ fn stated(spec: &AgentSpec) -> Vec<(&'static str, String)> {
         ("public paths", public.join(" ")),
         ("stored paths", stored_paths.join(" ")),
         ("model", model.clone()),
-        ("budget", budget(*tokens_per_day)),
+        ("budget", Limits::of_agent(spec).line()),
         ("network", network_name(spec.network()).into()),
         ("idle", idle::idle_name(spec.idle()).into()),
         ("labels", labels(own_labels)),
@@ -252,6 +256,10 @@ pub fn sheet(agent: &Agent) -> String {
             }
         }
     }
+    if let Some(properties) = &agent.model_properties {
+        let model: Option<usize> = lines.iter().position(|(key, _)| *key == "model");
+        lines.insert(model.map_or(lines.len(), |it| it + 1), ("properties", described(properties)));
+    }
     lines.push(("hidden", output::hidden(agent.values_hidden)));
     lines.push(("from fleet", from_fleet(agent)));
     lines.push(("not in force", pending(agent)));
@@ -261,6 +269,18 @@ pub fn sheet(agent: &Agent) -> String {
     lines.push(("own config", agent.own_config_keys.join(" ")));
     lines.push(("edit undone", agent.config_notice.clone()));
     output::sheet(&lines)
+}
+
+/// Describes the properties of a model, and their origin.
+fn described(model: &fleet_proto::v1::ModelProperties) -> String {
+    let known: [Option<String>; 4] = [
+        model.context_tokens.map(|tokens| format!("context {tokens} tokens")),
+        model.output_tokens.map(|tokens| format!("output {tokens} tokens")),
+        model.images.map(|has| if has { "images" } else { "no images" }.into()),
+        model.thinking.map(|has| if has { "thinking" } else { "no thinking" }.into()),
+    ];
+    let known: String = known.into_iter().flatten().collect::<Vec<_>>().join(", ");
+    if known.is_empty() { model.source.clone() } else { format!("{known} ({})", model.source) }
 }
 
 #[cfg(test)]

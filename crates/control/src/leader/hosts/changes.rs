@@ -8,9 +8,12 @@ use std::{
     sync::{Arc, Mutex},
 };
 
-use fleet_core::{Fleet, Key, Role, State};
+use fleet_core::{
+    Fleet, Key, Role, State,
+    model::{ModelApi, ModelRoute, Provider, split_fallback},
+};
 use fleet_proto::{convert::api::voter, v1::Member};
-use fleet_types::{AgentId, FleetName, NodeId};
+use fleet_types::{AgentId, FleetName, NodeId, RouteName};
 use tokio::sync::{Notify, broadcast::error::RecvError, watch};
 
 use crate::leader::{GATHER, Leader};
@@ -70,6 +73,48 @@ fn add_callers(state: &State, known: &mut BTreeSet<FleetName>, keys: &mut BTreeS
         let before = std::mem::replace(known, callers(state));
         let agents = before.symmetric_difference(known).flat_map(|it| state.fleet_agents(it));
         keys.extend(agents.map(|agent| Key::Agent(agent.id.clone())));
+    }
+}
+
+/// Returns the address of the provider on whose features the agents of a route can rely.
+///
+/// Many servers of OpenAI's format know only chat completions. So such a route has no address if
+/// it may fall back to another server.
+pub(super) fn provider<'a>(fleet: &Fleet, route: &'a ModelRoute) -> Option<&'a str> {
+    let Provider::Url(url) = &route.provider else { return None };
+    let has_same_server = |fallback: &String| {
+        let name: Option<RouteName> = split_fallback(fallback).0.parse().ok();
+        let other: Option<&ModelRoute> = name.and_then(|name| fleet.models.routes.get(&name));
+        other.is_none_or(|other| other.provider == route.provider)
+    };
+    let is_reliable: bool =
+        route.api != ModelApi::OpenAi || route.options.fallback.iter().all(has_same_server);
+    is_reliable.then_some(url)
+}
+
+/// The routes that have a [`provider`], each with its address.
+type Providers = BTreeSet<(FleetName, RouteName, String)>;
+
+fn providers(state: &State) -> Providers {
+    let mut all: Providers = Providers::new();
+    for fleet in state.fleets().values() {
+        for (name, route) in &fleet.models.routes {
+            let url: Option<&str> = provider(fleet, route);
+            all.extend(url.map(|url| (fleet.name.clone(), name.clone(), url.to_owned())));
+        }
+    }
+    all
+}
+
+/// Adds the agents to `keys` whose models have got another provider.
+fn add_rerouted(state: &State, known: &mut Providers, keys: &mut BTreeSet<Key>) {
+    if keys.iter().any(|key| matches!(key, Key::Fleet(_))) {
+        let before: Providers = std::mem::replace(known, providers(state));
+        for (fleet, route, _) in before.symmetric_difference(known) {
+            let agents = state.fleet_agents(fleet);
+            let agents = agents.filter(|agent| agent.spec.route().as_ref() == Some(route));
+            keys.extend(agents.map(|agent| Key::Agent(agent.id.clone())));
+        }
     }
 }
 
@@ -171,6 +216,7 @@ impl ChangeRouter {
         let (mut placed, first) = leader.raft.read(|state| (places(state), members(state)));
         self.members.send_replace(first);
         let mut known_callers = leader.raft.read(callers);
+        let mut known_providers: Providers = leader.raft.read(providers);
         loop {
             let mut keys = match changes.recv().await {
                 Ok(keys) => (*keys).clone(),
@@ -189,6 +235,7 @@ impl ChangeRouter {
             }
             leader.raft.read(|state| {
                 add_callers(state, &mut known_callers, &mut keys);
+                add_rerouted(state, &mut known_providers, &mut keys);
                 self.deliver(state, &keys, &mut placed);
                 let agents = keys.iter().filter_map(|key| match key {
                     Key::Agent(id) => Some(id),

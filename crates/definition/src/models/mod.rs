@@ -1,0 +1,77 @@
+//! Tells an agent how to call the model routes of its fleet.
+//!
+//! `table.rs` writes the agent's model into the settings of its runtime, with the properties that
+//! `properties.rs` finds.
+
+mod properties;
+mod table;
+#[cfg(test)]
+mod tests;
+
+use fleet_proto::{host::Assignment, v1::ModelProperties};
+use hmac::{Hmac, Mac};
+use sha2::Sha256;
+
+pub use self::table::ModelTable;
+pub(crate) use self::{properties::Properties, table::ModelSettings};
+use crate::{definition::Definition, launch_plan::NodeContext, template::Variables};
+
+/// Beginning of the key with which an agent calls the entry of its node.
+pub const KEY_PREFIX: &str = "fk.";
+
+/// Returns the key with which an agent calls the entry of its node.
+///
+/// The key differs from the agent's token, because the token controls the whole gateway and must
+/// not travel with calls.
+pub fn entry_key(assignment: &Assignment) -> String {
+    let mac = Hmac::<Sha256>::new_from_slice(assignment.token.as_bytes());
+    let mac = mac.expect("any length is a key").chain_update("local entry").finalize();
+    format!("{KEY_PREFIX}{}.{}.{:x}", assignment.fleet, assignment.agent, mac.into_bytes())
+}
+
+/// Returns the address of the route and the name of the model that an agent names, if it names one.
+fn model(assignment: &Assignment, entry_port: u16) -> Option<(String, String)> {
+    let (route, name) = assignment.spec.as_ref()?.model.split_once('/')?;
+    Some((format!("http://127.0.0.1:{entry_port}/models/{route}"), name.to_owned()))
+}
+
+/// Returns the environment variables about the entry and about the agent's model.
+pub(crate) fn environment(assignment: &Assignment, entry_port: u16) -> Vec<(&'static str, String)> {
+    let mut variables = vec![
+        ("FLEET_URL", format!("http://127.0.0.1:{entry_port}")),
+        ("FLEET_KEY", entry_key(assignment)),
+    ];
+    if let Some((url, name)) = model(assignment, entry_port) {
+        variables.extend([("FLEET_MODEL_URL", url), ("FLEET_MODEL", name)]);
+    }
+    variables
+}
+
+impl Definition {
+    /// Returns the table for agents that name a model.
+    pub fn model(&self) -> Option<&ModelTable> {
+        self.config.as_ref()?.model.as_ref()
+    }
+}
+
+impl NodeContext {
+    /// Returns the settings for an agent's model; none if the agent or its runtime has none. This
+    /// blocks.
+    pub(crate) fn model_settings(
+        &self,
+        assignment: &Assignment,
+        variables: &Variables,
+    ) -> Result<Option<ModelSettings<'_>>, String> {
+        let table: Option<&ModelTable> = self.definition(assignment).map_err(|it| it.why)?.model();
+        table.map_or(Ok(None), |it| it.settings(variables, assignment, self.entry_port))
+    }
+
+    /// Returns the properties that an agent's runtime assumes for the agent's model. This blocks.
+    pub fn model_properties(
+        &self,
+        assignment: &Assignment,
+        variables: &Variables,
+    ) -> Option<ModelProperties> {
+        Some(self.model_settings(assignment, variables).ok()??.shown())
+    }
+}

@@ -1,0 +1,123 @@
+//! Tests the settings that the built-in runtimes get for a model.
+
+use std::{collections::BTreeMap, fs};
+
+use fleet_proto::{
+    host::Assignment,
+    v1::{AgentSpec, ModelProperties, model_route::Api},
+};
+use serde_json::{Value, json};
+
+use crate::{Runtimes, directives, template::Variables};
+
+const OPENAI: &str = "https://api.openai.com/v1";
+const OTHER: &str = "https://api.openai.com.example.com/v1";
+
+fn written(runtime: &str, url: &str, model: &str, config: &Value) -> (Value, ModelProperties) {
+    let folder = tempfile::tempdir().unwrap();
+    let plugin = folder.path().join("dist/extensions/openai");
+    let models = json!([{"id": "listed", "input": ["text", "image"], "maxTokens": 99}]);
+    let catalog = json!({"modelCatalog": {"providers": {"openai": {"models": models}}}});
+    fs::create_dir_all(&plugin).unwrap();
+    fs::write(plugin.join("openclaw.plugin.json"), catalog.to_string()).unwrap();
+    let variables = Variables::default().with("openclaw", folder.path().to_str().unwrap());
+    let (model, config_json) = (format!("main/{model}"), config.to_string());
+    let assignment = Assignment {
+        spec: Some(AgentSpec { model, config_json, ..AgentSpec::default() }),
+        model_api: Api::Openai.into(),
+        model_provider_url: url.into(),
+        ..Assignment::default()
+    };
+    let runtimes = Runtimes::load(&[], &BTreeMap::new()).unwrap();
+    let table = runtimes.get(&runtime.parse().unwrap()).unwrap().model().unwrap();
+    let settings = table.settings(&variables, &assignment, 7403).unwrap().unwrap();
+    let mut config = directives::stripped(config);
+    settings.write(&mut config).unwrap();
+    (config, settings.shown())
+}
+
+fn stating(model: &Value) -> Value {
+    json!({"fleet-cluster": {"model": model}})
+}
+
+fn primary(config: &Value) -> &Value {
+    &config["agents"]["defaults"]["model"]["primary"]
+}
+
+#[test]
+fn a_gateway_uses_the_makers_provider_and_keeps_the_provider_of_its_sessions() {
+    let (config, shown) = written("openclaw", OPENAI, "listed", &json!({}));
+    let providers = &config["models"]["providers"];
+    assert_eq!(primary(&config), "openai/listed");
+    assert_eq!(providers["openai"]["baseUrl"], "${FLEET_MODEL_URL}");
+    assert_eq!(providers["openai"].get("models"), None);
+    assert_eq!(providers["fleet"]["models"][0]["id"], "listed");
+    assert_eq!((shown.images, &*shown.source), (Some(true), "from the runtime's catalog"));
+
+    let (config, _) = written("openclaw", OPENAI, "gpt-5", &json!({}));
+    assert_eq!(config["models"]["providers"]["openai"]["models"][0]["maxTokens"], 128_000);
+    let (config, _) = written("openclaw", OTHER, "listed", &stating(&json!({"native": true})));
+    assert_eq!(primary(&config), "openai/listed");
+}
+
+#[test]
+fn other_servers_get_chat_completions_with_the_known_properties() {
+    let (config, _) = written("openclaw", OTHER, "openai/listed", &json!({}));
+    let providers = &config["models"]["providers"];
+    assert_eq!(primary(&config), "fleet/openai/listed");
+    assert_eq!(providers.get("openai"), None);
+    assert_eq!(providers["fleet"]["api"], "openai-completions");
+    assert_eq!(providers["fleet"]["models"][0]["input"], json!(["text", "image"]));
+
+    let (config, shown) = written("openclaw", OTHER, "m", &json!({}));
+    let plain = json!([{"id": "m", "name": "m", "compat": {"supportsUsageInStreaming": true}}]);
+    assert_eq!(config["models"]["providers"]["fleet"]["models"], plain);
+    assert!(shown.source.contains("fleet-cluster.model"), "{shown:?}");
+    let (config, _) = written("kilo", OTHER, "m", &json!({}));
+    assert_eq!(config["provider"]["fleet"]["models"]["main"], json!({"id": "m", "name": "m"}));
+}
+
+#[test]
+fn the_owners_settings_stay_in_force() {
+    let models = json!([{"id": "listed", "maxTokens": 7}]);
+    let own = json!({"models": {"providers": {"fleet": {"models": models}}}});
+    let (config, shown) = written("openclaw", OPENAI, "listed", &own);
+    assert_eq!(config["models"]["providers"]["fleet"]["models"], models);
+    assert_eq!((shown.output_tokens, shown.images), (Some(7), None));
+    let key = json!({"models": {"providers": {"openai": {"apiKey": "mine"}}}});
+    let (config, _) = written("openclaw", OPENAI, "gpt-5", &key);
+    assert_eq!(config["models"]["providers"]["openai"], json!({"apiKey": "mine"}));
+    let alias = json!({"agents": {"defaults": {"models": {"fleet/listed": {"alias": "a"}}}}});
+    let not_native = stating(&json!({"native": false}));
+    for config in [own, key, alias, not_native, json!({"models": {"mode": "replace"}})] {
+        assert_eq!(primary(&written("openclaw", OPENAI, "listed", &config).0), "fleet/listed");
+    }
+}
+
+#[test]
+fn a_stated_property_wins_over_the_catalog() {
+    let stated = stating(&json!({"context_tokens": 50, "output_tokens": 5}));
+    let (config, shown) = written("openclaw", OPENAI, "listed", &stated);
+    assert_eq!(config["models"]["providers"]["openai"]["models"][0]["maxTokens"], 5);
+    assert_eq!((shown.context_tokens, shown.images), (Some(50), Some(true)));
+    let (config, _) = written("kilo", OPENAI, "m.1", &stated);
+    let limit = &config["provider"]["openai"]["models"]["m.1"]["limit"];
+    assert_eq!(*limit, json!({"context": 50, "output": 5}));
+}
+
+#[test]
+fn invalid_properties_are_refused_by_name() {
+    let runtimes = Runtimes::load(&[], &BTreeMap::new()).unwrap();
+    for (runtime, stated, why) in [
+        ("openclaw", json!({"context_tokens": 5}), "output_tokens is missing"),
+        ("openclaw", json!({"context_tokens": 0, "output_tokens": 0}), "context_tokens is 0"),
+        ("openclaw", json!({"context_tokens": 5, "output_tokens": 6}), "output_tokens is 6"),
+        ("openclaw", json!({"photos": true}), "photos"),
+        ("gemini-cli", json!({"images": true}), "images: the runtime has no such setting"),
+    ] {
+        let said = runtimes.check_overlay(&runtime.parse().unwrap(), &stating(&stated));
+        assert!(said.as_ref().unwrap_err().contains(why), "{said:?}");
+    }
+    let stated = stating(&json!({"images": true}));
+    assert!(!runtimes.takes_live(&"openclaw".parse().unwrap(), &json!({}), &stated));
+}
