@@ -162,3 +162,25 @@ fn openclaw_uses_each_format_and_keeps_its_conversation() {
     cluster.ok(&["agent", "update", "f/a", "--tokens-per-day", "0"]);
     until(90, "an answer", || send(&cluster, "again").out.contains("hello from").then_some(()));
 }
+
+#[test]
+fn no_limit_of_a_fleet_locks_a_gateway() {
+    let (cluster, _installation) = Installation::on_one_node(Cluster::hosts(1));
+    let _provider = Provider::start(&cluster);
+    let route = format!("--route=main:api=openai,url={URL}");
+    cluster.ok(&["fleet", "create", "f", &route, "--price", "main/m,input=10000,output=10000"]);
+    cluster.ok(&["agent", "create", "f/a", "--timeout", "10m", "--model", "main/m"]);
+    let is_served = || cluster.cli(&["agent", "send", "f/a", "hello"]).out.contains("hello from");
+    for (flag, code) in
+        [("--cost-per-month", "budget_spent"), ("--calls-per-minute", "too_many_calls")]
+    {
+        cluster.ok(&["fleet", "update", "f", flag, "1"]);
+        until(240, code, || {
+            // A gateway may wait for the end of the limit, and then answer.
+            is_served();
+            cluster.log(1).contains(code).then_some(())
+        });
+        cluster.ok(&["fleet", "update", "f", flag, "0"]);
+        until(90, "an answer", || is_served().then_some(()));
+    }
+}
