@@ -96,8 +96,8 @@ impl Api {
             return Err(without_routes(&field, value));
         }
         if quota.limits_cost() && models.prices.0.is_empty() {
-            let why: &str = "a budget in money refuses all models without a price, and the fleet has \
-                no prices: add them to `prices`, or with `fleet-cluster fleet update --price`";
+            let why: &str = "a budget in money refuses all models without a price, and the \
+                fleet has no prices: add them to `prices`, or with `fleet update --price`";
             return Err(invalid_field("PRICE_INVALID", &field, &value, why));
         }
         Ok(())
@@ -123,7 +123,7 @@ impl Api {
 
 /// Returns the refusal of a budget that could limit nothing.
 pub(crate) fn without_routes(field: &str, limit: impl std::fmt::Display) -> Status {
-    let why = "a budget counts only calls through the fleet's routes, and the fleet has none: add a \
-               route to `models`, or leave the budget out";
+    let why = "a budget counts only calls through the fleet's routes, and the fleet has none: \
+               add a route to `models`, or leave the budget out";
     invalid_field("ROUTE_INVALID", field, &limit.to_string(), why)
 }

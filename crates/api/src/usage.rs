@@ -212,7 +212,7 @@ mod tests {
 
     use super::*;
 
-    /// Returns the calls in a period on 2026-12-28. Each stored month has 100 calls, and each day 1.
+    /// Returns the calls in a period on 2026-12-28. A stored month has 100 calls, and a day 1.
     fn calls(month: &str, first_day: &str) -> Result<u64, String> {
         let (today, id): (Day, AgentId) = ("2026-12-28".parse().unwrap(), "f/a".parse().unwrap());
         let usage = |day, calls| {

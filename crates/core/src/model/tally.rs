@@ -64,7 +64,7 @@ impl Tally {
     }
 
     fn add_to_line(&mut self, route: &str, model: &str, counts: TokenCounts) {
-        // Names that the provider refuses get only half of the lines, so that real models find room.
+        // Names that the provider refuses get half of the lines, so that real models find room.
         let has_failed: bool = counts.tokens() == 0 && counts.failed_calls == counts.calls;
         let lines_max: usize = match model {
             "" => USAGE_MODELS_MAX + ROUTES_MAX,
