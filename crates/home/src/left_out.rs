@@ -49,3 +49,10 @@ pub(crate) fn describe<'a>(all: impl Iterator<Item = (&'a [u8], Reason)>) -> Vec
     });
     named.chain((others > 0).then(|| format!("{others} more"))).collect()
 }
+
+/// Removes from a description of left-out paths those that the runtime skips on purpose.
+pub fn drop_skipped(described: &mut Vec<String>) {
+    let ending: String = format!("({})", Reason::Skipped.words());
+    // Skipped paths come last, so a count after one of them counts only further skipped paths.
+    described.truncate(described.iter().take_while(|it| !it.ends_with(&ending)).count());
+}

@@ -11,7 +11,7 @@ use std::{
 use fleet_proto::host::Point;
 
 use super::{CopyLabel, HomeLabel, HomeStore, Origin, StoreError, to_ms, work::Work};
-use crate::{Skip, error::At};
+use crate::{Skip, error::At, folding::fold};
 
 /// Waits until all files in a directory are on disk.
 fn sync(directory: &Path) -> Result<(), StoreError> {
@@ -22,12 +22,16 @@ fn sync(directory: &Path) -> Result<(), StoreError> {
 impl HomeStore {
     /// Makes the new directory `to` with the files of the copy. Later updates of the copy do not
     /// change these files. The caller must not change them either, because they are hard links.
+    ///
+    /// The directory is folded for restic, see [`crate::unfold`]. The size of the returned state is
+    /// the room that a restore needs.
     pub fn link_copy(&self, to: &Path) -> Result<Point, StoreError> {
         let mut work = Work::start(self)?;
         let copy = self.copy_label().ok_or_else(|| StoreError::NoState { state: "copy".into() })?;
         let new = work.link(&self.path("copy"), &Skip::default())?;
+        let bytes: u64 = fold(&new)?;
         std::fs::rename(new, to).at(to)?;
-        let CopyLabel { uid, generation, bytes, synced, .. } = copy;
+        let CopyLabel { uid, generation, synced, .. } = copy;
         Ok(Point { name: "copy".into(), at_ms: to_ms(synced), generation, bytes, uid })
     }
 
@@ -45,15 +49,31 @@ impl HomeStore {
         work.replace_home(directory, label, 0)
     }
 
-    /// Makes `directory`, which has `state`, the copy. The present copy becomes a point.
-    ///
-    /// Returns false and changes nothing if this node has a state that is as new.
-    pub fn adopt_copy(&self, directory: &Path, state: &Point) -> Result<bool, StoreError> {
+    /// Returns whether the HOME or the copy on this node is newer than `state`.
+    pub fn has_newer(&self, state: &Point) -> bool {
         let rank = |it: &Point| (it.uid, it.generation, it.at_ms);
-        let mut present = self.points().into_iter();
-        if present.any(|it| matches!(&*it.name, "home" | "copy") && rank(&it) >= rank(state)) {
-            return Ok(false);
-        }
+        self.points()
+            .iter()
+            .any(|it| matches!(&*it.name, "home" | "copy") && rank(it) > rank(state))
+    }
+
+    /// Returns whether the copy has `state`, for instance from a restore that was interrupted.
+    pub fn has_copy_of(&self, state: &Point) -> bool {
+        self.copy_label().is_some_and(|copy| {
+            (copy.uid, copy.generation, to_ms(copy.synced))
+                == (state.uid, state.generation, state.at_ms)
+        })
+    }
+
+    /// Makes points of the HOME and the copy, so that no agent starts with either of them.
+    pub fn leave_all(&self) -> Result<(), StoreError> {
+        let mut work: Work = Work::start(self)?;
+        work.leave_copy()?;
+        work.leave_home().map(drop)
+    }
+
+    /// Makes `directory`, which has `state`, the copy. The present copy becomes a point.
+    pub fn adopt_copy(&self, directory: &Path, state: &Point) -> Result<(), StoreError> {
         sync(directory)?;
         let mut work = Work::start(self)?;
         work.leave_copy()?;
@@ -68,7 +88,6 @@ impl HomeStore {
             bytes: state.bytes,
             origin: Origin { cluster: self.cluster, ..Origin::default() },
             synced: UNIX_EPOCH + Duration::from_millis(state.at_ms),
-        })?;
-        Ok(true)
+        })
     }
 }

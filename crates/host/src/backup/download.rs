@@ -3,7 +3,7 @@
 //! Restic writes into a separate directory, so that a download that fails changes no HOME.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     io,
     path::{Path, PathBuf},
 };
@@ -14,47 +14,26 @@ use fleet_proto::{
     error::target_failed,
     host::{DownloadHomeRequest, DownloadHomeResponse, Point},
 };
-use fleet_restic::{
-    Restic, ResticError, fresh_directory, in_background, remove_directory, work_directory,
-};
+use fleet_restic::{Restic, ResticError, in_background, work_directory};
 use fleet_types::{AgentId, ClusterId};
 use tonic::Status;
 
+pub use super::fetching::{SavedHome, download_each};
+use super::fetching::{clear, fetch, finish};
 use crate::{homes::backup_files::download, host::Host};
 
-/// Most HOMEs that a call of restic names. For more, restic restores the whole snapshot, because it
-/// compares each file with each name.
-const NAMED_MAX: usize = 100;
-
-/// A HOME in a backup.
-pub struct SavedHome {
-    /// Name of the agent.
-    pub agent: AgentId,
-    /// Id of the snapshot that has the files.
-    pub snapshot: String,
-    /// Owner, generation and time of the HOME.
-    pub state: Point,
-    /// Set if the agent of this name was deleted.
-    pub is_deleted: bool,
-}
-
-/// Restores some HOMEs of a snapshot into `to`, and returns their directories in the same order.
-fn fetch(
+/// Downloads one HOME below `to`, and returns its directory.
+pub(super) fn fetch_home(
     restic: &Restic,
-    snapshot: &str,
-    agents: &[&AgentId],
+    request: &DownloadHomeRequest,
+    agent: &AgentId,
     to: &Path,
-) -> Result<Vec<PathBuf>, ResticError> {
-    let paths: Vec<String> = agents.iter().map(|agent| format!("/homes/{agent}")).collect();
-    fresh_directory(to)?;
-    restic.restore(snapshot, if paths.len() > NAMED_MAX { &[] } else { &paths }, to)?;
-    let find = |agent: &&AgentId| {
-        let directory = to.join("homes").join(agent.to_string());
-        let lacks =
-            || ResticError::Failed(format!("snapshot {snapshot} lacks the HOME of {agent}"));
-        directory.is_dir().then_some(directory).ok_or_else(lacks)
-    };
-    agents.iter().map(find).collect()
+) -> Result<PathBuf, ResticError> {
+    let state: Point = Point { bytes: request.bytes, ..Point::default() };
+    let home: SavedHome =
+        SavedHome { agent: agent.clone(), snapshot: request.snapshot.clone(), state };
+    fetch(restic, &[&home], to)?;
+    finish(&home, to)
 }
 
 fn not_stored(error: StoreError) -> ResticError {
@@ -66,63 +45,98 @@ pub(crate) async fn download_home(
     host: Host,
     request: DownloadHomeRequest,
 ) -> Result<DownloadHomeResponse, Status> {
-    let key = request.agent.unwrap_or_default();
+    let key = request.agent.clone().unwrap_or_default();
     let agent = parse_agent(&key.fleet, &key.agent);
     let agent = agent.map_err(|error| Status::invalid_argument(error.to_string()))?;
     let replacing = host.begin_replacing(&agent).await?;
-    if *replacing.homes().low_disk.borrow() {
-        return Err(target_failed("the disk with the HOMEs is nearly full: make room there"));
-    }
     let label = HomeLabel { uid: request.uid, generation: request.generation };
     let replace = move |cancelled| {
-        let restic = Restic::new(request.repository.unwrap_or_default(), cancelled)?;
+        let restic = Restic::new(request.repository.clone().unwrap_or_default(), cancelled)?;
         let homes = replacing.homes();
         let to = download(&agent);
-        let fetched = fetch(&restic, &request.snapshot, &[&agent], &to);
-        let replaced = fetched.and_then(|directories| {
-            let replaced = homes.of(&agent).adopt_home(&directories[0], label);
+        let fetched = fetch_home(&restic, &request, &agent, &to);
+        let replaced = fetched.and_then(|directory| {
+            let replaced = homes.of(&agent).adopt_home(&directory, label);
             homes.reread(&agent);
             homes.label_home(&agent, label).and(replaced).map_err(not_stored)
         });
-        remove_directory(&to)?;
+        clear(&to)?;
         Ok(DownloadHomeResponse { replaced: replaced?.unwrap_or_default() })
     };
     in_background(replace).await.map_err(target_failed)
 }
 
-/// Puts HOMEs on a machine whose daemon does not run, unless the machine has newer states.
+/// The HOMEs for which a restore of the cluster did more, or less, than download them.
+#[derive(Default)]
+pub struct Downloaded {
+    /// The HOMEs that this machine lacks, each with the reason.
+    pub failed: BTreeMap<AgentId, String>,
+    /// The agents that retain a newer state that this machine had.
+    pub kept: BTreeSet<AgentId>,
+    /// The agents whose newer state on this machine became an earlier state.
+    pub set_aside: BTreeSet<AgentId>,
+}
+
+fn with_cause(error: StoreError) -> String {
+    match error {
+        StoreError::File(file) => format!("{file}: {}", file.source),
+        error => error.to_string(),
+    }
+}
+
+/// Puts HOMEs on a machine whose daemon does not run. `agents` are all agents of the backup.
 ///
 /// Each HOME becomes a copy with the time of its backup, so that the leader prefers a newer state
-/// on any other node. `progress` gets the number of finished HOMEs after each snapshot.
+/// on any other node. A newer state on this machine stays in use, unless the backup `is_named` by
+/// the operator. `progress` gets the number of HOMEs that are here.
 ///
 /// # Errors
-/// When a HOME cannot be downloaded or stored. The caller may repeat the call.
+/// When the target stops answering, or a state cannot be set aside. The caller may repeat the call.
 pub fn download_copies(
     restic: &Restic,
     cluster: &ClusterId,
-    saved: &[SavedHome],
+    mut saved: Vec<SavedHome>,
+    agents: &BTreeSet<AgentId>,
+    is_named: bool,
     mut progress: impl FnMut(usize),
-) -> Result<(), ResticError> {
-    let store = Homes::new(Path::new(HOMES)).in_cluster(cluster);
-    let mut snapshots: BTreeMap<&str, Vec<&SavedHome>> = BTreeMap::new();
-    for home in saved {
-        snapshots.entry(&home.snapshot).or_default().push(home);
-    }
-    let to = work_directory("downloads");
-    let mut finished = 0;
-    for (snapshot, homes) in snapshots {
-        let agents: Vec<&AgentId> = homes.iter().map(|home| &home.agent).collect();
-        for (home, directory) in homes.iter().zip(fetch(restic, snapshot, &agents, &to)?) {
-            let store = store.of(&home.agent);
-            let is_adopted = store.adopt_copy(&directory, &home.state).map_err(not_stored)?;
-            if is_adopted && home.is_deleted {
-                // A new agent of this name would wait for an operator if there were only a copy.
-                let label = HomeLabel { uid: home.state.uid, generation: home.state.generation };
-                store.install("copy", label).map_err(not_stored)?;
-            }
+) -> Result<Downloaded, ResticError> {
+    let homes: Homes = Homes::new(Path::new(HOMES)).in_cluster(cluster);
+    let mut result: Downloaded = Downloaded::default();
+    let none: Point = Point::default();
+    let mut states: BTreeMap<&AgentId, &Point> = agents.iter().map(|id| (id, &none)).collect();
+    states.extend(saved.iter().map(|home| (&home.agent, &home.state)));
+    for (agent, _) in states.into_iter().filter(|(id, state)| homes.of(id).has_newer(state)) {
+        if is_named {
+            homes.of(agent).leave_all().map_err(not_stored)?;
+            result.set_aside.insert(agent.clone());
+        } else {
+            result.kept.insert(agent.clone());
         }
-        finished += homes.len();
-        progress(finished);
     }
-    Ok(remove_directory(&to)?)
+    let all: usize = saved.len();
+    saved.retain(|home| !result.kept.contains(&home.agent));
+    let present: Vec<SavedHome> =
+        saved.extract_if(.., |home| homes.of(&home.agent).has_copy_of(&home.state)).collect();
+    let mut here: usize = all - saved.len();
+    download_each(restic, &saved, &work_directory("downloads"), &mut |home, directory| {
+        let SavedHome { agent, state, .. } = home;
+        match directory.and_then(|it| homes.of(agent).adopt_copy(&it, state).map_err(with_cause)) {
+            Ok(()) => {
+                here += 1;
+                progress(here);
+            }
+            Err(why) => drop(result.failed.insert(agent.clone(), why)),
+        }
+    })?;
+    // A new agent with the name of a deleted agent would wait if there were only a copy.
+    for SavedHome { agent, state, .. } in saved.into_iter().chain(present) {
+        let label: HomeLabel = HomeLabel { uid: state.uid, generation: state.generation };
+        if !agents.contains(&agent)
+            && !result.failed.contains_key(&agent)
+            && let Err(error) = homes.of(&agent).install("copy", label)
+        {
+            result.failed.insert(agent, with_cause(error));
+        }
+    }
+    Ok(result)
 }
