@@ -247,7 +247,7 @@ pub(crate) struct Builder {
     /// openraft stops the node after an error. That would be too much, because a node without a new
     /// snapshot works well and only has a longer log.
     pub(crate) is_patient: bool,
-    /// Leaves tasks out, because a backup's queue would repeat work that is done by now.
+    /// Leaves out stored webhooks and the texts of tasks, because a restore delivers neither.
     pub(crate) omits_tasks: bool,
 }
 

@@ -119,7 +119,8 @@ impl Survivor {
         let lost: BTreeMap<NodeId, Timestamp> = lost.collect();
         let revision = Revision(self.saved.next_revision());
         let how = Circumstances { lost, at: clock::now(), revision, new_voter: None };
-        let state = recovered(&self.saved.state, &how);
+        let mut state = recovered(&self.saved.state, &how);
+        state.note_recovery(&how, &self.me.name);
         let recovery = state.cluster().map_or(1, |cluster| cluster.recovery.number);
         let path = self.data.path().join(PREPARED);
         let failed = |source| RecoveryError::Io { path: path.clone(), source };

@@ -26,7 +26,8 @@ use crate::{
         Agent, Evidence, HomeMode, HomePolicy, HomeSource, Node, NodeStatus, PendingReason,
         Predecessor,
     },
-    state::State,
+    scheduler::pending::waits_for_home,
+    state::{State, recovery::is_unplaced_since_recovery},
 };
 
 /// A HOME or a copy that a live node reported.
@@ -170,6 +171,16 @@ impl Homes {
     pub(crate) fn choose(&self, state: &State, agent: &Agent, from: Departure<'_>) -> Choice {
         let policy = agent.spec.wants.home;
         let allowance = Allowance { policy, left: from.left, is_accepted: agent.takes_any_home };
+        // A restore has failed for this HOME. Neither a young agent nor an agent with a local HOME
+        // may start empty then, because its next backup would hide the loss.
+        let is_missing: bool = waits_for_home(agent) && is_unplaced_since_recovery(agent);
+        if is_missing && !agent.takes_any_home && self.newest_of(state, &agent.id).is_none() {
+            return if self.is_complete {
+                Choice::Wait(PendingReason::HomeAway)
+            } else {
+                Choice::Later
+            };
+        }
         let Some((former, generation)) = from.former.filter(|(_, it)| *it > Generation(0)) else {
             // An earlier agent of this name had ended when this agent was created.
             let left = if from.left == Timestamp(0) { agent.created } else { from.left };
@@ -183,7 +194,7 @@ impl Homes {
             );
         };
         // An earlier release did not record when the agent left, and made no copies.
-        if policy.mode() == HomeMode::Local || from.left == Timestamp(0) {
+        if policy.mode() == HomeMode::Local && !is_missing || from.left == Timestamp(0) {
             return Choice::Any;
         }
         let known = self.reachable(state, &agent.id, from.lost);

@@ -14,16 +14,18 @@
 use alloc::{
     boxed::Box,
     collections::{BTreeMap, BTreeSet},
+    format,
     string::String,
     vec::Vec,
 };
 
-use fleet_types::{AgentClass, Epoch, Generation, NodeId, NodeName, Revision, Timestamp};
+use fleet_types::{AgentClass, AgentId, Epoch, Generation, NodeId, NodeName, Revision, Timestamp};
 
 use crate::{
     model::{
-        Agent, EventKind, Evidence, Home, Lifecycle, Node, NodeAddress, NodeStatus, PendingReason,
-        Quarantine, QuarantineCause, Record, Recovery, Role, Schedulable,
+        Agent, AuditNote, Backups, EventKind, Evidence, Home, HomeMode, Lifecycle, Node,
+        NodeAddress, NodeStatus, PendingReason, Quarantine, QuarantineCause, Record, Recovery,
+        Role, Schedulable,
     },
     state::{Moment, State},
 };
@@ -176,6 +178,7 @@ pub fn recovered(before: &State, how: &Circumstances) -> State {
             | Record::Grant(_)
             | Record::Audit(_)
             | Record::Usage(_)
+            | Record::MonthlyUsage(_)
             | Record::Notifier(_)
             | Record::Task(_)
             | Record::TaskText(_)
@@ -207,6 +210,64 @@ pub fn recovered(before: &State, how: &Circumstances) -> State {
     state.forget_old_homes();
     state.take_changed();
     state
+}
+
+/// Returns whether an agent has had no node since a recovery or a restore.
+pub(crate) fn is_unplaced_since_recovery(agent: &Agent) -> bool {
+    let former: u64 = agent.former.map_or(0, |(_, generation)| generation.0);
+    agent.placement.is_none() && agent.generation.0.saturating_sub(former) >= LEAP
+}
+
+/// These methods complete the result of [`recovered`], before any log has that state.
+impl State {
+    fn audit_root(&mut self, at: Timestamp, node: &NodeName, action: &str, of: Option<String>) {
+        let subjects: BTreeSet<String> = of.into_iter().collect();
+        let caller: String = format!("root@{node}");
+        self.record_audit(at, AuditNote::new(&caller, action, &subjects, &BTreeSet::new()));
+    }
+
+    /// Records that root has recovered the cluster on `node`.
+    pub fn note_recovery(&mut self, how: &Circumstances, node: &NodeName) {
+        self.audit_root(how.at, node, "RecoverCluster", None);
+    }
+
+    /// Records a restore from the backup with the id `snapshot`, or from a file.
+    pub fn note_restore(&mut self, how: &Circumstances, snapshot: Option<&str>) {
+        if let Some(voter) = &how.new_voter {
+            let backup: Option<String> = snapshot.map(|id| format!("backups/{id:.8}"));
+            self.audit_root(how.at, &voter.name, "RestoreCluster", backup);
+        }
+        if let Some(backups) = self.backups().cloned() {
+            let restored_from: String = snapshot.unwrap_or_default().into();
+            self.put_backups(Backups { restored: how.at, restored_from, ..backups }, how.revision);
+        }
+        // An agent that waited at the time of the backup may have run since.
+        let has_run = self.agents().values().filter(|agent| agent.left > Timestamp(0));
+        for id in has_run.map(|agent| agent.id.clone()).collect::<Vec<AgentId>>() {
+            self.note_left(&id, how.at);
+        }
+    }
+
+    /// Lets agents start with their HOMEs of a backup, because the operator has accepted that loss.
+    ///
+    /// An agent waits if its HOME is `missing`, or if the agent needs its exact HOME and that HOME
+    /// may be on a node that returns.
+    pub fn accept_restored_homes(&mut self, how: &Circumstances, missing: &BTreeSet<AgentId>) {
+        let now: Moment = Moment { at: how.at, revision: how.revision };
+        for id in self.agents().keys().cloned().collect::<Vec<AgentId>>() {
+            let Some(agent) = self.tables.agents.get_mut(&id) else { continue };
+            let may_return: bool =
+                agent.former.is_some_and(|(node, _)| self.tables.nodes.contains_key(&node));
+            if missing.contains(&id) {
+                agent.takes_any_home = false;
+                self.wait(&id, PendingReason::HomeAway, now);
+            } else if !(may_return && agent.spec.wants.home.mode() == HomeMode::Exact) {
+                agent.takes_any_home = true;
+                self.record_event(now, None, Some(id), EventKind::HomeAccepted);
+            }
+        }
+        self.forget_events();
+    }
 }
 
 /// Certainty that nothing from the time before a recovery still runs on a node.

@@ -116,3 +116,22 @@ fn an_agent_continues_with_the_home_that_the_state_does_not_know_of() {
     let placement = state.agent(&id("strict")).unwrap().placement.clone().unwrap();
     assert_eq!((placement.node, placement.home), (nodes[0], None));
 }
+
+#[test]
+fn an_agent_whose_home_is_not_restored_waits_even_if_it_is_young() {
+    let (mut state, nodes) = cluster(&[SIZE; 2]);
+    for name in ["failed", "sound"] {
+        let (to, admission) = (Some(nodes[1]), Admission::Overcommit);
+        create(&mut state, 1_300, fleet(0), name, to, asking(PLAIN), admission).unwrap();
+    }
+    let lost = [(nodes[1], NOW)].into();
+    let how = Circumstances { lost, at: NOW, revision: Revision(5_000 + LEAP), new_voter: None };
+    let mut state = recovered(&state, &how);
+    state.accept_restored_homes(&how, &[id("failed")].into());
+    register(&mut state, nodes[0], sized(SIZE));
+    let homes = Homes { is_complete: true, ..Homes::default() };
+    assert_eq!(place(&mut state, Some(&homes)), ["sound"]);
+    let accept = Operation::AcceptHome(AcceptHome { agent: id("failed") });
+    apply(&mut state, 3_000_000, &command(accept)).unwrap();
+    assert_eq!(place(&mut state, Some(&homes)), ["failed", "sound"]);
+}

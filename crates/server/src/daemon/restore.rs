@@ -3,11 +3,18 @@
 //! The machine gets the keys of the voters and becomes the only voter. The other nodes come back by
 //! themselves, because they accept its certificate; see `leader/meeting.rs`.
 
-use std::{collections::BTreeMap, fs};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs,
+    path::Path,
+};
 
 use fleet_client::{Context, Identity};
 use fleet_control::{
-    auth::pki::{self, Authority},
+    auth::{
+        pki::{self, Authority},
+        sealing::{Sealed, seal_credentials},
+    },
     backup::{
         Backup,
         catalog::Catalog,
@@ -17,13 +24,14 @@ use fleet_control::{
     recovery::{OtherVoter, answering, nodes_of, voters_of},
 };
 use fleet_core::{
-    AcceptHome, Agent, Circumstances, Command, HomeMode, NewVoter, Operation, State, apply,
-    recovered,
+    Circumstances, Command, NewVoter, Operation, State, apply, commands::SetBackupTarget,
+    model::BackupTarget, recovered,
 };
-use fleet_host::backup::{SavedHome, download_copies};
-use fleet_proto::convert::api::voter;
+pub use fleet_host::backup::Downloaded;
+use fleet_host::backup::{SavedHome, download_copies, download_each};
+use fleet_proto::{convert::api::voter, host::Repository};
 use fleet_runtime::clock;
-use fleet_types::{ClusterId, NodeId, Revision, Timestamp};
+use fleet_types::{AgentId, ClusterId, NodeId, Revision, Timestamp};
 
 use super::setup::{self, Place, SetupError, random_hex};
 
@@ -36,28 +44,51 @@ pub struct Restore {
     /// The identity with which this machine asks other nodes, which answer only voters.
     as_voter: Identity,
     node: NodeId,
-    /// The HOMEs that this machine has downloaded; none for a backup without HOMEs.
-    catalog: Option<Catalog>,
+    /// The backup at a target; none for a backup without HOMEs.
+    origin: Option<Origin>,
+    /// The agents whose HOMEs are not restored.
+    missing: BTreeSet<AgentId>,
 }
 
-/// Lets agents start with their HOMEs of the backup, because the operator has accepted that loss.
+/// The place of a backup at a target.
+pub struct Origin {
+    /// The location and the credentials that have opened the repository.
+    pub repository: Repository,
+    /// Id of the snapshot with the state.
+    pub snapshot: String,
+    /// Set if the operator has chosen this backup.
+    pub is_named: bool,
+}
+
+fn saved_homes(catalog: &Catalog) -> Vec<SavedHome> {
+    let saved = catalog.homes.iter().filter_map(|(name, entry)| {
+        let snapshot: String = entry.snapshot.clone();
+        Some(SavedHome { agent: name.parse().ok()?, snapshot, state: entry.state() })
+    });
+    saved.collect()
+}
+
+/// Downloads all HOMEs of a backup below `scratch` as a restore would, and deletes `scratch`.
 ///
-/// An agent still waits if the backup failed to store its HOME and has no earlier state of it, or
-/// if the agent needs its exact HOME and that may be on a node that returns.
-fn accept_homes(state: &mut State, catalog: &Catalog, how: &Circumstances) {
-    let is_accepted = |agent: &&Agent| {
-        let name = agent.id.to_string();
-        let may_return = agent.former.is_some_and(|(node, _)| state.nodes().contains_key(&node));
-        (catalog.homes.contains_key(&name) || !catalog.failed.contains_key(&name))
-            && !(may_return && agent.spec.wants.home.mode() == HomeMode::Exact)
-    };
-    let agents = state.agents().values().map(Box::as_ref).filter(is_accepted);
-    let accepted: Vec<_> = agents.map(|agent| agent.id.clone()).collect();
-    for agent in accepted {
-        let operation = Operation::AcceptHome(AcceptHome { agent });
-        let command = Command { at: how.at, request: None, operation, audit: None };
-        apply(state, how.revision.0, &command).expect("the agent exists");
-    }
+/// Returns the HOMEs that failed, each with the reason. `progress` gets the number of HOMEs with a
+/// result, after each HOME.
+///
+/// # Errors
+/// When the target stops answering.
+pub fn rehearse(
+    restic: &Restic,
+    catalog: &Catalog,
+    scratch: &Path,
+    mut progress: impl FnMut(usize),
+) -> Result<BTreeMap<String, String>, ResticError> {
+    let mut failed: BTreeMap<String, String> = BTreeMap::new();
+    let mut finished: usize = 0;
+    download_each(restic, &saved_homes(catalog), scratch, &mut |home, result| {
+        failed.extend(result.err().map(|why| (home.agent.to_string(), why)));
+        finished += 1;
+        progress(finished);
+    })?;
+    Ok(failed)
 }
 
 impl Restore {
@@ -77,7 +108,16 @@ impl Restore {
         let identity =
             Identity { cluster: cluster.clone(), ca_pem, certificate_pem, key_pem, own: None };
         let as_voter = authority.issue_voter(node)?;
-        Ok(Self { backup, secrets, cluster, identity, as_voter, node, catalog: None })
+        Ok(Self {
+            backup,
+            secrets,
+            cluster,
+            identity,
+            as_voter,
+            node,
+            origin: None,
+            missing: BTreeSet::new(),
+        })
     }
 
     /// Returns the names of the grants that work after the restore, even if they were revoked
@@ -105,27 +145,60 @@ impl Restore {
         answers.into_iter().map(|(voter, _)| voter.name.clone()).collect()
     }
 
+    /// Returns the workers of the backup by name, each with the agents that ran there.
+    pub fn workers(&self) -> BTreeMap<String, Vec<AgentId>> {
+        let state: &State = &self.backup.saved.state;
+        let voters: BTreeSet<NodeId> = self.voters().iter().map(|voter| voter.node).collect();
+        let workers = state.nodes().values().filter(|node| !voters.contains(&node.id));
+        workers.map(|it| (it.name.to_string(), state.placed_on(it.id).cloned().collect())).collect()
+    }
+
     /// Downloads the HOMEs of the backup to this machine, which must be no node. `progress` gets
-    /// the number of finished HOMEs from time to time.
+    /// the number of HOMEs that are here.
     ///
     /// # Errors
-    /// When a HOME cannot be downloaded or stored.
+    /// When the target stops answering. The failure of a HOME is part of the result.
     pub fn download_homes(
         &mut self,
         restic: &Restic,
-        catalog: Catalog,
+        catalog: &Catalog,
+        origin: Origin,
         progress: impl FnMut(usize),
-    ) -> Result<(), ResticError> {
-        let state = &self.backup.saved.state;
-        let saved = catalog.homes.iter().filter_map(|(name, entry)| {
-            let agent = name.parse().ok()?;
-            let is_deleted = state.agent(&agent).is_none();
-            let snapshot = entry.snapshot.clone();
-            Some(SavedHome { agent, snapshot, state: entry.state(), is_deleted })
-        });
-        download_copies(restic, &self.cluster, &saved.collect::<Vec<_>>(), progress)?;
-        self.catalog = Some(catalog);
-        Ok(())
+    ) -> Result<Downloaded, ResticError> {
+        let agents: BTreeSet<AgentId> = self.backup.saved.state.agents().keys().cloned().collect();
+        let saved: Vec<SavedHome> = saved_homes(catalog);
+        let mut result: Downloaded =
+            download_copies(restic, &self.cluster, saved, &agents, origin.is_named, progress)?;
+        for (name, why) in catalog.failed.iter().filter(|it| !catalog.homes.contains_key(it.0)) {
+            let agent: Option<AgentId> = name.parse().ok().filter(|it| !result.kept.contains(it));
+            result.failed.extend(agent.map(|it| (it, format!("the backup lacks it: {why}"))));
+        }
+        self.missing = result.failed.keys().cloned().collect();
+        self.origin = Some(origin);
+        Ok(result)
+    }
+
+    /// Returns the state with which the cluster continues.
+    fn next_state(&self, how: &Circumstances) -> State {
+        let mut state: State = recovered(&self.backup.saved.state, how);
+        state.note_restore(how, self.origin.as_ref().map(|origin| origin.snapshot.as_str()));
+        let Some(origin) = &self.origin else { return state };
+        state.accept_restored_homes(how, &self.missing);
+        // The location and the credentials in the backup may have been replaced since.
+        if let Some(backups) = state.backups().filter(|backups| backups.is_on) {
+            let Repository { location, credentials } = origin.repository.clone();
+            let Sealed { salt, bytes: sealed } = seal_credentials(
+                &self.secrets.sealing,
+                &location,
+                &credentials.unwrap_or_default(),
+            );
+            let target: Option<BackupTarget> =
+                Some(BackupTarget { location, salt, sealed, ..backups.target.clone() });
+            let operation: Operation = Operation::SetBackupTarget(SetBackupTarget { target });
+            let command: Command = Command { at: how.at, request: None, operation, audit: None };
+            apply(&mut state, how.revision.0, &command).expect("the backup has a cluster");
+        }
+        state
     }
 
     /// Makes this machine the only voter of the cluster, and returns the operator's context.
@@ -136,10 +209,10 @@ impl Restore {
     /// When the machine is a node already, its name is taken, or a file cannot be written.
     pub fn restore(self, data: &DataDir, place: &Place) -> Result<Context, SetupError> {
         let saved = &self.backup.saved;
-        // Copies of HOMEs are newer than the backup, so they are accepted.
-        let taken = Timestamp(self.backup.description.taken_ms);
+        // Nobody knows when the voters were lost, so their agents may have run until now.
+        let at: Timestamp = clock::now();
         let lost: BTreeMap<NodeId, Timestamp> =
-            self.voters().iter().map(|voter| (voter.node, taken)).collect();
+            self.voters().iter().map(|voter| (voter.node, at)).collect();
         let mut left = saved.state.nodes().values().filter(|node| !lost.contains_key(&node.id));
         if left.any(|node| node.name == place.name) {
             return Err(SetupError::NameTaken(place.name.clone()));
@@ -150,12 +223,9 @@ impl Restore {
             address: place.address.clone(),
             storage: storage.clone(),
         };
-        let (at, revision) = (clock::now(), Revision(self.node.0));
+        let revision: Revision = Revision(self.node.0);
         let how = Circumstances { lost, at, revision, new_voter: Some(new_voter) };
-        let mut state = recovered(&saved.state, &how);
-        if let Some(catalog) = &self.catalog {
-            accept_homes(&mut state, catalog, &how);
-        }
+        let state: State = self.next_state(&how);
         data.claim()?;
         let raft = data.raft();
         let failed = |source| DataDirError::Io { path: raft.clone(), source };

@@ -1,6 +1,9 @@
 //! Reads a backup straight from its target, for the command `restore`.
 
-use std::io::{IsTerminal, stdin};
+use std::{
+    io::{IsTerminal, stdin},
+    path::{Path, PathBuf},
+};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use fleet_control::{
@@ -12,12 +15,17 @@ use fleet_control::{
     },
 };
 use fleet_proto::{convert::api::timestamp, host::Repository, v1};
+use fleet_server::restore::Origin;
 
 use super::{Credentials, stored::table};
 use crate::{commands::secret::ask, output::number_of};
 
 /// A backup at a target, whose state is downloaded.
 pub struct Source {
+    /// Id of the backup, for people.
+    pub id: String,
+    /// The place of the backup.
+    pub origin: Origin,
     /// The way to the target.
     pub restic: Restic,
     /// The HOMEs in the backup.
@@ -37,12 +45,19 @@ fn read_password() -> Result<String> {
     Ok(text.trim().to_owned())
 }
 
-fn open(location: &str, mut credentials: v1::BackupCredentials) -> Result<Restic, ResticError> {
+fn open(
+    location: &str,
+    mut credentials: v1::BackupCredentials,
+    scratch: Option<&Path>,
+) -> Result<(Restic, Repository), ResticError> {
     let open = |credentials: &v1::BackupCredentials| {
         let credentials = Some(credentials.clone());
         let repository = Repository { location: location.into(), credentials };
-        let restic = Restic::new(repository, Default::default())?;
-        restic.id().map(|_| restic)
+        let mut restic: Restic = Restic::new(repository.clone(), Default::default())?;
+        if let Some(scratch) = scratch {
+            restic = restic.with_cache(scratch.join("cache"));
+        }
+        restic.id().map(|_| (restic, repository))
     };
     match (open(&credentials), credentials.password.parse::<RecoveryCode>()) {
         // People copy the code from paper, in any case and with any spaces.
@@ -72,23 +87,37 @@ fn choose(listing: &Listing, id: Option<&str>) -> Result<Stored> {
         cluster_id: backup.cluster.clone(),
         homes: backup.homes,
         failed_homes: backup.failed,
+        ..Default::default()
     };
     let all: Vec<v1::Backup> = all.iter().map(show).collect();
     bail!("{why}: choose one of these with --backup ID\n{}", table(&all))
 }
 
-/// Downloads the state of a backup.
+/// Downloads the state of a backup. With `scratch`, restic writes only below that directory.
 ///
 /// # Errors
 /// When the target cannot be read, or has no such backup.
-pub fn fetch(location: &str, id: Option<&str>, given: &Credentials) -> Result<(Backup, Source)> {
+pub fn fetch(
+    location: &str,
+    id: Option<&str>,
+    given: &Credentials,
+    scratch: Option<&Path>,
+) -> Result<(Backup, Source)> {
     let mut credentials = given.read(location)?;
     if credentials.password.is_empty() {
         credentials.password = read_password()?;
     }
-    let restic = open(location, credentials).context("nothing was changed")?;
-    let stored = choose(&Listing::read(&restic)?, id)?;
-    let (backup, code, catalog) = fetch_state(&restic, &stored, &work_directory("downloads"))?;
+    let (restic, repository) =
+        open(location, credentials, scratch).context("nothing was changed")?;
+    let listing: Listing = Listing::read(&restic)?;
+    let stored = choose(&listing, id)?;
+    let to: PathBuf = scratch.map_or_else(|| work_directory("state"), |it| it.join("state"));
+    let (backup, code, catalog) = fetch_state(&restic, &stored, &to).with_context(|| {
+        let others = listing.backups().into_iter().filter(|it| it.snapshot != stored.snapshot);
+        let others: Vec<String> = others.map(|it| short_id(&it.snapshot)).collect();
+        let id: String = short_id(&stored.snapshot);
+        format!("the state in backup {id} cannot be read (others, for --backup: {others:?})")
+    })?;
     let homes = number_of(catalog.homes.len(), "HOME");
     eprintln!("backup {} has {homes}", short_id(&stored.snapshot));
     for (name, why) in &catalog.failed {
@@ -98,5 +127,6 @@ pub fn fetch(location: &str, id: Option<&str>, given: &Credentials) -> Result<(B
         };
         eprintln!("warning: {name} has {instead}, because the backup failed: {why}");
     }
-    Ok((backup, Source { restic, catalog, code }))
+    let origin: Origin = Origin { repository, snapshot: stored.snapshot, is_named: id.is_some() };
+    Ok((backup, Source { id: short_id(&origin.snapshot), origin, restic, catalog, code }))
 }

@@ -9,7 +9,11 @@ use anyhow::{Context as _, Result, bail, ensure};
 use clap::Parser;
 use fleet_client::Context;
 use fleet_control::{backup::Backup, data_dir::DataDir};
-use fleet_server::{restore, setup::Place};
+use fleet_server::{
+    restore::{self, Downloaded},
+    setup::Place,
+};
+use fleet_types::AgentId;
 use prost_types::Timestamp;
 
 use crate::{
@@ -24,8 +28,12 @@ use crate::{
         machine::recover::{confirm, confirm_unknown, list},
         machine::setup::{Address, place, start, warn},
     },
+    exit::UNHEALTHY,
     output::{age, number_of, size},
 };
+
+/// Number of lines that report the progress of the download.
+const PROGRESS_LINES: usize = 10;
 
 /// Arguments of `restore`.
 #[derive(Parser)]
@@ -84,6 +92,78 @@ async fn confirm_loss(restore: &restore::Restore, at: &Timestamp) -> Result<()> 
     confirm_unknown("The backup", at)
 }
 
+/// The facts about HOMEs and backups that the operator reads after a restore.
+#[derive(Default)]
+struct Report {
+    lines: Vec<String>,
+    lacks_homes: bool,
+}
+
+fn names<'a>(agents: impl IntoIterator<Item = &'a AgentId>) -> String {
+    agents.into_iter().map(AgentId::to_string).collect::<Vec<String>>().join(", ")
+}
+
+/// Names the agents that do not simply get their HOMEs of the backup `id`.
+fn exceptions(restore: &restore::Restore, downloaded: &Downloaded, id: &str) -> Vec<String> {
+    let Downloaded { failed, kept, set_aside } = downloaded;
+    let command: String = format!("fleet-cluster backup restore AGENT --backup {id}");
+    let mut lines: Vec<String> = Vec::new();
+    if !kept.is_empty() {
+        lines.push(format!(
+            "These agents keep a newer HOME that this machine had: {}. To use the backup: {command}",
+            names(kept)
+        ));
+    }
+    if !set_aside.is_empty() {
+        lines.push(format!(
+            "This machine had newer HOMEs of {}. They are set aside for a week: fleet-cluster \
+             agent home list AGENT",
+            names(set_aside)
+        ));
+    }
+    for (worker, agents) in restore.workers() {
+        let agents: String = if agents.is_empty() { "none".into() } else { names(&agents) };
+        lines.push(format!(
+            "If {worker} returns, its agents ({agents}) and those of which it has copies continue \
+             with its newer files. To use the backup: {command}"
+        ));
+    }
+    let warn = |(agent, why)| format!("warning: the HOME of {agent} is NOT restored: {why}");
+    lines.extend(failed.iter().map(warn));
+    if !failed.is_empty() {
+        lines.push(format!(
+            "The cluster is restored without {}, and each such agent waits.\n\
+             - To try again, or with another ID of `backup list`: {command}\n\
+             - To start without the HOME: fleet-cluster agent home accept AGENT",
+            number_of(failed.len(), "HOME")
+        ));
+    }
+    lines
+}
+
+/// Downloads the HOMEs of a backup.
+fn download(restore: &mut restore::Restore, source: Source) -> Result<Report> {
+    let Source { id, origin, restic, catalog, .. } = source;
+    let all: usize = catalog.homes.len();
+    let bytes: u64 = catalog.homes.values().map(|home| home.bytes).sum();
+    eprintln!("downloading {} with {}", number_of(all, "HOME"), size(bytes));
+    let progress = |here: usize| {
+        if here == all || here.is_multiple_of(all.div_ceil(PROGRESS_LINES)) {
+            eprintln!("{here} of {all} are here");
+        }
+    };
+    let mut lines: Vec<String> = vec![format!(
+        "New backups go to {} with the credentials that you gave, and the first one becomes the \
+         latest backup. All earlier backups stay for a week.",
+        origin.repository.location
+    )];
+    let downloaded: Downloaded = restore
+        .download_homes(&restic, &catalog, origin, progress)
+        .context("the cluster is not restored; mend the cause, and repeat the command")?;
+    lines.extend(exceptions(restore, &downloaded, &id));
+    Ok(Report { lines, lacks_homes: !downloaded.failed.is_empty() })
+}
+
 /// Carries out `restore`.
 pub async fn run(global: &Global, args: Restore) -> Result<ExitCode> {
     let (_, data, place) = place(&args.place, None)?;
@@ -92,7 +172,7 @@ pub async fn run(global: &Global, args: Restore) -> Result<ExitCode> {
             // The download must not touch the HOMEs of a node.
             data.claim()?;
             let (backup, source) =
-                source::fetch(location, args.backup.as_deref(), &args.credentials)?;
+                source::fetch(location, args.backup.as_deref(), &args.credentials, None)?;
             (backup, Some(source))
         }
         None => {
@@ -119,20 +199,20 @@ pub async fn run(global: &Global, args: Restore) -> Result<ExitCode> {
     let secrets = backup.keys(&code)?;
     let mut restore = restore::Restore::new(backup, secrets)?;
     confirm_loss(&restore, &at).await?;
-    if let Some(Source { restic, catalog, .. }) = source {
-        let all = catalog.homes.len();
-        let bytes = catalog.homes.values().map(|home| home.bytes).sum();
-        eprintln!("downloading {} with {}", number_of(all, "HOME"), size(bytes));
-        let progress = |finished| eprintln!("{finished} of {all} are here");
-        let downloaded = restore.download_homes(&restic, catalog, progress);
-        downloaded
-            .context("the cluster is not restored; mend the cause, and repeat the command")?;
-    }
+    let report: Option<Report> = source.map(|it| download(&mut restore, it)).transpose()?;
+    let Report { lines, lacks_homes } = report.unwrap_or_default();
     ensure!(restore.answering().await.is_empty(), "a voter answers again: nothing was changed");
     finish(restore, &data, &place, &path)?;
+    eprintln!(
+        "Tasks that were open at the backup do not run again. The cluster knows neither later \
+         tasks nor their keys."
+    );
+    for line in lines {
+        eprintln!("{line}");
+    }
     start(&args.place).await?;
     eprintln!("next, to add a machine: fleet-cluster token create");
-    Ok(ExitCode::SUCCESS)
+    Ok(if lacks_homes { ExitCode::from(UNHEALTHY) } else { ExitCode::SUCCESS })
 }
 
 /// Makes this machine the voter, and says how operators get in.

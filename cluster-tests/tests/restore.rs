@@ -1,0 +1,104 @@
+//! A restore destroys nothing, says what is true, and gets past a damaged HOME.
+
+use std::{fs, path::Path, time::Instant};
+
+use cluster_tests::{CALM, Cluster, Said, until};
+
+use crate::backup_target::{KEEP_TWO, create, ids, memory, remember, restic};
+
+const PAY: [&str; 7] =
+    ["task", "submit", "f/payer", "--key", "pay-17", "--", "echo paid >> memory"];
+const DEEP: &str = "$(printf '%0202d/' $(seq 20))";
+
+fn shell(cluster: &Cluster, agent: &str, script: &str) -> String {
+    cluster.ok(&["agent", "exec", agent, "--", "sh", "-ec", script])
+}
+
+fn restore(cluster: &Cluster, folder: &Path, options: &[&str]) -> Said {
+    let place = ["--advertise", "10.87.0.2", "--name", "n2", "--no-start"];
+    let restore = [&["restore", "--from", folder.to_str().unwrap()], &place[..], options].concat();
+    cluster.on_with(2, &[], &restore, "another password\nn1\ndone\n")
+}
+
+/// Changes a byte in the middle of the largest object.
+fn damage(folder: &Path) {
+    let list = |path: &Path| fs::read_dir(path).unwrap().map(|entry| entry.unwrap().path());
+    let objects = list(&folder.join("data")).flat_map(|path| list(&path));
+    let largest = objects.max_by_key(|path| path.metadata().unwrap().len()).unwrap();
+    let mut bytes = fs::read(&largest).unwrap();
+    let middle = bytes.len() / 2;
+    bytes[middle] ^= 1;
+    fs::write(largest, bytes).unwrap();
+}
+
+/// Creates the agents, and returns the names of a finished task and of an open task.
+fn populate(cluster: &Cluster) -> [String; 2] {
+    cluster.ok(&["fleet", "create", "f"]);
+    create(cluster, "f/odd", &[]);
+    create(cluster, "f/hurt", &["--home", "local"]);
+    shell(cluster, "f/odd", &format!("mkdir -p {DEEP}; mkfifo pipe; ln -s $(printf '\\351') link"));
+    let payer = ["agent", "create", "f/payer", "--runtime", "command", "--allow-overcommit"];
+    cluster.ok(&[&payer[..], &["--", "sh"]].concat());
+    let paid = cluster.ok(&PAY);
+    cluster.ok(&["task", "wait", paid.trim()]);
+    [paid, cluster.ok(&["task", "submit", "f/payer", "sleep 3600"])].map(|it| it.trim().to_owned())
+}
+
+/// Returns the loss that the events state for an agent, in seconds.
+fn stated_loss(cluster: &Cluster) -> f64 {
+    let events = cluster.ok(&["events"]);
+    let after = events.rsplit_once("may be up to ").unwrap_or_else(|| panic!("{events}")).1;
+    after.split(' ').next().unwrap().parse().unwrap()
+}
+
+#[test]
+fn a_damaged_home_waits_alone_and_a_named_backup_is_neither_mixed_nor_removed() {
+    let mut cluster = Cluster::hosts(1).form(1, CALM);
+    let [paid, open] = populate(&cluster);
+    let (before, folder) = (cluster.shared().join("before"), cluster.shared().join("backups"));
+    fs::create_dir(&before).unwrap();
+    let set = cluster.cli(&[&["backup", "to", before.to_str().unwrap()], &KEEP_TWO[..]].concat());
+    assert!(set.code == 0 && set.err.contains("f/odd: pipe (a socket"), "{set:?}");
+    let first_ended = Instant::now();
+    remember(&cluster, "f/odd", "bad");
+    shell(&cluster, "f/hurt", "head -c 400K /dev/urandom > large");
+    cluster.ok(&["backup", "now"]);
+    let earlier = ids(&cluster);
+    cluster.power_off(1);
+    cluster.add_hosts(2);
+    fs::rename(before, &folder).unwrap();
+    let file = cluster.shared().join("password");
+    fs::write(&file, "another password").unwrap();
+    let passwd = ["key", "passwd", "--new-password-file", file.to_str().unwrap()];
+    restic(&folder, set.out.trim(), &passwd);
+    damage(&folder);
+
+    let said = restore(&cluster, &folder, &[]);
+    assert!(said.code == 6 && said.err.contains("HOME of f/hurt is NOT restored"), "{said:?}");
+    println!("{}", said.err);
+    cluster.start(2);
+    assert_eq!(memory(&cluster, "f/odd"), "bad");
+    shell(&cluster, "f/odd", &format!("test -d {DEEP}; test $(readlink link) = $(printf '\\351')"));
+    assert_eq!(cluster.ok(&PAY).trim(), paid);
+    cluster.ok(&["task", "wait", &paid]);
+    assert_eq!(memory(&cluster, "f/payer"), "paid");
+    assert!(cluster.ok(&["task", "get", &open, "-o", "json"]).contains("RECOVERED"));
+    let audit = cluster.ok(&["audit"]);
+    assert!(audit.contains("RestoreCluster") && audit.contains(&earlier[0]), "{audit}");
+    assert_eq!(cluster.agent("f/hurt")["waitsForHome"], true);
+    cluster.ok(&["backup", "restore", "f/hurt", "--backup", &earlier[1]]);
+    assert_eq!(memory(&cluster, "f/hurt"), "f/hurt");
+    until(120, "a complete backup", || (cluster.cli(&["backup", "now"]).code == 0).then_some(()));
+
+    cluster.power_off(2);
+    cluster.mend(2);
+    fs::remove_dir_all(cluster.folder(2, "data")).unwrap();
+    fs::create_dir(cluster.folder(2, "data")).unwrap();
+    let lost = first_ended.elapsed().as_secs_f64();
+    let said = restore(&cluster, &folder, &["--backup", &earlier[1]]);
+    assert!(said.code == 0 && said.err.contains("newer HOMEs of f/hurt, f/odd"), "{said:?}");
+    cluster.start(2);
+    assert_eq!(memory(&cluster, "f/odd"), "f/odd");
+    assert!(cluster.ok(&["agent", "home", "list", "f/odd"]).contains("left-"));
+    assert!(stated_loss(&cluster) >= lost);
+}
