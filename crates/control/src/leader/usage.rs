@@ -10,12 +10,14 @@ use fleet_proto::{
     convert::usage::parse_tally,
     host::{Counter, Reserved},
 };
+use fleet_raft::Node;
 use fleet_runtime::clock;
 use fleet_types::{AgentId, Day, FleetName, NodeId};
 use tokio::time::Instant;
 use tonic::Status;
 
 use super::{Leader, Ledger};
+use crate::proposer::Proposer;
 
 /// Assumed size of a total or a line in a command, in bytes.
 const ROW_BYTES: usize = 256;
@@ -100,20 +102,25 @@ impl Meters {
     pub fn problems(&self) -> BTreeMap<NodeId, String> {
         self.problems.lock().expect("no holder panics").clone()
     }
+
+    /// Commits all sums that the hosts have reported.
+    ///
+    /// # Errors
+    /// The error of the proposer. The next call repeats the sums that the state lacks.
+    pub async fn commit(&self, raft: &Node, proposer: &Proposer) -> Result<(), Status> {
+        let know_bills: bool = raft.rules() >= RULES_OF_BILLS;
+        for command in raft.read(|state| self.ledger.news(state, know_bills)) {
+            let bytes: usize = command.usage.iter().map(Usage::rows).sum::<usize>() * ROW_BYTES;
+            let record: Operation = Operation::RecordUsage(command);
+            proposer.commit(None, bytes, Box::new(|_| Ok(record))).await?;
+        }
+        Ok(())
+    }
 }
 
-/// Commits all sums that the hosts have reported.
-///
-/// # Errors
-/// The error of the proposer. The next call repeats the sums that the state lacks.
+/// Calls [`Meters::commit`] for a duty of the leader.
 pub(super) async fn commit(leader: &Leader) -> Result<(), Status> {
-    let know_bills: bool = leader.raft.rules() >= RULES_OF_BILLS;
-    for command in leader.raft.read(|state| leader.meters.ledger.news(state, know_bills)) {
-        let bytes: usize = command.usage.iter().map(Usage::rows).sum::<usize>() * ROW_BYTES;
-        let record: Operation = Operation::RecordUsage(command);
-        leader.proposer.commit(None, bytes, Box::new(|_| Ok(record))).await?;
-    }
-    Ok(())
+    leader.meters.commit(&leader.raft, &leader.proposer).await
 }
 
 /// Commits the reported sums. Never returns.
