@@ -3,7 +3,15 @@
 //! A HOME contains credentials, so a node may read only the HOMEs that the leader wants it to copy.
 //! The leader gives the reader a permission, and the source a key to check the permission. Each
 //! node has a key of its own, so that no node can make permissions for another node.
+//!
+//! A signature has no end, so the source also requires that the reader is among its [`Readers`].
 
+use std::{collections::BTreeSet, sync::Mutex};
+
+use fleet_proto::{
+    convert::host::parse_agent,
+    host::{AgentKey, HomeReader, HomeReaders},
+};
 use fleet_types::{AgentId, NodeId};
 use hmac::{Hmac, Mac};
 use sha2::Sha256;
@@ -56,9 +64,63 @@ impl Permission<'_> {
     }
 }
 
+type Named = BTreeSet<(AgentId, NodeId)>;
+
+/// The nodes that may read the HOMEs on this node, as a leader has last named them.
+///
+/// A leader of release 0.3.0 names no readers, and every signed permission counts then.
+pub struct Readers(Mutex<Option<Named>>);
+
+impl Default for Readers {
+    fn default() -> Self {
+        Self(Mutex::new(Some(Named::new())))
+    }
+}
+
+impl Readers {
+    /// Takes the leader's list.
+    pub fn set(&self, list: Option<HomeReaders>) {
+        let parse = |reader: &HomeReader| {
+            let key: &AgentKey = reader.agent.as_ref()?;
+            Some((parse_agent(&key.fleet, &key.agent).ok()?, NodeId(reader.node_id)))
+        };
+        let known: &mut Option<Named> = &mut self.0.lock().expect("no holder panics");
+        *known = list.and_then(|list| {
+            let mut named: Named = if list.is_complete { Named::new() } else { known.take()? };
+            named.extend(list.readers.iter().filter_map(parse));
+            Some(named)
+        });
+    }
+
+    /// Returns whether `reader` may read the files of an agent.
+    pub fn includes(&self, agent: &AgentId, reader: NodeId) -> bool {
+        let known: &Option<Named> = &self.0.lock().expect("no holder panics");
+        known.as_ref().is_none_or(|named| named.contains(&(agent.clone(), reader)))
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_reader_stays_until_a_leader_has_chosen_another_keeper() {
+        let agent: AgentId = "shop/support".parse().unwrap();
+        let readers = Readers::default();
+        let after = |list: Option<(u64, bool)>| {
+            readers.set(list.map(|(node_id, is_complete)| {
+                let agent = Some(fleet_proto::convert::host::agent_key(&agent));
+                HomeReaders { readers: vec![HomeReader { node_id, agent }], is_complete }
+            }));
+            [2, 3].map(|node| readers.includes(&agent, NodeId(node)))
+        };
+        assert_eq!(after(Some((2, false))), [true, false]);
+        assert_eq!(after(Some((3, false))), [true, true], "the leader has not decided");
+        assert_eq!(after(Some((3, true))), [false, true]);
+        assert_eq!(after(None), [true, true], "a leader of release 0.3.0");
+        assert_eq!(after(Some((2, false))), [true, true]);
+        assert_eq!(after(Some((2, true))), [true, false]);
+    }
 
     #[test]
     fn a_permission_is_for_one_reader_one_agent_and_one_source() {

@@ -2,7 +2,7 @@
 //!
 //! A call goes through these steps:
 //!
-//! 1. Check the leader's permission for the caller.
+//! 1. Check the leader's permission for the caller, and again before each message with changes.
 //! 2. Find out what the caller's copy has: from the last answer, or from the caller's list.
 //! 3. Read what differs, while the agent stands still for some milliseconds, and send it.
 //! 4. Remember what the copy has now. After a failure, remember what it had before.
@@ -10,7 +10,8 @@
 use std::{
     cell::RefCell,
     io,
-    path::Path,
+    os::unix::fs::MetadataExt,
+    path::{Path, PathBuf},
     time::{Duration, Instant},
 };
 
@@ -27,7 +28,7 @@ use fleet_proto::{
 };
 use fleet_types::{AgentId, NodeId, Principal};
 use prost::Message;
-use tokio::sync::mpsc;
+use tokio::{runtime::Handle, sync::mpsc};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Request, Response, Status, Streaming};
 
@@ -36,7 +37,7 @@ use crate::{
         copying::{BASE_UNKNOWN, HOME_NOT_READ},
         pacing::{FROZEN_AGEING, Pacing},
         served::Served,
-        serving::{Remembered, Rest},
+        serving::{DOWNLOADED, Remembered, Rest, Serving},
         writes::EarlyRound,
     },
     host::Host,
@@ -69,6 +70,7 @@ struct Call {
     reader: NodeId,
     copy: Remembered,
     answers: Answers,
+    runtime: Handle,
 }
 
 /// Passes calls of `fleet_home` to the control group of an agent. It looks for the group at each
@@ -147,7 +149,9 @@ impl Call {
     /// Sends the difference, and remembers what the copy has then. This blocks.
     fn answer(mut self) {
         self.copy.early_round = None;
-        let last = self.send().inspect_err(|status| {
+        let sent: Result<SyncResponse, Status> =
+            if self.start.point == DOWNLOADED { self.send_download() } else { self.send() };
+        let last = sent.inspect_err(|status| {
             tracing::debug!(agent = %self.agent, reader = self.reader.0, %status, "a HOME is not copied");
         });
         // A failed round leaves the index as it was, so that the next one need not read everything.
@@ -157,6 +161,27 @@ impl Call {
         }
         // This fails if the caller has gone, who then calls again.
         let _ = self.answers.blocking_send(last);
+    }
+
+    /// Sends the HOME that this node has downloaded for the caller, and returns the last message.
+    fn send_download(&mut self) -> Result<SyncResponse, Status> {
+        let serving: &Serving = &self.host.homes().serving;
+        let key: (AgentId, NodeId) = (self.agent.clone(), self.reader);
+        let path: Option<PathBuf> =
+            serving.downloads.lock().expect("no holder panics").get(&key).cloned();
+        let path: PathBuf = path.ok_or_else(|| not_read("the restore has ended"))?;
+        let round: Round =
+            self.read(&path, path.metadata().map_err(not_read)?.uid(), false, false)?;
+        let end: SyncEnd = SyncEnd {
+            base: rand::random_range(1..=u64::MAX),
+            generation: self.start.generation,
+            line: rand::random_range(1..=u64::MAX),
+            r#final: true,
+            entries: round.entries,
+            bytes: round.bytes,
+            ..SyncEnd::default()
+        };
+        Ok(SyncResponse { end: Some(end), ..SyncResponse::default() })
     }
 
     /// Sends the changes, and returns the last message.
@@ -237,6 +262,12 @@ impl Call {
         let freezer = may_run.then_some(&standstill as &dyn fleet_home::Freezer);
         let mut sent = 0;
         let mut send = |changes: Vec<Change>| {
+            // A former keeper could otherwise hold a call open, and read later changes.
+            if !serving.readers.includes(agent, self.reader)
+                && !self.runtime.block_on(serving.is_named(agent, self.reader))
+            {
+                return Err(io::Error::other("the permission to read this HOME has ended"));
+            }
             let response = pack(&SyncResponse { changes, ..SyncResponse::default() });
             let bytes = u64::try_from(response.packed.len()).unwrap_or(u64::MAX);
             serving.pace(sent, bytes);
@@ -272,8 +303,10 @@ impl HomeCopyService for HomeService {
         let (uid, generation) = (start.uid, start.generation);
         let permission = Permission { agent: &agent, uid, generation, reader };
         let key = homes.serving.key.lock().expect("no holder panics").clone();
-        if !permission.is_signed(&key, &start.permission) {
-            let why = format!("the leader has not permitted node {reader} to read this HOME yet");
+        if !permission.is_signed(&key, &start.permission)
+            || !homes.serving.is_named(&agent, reader).await
+        {
+            let why = format!("the leader does not permit node {reader} to read this HOME now");
             return Err(refused(Code::Unavailable, "NOT_PERMITTED", why));
         }
         let SyncStart { takes_hard_links, takes_extended_attributes, .. } = start;
@@ -295,7 +328,15 @@ impl HomeCopyService for HomeService {
             })?
         };
         let (answers, responses) = mpsc::channel(MESSAGES_WAITING);
-        let call = Call { host: self.host.clone(), agent, start, reader, copy, answers };
+        let call = Call {
+            host: self.host.clone(),
+            agent,
+            start,
+            reader,
+            copy,
+            answers,
+            runtime: Handle::current(),
+        };
         tokio::spawn(async move {
             let _alone = homes.serving.alone(&call.agent, reader).await;
             if !call.answers.is_closed() {
@@ -320,7 +361,7 @@ impl HomeCopyService for HomeService {
         Err(Status::unavailable("this node keeps no copy of the caller's HOME"))
     }
 
-    /// Needs no permission, because only a permitted reader knows the random `base`.
+    /// Needs no signature, because only a permitted reader knows the random `base`.
     async fn confirm_copies(
         &self,
         request: Request<ConfirmCopiesRequest>,
@@ -328,7 +369,8 @@ impl HomeCopyService for HomeService {
         let (reader, host) = (reader_of(&request)?, self.host.clone());
         let is_current = move |copy: &RestingCopy| {
             let Ok(agent) = parse_agent(&copy.fleet, &copy.agent) else { return false };
-            let rest = rest_of(&host, &agent);
+            let is_named: bool = host.homes().serving.readers.includes(&agent, reader);
+            let rest = rest_of(&host, &agent).filter(|_| is_named);
             rest.is_some_and(|rest| host.homes().serving.confirm(&agent, reader, copy.base, &rest))
         };
         let confirm = move || request.get_ref().copies.iter().map(is_current).collect();

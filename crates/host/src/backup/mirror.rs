@@ -1,19 +1,27 @@
-//! Makes a consistent copy of a HOME on the HOME's own node.
+//! Makes a consistent copy of a HOME on the voter that stores the HOME.
 //!
-//! The steps are those of a keeper's update, without the network. A mirror stays between backups,
-//! so that the next update and restic read only the changes.
+//! The steps are those of a keeper's update. A mirror stays between backups, so that the next
+//! update and restic read only the changes.
 
 use std::{error::Error, io, num::NonZeroUsize};
 
-use fleet_home::{Freezer, Index, Source};
-use fleet_proto::home::{SyncEnd, SyncResponse};
+use fleet_home::{Freezer, HomeStore, Index, Receiver, Source, StoreError};
+use fleet_proto::{
+    error::status,
+    home::{SyncEnd, SyncResponse, sync_request::Part},
+    host::{FetchedHome, HomeSource, Point},
+};
+use fleet_runtime::clock;
 use fleet_types::AgentId;
 use tokio::runtime::Handle;
+use tokio_util::sync::CancellationToken;
+use tonic::Code;
 
 use crate::{
     home_service::Standstill,
     homes::{
         backup_files::{Indexes, mirrors},
+        copying::{CopyError, HOME_NOT_READ, Remote},
         pacing::Pacing,
     },
     host::Host,
@@ -49,9 +57,6 @@ fn update_alone(
     let mirror = mirrors().of(agent);
     if mirror.copy_label().is_some_and(|label| label.uid != home.owner()) {
         mirror.erase(u32::MAX)?;
-    }
-    if mirror.copy_label().is_none() && *homes.low_disk.borrow() {
-        return Err("the disk with the HOMEs has no room for a consistent copy".into());
     }
     let mut receiver = mirror.receive(home.owner())?;
     let known = known.filter(|(base, _)| *base == receiver.base());
@@ -92,4 +97,81 @@ fn update_alone(
     receiver.add(SyncResponse { end: Some(end), ..SyncResponse::default() })?;
     receiver.finish()?;
     Ok((base, index))
+}
+
+/// Deletes the mirror of an agent. This blocks.
+pub(super) fn erase(agent: &AgentId) {
+    if let Err(error) = mirrors().of(agent).erase(u32::MAX) {
+        tracing::warn!(%agent, %error, "a mirror for backups is not deleted");
+    }
+}
+
+/// The facts about a mirror that only its source knows.
+pub(super) struct Fetched {
+    /// Time at which the state was current, in milliseconds since 1970.
+    pub(super) at_ms: u64,
+    /// Paths that the mirror lacks, each with the reason.
+    pub(super) left_out: Vec<String>,
+}
+
+/// Makes the mirror of an agent equal to a state on a worker. This blocks.
+pub(super) fn fetch(
+    host: &Host,
+    runtime: &Handle,
+    cancelled: &CancellationToken,
+    agent: &AgentId,
+    home: &FetchedHome,
+) -> Result<Fetched, CopyError> {
+    let state: Point = home.state.clone().unwrap_or_default();
+    let source: &HomeSource = &home.source.clone().unwrap_or_default();
+    let mirror: HomeStore = mirrors().of(agent);
+    if mirror.copy_label().is_some_and(|label| label.uid != state.uid) {
+        mirror.erase(u32::MAX)?;
+    }
+    // The worker remembers nothing of a call that names its state. So the call does not disturb
+    // the updates of a copy that this node keeps of the same HOME.
+    let from = |point: &str| -> Result<Fetched, CopyError> {
+        let at_ms: u64 = if point == "home" { clock::now().0 } else { state.at_ms };
+        let remote: Remote<'_> = Remote {
+            agent,
+            uid: state.uid,
+            runtime: home.home.as_ref().map_or("", |it| &it.runtime),
+            source,
+            point,
+            replaces_newer: true,
+        };
+        let mut receiver: Receiver = mirror.receive(state.uid)?;
+        let mut requests: Vec<Part> = vec![Part::Start(remote.start(0, receiver.abilities()))];
+        receiver.known(&mut |known| {
+            requests.push(Part::Known(known));
+            Ok(())
+        })?;
+        let mut left_out: Vec<String> = Vec::new();
+        host.homes().sync(runtime, cancelled, &remote, requests, |mut response| {
+            left_out.append(&mut response.left_out);
+            if let Some(end) = &mut response.end {
+                // The worker names no generation for a state of an earlier cluster, whose uid is 0.
+                if end.generation < state.generation && state.uid != 0 {
+                    let why: &str = "the worker has only an older state now";
+                    return Err(status(Code::Unavailable, HOME_NOT_READ, why, &[]).into());
+                }
+                *end = SyncEnd { generation: state.generation, line: LINE, continues: 0, ..*end };
+            }
+            Ok(receiver.add(response)?)
+        })?;
+        receiver.finish()?;
+        Ok(Fetched { at_ms, left_out })
+    };
+    match from(&state.name) {
+        // A move since the worker's report turns a HOME into a copy, and a copy into a HOME.
+        Err(CopyError::Call(status)) if is_gone(&status, &state.name) => {
+            from(if state.name == "home" { "copy" } else { "home" })
+        }
+        fetched => fetched,
+    }
+}
+
+/// Returns whether a worker has answered that it lacks a state.
+fn is_gone(status: &tonic::Status, state: &str) -> bool {
+    status.message() == StoreError::NoState { state: state.into() }.to_string()
 }

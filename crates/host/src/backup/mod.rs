@@ -9,18 +9,33 @@
 //! directory. An update of a copy replaces a file with several names, so the links do not change.
 //! For a HOME that is not a copy, the node first updates a *mirror* (`mirror.rs`), which is a copy
 //! on the same node. `download.rs` has the way back.
+//!
+//! Only voters run restic, because a backup has the keys of the cluster. `batches.rs` fetches the
+//! HOMEs of workers, and `relay.rs` restores them.
 
+mod batches;
 mod download;
+mod fetching;
 mod mirror;
+#[cfg(test)]
+mod odd_trees;
+mod relay;
+mod upload;
 
-use std::{collections::BTreeSet, fs, os::unix::fs::MetadataExt, path::Path, time::Duration};
+use std::{
+    collections::BTreeSet,
+    fs,
+    os::unix::fs::MetadataExt,
+    path::{Path, PathBuf},
+};
 
+use fleet_home::{HomeStore, StoreError};
 use fleet_proto::{
     convert::{api::HOMES, host::parse_agent},
     error::target_failed,
     host::{
         BackUpHomesRequest, BackUpHomesResponse, BackedUpHome, CheckRepositoryRequest,
-        CheckRepositoryResponse, Point, WantedHome,
+        CheckRepositoryResponse, DownloadHomeRequest, DownloadHomeResponse, Point, WantedHome,
     },
 };
 use fleet_restic::{
@@ -28,18 +43,18 @@ use fleet_restic::{
 };
 use fleet_types::AgentId;
 use tokio::runtime::Handle;
+use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
-pub(crate) use self::download::download_home;
-pub use self::download::{SavedHome, download_copies};
+pub use self::download::{Downloaded, SavedHome, download_copies, download_each};
+use self::{
+    batches::Batches,
+    upload::{Batch, upload},
+};
 use crate::{
     homes::backup_files::{Indexes, mirrors, stage},
     host::Host,
 };
-
-/// Time after which restic reads all files again. Otherwise a backup could lack a change for ever
-/// that altered neither the size nor the time of its file.
-const READ_ALL_PAUSE: Duration = Duration::from_secs(24 * 3_600);
 
 /// Opens the repository, as each backup will.
 pub(crate) async fn check(
@@ -56,16 +71,23 @@ pub(crate) async fn check(
     in_background(check).await.map_err(target_failed)
 }
 
-/// Stores the linked HOMEs, and returns the beginning of the snapshot's id.
-fn store(restic: &Restic, request: &BackUpHomesRequest) -> Result<String, ResticError> {
-    let mark = work_directory("read-all");
-    let age = fs::metadata(&mark).and_then(|about| about.modified()).ok();
-    let reads_all = age.and_then(|at| at.elapsed().ok()).is_none_or(|age| age >= READ_ALL_PAUSE);
-    let snapshot = restic.store(&stage(), &request.node_name, &request.tags, reads_all)?;
-    if reads_all {
-        fs::write(mark, &snapshot)?;
+/// Replaces the HOME of an agent that does not run, on this node or on a worker.
+pub(crate) async fn download_home(
+    host: Host,
+    mut request: DownloadHomeRequest,
+) -> Result<DownloadHomeResponse, Status> {
+    match request.recipient.take() {
+        Some(recipient) => relay::download_for(host, request, recipient).await,
+        None => download::download_home(host, request).await,
     }
-    Ok(snapshot)
+}
+
+/// Links the copy in `store` into the directory that becomes a snapshot.
+fn link(store: &HomeStore, agent: &AgentId) -> Result<Point, StoreError> {
+    let fleet: PathBuf = stage().join(agent.fleet.as_str());
+    // If this fails, the next call reports the missing directory.
+    let _ = fs::create_dir_all(&fleet);
+    store.link_copy(&fleet.join(agent.agent.as_str()))
 }
 
 /// The links for one snapshot, while the node makes them.
@@ -91,27 +113,22 @@ impl Staging<'_> {
         } else {
             return Ok(None);
         };
-        let fleet = stage().join(agent.fleet.as_str());
-        fs::create_dir_all(&fleet).map_err(|error| error.to_string())?;
-        let linked = store.link_copy(&fleet.join(agent.agent.as_str()));
-        linked.map(Some).map_err(|error| error.to_string())
+        link(&store, agent).map(Some).map_err(|error| error.to_string())
     }
 
     /// Deletes the mirrors that this backup did not need.
-    fn drop_other_mirrors(&mut self) {
+    fn drop_other_mirrors(&mut self, batches: &Batches<'_>) {
         self.indexes.retain(|agent, _| self.mirrored.contains(agent));
-        for agent in mirrors().all().iter().filter(|agent| !self.mirrored.contains(agent)) {
-            if let Err(error) = mirrors().of(agent).erase(u32::MAX) {
-                tracing::warn!(%agent, %error, "a mirror for backups is not deleted");
-            }
-        }
+        self.mirrored.extend(batches.waiting().cloned());
+        mirrors().all().iter().filter(|it| !self.mirrored.contains(it)).for_each(mirror::erase);
     }
 
-    /// Links the wanted HOMEs, and stores them.
-    fn run(
+    /// Links this node's own HOMEs and the first batch, and stores them.
+    fn store_first(
         &mut self,
         restic: &Restic,
         request: &BackUpHomesRequest,
+        batches: &mut Batches<'_>,
     ) -> Result<BackUpHomesResponse, ResticError> {
         let mut homes = Vec::new();
         for wanted in &request.homes {
@@ -125,31 +142,58 @@ impl Staging<'_> {
                 Ok(state) => (state, String::new()),
                 Err(problem) => (None, problem),
             };
-            homes.push(BackedUpHome { agent: Some(key), state, problem });
+            let left_out: Vec<String> = match self.indexes.get(&agent) {
+                Some((_, index)) if self.mirrored.contains(&agent) => index.left_out(),
+                _ => self.host.homes().kept.left_out(&agent),
+            };
+            homes.push(BackedUpHome {
+                agent: Some(key),
+                state,
+                problem,
+                left_out,
+                lacks_room: false,
+            });
         }
-        self.drop_other_mirrors();
-        if homes.iter().all(|home| home.state.is_none()) {
-            // The operator learns of a node that cannot reach the target before it gets HOMEs.
-            restic.id()?;
-            return Ok(BackUpHomesResponse { snapshot: String::new(), homes });
+        self.drop_other_mirrors(batches);
+        homes.append(&mut batches.first());
+        upload(restic, request, Batch::First, homes)
+    }
+
+    /// Stores all wanted HOMEs.
+    fn run(
+        &mut self,
+        restic: &Restic,
+        request: &BackUpHomesRequest,
+        cancelled: &CancellationToken,
+    ) -> Result<BackUpHomesResponse, ResticError> {
+        let mut batches: Batches<'_> =
+            Batches::new(self.host, self.runtime, cancelled, &request.fetched);
+        let mut response: BackUpHomesResponse = if request.is_further {
+            BackUpHomesResponse::default()
+        } else {
+            self.store_first(restic, request, &mut batches)?
+        };
+        while batches.waiting().next().is_some() {
+            fresh_directory(&stage())?;
+            response.further.push(upload(restic, request, Batch::Further, batches.further())?);
         }
-        Ok(BackUpHomesResponse { snapshot: store(restic, request)?, homes })
+        Ok(response)
     }
 }
 
-/// Stores HOMEs in one snapshot. `runtime` is the async runtime of the agents' tasks.
+/// Stores HOMEs in snapshots. `runtime` is the async runtime of the agents' tasks.
 pub(crate) async fn back_up(
     host: Host,
     runtime: Handle,
     mut request: BackUpHomesRequest,
 ) -> Result<BackUpHomesResponse, Status> {
-    let back_up = move |cancelled| {
-        let restic = Restic::new(request.repository.take().unwrap_or_default(), cancelled)?;
+    let back_up = move |cancelled: CancellationToken| {
+        let restic = Restic::new(request.repository.take().unwrap_or_default(), cancelled.clone())?;
         let indexes = &mut *host.homes().backup_files.begin();
         fresh_directory(&stage())?;
         let mut staging =
             Staging { host: &host, runtime: &runtime, indexes, mirrored: BTreeSet::new() };
-        let stored = staging.run(&restic, &request);
+        let stored = staging.run(&restic, &request, &cancelled);
         // With the links, a takeover would have to copy each file.
         remove_directory(&stage())?;
         stored
@@ -157,7 +201,7 @@ pub(crate) async fn back_up(
     in_background(back_up).await.map_err(target_failed)
 }
 
-/// Deletes the mirrors and restic's cache, because backups are off.
+/// Deletes the mirrors and restic's cache, because backups are off or this node is a worker.
 pub(crate) async fn drop_files(host: Host) -> Result<(), Status> {
     let drop_all = move |_| {
         let mut indexes = host.homes().backup_files.begin();

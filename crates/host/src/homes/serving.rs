@@ -2,11 +2,12 @@
 
 use std::{
     collections::BTreeMap,
+    path::PathBuf,
     sync::{Arc, Mutex},
     time::{Duration, Instant},
 };
 
-use fleet_home::{Abilities, CopyLabel, HomeLabel, Index, Watcher};
+use fleet_home::{Abilities, CopyLabel, HomeLabel, Index, Watcher, permission::Readers};
 use fleet_types::{AgentId, NodeId};
 use tokio::sync::OwnedMutexGuard;
 
@@ -21,6 +22,13 @@ const INDEX_KEPT: Duration = Duration::from_secs(600);
 const BYTES_PER_SECOND: u64 = 100 << 20;
 /// Bytes of each answer that do not wait for other answers, so that small changes travel at once.
 const BYTES_AT_ONCE: u64 = 4 << 20;
+/// Longest time for which a call waits until the leader names its caller, and the pause between two
+/// checks. The leader's order may reach the caller first.
+const NAMING_MAX: Duration = Duration::from_secs(5);
+const NAMING_POLL: Duration = Duration::from_millis(10);
+
+/// Name of the state under which a worker fetches a HOME that this node has downloaded.
+pub(crate) const DOWNLOADED: &str = "downloaded";
 
 /// State of the copy on another node.
 pub(crate) struct Remembered {
@@ -55,6 +63,9 @@ pub(crate) struct Serving {
     pub(crate) watcher: Option<Watcher>,
     /// Key with which this node checks permissions; empty until the leader has sent it.
     pub(crate) key: Mutex<Vec<u8>>,
+    pub(crate) readers: Readers,
+    /// The HOMEs that this node has downloaded from a backup for workers.
+    pub(crate) downloads: Mutex<BTreeMap<(AgentId, NodeId), PathBuf>>,
     pub(crate) rounds: Turns,
     /// Agents whose HOMEs are being read, with the readers.
     reading: Mutex<BTreeMap<(AgentId, NodeId), RoundLock>>,
@@ -72,10 +83,22 @@ impl Serving {
             indexes: Mutex::default(),
             watcher: watcher.ok(),
             key: Mutex::default(),
+            readers: Readers::default(),
+            downloads: Mutex::default(),
             rounds: Turns::new(ROUNDS_MAX, LONG_ROUNDS_MAX),
             reading: Mutex::default(),
             busy_until: Mutex::new(Instant::now()),
         }
+    }
+
+    /// Returns whether the leader has named a reader, or does so within some seconds.
+    pub(crate) async fn is_named(&self, agent: &AgentId, reader: NodeId) -> bool {
+        let named = async {
+            while !self.readers.includes(agent, reader) {
+                tokio::time::sleep(NAMING_POLL).await;
+            }
+        };
+        tokio::time::timeout(NAMING_MAX, named).await.is_ok()
     }
 
     /// Waits until a reader's previous round for an agent has ended. The rounds of other readers go

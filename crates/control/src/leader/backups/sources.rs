@@ -3,14 +3,21 @@
 //! A keeper's copy is consistent already, and reading it does not disturb the agent. So the keeper
 //! stores the HOME if its copy is newer than the start of the backup. Otherwise the agent's own
 //! node does. For a waiting or deleted agent, the node with the newest state does.
+//!
+//! Workers store nothing. A voter fetches the HOME itself instead of a worker's copy, because
+//! updates of a copy wait while another node reads the copy.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     time::Duration,
 };
 
-use fleet_core::{Agent, Lifecycle, NodeStatus, State, scheduler::pending::waits_for_home};
-use fleet_proto::{convert::host::agent_key, host::WantedHome};
+use fleet_core::{Agent, Lifecycle, NodeStatus, Role, State, scheduler::pending::waits_for_home};
+use fleet_proto::{
+    convert::host::agent_key,
+    host::{Point, WantedHome},
+};
+use fleet_runtime::clock;
 use fleet_types::{AgentId, Generation, NodeId, Timestamp};
 use tokio::time::Instant;
 
@@ -21,17 +28,47 @@ const COPIES_MAX: Duration = Duration::from_secs(30);
 /// Pause between two looks at the copies.
 const COPIES_PAUSE: Duration = Duration::from_millis(500);
 
+/// A HOME that a voter must fetch from a worker.
+pub(super) struct OnWorker {
+    pub(super) agent: AgentId,
+    pub(super) worker: NodeId,
+    pub(super) home: WantedHome,
+    /// The worker's newest state.
+    pub(super) state: Point,
+}
+
+/// Returns the newest state that `worker` has reported.
+fn newest_on(worker: NodeId, found: &[Found]) -> Option<Point> {
+    let Found { report, age_ms, .. } =
+        found.iter().filter(|it| it.node == worker && it.report.generation > 0).max_by_key(
+            |Found { report: it, .. }| (it.uid, it.foreign_uid, it.generation, !it.is_copy),
+        )?;
+    Some(Point {
+        name: if report.is_copy { "copy" } else { "home" }.into(),
+        at_ms: clock::now().0.saturating_sub(*age_ms),
+        generation: report.generation,
+        // A keeper knows the size before the agent's node has measured it.
+        bytes: found.iter().map(|it| it.report.bytes).max()?,
+        uid: report.uid,
+    })
+}
+
 /// The HOMEs of a backup.
 #[derive(Default)]
 pub(super) struct Sources {
-    /// The HOMEs that each node is to store.
+    /// The HOMEs that each voter has and is to store.
     pub(super) wanted: BTreeMap<NodeId, Vec<WantedHome>>,
+    pub(super) on_workers: Vec<OnWorker>,
     /// The agents that have had a HOME, so that a backup without it is not complete.
     pub(super) needed: BTreeSet<String>,
     /// The agents whose HOME in use, or a current copy of it, goes into the backup.
     pub(super) current: BTreeSet<String>,
     /// Set while an update of a copy is worth waiting for.
     awaits_copy: bool,
+}
+
+pub(super) fn is_voter(state: &State, node: NodeId) -> bool {
+    state.nodes().get(&node).is_some_and(|node| node.role == Role::Voter)
 }
 
 fn is_up(state: &State, node: NodeId) -> bool {
@@ -54,12 +91,18 @@ fn had_home(state: &State, agent: &Agent) -> bool {
 }
 
 impl Sources {
-    fn want(&mut self, node: NodeId, id: &AgentId, agent: Option<&Agent>) {
-        self.wanted.entry(node).or_default().push(WantedHome {
+    fn want(&mut self, leader: &Leader, state: &State, node: NodeId, id: &AgentId) {
+        let agent: Option<&Agent> = state.agent(id);
+        let home: WantedHome = WantedHome {
             agent: Some(agent_key(id)),
             uid: agent.map_or(u32::MAX, |agent| agent.uid),
             runtime: agent.map_or_else(String::new, |agent| agent.spec.runtime.to_string()),
-        });
+        };
+        if is_voter(state, node) {
+            self.wanted.entry(node).or_default().push(home);
+        } else if let Some(state) = newest_on(node, &leader.copies.of_name(id)) {
+            self.on_workers.push(OnWorker { agent: id.clone(), worker: node, home, state });
+        }
     }
 
     /// Returns the node with the present HOME of a placed agent, or with a copy that is at most
@@ -86,13 +129,18 @@ impl Sources {
         for agent in state.agents().values() {
             let mut found = leader.copies.of(agent);
             found.retain(|found| is_up(state, found.node));
+            let is_home =
+                |it: &Found| !it.report.is_copy && it.report.generation == agent.generation.0;
+            if found.iter().any(is_home) {
+                found.retain(|it| !it.report.is_copy || is_voter(state, it.node));
+            }
             let is_live = agent.lifecycle == Lifecycle::Live;
             let present = sources.present(agent, &found, age_max).filter(|_| is_live);
             if is_live && (present.is_some() || had_home(state, agent)) {
                 sources.needed.insert(agent.id.to_string());
             }
             if let Some(node) = present {
-                sources.want(node, &agent.id, Some(agent));
+                sources.want(leader, state, node, &agent.id);
                 sources.current.insert(agent.id.to_string());
                 others.remove(&agent.id);
             }
@@ -100,7 +148,7 @@ impl Sources {
         let known = leader.copies.known(state, others.iter());
         for id in &others {
             if let Some((node, _)) = known.best_for(state, id) {
-                sources.want(node, id, state.agent(id));
+                sources.want(leader, state, node, id);
             }
         }
         sources

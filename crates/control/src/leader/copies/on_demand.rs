@@ -78,6 +78,7 @@ impl Inner {
                 }
             }
         }
+        self.name_readers();
         let previous: BTreeMap<NodeId, Keepers> = std::mem::replace(&mut self.keepers, named);
         let has_changed = |node: &NodeId| previous.get(node) != self.keepers.get(node);
         self.keepers.keys().copied().filter(has_changed).collect()
