@@ -146,13 +146,13 @@ impl GrantService for Api {
     ) -> Result<Response<CreateGrantResponse>, Status> {
         let request = request.into_inner();
         let again = resource::parse_request_id(&request.request_id)?;
-        let secret_of = |id: &TokenId| match &again {
-            Some(request) => grant_secret(&self.secrets.agent_token_key, request, id),
+        let secret_of = |key: &[u8; 32], id: &TokenId| match &again {
+            Some(request) => grant_secret(key, request, id),
             None => rand::random(),
         };
         let id: TokenId =
             const_hex::encode(rand::random::<[u8; 6]>()).parse().expect("12 hexadecimal digits");
-        let mut secret = secret_of(&id);
+        let mut secret = secret_of(&self.secrets.sealing.current(), &id);
         let create = parse(&request, id, &secret)?;
         let name = create.grant.name.clone();
         self.read_to_commit(|_| ()).await?;
@@ -161,7 +161,10 @@ impl GrantService for Api {
             self.change(&request.request_id, &request, Operation::CreateGrant(create)).await?;
         let grant = self.raft.read(|state| state.grants().get(&name).cloned());
         if let (Outcome::Repeated(_), Some(grant)) = (outcome, &grant) {
-            secret = secret_of(&grant.id);
+            // The key may have been replaced since the first call.
+            let fits = |it: &[u8; 32]| grant.secret_sha256 == <[u8; 32]>::from(Sha256::digest(it));
+            let keys: Vec<[u8; 32]> = self.secrets.sealing.all();
+            secret = keys.iter().map(|key| secret_of(key, &grant.id)).find(fits).unwrap_or(secret);
         }
         let grant = grant.filter(|it| it.secret_sha256 == <[u8; 32]>::from(Sha256::digest(secret)));
         let Some(grant) = grant else {

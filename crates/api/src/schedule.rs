@@ -68,7 +68,7 @@ impl Api {
             recipient: parse_group("schedule.recipient", &key.0, &stated.recipient)?,
             cron: stated.cron.split_whitespace().collect::<Vec<_>>().join(" "),
             zone: Some(stated.zone.trim()).filter(|zone| !zone.is_empty()).unwrap_or("UTC").into(),
-            sealed: seal_text(&self.secrets.agent_token_key, &key.0, &stated.text),
+            sealed: seal_text(&self.secrets.sealing, &key.0, &stated.text),
             session: stated.session.clone(),
             allows_overlap: stated.allow_overlap,
             catch_up_ms: parse_time("schedule.catch_up", stated.catch_up, 60)?
@@ -78,7 +78,7 @@ impl Api {
     }
 
     fn text_of(&self, terms: &ScheduleTerms) -> Option<String> {
-        open_text(&self.secrets.agent_token_key, &terms.recipient.fleet, &terms.sealed)
+        open_text(&self.secrets.sealing, &terms.recipient.fleet, &terms.sealed)
     }
 
     fn has_same_terms(&self, old: &ScheduleTerms, new: &ScheduleTerms) -> bool {

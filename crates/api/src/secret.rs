@@ -7,25 +7,30 @@ use std::{collections::BTreeSet, ops::Bound};
 use fleet_control::{
     auth::{
         caller::Caller,
-        sealing::{Sealed, fingerprint, open, seal},
+        keyring::Keyring,
+        recovery_code::RecoveryCode,
+        sealing::{Sealed, fingerprint, open, open_repository, seal},
     },
-    proposer::{Build, SMALL},
+    leader::keys::{Replacement, Tally},
+    proposer::{Build, SMALL, voter_too_old},
 };
 use fleet_core::{
     ChangeState, DeleteSecret, Lifecycle, Operation, RULES_OF_SECRETS, Rejection,
-    Request as Idempotency, Secret, SetSecret, State, model::secret_value_part,
+    Request as Idempotency, Secret, SetSecret, State, commands::Reseal, model::secret_value_part,
     rules::RULES_OF_SEPARATE_CHANGES,
 };
 use fleet_proto::{
     convert::api as convert,
     error::{from_rejection_in, invalid_field},
+    host::Repository,
     resource,
     v1::{
         self, DeleteSecretRequest, DeleteSecretResponse, ListSecretsRequest, ListSecretsResponse,
-        SetSecretRequest, SetSecretResponse, secret_service_server::SecretService,
+        ReplaceSealingKeyRequest, ReplaceSealingKeyResponse, SetSecretRequest, SetSecretResponse,
+        secret_service_server::SecretService,
     },
 };
-use fleet_types::{FleetName, SecretName, limits::SECRET_BYTES_MAX};
+use fleet_types::{FleetName, RequestId, SecretName, limits::SECRET_BYTES_MAX};
 use tonic::{Request, Response, Status};
 
 use super::{
@@ -69,10 +74,10 @@ fn show(state: &State, fleet: &FleetName, name: &SecretName) -> v1::Secret {
 }
 
 /// Returns the number of a value that is asked for or that agents have, if it equals `value`.
-fn stored_version(state: &State, root: &[u8; 32], secret: &Secret, value: &str) -> Option<u64> {
+fn stored_version(state: &State, keys: &Keyring, secret: &Secret, value: &str) -> Option<u64> {
     let shown = show(state, &secret.fleet, &secret.name);
     let mut versions = [shown.version].into_iter().chain(shown.agents_by_version.into_keys());
-    let text = |version| open(root, &secret.with_version(version)?);
+    let text = |version| open(keys, &secret.with_version(version)?);
     versions.find(|version| text(*version).is_some_and(|text| text == value))
 }
 
@@ -127,6 +132,7 @@ impl SecretService for Api {
         let (fleet, name) = resource::parse_secret("name", &name)?;
         check_value(&value)?;
         let root = self.secrets.agent_token_key;
+        let keys: Keyring = self.secrets.sealing.clone();
         let key = resource::parse_request_id(&request_id)?.map(|id| {
             let fingerprint = fingerprint(&root, &fleet, &name, &value);
             Idempotency { id, fingerprint }
@@ -138,7 +144,7 @@ impl SecretService for Api {
             // A repeated request gets its earlier outcome from the state machine.
             let is_new = key.as_ref().is_none_or(|key| !state.requests().contains_key(&key.id));
             let secret = state.secret(&fleet, &name).filter(|_| is_new)?;
-            let version = stored_version(state, &root, secret, &value)?;
+            let version = stored_version(state, &keys, secret, &value)?;
             Some((version, version == asked_version(state, secret)))
         });
         let stored = stored.await?;
@@ -153,7 +159,7 @@ impl SecretService for Api {
                 Some((version, _)) => (version, Sealed { salt: Vec::new(), bytes: Vec::new() }),
                 None => {
                     let version = known.map_or(0, |known| known.version) + 1;
-                    (version, seal(&root, &of, &secret, version, &value))
+                    (version, seal(&keys, &of, &secret, version, &value))
                 }
             };
             let (fleet, name, is_stored) = (of, secret, stored.is_some());
@@ -197,6 +203,49 @@ impl SecretService for Api {
         .await?;
         let (secrets, next_page_token) = page.finish(|secret| &secret.name);
         Ok(Response::new(ListSecretsResponse { secrets, next_page_token }))
+    }
+
+    async fn replace_sealing_key(
+        &self,
+        request: Request<ReplaceSealingKeyRequest>,
+    ) -> Result<Response<ReplaceSealingKeyResponse>, Status> {
+        let request: ReplaceSealingKeyRequest = request.into_inner();
+        let Self { raft, proposer, identity, secrets, .. } = self;
+        let keyring: &Keyring = &secrets.sealing;
+        let replacement: Replacement<'_> = Replacement { raft, proposer, identity, keyring };
+        let _turn: tokio::sync::MutexGuard<'_, ()> = keyring.begin_replacing().await;
+        let is_repeated: bool = self.is_done(&request.request_id, &request).await?;
+        let note: Operation = Operation::Reseal(Reseal::default());
+        if !proposer.allows(&note) {
+            return Err(voter_too_old(&[]));
+        }
+        if !is_repeated {
+            let id: Option<RequestId> = resource::parse_request_id(&request.request_id)?;
+            if id.is_some_and(|id| raft.read(|state| state.requests().contains_key(&id))) {
+                // The state machine refuses the id of another request, before the key changes.
+                self.change(&request.request_id, &request, note.clone()).await?;
+            }
+            replacement.begin().await?;
+        }
+        let tally: Tally = replacement.complete().await?;
+        self.change(&request.request_id, &request, note).await?;
+        let target: Repository = raft
+            .read(|state| open_repository(keyring, &state.backups()?.target))
+            .unwrap_or_default();
+        // No other command shows an earlier code, and a restore needs the password.
+        let is_code =
+            |it: &String| keyring.all().iter().any(|key| RecoveryCode::of(key).reveal() == *it);
+        Ok(Response::new(ReplaceSealingKeyResponse {
+            recovery_code: keyring.code().reveal(),
+            values: tally.current,
+            unreadable_values: tally.unreadable,
+            backup_location: target.location,
+            backup_password: target
+                .credentials
+                .map(|it| it.password)
+                .filter(is_code)
+                .unwrap_or_default(),
+        }))
     }
 
     async fn delete_secret(

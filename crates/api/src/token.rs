@@ -49,13 +49,13 @@ impl TokenService for Api {
     ) -> Result<Response<CreateTokenResponse>, Status> {
         let request = request.into_inner();
         let again = resource::parse_request_id(&request.request_id)?;
-        let secret_of = |id: &TokenId| match &again {
-            Some(request) => join_secret(&self.secrets.agent_token_key, request, id),
+        let secret_of = |key: &[u8; 32], id: &TokenId| match &again {
+            Some(request) => join_secret(key, request, id),
             None => rand::random(),
         };
         let id: TokenId =
             const_hex::encode(rand::random::<[u8; 6]>()).parse().expect("12 hexadecimal digits");
-        let secret = secret_of(&id);
+        let secret = secret_of(&self.secrets.sealing.current(), &id);
         let operation = Operation::CreateToken(CreateToken {
             token: id.clone(),
             secret_sha256: Sha256::digest(secret).into(),
@@ -67,7 +67,9 @@ impl TokenService for Api {
             // The first call created the token under another id. Find the token by its secret,
             // unless it is gone.
             Outcome::Repeated(_) => self.raft.read(|state| {
-                let mut tokens = state.tokens().values().map(|it| (it, secret_of(&it.id)));
+                let mut tokens = self.secrets.sealing.all().into_iter().flat_map(|key| {
+                    state.tokens().values().map(move |it| (it, secret_of(&key, &it.id)))
+                });
                 let same = |(token, secret): &(&JoinToken, [u8; 32])| {
                     token.secret_sha256 == <[u8; 32]>::from(Sha256::digest(secret))
                 };

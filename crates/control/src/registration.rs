@@ -11,9 +11,9 @@ use fleet_proto::{
     convert::api::{parse_installed, parse_labels},
     error::{invalid_field, reason, status},
     host::{
-        MeetRequest, MeetResponse, RegisterRequest, RegisterResponse, RenewCertificateRequest,
-        RenewCertificateResponse, TakeOfficeRequest, TakeOfficeResponse,
-        registration_service_server::RegistrationService,
+        ExchangeKeysRequest, ExchangeKeysResponse, MeetRequest, MeetResponse, RegisterRequest,
+        RegisterResponse, RenewCertificateRequest, RenewCertificateResponse, TakeOfficeRequest,
+        TakeOfficeResponse, registration_service_server::RegistrationService,
     },
     v1::Member,
 };
@@ -331,6 +331,24 @@ impl RegistrationService for Service {
         let certificate_pem =
             issued.map_err(|error| Status::invalid_argument(error.to_string()))?;
         Ok(Response::new(RenewCertificateResponse { certificate_pem }))
+    }
+
+    async fn exchange_keys(
+        &self,
+        request: Request<ExchangeKeysRequest>,
+    ) -> Result<Response<ExchangeKeysResponse>, Status> {
+        let refused = |why: &str| status(Code::PermissionDenied, "NOT_A_VOTER", why, &[]);
+        let VoterContext { raft, secrets, .. } =
+            self.voter.as_ref().ok_or_else(|| refused("the node still runs as a worker"))?;
+        // The gate also admits workers, until the certificates of operators are ended.
+        let is_voter =
+            |node: &fleet_core::Node| node.role == Role::Voter && caller(&request, node.id).is_ok();
+        if !raft.read(|state| state.nodes().values().any(is_voter)) {
+            return Err(refused("the caller is not a voter"));
+        }
+        let failed = |error| Status::unavailable(format!("cannot write the keys: {error}"));
+        secrets.sealing.merge(request.into_inner().keys).await.map_err(failed)?;
+        Ok(Response::new(ExchangeKeysResponse { keys: secrets.sealing.to_wire() }))
     }
 
     async fn take_office(

@@ -3,7 +3,10 @@
 use std::{fs, path::Path, sync::Arc};
 
 use fleet_client::{GrantToken, Identity, Link, connect_any_member, connect_node, with_token};
-use fleet_control::data_dir::{DataDir, NodeFile};
+use fleet_control::{
+    data_dir::{DataDir, NodeFile},
+    leader::keys::Replacement,
+};
 use fleet_core::NodeAddress;
 use fleet_definition::models::entry_key;
 use fleet_runtime::{Config, Webhooks};
@@ -94,6 +97,22 @@ impl Node {
     /// Connects to a listener of the node with the node's own certificate.
     pub fn as_node(&self, listener: fn(&NodeAddress) -> &String) -> Channel {
         connect_node(&self.identity, self.id, listener(&self.host.me.address)).expect("an address")
+    }
+
+    /// Connects to the peer listener of the node with the certificate of `caller`.
+    pub fn peer_for(&self, caller: &Self) -> Channel {
+        connect_node(&caller.identity, self.id, &self.host.me.address.peer).expect("an address")
+    }
+
+    /// Returns the state and the keys of a voter.
+    pub fn key_replacement(&self) -> Replacement<'_> {
+        self.daemon.key_replacement().expect("a voter")
+    }
+
+    /// Stops the host, the listeners and Raft for the rest of the test.
+    pub async fn stop(&self) {
+        self.fall_silent();
+        self.daemon.stop().await;
     }
 
     /// Returns a client without a key for the listener at which agents call models, tasks and MCP.

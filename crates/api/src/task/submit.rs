@@ -225,7 +225,7 @@ impl Api {
         let fleet = resource::parse_fleet("parent", &request.parent)?;
         let group = parse_group("recipient", &fleet, &request.recipient)?;
         let mut terms = self.terms(caller, request)?;
-        let key = &self.secrets.agent_token_key;
+        let key = &self.secrets.sealing;
         let delegator = if let Caller::Agent(agent) = caller { Some(agent.clone()) } else { None };
         let find = |state: &State| {
             // This check comes first, so that an agent learns no names of a closed fleet.

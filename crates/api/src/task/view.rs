@@ -76,7 +76,7 @@ impl Api {
                 "waits until the agent is ready; `fleet-cluster agent explain` says more"
             }
             None if budgets.is_spent(state, &self.meters, agent) => {
-                "waits because today's budget of tokens is spent"
+                "waits because a budget for models is spent"
             }
             None => "waits for its turn",
         };
@@ -111,7 +111,7 @@ impl Api {
         let result = state.task_text(TextKey::Result(task.id));
         shown.result_gone = task.state == TaskState::Succeeded && result.is_none();
         if !shown.texts_hidden {
-            let key = &self.secrets.agent_token_key;
+            let key = &self.secrets.sealing;
             let texts = [state.task_text(TextKey::Prompt(task.id.submission())), result];
             [shown.text, shown.result] = texts.map(|text| {
                 text.and_then(|it| open_text(key, &it.fleet, &it.sealed)).unwrap_or_default()

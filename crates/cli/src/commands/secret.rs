@@ -3,6 +3,7 @@
 use std::{
     io::{Write, stdin, stdout},
     process::ExitCode,
+    time::Duration,
 };
 
 use anyhow::{Result, bail};
@@ -11,8 +12,8 @@ use fleet_client::Client;
 use fleet_proto::{
     resource,
     v1::{
-        self, DeleteSecretRequest, Role, SetSecretRequest,
-        secret_service_client::SecretServiceClient,
+        self, DeleteSecretRequest, ReplaceSealingKeyRequest, ReplaceSealingKeyResponse, Role,
+        SetSecretRequest, secret_service_client::SecretServiceClient,
     },
 };
 use fleet_types::{FleetName, SecretName};
@@ -31,6 +32,9 @@ use crate::{
     lookup::{list_nodes, list_secrets},
     output::{age, columns, number_of, print},
 };
+
+/// Longest time for one attempt to replace the key.
+const REPLACE_MAX: Duration = Duration::from_secs(600);
 
 /// The `secret` commands.
 #[derive(Subcommand)]
@@ -88,6 +92,14 @@ pub enum Secret {
         #[arg(value_name = "FLEET/NAME")]
         secret: String,
     },
+    /// Encrypt all secrets with a new key, and print the new recovery code
+    ///
+    /// The key also encrypts the texts of tasks and schedules, stored webhooks, the targets of
+    /// notifiers and the credentials for backups. Every voter must be up. No agent restarts.
+    ///
+    /// Earlier backups keep their recovery code, and the target for backups keeps its password.
+    /// After a theft, run `backup off` first.
+    ReplaceKey,
 }
 
 /// Returns the resource name of a secret like `shop/openai`.
@@ -230,6 +242,36 @@ pub async fn name_missing(client: &Client, fleet: &str, names: &[String]) -> Res
     Ok(())
 }
 
+async fn replace_key(global: &Global, client: &Client) -> Result<()> {
+    let voters: Client = voters(global, client).await?.with_attempt(REPLACE_MAX);
+    let request: ReplaceSealingKeyRequest = ReplaceSealingKeyRequest { request_id: request_id() };
+    let answer: ReplaceSealingKeyResponse =
+        call!(voters, SecretServiceClient::replace_sealing_key, request).await?;
+    eprintln!(
+        "a new key encrypts {}. Keep the new recovery code APART from these machines, and the \
+         previous code for earlier backups",
+        number_of(answer.values as usize, "value")
+    );
+    if answer.unreadable_values > 0 {
+        let values: String = number_of(answer.unreadable_values as usize, "value");
+        eprintln!("warning: no key decrypts {values}; set the secrets and the targets again");
+    }
+    if !answer.backup_location.is_empty() {
+        eprintln!(
+            "warning: the backups at {} keep their password, and will have the new key. For a new \
+             password, run `fleet-cluster backup to` with a new location",
+            answer.backup_location
+        );
+    }
+    print(global.output, "ReplaceSealingKeyResponse", &answer, |_| {
+        let mut text: String = format!("recovery code: {}", answer.recovery_code);
+        if !answer.backup_password.is_empty() {
+            text += &format!("\npassword of the backups, unchanged: {}", answer.backup_password);
+        }
+        text
+    })
+}
+
 /// Carries out a `secret` command.
 pub async fn run(global: &Global, command: Secret) -> Result<ExitCode> {
     let client = client(global)?;
@@ -252,6 +294,7 @@ pub async fn run(global: &Global, command: Secret) -> Result<ExitCode> {
         }
         Secret::Import(args) => secret_import::run(global, &client, args).await?,
         Secret::Move(args) => plain_secret::run(global, &client, args).await?,
+        Secret::ReplaceKey => replace_key(global, &client).await?,
         Secret::List { fleet } => {
             let all = list_secrets(&client, fleet.as_deref()).await?;
             print(global.output, "ListSecretsResponse", &all, |_| table(&all.secrets))?;

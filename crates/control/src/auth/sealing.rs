@@ -1,10 +1,14 @@
 //! Encrypts the values of secrets, so that neither the log nor the state holds them in plain text.
 //!
 //! Every value has a key of its own, which follows from the name of the secret, random bytes and
-//! the key that only voters hold. As a key encrypts only one value, the nonce can be constant.
+//! a key of the voters' [`Keyring`]. As a key encrypts only one value, the nonce can be constant.
+//!
+//! Fingerprints follow from the cluster's first key, so that a repeated request is recognised after
+//! a replacement of the key.
 
 use fleet_core::{
-    Secret,
+    SealedPlace, SealedValue, Secret,
+    commands::Resealed,
     model::{BackupTarget, Notifier},
 };
 use fleet_proto::{
@@ -16,7 +20,10 @@ use fleet_types::{AgentId, FleetName, SecretName};
 use prost::Message;
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 
-use super::secrets::derive;
+use super::{keyring::Keyring, secrets::derive};
+
+/// Length of the random bytes before an encrypted text or webhook.
+const TEXT_SALT_BYTES: usize = 16;
 
 /// An encrypted value.
 pub struct Sealed {
@@ -26,45 +33,134 @@ pub struct Sealed {
     pub bytes: Vec<u8>,
 }
 
-fn value_key(root: &[u8; 32], fleet: &FleetName, name: &SecretName, salt: &[u8]) -> LessSafeKey {
-    let salt = const_hex::encode(salt);
-    let key = derive(root, &format!("secret\0{fleet}/{name}\0{salt}"));
-    LessSafeKey::new(UnboundKey::new(&CHACHA20_POLY1305, &key).expect("32 bytes are a key"))
+/// The use of a value. A value does not open for another use.
+struct Purpose {
+    /// Text from which the key of the value is derived, together with the salt.
+    label: String,
+    /// Associated data of the encryption.
+    owner: String,
 }
 
 fn nonce() -> Nonce {
     Nonce::assume_unique_for_key([0; NONCE_LEN])
 }
 
-/// Returns the data that a value belongs to. A value does not open under another name or number.
-fn belongs_to(fleet: &FleetName, name: &SecretName, version: u64) -> Aad<String> {
-    Aad::from(format!("{fleet}/{name}\0{version}"))
+impl Purpose {
+    fn secret(fleet: &FleetName, name: &SecretName, version: u64) -> Self {
+        Self {
+            label: format!("secret\0{fleet}/{name}"),
+            owner: format!("{fleet}/{name}\0{version}"),
+        }
+    }
+
+    fn credentials(location: &str) -> Self {
+        Self { label: "credentials of backups".into(), owner: location.into() }
+    }
+
+    fn notifier() -> Self {
+        Self { label: "target of a notifier".into(), owner: String::new() }
+    }
+
+    fn text(fleet: &str) -> Self {
+        Self { label: "text of a task".into(), owner: fleet.into() }
+    }
+
+    fn webhook(agent: &AgentId) -> Self {
+        Self { label: format!("webhook\0{agent}"), owner: String::new() }
+    }
+
+    fn key(&self, root: &[u8; 32], salt: &[u8]) -> LessSafeKey {
+        let key: [u8; 32] = derive(root, &format!("{}\0{}", self.label, const_hex::encode(salt)));
+        LessSafeKey::new(UnboundKey::new(&CHACHA20_POLY1305, &key).expect("32 bytes are a key"))
+    }
+
+    fn encrypt(&self, root: &[u8; 32], salt: &[u8], mut bytes: Vec<u8>) -> Vec<u8> {
+        self.key(root, salt)
+            .seal_in_place_append_tag(nonce(), Aad::from(&self.owner), &mut bytes)
+            .expect("the value is short");
+        bytes
+    }
+
+    fn decrypt(&self, root: &[u8; 32], salt: &[u8], sealed: &[u8]) -> Option<Vec<u8>> {
+        let mut bytes: Vec<u8> = sealed.to_vec();
+        let key: LessSafeKey = self.key(root, salt);
+        Some(key.open_in_place(nonce(), Aad::from(&self.owner), &mut bytes).ok()?.to_vec())
+    }
+
+    fn seal(&self, keys: &Keyring, value: Vec<u8>) -> Sealed {
+        let salt: Vec<u8> = rand::random::<[u8; 32]>().to_vec();
+        Sealed { bytes: self.encrypt(&keys.current(), &salt, value), salt }
+    }
+
+    fn open(&self, keys: &Keyring, salt: &[u8], sealed: &[u8]) -> Option<Vec<u8>> {
+        keys.all().iter().find_map(|root| self.decrypt(root, salt, sealed))
+    }
+
+    /// Returns the salt, followed by the encrypted value.
+    fn seal_with_salt(&self, keys: &Keyring, value: Vec<u8>) -> Vec<u8> {
+        let salt: [u8; TEXT_SALT_BYTES] = rand::random();
+        [&salt[..], &self.encrypt(&keys.current(), &salt, value)].concat()
+    }
+
+    fn open_with_salt(&self, keys: &Keyring, sealed: &[u8]) -> Option<Vec<u8>> {
+        let (salt, bytes) = sealed.split_at_checked(TEXT_SALT_BYTES)?;
+        self.open(keys, salt, bytes)
+    }
+}
+
+/// The result of [`reseal`].
+pub enum Resealing {
+    /// The value has the current key already.
+    Current,
+    /// No key decrypts the value.
+    Unreadable,
+    /// The value under the current key.
+    Done(Resealed),
+}
+
+/// Encrypts a stored value with the current key.
+///
+/// The salt stays, because it also identifies a notifier. The derived key is new nevertheless.
+pub fn reseal(keys: &Keyring, place: SealedPlace, value: &SealedValue<'_>) -> Resealing {
+    let (purpose, prefix_bytes): (Purpose, usize) = match &place {
+        SealedPlace::Secret(fleet, name, version) => (Purpose::secret(fleet, name, *version), 0),
+        SealedPlace::BackupTarget => (Purpose::credentials(value.owner), 0),
+        SealedPlace::Notifier(_) => (Purpose::notifier(), 0),
+        SealedPlace::Schedule(_) | SealedPlace::Text(_) => {
+            (Purpose::text(value.owner), TEXT_SALT_BYTES)
+        }
+        SealedPlace::Webhook(agent, _) => (Purpose::webhook(agent), TEXT_SALT_BYTES),
+    };
+    let Some((prefix, bytes)) = value.bytes.split_at_checked(prefix_bytes) else {
+        return Resealing::Unreadable;
+    };
+    let salt: &[u8] = if prefix.is_empty() { value.salt } else { prefix };
+    let current: [u8; 32] = keys.current();
+    if purpose.decrypt(&current, salt, bytes).is_some() {
+        return Resealing::Current;
+    }
+    let Some(plain) = purpose.open(keys, salt, bytes) else { return Resealing::Unreadable };
+    let previous_tag: Vec<u8> = bytes[plain.len()..].to_vec();
+    let sealed: Vec<u8> = [prefix, &purpose.encrypt(&current, salt, plain)].concat();
+    Resealing::Done(Resealed { place, previous_tag, sealed })
 }
 
 /// Encrypts a value. `version` is the number that the value will have.
 pub fn seal(
-    root: &[u8; 32],
+    keys: &Keyring,
     fleet: &FleetName,
     name: &SecretName,
     version: u64,
     value: &str,
 ) -> Sealed {
-    let salt = rand::random::<[u8; 32]>().to_vec();
-    let mut bytes = value.as_bytes().to_vec();
-    let key = value_key(root, fleet, name, &salt);
-    key.seal_in_place_append_tag(nonce(), belongs_to(fleet, name, version), &mut bytes)
-        .expect("the value is short");
-    Sealed { salt, bytes }
+    Purpose::secret(fleet, name, version).seal(keys, value.into())
 }
 
 /// Returns the value of a secret; none if the value was encrypted under another key, or was
 /// changed.
-pub fn open(root: &[u8; 32], secret: &Secret) -> Option<String> {
-    let Secret { fleet, name, version, salt, .. } = secret;
-    let mut bytes = secret.sealed.clone();
-    let key = value_key(root, fleet, name, salt);
-    let value = key.open_in_place(nonce(), belongs_to(fleet, name, *version), &mut bytes).ok()?;
-    String::from_utf8(value.to_vec()).ok()
+pub fn open(keys: &Keyring, secret: &Secret) -> Option<String> {
+    let Secret { fleet, name, version, salt, sealed, .. } = secret;
+    String::from_utf8(Purpose::secret(fleet, name, *version).open(keys, salt, sealed)?).ok()
 }
 
 /// Returns a number that identifies a request to set a value.
@@ -76,19 +172,9 @@ pub fn fingerprint(root: &[u8; 32], fleet: &FleetName, name: &SecretName, value:
     u64::from_be_bytes(*hash.first_chunk().expect("32 bytes"))
 }
 
-fn credentials_key(root: &[u8; 32], salt: &[u8]) -> LessSafeKey {
-    let key = derive(root, &format!("credentials of backups\0{}", const_hex::encode(salt)));
-    LessSafeKey::new(UnboundKey::new(&CHACHA20_POLY1305, &key).expect("32 bytes are a key"))
-}
-
 /// Encrypts the credentials for the backups at `location`. They open for no other location.
-pub fn seal_credentials(root: &[u8; 32], location: &str, value: &BackupCredentials) -> Sealed {
-    let salt = rand::random::<[u8; 32]>().to_vec();
-    let mut bytes = value.encode_to_vec();
-    credentials_key(root, &salt)
-        .seal_in_place_append_tag(nonce(), Aad::from(location), &mut bytes)
-        .expect("the credentials are short");
-    Sealed { salt, bytes }
+pub fn seal_credentials(keys: &Keyring, location: &str, value: &BackupCredentials) -> Sealed {
+    Purpose::credentials(location).seal(keys, value.encode_to_vec())
 }
 
 /// Returns a stand-in for credentials in a request, because the log holds a hash of each request.
@@ -100,34 +186,21 @@ pub fn hide_credentials(root: &[u8; 32], value: &BackupCredentials) -> BackupCre
 }
 
 /// Returns the repository of a target with its credentials; none if they do not open.
-pub fn open_repository(root: &[u8; 32], target: &BackupTarget) -> Option<Repository> {
-    let mut bytes = target.sealed.clone();
-    let key = credentials_key(root, &target.salt);
-    let opened = key.open_in_place(nonce(), Aad::from(&target.location), &mut bytes).ok()?;
+pub fn open_repository(keys: &Keyring, target: &BackupTarget) -> Option<Repository> {
+    let opened: Vec<u8> =
+        Purpose::credentials(&target.location).open(keys, &target.salt, &target.sealed)?;
     let credentials = BackupCredentials::decode(&*opened).ok()?;
     Some(Repository { location: target.location.clone(), credentials: Some(credentials) })
 }
 
-fn target_key(root: &[u8; 32], salt: &[u8]) -> LessSafeKey {
-    let key = derive(root, &format!("target of a notifier\0{}", const_hex::encode(salt)));
-    LessSafeKey::new(UnboundKey::new(&CHACHA20_POLY1305, &key).expect("32 bytes are a key"))
-}
-
 /// Encrypts the target of a notifier.
-pub fn seal_target(root: &[u8; 32], target: &NotifierTarget) -> Sealed {
-    let salt = rand::random::<[u8; 32]>().to_vec();
-    let mut bytes = target.encode_to_vec();
-    target_key(root, &salt)
-        .seal_in_place_append_tag(nonce(), Aad::empty(), &mut bytes)
-        .expect("the target is short");
-    Sealed { salt, bytes }
+pub fn seal_target(keys: &Keyring, target: &NotifierTarget) -> Sealed {
+    Purpose::notifier().seal(keys, target.encode_to_vec())
 }
 
 /// Returns the target of a notifier; none if it does not open.
-pub fn open_target(root: &[u8; 32], notifier: &Notifier) -> Option<NotifierTarget> {
-    let mut bytes = notifier.sealed.clone();
-    let opened = target_key(root, &notifier.salt).open_in_place(nonce(), Aad::empty(), &mut bytes);
-    NotifierTarget::decode(&*opened.ok()?).ok()
+pub fn open_target(keys: &Keyring, notifier: &Notifier) -> Option<NotifierTarget> {
+    NotifierTarget::decode(&*Purpose::notifier().open(keys, &notifier.salt, &notifier.sealed)?).ok()
 }
 
 /// Returns a stand-in for a target in a request, like [`hide_credentials`].
@@ -137,53 +210,24 @@ pub fn hide_target(root: &[u8; 32], target: &NotifierTarget) -> NotifierTarget {
     NotifierTarget { url: const_hex::encode(hash), ..NotifierTarget::default() }
 }
 
-/// Length of the random bytes before an encrypted text of a task.
-const TEXT_SALT_BYTES: usize = 16;
-
-fn text_key(root: &[u8; 32], salt: &[u8]) -> LessSafeKey {
-    let key = derive(root, &format!("text of a task\0{}", const_hex::encode(salt)));
-    LessSafeKey::new(UnboundKey::new(&CHACHA20_POLY1305, &key).expect("32 bytes are a key"))
-}
-
 /// Encrypts a prompt or a result. The text opens for no other fleet.
-pub fn seal_text(root: &[u8; 32], fleet: &FleetName, text: &str) -> Vec<u8> {
-    let salt = rand::random::<[u8; TEXT_SALT_BYTES]>();
-    let mut bytes = text.as_bytes().to_vec();
-    text_key(root, &salt)
-        .seal_in_place_append_tag(nonce(), Aad::from(fleet.as_str()), &mut bytes)
-        .expect("the text is short");
-    [&salt[..], &bytes].concat()
+pub fn seal_text(keys: &Keyring, fleet: &FleetName, text: &str) -> Vec<u8> {
+    Purpose::text(fleet.as_str()).seal_with_salt(keys, text.into())
 }
 
 /// Returns a prompt or a result; none if the text does not open.
-pub fn open_text(root: &[u8; 32], fleet: &FleetName, sealed: &[u8]) -> Option<String> {
-    let (salt, bytes) = sealed.split_at_checked(TEXT_SALT_BYTES)?;
-    let mut bytes = bytes.to_vec();
-    let text = text_key(root, salt).open_in_place(nonce(), Aad::from(fleet.as_str()), &mut bytes);
-    String::from_utf8(text.ok()?.to_vec()).ok()
-}
-
-fn webhook_key(root: &[u8; 32], agent: &AgentId, salt: &[u8]) -> LessSafeKey {
-    let key: [u8; 32] = derive(root, &format!("webhook\0{agent}\0{}", const_hex::encode(salt)));
-    LessSafeKey::new(UnboundKey::new(&CHACHA20_POLY1305, &key).expect("32 bytes are a key"))
+pub fn open_text(keys: &Keyring, fleet: &FleetName, sealed: &[u8]) -> Option<String> {
+    String::from_utf8(Purpose::text(fleet.as_str()).open_with_salt(keys, sealed)?).ok()
 }
 
 /// Encrypts a webhook. The request opens for no other agent.
-pub fn seal_webhook(root: &[u8; 32], agent: &AgentId, request: &HttpRequest) -> Vec<u8> {
-    let salt: [u8; TEXT_SALT_BYTES] = rand::random();
-    let mut bytes: Vec<u8> = request.encode_to_vec();
-    webhook_key(root, agent, &salt)
-        .seal_in_place_append_tag(nonce(), Aad::empty(), &mut bytes)
-        .expect("the request is short");
-    [&salt[..], &bytes].concat()
+pub fn seal_webhook(keys: &Keyring, agent: &AgentId, request: &HttpRequest) -> Vec<u8> {
+    Purpose::webhook(agent).seal_with_salt(keys, request.encode_to_vec())
 }
 
 /// Returns a stored webhook; none if the request does not open.
-pub fn open_webhook(root: &[u8; 32], agent: &AgentId, sealed: &[u8]) -> Option<HttpRequest> {
-    let (salt, bytes) = sealed.split_at_checked(TEXT_SALT_BYTES)?;
-    let mut bytes: Vec<u8> = bytes.to_vec();
-    let key: LessSafeKey = webhook_key(root, agent, salt);
-    HttpRequest::decode(&*key.open_in_place(nonce(), Aad::empty(), &mut bytes).ok()?).ok()
+pub fn open_webhook(keys: &Keyring, agent: &AgentId, sealed: &[u8]) -> Option<HttpRequest> {
+    HttpRequest::decode(&*Purpose::webhook(agent).open_with_salt(keys, sealed)?).ok()
 }
 
 /// Returns a number that identifies `content`, and from which a reader of the log cannot guess it.
@@ -203,7 +247,7 @@ mod tests {
 
     fn sealed(value: &str) -> Secret {
         let (fleet, name) = ("shop".parse().unwrap(), "openai".parse().unwrap());
-        let Sealed { salt, bytes: sealed } = seal(&ROOT, &fleet, &name, 3, value);
+        let Sealed { salt, bytes: sealed } = seal(&Keyring::new(ROOT), &fleet, &name, 3, value);
         let (set, revision) = (Timestamp(1), Revision(1));
         Secret { fleet, name, version: 3, salt, sealed, set, revision, earlier: Vec::new() }
     }
@@ -211,16 +255,16 @@ mod tests {
     #[test]
     fn a_value_opens_only_under_its_key_name_and_number() {
         let secret = sealed("sk-1234");
-        assert_eq!(open(&ROOT, &secret).as_deref(), Some("sk-1234"));
+        assert_eq!(open(&Keyring::new(ROOT), &secret).as_deref(), Some("sk-1234"));
         assert_ne!(secret.sealed, sealed("sk-1234").sealed, "equal values look different");
-        assert_eq!(open(&[8; 32], &secret), None);
+        assert_eq!(open(&Keyring::new([8; 32]), &secret), None);
         let others = [
             Secret { name: "other".parse().unwrap(), ..secret.clone() },
             Secret { fleet: "other".parse().unwrap(), ..secret.clone() },
             Secret { version: 2, ..secret.clone() },
         ];
         for other in others {
-            assert_eq!(open(&ROOT, &other), None, "{other:?}");
+            assert_eq!(open(&Keyring::new(ROOT), &other), None, "{other:?}");
         }
     }
 
@@ -230,26 +274,33 @@ mod tests {
         for at in 0..secret.sealed.len() {
             let mut changed = secret.clone();
             changed.sealed[at] ^= 1;
-            assert_eq!(open(&ROOT, &changed), None, "byte {at}");
+            assert_eq!(open(&Keyring::new(ROOT), &changed), None, "byte {at}");
         }
         for at in 0..secret.salt.len() {
             let mut changed = secret.clone();
             changed.salt[at] ^= 1;
-            assert_eq!(open(&ROOT, &changed), None, "byte {at} of the salt");
+            assert_eq!(open(&Keyring::new(ROOT), &changed), None, "byte {at} of the salt");
         }
         let mut short = secret;
         short.sealed.truncate(5);
-        assert_eq!(open(&ROOT, &short), None);
+        assert_eq!(open(&Keyring::new(ROOT), &short), None);
     }
 
     #[test]
     fn credentials_open_only_under_their_key_and_for_their_location() {
         let credentials = BackupCredentials { password: "hunter22".into(), ..Default::default() };
-        let Sealed { salt, bytes: sealed } = seal_credentials(&ROOT, "/a", &credentials);
+        let Sealed { salt, bytes: sealed } =
+            seal_credentials(&Keyring::new(ROOT), "/a", &credentials);
         let target = BackupTarget { location: "/a".into(), salt, sealed, ..Default::default() };
-        assert_eq!(open_repository(&ROOT, &target).unwrap().credentials, Some(credentials));
-        assert_eq!(open_repository(&[8; 32], &target), None);
-        assert_eq!(open_repository(&ROOT, &BackupTarget { location: "/b".into(), ..target }), None);
+        assert_eq!(
+            open_repository(&Keyring::new(ROOT), &target).unwrap().credentials,
+            Some(credentials)
+        );
+        assert_eq!(open_repository(&Keyring::new([8; 32]), &target), None);
+        assert_eq!(
+            open_repository(&Keyring::new(ROOT), &BackupTarget { location: "/b".into(), ..target }),
+            None
+        );
     }
 
     #[test]

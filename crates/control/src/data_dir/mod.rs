@@ -7,6 +7,7 @@
 //! ca.crt           the cluster's CA
 //! ca.key           the CA's key, voters only           (0600)
 //! agent-token.key  voters only; see `secrets`          (0600)
+//! sealing.keys     voters only; see `keyring`          (0600)
 //! raft/            log, state, snapshots; voters only
 //! raft/removed     exists if the cluster goes on without this voter
 //! joining          seed of the directory's id, until the cluster has answered
@@ -34,8 +35,10 @@ use fleet_types::{ClusterId, NodeId, NodeName};
 use sha2::{Digest, Sha256};
 
 pub use self::{node_file::NodeFile, voter_secrets::VoterSecrets};
-use crate::auth::pki::Authority;
+use crate::auth::{keyring::Keyring, pki::Authority};
 
+/// File with the keys that have replaced `agent-token.key` for the encryption of secrets.
+const SEALING_KEYS: &str = "sealing.keys";
 /// Folder in which the host keeps the assignments of its agents.
 const HOST: &str = "host";
 /// File of a voter without which the cluster goes on. A recovery puts the file aside together with
@@ -283,6 +286,7 @@ impl DataDir {
 
     fn save_secrets(&self, secrets: &VoterSecrets) -> Result<(), DataDirError> {
         self.write("ca.key", &secrets.ca_key_pem)?;
+        self.write(SEALING_KEYS, &secrets.sealing.to_text())?;
         self.write("agent-token.key", &const_hex::encode(secrets.agent_token_key))
     }
 
@@ -306,8 +310,11 @@ impl DataDir {
         // worker drops the mark.
         self.save(&NodeFile { voter, first: node.first && voter, ..node.clone() })?;
         if !voter {
-            for name in ["ca.key", "agent-token.key"] {
-                fs::remove_file(self.path.join(name)).map_err(self.failed(name))?;
+            for name in ["ca.key", "agent-token.key", SEALING_KEYS] {
+                match fs::remove_file(self.path.join(name)) {
+                    Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                    removed => removed.map_err(self.failed(name))?,
+                }
             }
         }
         Ok(())
@@ -391,7 +398,14 @@ impl DataDir {
             let path = self.path.join("agent-token.key");
             DataDirError::Damaged { path, why: e.to_string() }
         })?;
-        Ok(VoterSecrets { ca_key_pem: self.read("ca.key")?, agent_token_key })
+        let path: PathBuf = self.path.join(SEALING_KEYS);
+        // Release 0.3.0 wrote no such file.
+        let exists: bool = path.try_exists().map_err(self.failed(SEALING_KEYS))?;
+        let text: String = if exists { self.read(SEALING_KEYS)? } else { String::new() };
+        let why: String = "a line is no key; copy the file from another voter".into();
+        let sealing: Keyring = Keyring::from_file(agent_token_key, &text, path.clone())
+            .ok_or(DataDirError::Damaged { path, why })?;
+        Ok(VoterSecrets { ca_key_pem: self.read("ca.key")?, agent_token_key, sealing })
     }
 
     /// Reads the cluster's certificate authority, which only voters hold.

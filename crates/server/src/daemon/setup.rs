@@ -182,7 +182,7 @@ pub fn init(data: &DataDir, place: &Place, profile: LeaseProfile) -> Result<Cont
         Identity { cluster: cluster.clone(), ca_pem, certificate_pem, key_pem, own: None };
     let mut agent_token_key = [0; 32];
     rand::rng().fill_bytes(&mut agent_token_key);
-    let secrets = VoterSecrets { ca_key_pem: authority.key_pem().to_owned(), agent_token_key };
+    let secrets = VoterSecrets::new(authority.key_pem().to_owned(), agent_token_key);
     data.save_keys(&identity, Some(&secrets))?;
     data.save(&NodeFile {
         cluster: cluster.clone(),
@@ -281,7 +281,7 @@ fn context_with(
 /// When the directory holds no voter or cannot be read.
 pub fn recovery_code(data: &DataDir) -> Result<RecoveryCode, SetupError> {
     check_voter(&data.load()?)?;
-    Ok(RecoveryCode::of(&data.voter_secrets()?.agent_token_key))
+    Ok(data.voter_secrets()?.sealing.code())
 }
 
 /// Joins the cluster through the node at `address`.

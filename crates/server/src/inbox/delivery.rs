@@ -6,7 +6,7 @@
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use fleet_api::Api;
-use fleet_control::auth::sealing::open_webhook;
+use fleet_control::auth::{keyring::Keyring, sealing::open_webhook};
 use fleet_core::{
     Agent, Operation, State,
     commands::RemoveWebhook,
@@ -224,8 +224,8 @@ impl Courier {
         back_since: &mut Instant,
         uncopied_since: &mut Option<Instant>,
     ) -> Option<(WebhookFate, String)> {
-        let root: &[u8; 32] = &self.api.secrets.agent_token_key;
-        let Some(request) = open_webhook(root, &webhook.agent, &webhook.sealed) else {
+        let keys: &Keyring = &self.api.secrets.sealing;
+        let Some(request) = open_webhook(keys, &webhook.agent, &webhook.sealed) else {
             return Some((WebhookFate::Dropped, "a request could not be decrypted".into()));
         };
         let lost = |fate: WebhookFate, why: &str| {

@@ -142,7 +142,7 @@ impl Service {
         if !self.look_up(&agent, path_of(&request)).is_stored {
             return Err(Status::not_found("no running agent has this stored path"));
         }
-        let sealed: Vec<u8> = seal_webhook(&self.api.secrets.agent_token_key, &agent, &request);
+        let sealed: Vec<u8> = seal_webhook(&self.api.secrets.sealing, &agent, &request);
         let bytes: usize = sealed.len();
         // Check before the proposal, because a rejected command takes room in the log, too.
         raft.read(|state| state.check_webhook_room(&agent, bytes))

@@ -22,7 +22,8 @@ use tonic_prost::ProstCodec;
 use crate::api::assert_refused;
 
 /// Methods that a worker refuses to everybody, because they carry secrets.
-const FOR_VOTERS: [&str; 3] = ["CreateNotifier", "SetSecret", "SetBackupTarget"];
+const FOR_VOTERS: [&str; 4] =
+    ["ReplaceSealingKey", "CreateNotifier", "SetSecret", "SetBackupTarget"];
 
 /// Returns the public methods that need a credential.
 fn methods() -> Vec<MethodDescriptor> {

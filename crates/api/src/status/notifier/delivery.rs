@@ -10,7 +10,7 @@ use std::{
 };
 
 use fleet_client::outbound;
-use fleet_control::auth::sealing::open_target;
+use fleet_control::auth::{keyring::Keyring, sealing::open_target};
 use fleet_core::{State, model::Notifier};
 use fleet_proto::v1::{NotifierTarget, notifier::Kind};
 use fleet_runtime::clock;
@@ -144,11 +144,11 @@ impl Deliveries {
     /// Sends a message to a notifier's target, which the key `root` opens.
     pub(super) async fn send(
         &self,
-        root: &[u8; 32],
+        keys: &Keyring,
         notifier: &Notifier,
         message: &Message,
     ) -> Result<(), Failure> {
-        let result = match open_target(root, notifier) {
+        let result = match open_target(keys, notifier) {
             Some(target) => deliver(&target, message).await,
             None => Err(Failure { why: "its target cannot be decrypted".into(), pause: None }),
         };

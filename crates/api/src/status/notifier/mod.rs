@@ -88,7 +88,7 @@ impl Api {
         let latest = self.deliveries.latest(notifier);
         v1::Notifier {
             name: format!("notifiers/{}", notifier.name),
-            kind: open_target(&self.secrets.agent_token_key, notifier).map_or(0, |it| it.kind),
+            kind: open_target(&self.secrets.sealing, notifier).map_or(0, |it| it.kind),
             create_time: Some(timestamp(notifier.created)),
             success_time: latest.success.map(timestamp),
             failure: latest.failure,
@@ -103,7 +103,7 @@ impl Api {
 
     async fn send_test(&self, notifier: &Notifier) -> Result<(), Status> {
         let message = self.message(Vec::new(), Vec::new());
-        let sent = self.deliveries.send(&self.secrets.agent_token_key, notifier, &message).await;
+        let sent = self.deliveries.send(&self.secrets.sealing, notifier, &message).await;
         sent.map_err(|failure| not_delivered(&failure))
     }
 }
@@ -124,7 +124,7 @@ impl NotifierService for Api {
             self.check_node_rules(RULES_OF_NOTIFIERS)?;
             let is_free = self.read(|state| state.check_new_notifier(&name)).await?;
             is_free.map_err(|rejection| from_rejection(&rejection))?;
-            let Sealed { salt, bytes: sealed } = seal_target(root, &target);
+            let Sealed { salt, bytes: sealed } = seal_target(&self.secrets.sealing, &target);
             let notifier = Notifier {
                 name: name.clone(),
                 salt,

@@ -159,7 +159,7 @@ async fn tell_until_over(
         api.raft.read(|it| it.notifiers().values().cloned().collect());
     // A call of a heartbeat's address would say that all is well.
     notifiers.retain(|notifier| {
-        open_target(&api.secrets.agent_token_key, notifier)
+        open_target(&api.secrets.sealing, notifier)
             .is_some_and(|target| target.kind() != Kind::Heartbeat)
     });
     let newest = |state: &State| {

@@ -54,8 +54,7 @@ pub(super) struct Backoff(Duration);
 impl Backoff {
     /// Sends a message once, and returns whether the target has it. Pauses after a failure.
     pub(super) async fn send(&mut self, api: &Api, notifier: &Notifier, message: &Message) -> bool {
-        let Err(failure) =
-            api.deliveries.send(&api.secrets.agent_token_key, notifier, message).await
+        let Err(failure) = api.deliveries.send(&api.secrets.sealing, notifier, message).await
         else {
             self.0 = Duration::ZERO;
             return true;
@@ -81,7 +80,7 @@ async fn beat(api: &Api, notifier: &Notifier, pause: Duration) -> ! {
     loop {
         let message = Message::test(String::new());
         let is_sent = api.board.status().is_some()
-            && api.deliveries.send(&api.secrets.agent_token_key, notifier, &message).await.is_ok();
+            && api.deliveries.send(&api.secrets.sealing, notifier, &message).await.is_ok();
         sleep(if is_sent { pause.max(POLL) } else { PAUSE_MIN }).await;
     }
 }
@@ -135,7 +134,7 @@ async fn tell(api: &Api, mut notifier: Notifier, patience: Patience, timers: &Ti
 }
 
 async fn serve(api: Arc<Api>, notifier: Notifier, timers: Timers) {
-    let kind = open_target(&api.secrets.agent_token_key, &notifier).map(|target| target.kind());
+    let kind = open_target(&api.secrets.sealing, &notifier).map(|target| target.kind());
     let patience = Patience { after_ms: timers.notify_after_ms, calm_ms: timers.notify_calm_ms };
     match kind {
         Some(Kind::Heartbeat) => {

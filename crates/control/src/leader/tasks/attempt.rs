@@ -103,7 +103,7 @@ impl Follower {
             Some((task.clone(), task.attempt?, Prompt::of(state, task)))
         });
         let Some((task, attempt, prompt)) = running else { return };
-        let key = &self.leader.agent_token_key;
+        let key = &self.leader.secrets.sealing;
         let ended = match prompt.open(key) {
             Some(text) => self.poll(&task, attempt, text, is_new).await,
             None => {

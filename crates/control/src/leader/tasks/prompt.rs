@@ -9,7 +9,7 @@ use fleet_core::{
 use fleet_proto::convert::tasks::task_reason;
 use fleet_types::FleetName;
 
-use crate::auth::sealing::open_text;
+use crate::auth::{keyring::Keyring, sealing::open_text};
 
 /// Most bytes of all results in one prompt. The results share this room evenly.
 const RESULTS_BYTES_MAX: usize = 256 << 10;
@@ -45,7 +45,7 @@ impl Prompt {
     }
 
     /// Returns the text; none if the prompt does not open.
-    pub(super) fn open(self, key: &[u8; 32]) -> Option<String> {
+    pub(super) fn open(self, key: &Keyring) -> Option<String> {
         let open =
             |sealed: Sealed| sealed.and_then(|(fleet, bytes)| open_text(key, &fleet, &bytes));
         let mut text = open(self.prompt)?;
