@@ -294,7 +294,7 @@ impl Budgets {
             let _ = timeout(RECHECK, next_end).await;
         }
         let why: String = format!(
-            "open calls have reserved the rest of a budget for {} s. Try again, or raise the budget",
+            "open calls have reserved the rest of a budget for {} s. Try again, or raise it",
             WAIT_MAX.as_secs()
         );
         Err(too_many(why, NEWS_TIME))

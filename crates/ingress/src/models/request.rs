@@ -274,7 +274,7 @@ mod tests {
     #[test]
     fn another_model_changes_no_other_byte() {
         let json = r#"{"a": {"model": "x"}, "mod\u0065l" : "old" , "b": 1.0}"#;
-        let form = "--b\r\nContent-Disposition: form-data; name=\"file\"; filename=\"model\"\r\n\r\n\
+        let form = "--b\r\nContent-Disposition: form-data; name=\"file\"; filename=model\r\n\r\n\
             x\r\n--b\r\nContent-Disposition: form-data; name=\"model\"\r\n\r\nold\r\n--b--\r\n";
         for (format, body) in [("text/json", json), ("multipart/form-data; boundary=b", form)] {
             let headers = HeaderMap::from_iter([(CONTENT_TYPE, format.parse().unwrap())]);
