@@ -64,7 +64,7 @@ pub fn s3(cluster: &Cluster) -> Server {
     Server::start(cluster, 8_333, &script)
 }
 
-/// Starts an S3 server whose buckets are the folders in `folder`, so that a test can damage objects.
+/// Starts an S3 server whose buckets are the folders in `folder`, where tests damage objects.
 pub fn s3_of_folder(cluster: &Cluster, folder: &Path) -> Server {
     let [(_, key), (_, secret)] = S3_KEYS;
     let script = format!(

@@ -117,7 +117,7 @@ impl Restic {
         Ok(corrupt)
     }
 
-    /// Reads the structure of all snapshots and some data from the target, and writes nothing there.
+    /// Reads the structure of all snapshots and some data. Writes nothing to the target.
     ///
     /// `known` has the corrupt objects of an earlier check. Findings with lost or corrupt objects
     /// may be incomplete, so check again after [`Self::repair`].
@@ -130,10 +130,12 @@ impl Restic {
             Reading::Share(number, shares) => format!("--read-data-subset={number}/{shares}"),
             Reading::All => "--read-data".into(),
         };
+        let effort: Effort =
+            if reading == Reading::All { Effort::Transfer } else { Effort::Upkeep };
         // The usual cache would hide damage, because it has copies of the structure.
         let checked: Result<Vec<u8>, ResticError> = self.with_scratch(|cache| {
             let cache: String = format!("--cache-dir={}", cache.display());
-            self.run(Effort::Transfer, &["check", "--no-lock", "--quiet", &cache, &data])
+            self.run(effort, &["check", "--no-lock", "--quiet", &cache, &data])
         });
         let (failure, messages): (Option<String>, String) = match checked {
             Ok(_) => (None, String::new()),
@@ -178,7 +180,7 @@ impl Restic {
             }
             self.object(path, Action::Remove)?;
         }
-        self.run_alone(&["rebuild-index", "--quiet"])
+        self.run_alone(Effort::Upkeep, &["rebuild-index", "--quiet"])
     }
 
     /// Returns whether the index has all data of these snapshots, which must exist.
@@ -190,7 +192,7 @@ impl Restic {
             return Ok(true);
         }
         let count: Vec<&str> = [&["stats", "--no-lock", "--mode", "raw-data"], snapshots].concat();
-        match self.run(Effort::Transfer, &count) {
+        match self.run(Effort::Upkeep, &count) {
             Err(ResticError::Failed(said))
                 if said.contains("> not found") || said.contains("not found in") =>
             {

@@ -52,11 +52,11 @@ impl Restic {
 
     /// Runs a command that needs the repository for itself, in spite of abandoned locks and of a
     /// full target.
-    pub(crate) fn run_alone(&self, arguments: &[&str]) -> Result<(), ResticError> {
+    pub(crate) fn run_alone(&self, effort: Effort, arguments: &[&str]) -> Result<(), ResticError> {
         let mut has_unlocked: bool = false;
         let mut has_released: bool = false;
         loop {
-            match self.run(Effort::Transfer, arguments) {
+            match self.run(effort, arguments) {
                 Err(ResticError::Locked(_)) if !has_unlocked => {
                     has_unlocked = true;
                     self.remove_abandoned_locks()?;
@@ -81,9 +81,9 @@ impl Restic {
         if may_be_full && snapshots.iter().try_for_each(remove).is_ok() {
             return Ok(());
         }
-        snapshots
-            .chunks(FORGET_MAX)
-            .try_for_each(|some| self.run_alone(&[&["forget", "--quiet"], some].concat()))
+        snapshots.chunks(FORGET_MAX).try_for_each(|some| {
+            self.run_alone(Effort::Lookup, &[&["forget", "--quiet"], some].concat())
+        })
     }
 
     /// Deletes the data that no snapshot needs. Returns false if some of that data stays for lack
@@ -93,13 +93,13 @@ impl Restic {
     /// When the repository is locked or damaged, or cannot be changed.
     pub fn prune(&self, may_be_full: bool) -> Result<bool, ResticError> {
         if !may_be_full {
-            match self.run_alone(&PRUNE) {
+            match self.run_alone(Effort::Transfer, &PRUNE) {
                 Err(ResticError::Full(_)) => {}
                 done => return done.map(|()| true),
             }
         }
         let rewriting = |size: &str| -> Result<(), ResticError> {
-            self.run_alone(&[&PRUNE[..], &["--max-repack-size", size]].concat())
+            self.run_alone(Effort::Upkeep, &[&PRUNE[..], &["--max-repack-size", size]].concat())
         };
         // A failure shows again below, if the room of the reserve is needed.
         let _ = self.release_reserve();

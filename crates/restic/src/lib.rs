@@ -62,6 +62,8 @@ pub enum Effort {
     Probe,
     /// The call reads the list of snapshots, or the index.
     Lookup,
+    /// The call checks or changes the structure of the repository, while a backup waits.
+    Upkeep,
     /// The call moves the files of HOMEs.
     Transfer,
 }
@@ -71,7 +73,7 @@ impl Effort {
         Duration::from_secs(match self {
             Self::Probe => 45,
             Self::Lookup => 15 * 60,
-            Self::Transfer => 24 * 3_600,
+            Self::Upkeep | Self::Transfer => 24 * 3_600,
         })
     }
 

@@ -93,6 +93,8 @@ pub(crate) fn is_hopeless(messages: &str) -> bool {
     cannot_open(messages)
         || retries(messages, "Load(<data/").filter(is_lost).count() >= 2
         || retries(messages, "Save(<").any(|line| has_any(line, &FULL))
+        // Restic's client of S3 has repeated such a write already before restic reports it.
+        || retries(messages, "Save(<").any(|line| has_any(line, &["internal error"]))
         || retries(messages, "").any(has_long_pause)
 }
 

@@ -35,7 +35,7 @@ fn in_folder(path: &Path, action: Action<'_>) -> io::Result<Vec<u8>> {
     match action {
         Action::Find => _ = fs::metadata(path)?,
         Action::Read => {
-            drop(File::open(path)?.take(OBJECT_BYTES_MAX as u64).read_to_end(&mut content)?)
+            File::open(path)?.take(OBJECT_BYTES_MAX as u64).read_to_end(&mut content)?;
         }
         Action::Write(bytes) => {
             // Others may write to a shared folder, so root follows no link there.
@@ -115,7 +115,7 @@ impl Restic {
         Ok(())
     }
 
-    /// Returns the content of an object if the content is wrong. Restic names objects by their hash.
+    /// Returns the content of an object unless the content has the hash in the object's name.
     pub(crate) fn wrong_content(&self, path: &str) -> Result<Option<Vec<u8>>, ResticError> {
         let content: Option<Vec<u8>> = self.object(path, Action::Read)?;
         Ok(content.filter(|content| !path.ends_with(&const_hex::encode(digest(&SHA256, content)))))

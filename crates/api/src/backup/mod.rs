@@ -142,6 +142,8 @@ impl BackupService for Api {
         _: Request<CreateBackupRequest>,
     ) -> Result<Response<Self::CreateBackupStream>, Status> {
         self.linearize().await?;
+        // A backup without the latest usage is better than none.
+        let _ = self.meters.commit(&self.raft, &self.proposer).await;
         let taken = clock::now();
         let mut state = self.raft.copy_state().await.map_err(failed)?;
         let (cluster, secrets) = (self.identity.cluster.clone(), self.secrets.snapshot());

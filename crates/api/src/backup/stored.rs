@@ -105,8 +105,8 @@ impl Api {
             })?;
             if needed.contains(&&backup) {
                 let why: String = format!(
-                    "backup_ids: {id} is the latest backup, or the latest sound one with all HOMEs: \
-                     make a newer one first, with `fleet-cluster backup now`"
+                    "backup_ids: {id} is the latest backup, or the latest sound one with all \
+                     HOMEs: make a newer one first, with `fleet-cluster backup now`"
                 );
                 return Err(status(Code::FailedPrecondition, "BACKUP_NEEDED", why, &[]));
             }

@@ -31,7 +31,8 @@ const PROGRESS_LINES: usize = 10;
 #[derive(Parser)]
 pub struct Check {
     /// A file of `backup export-state`
-    #[arg(required_unless_present = "from", conflicts_with_all = ["from", "backup", "scratch", "Credentials"])]
+    #[arg(required_unless_present = "from")]
+    #[arg(conflicts_with_all = ["from", "backup", "scratch", "Credentials"])]
     pub file: Option<PathBuf>,
     /// The target of `backup to`
     #[arg(long, value_name = "LOCATION")]
@@ -87,7 +88,8 @@ pub fn run(global: &Global, location: &str, args: &Check) -> Result<()> {
     let all: String = number_of(names.len(), "HOME");
     let home = |name: &&String| -> Value {
         let problem: Option<&String> = lacking.get(*name);
-        json!({"agent": name, "restored": problem.is_none(), "problem": problem.map_or("", |it| it)})
+        let why: &str = problem.map_or("", String::as_str);
+        json!({"agent": name, "restored": problem.is_none(), "problem": why})
     };
     let answer = || -> Value {
         json!({

@@ -241,7 +241,7 @@ impl Attempt<'_> {
         )
     }
 
-    /// Makes the backup, and fills in `run` as it proceeds. After an error, the backup is not sound.
+    /// Makes the backup, and fills in `run` as it proceeds. An error means no sound backup.
     async fn run(&mut self, run: &mut BackupRun) -> Result<(), String> {
         let leader: &Leader = self.leader;
         let (prepared, mut sources) =
