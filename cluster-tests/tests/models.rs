@@ -291,7 +291,7 @@ fn status_names_a_route_whose_provider_is_down_until_a_call_succeeds() {
     (0..3).for_each(|_| assert_answer(&ask(), 502, "does not answer"));
     let is_named = || cluster.cli(&["status"]).out.contains("route main of fleet f has no working");
     until(20, "the problem", || is_named().then_some(()));
-    assert!(cluster.ok(&["fleet", "get", "f"]).contains("main: no working provider on n1"));
+    assert!(cluster.ok(&["fleet", "get", "f"]).contains("main: no working provider on node"));
     fs::remove_dir_all(cluster.context().with_file_name("provider")).unwrap();
     let _provider = Provider::start(&cluster);
     assert_answer(&ask(), 200, "");
@@ -308,4 +308,24 @@ fn slow_first_bytes_through_a_route_are_measured() {
     let medians = cluster.ok(&[&command[..], &ways].concat());
     eprintln!("median microseconds to the first byte, direct and route: {medians}");
     assert_eq!(medians.split_whitespace().count(), 2);
+}
+
+#[test]
+fn the_settings_of_a_route_survive_an_export() {
+    let cluster = Cluster::hosts(1).form(1, CALM);
+    let roots = fs::read_to_string("/etc/ssl/certs/ca-certificates.crt").unwrap();
+    let ca = roots.split_inclusive("END CERTIFICATE-----\n").next().unwrap();
+    let manifest = format!(
+        "fleets:\n  f:\n    models:\n      main: {{api: openai, url: 'https://a.invalid', \
+         ca: {ca:?}, timeout: 90, fallback: [main/small], allowed_models: [large*], \
+         query: {{api-version: 2024-10-21, v: 1.10}}, secret_headers: {{x-auth: gateway}}}}\n"
+    );
+    assert_eq!(cluster.cli_with(&["secret", "set", "f/gateway"], KEY).code, 0);
+    let applied = cluster.cli_with(&["apply", "-"], &manifest);
+    assert_eq!(applied.code, 0, "{applied:?}");
+    let sheet = cluster.ok(&["fleet", "get", "f"]);
+    assert!(sheet.contains("timeout=90s,query=api-version=2024-10-21,query=v=1.10"), "{sheet}");
+    let exported = cluster.ok(&["export", "f"]);
+    assert!(exported.contains("main/small") && !exported.contains(KEY), "{exported}");
+    assert_eq!(cluster.cli_with(&["plan", "-"], &exported).code, 0, "{exported}");
 }

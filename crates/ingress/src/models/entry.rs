@@ -251,7 +251,8 @@ impl Entry {
             let open: OpenCall = self.open(&head, close)?;
             let agent: AgentId = open.agent.clone();
             self.pass(&head, &mut body, open).await.inspect_err(|it| {
-                tracing::info!(%agent, status = it.status.as_u16(), outcome = it.code, "model call");
+                let status: u16 = it.status.as_u16();
+                tracing::info!(%agent, status, outcome = it.code, "model call");
             })
         };
         // The box keeps idle connections small.

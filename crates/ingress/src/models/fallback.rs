@@ -89,7 +89,7 @@ impl Admitted<'_> {
             }
             match self.attempt(entry, target, queue.is_empty()).await {
                 Ok(response) => return response,
-                // The agent can repeat the call without the reference, but only if it gets the error.
+                // The agent needs this error to repeat the call without the reference.
                 Err(Failed { cause: Cause::Reference, response }) => return *response,
                 Err(_) if target.subject.is_fallback => {}
                 Err(Failed { cause: Cause::Request, response }) => return *response,

@@ -151,8 +151,8 @@ fn check_connection(route: &v1::ModelRoute) -> Result<(), Mistake> {
     let host: Option<&str> = route.proxy.trim_end_matches('/').strip_prefix("http://");
     let is_valid: bool =
         host.is_some_and(|it| !it.contains('/')) && url_mistake(&route.proxy).is_none();
-    let why: &str = "is not of the form http://HOST:PORT: store USER:PASSWORD as a secret, and name \
-                     the secret in `proxy_secret`";
+    let why: &str = "is not of the form http://HOST:PORT: store USER:PASSWORD as a secret, and \
+                     name the secret in `proxy_secret`";
     require(is_valid, "proxy", why)
 }
 
@@ -196,8 +196,8 @@ pub(super) fn check_together(routes: &BTreeMap<String, v1::ModelRoute>) -> Resul
     let bytes: usize = routes.values().map(Message::encoded_len).sum();
     if bytes > ROUTES_BYTES_MAX {
         let why: String = format!(
-            "the routes of a fleet may have {ROUTES_BYTES_MAX} bytes, and these have {bytes}: state \
-             only the provider's own root in `ca`, and shorten the lists"
+            "the routes of a fleet may have {ROUTES_BYTES_MAX} bytes, and these have {bytes}: \
+             state only the provider's own root in `ca`, and shorten the lists"
         );
         return Err(invalid_field("LIMIT_REACHED", "fleet.models", &bytes.to_string(), why));
     }
@@ -209,7 +209,7 @@ pub(super) fn check_together(routes: &BTreeMap<String, v1::ModelRoute>) -> Resul
                          fallback together with its route"
                     .into(),
                 Some(other) if other.api != route.api => format!(
-                    "has the format {}, and nodes translate nothing: name a route with the format {}",
+                    "has the format {}, and nodes translate nothing: name a route with api {}",
                     api_name(other.api()),
                     api_name(route.api())
                 ),
