@@ -1,26 +1,35 @@
 //! Faults that aim at HOMEs, with agents that commit to SQLite.
 //!
 //! The run fails if an agent starts with a damaged database, if an agent lacks more work than the
-//! cluster's events state, or if the cluster forgets a write that it has acknowledged.
+//! cluster's events state, or if the cluster forgets a write that it has acknowledged. One
+//! agent writes without end, and no other agent may lack room. `target.rs` judges the backups, and
+//! `disaster.rs` ends the run.
 
 use std::{
     fs,
     sync::{
-        atomic::{AtomicU32, Ordering},
+        atomic::{AtomicBool, AtomicU32, Ordering},
         mpsc::{self, RecvTimeoutError},
     },
     thread,
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use anyhow::{Result, ensure};
 use cluster_tests::{Cluster, Operator, Said, until};
+use rand::SeedableRng;
 use rand_chacha::ChaCha8Rng;
 use serde_json::Value;
 
-use crate::{Args, Fault, HEALING, HOSTS, losses, print_counts, torment};
+use crate::{
+    Args, Fault, HEALING, HOSTS, disaster, losses, print_counts,
+    target::{self, Target},
+    torment,
+};
 
-const FAULTS: [Fault; 10] = [
+const FAULTS: [Fault; 12] = [
+    Fault::LoseObject,
+    Fault::FillTarget,
     Fault::CutPower,
     Fault::CutPower,
     Fault::CutPower,
@@ -37,6 +46,11 @@ const FAULTS: [Fault; 10] = [
 pub const EMPTYING_PAUSE: Duration = Duration::from_secs(60);
 /// Pause between two visits of the operator.
 const VISIT_PAUSE: Duration = Duration::from_secs(1);
+/// Most faults between two sound backups. The faults then pause, because few backups succeed while
+/// nodes fail.
+const FAULTS_BETWEEN_BACKUPS: u32 = 25;
+/// Pause between two backups.
+const BACKUP_PAUSE: Duration = Duration::from_secs(8);
 /// Events state a loss in tenths of a second.
 const ROUNDING_S: f64 = 0.1;
 
@@ -44,6 +58,15 @@ const ROUNDING_S: f64 = 0.1;
 const WRITER: &str = r#"
 import os, sqlite3, sys, time
 log = os.open(f"{sys.argv[1]}/{os.environ['FLEET_AGENT']}.log", os.O_WRONLY | os.O_APPEND)
+def report(kind, error, trace):
+    if "disk is full" in str(error) or "No space" in str(error):
+        with open(f"{sys.argv[1]}/no-room", "a") as file:
+            print(os.environ["FLEET_AGENT"], "lacked room at", time.time(), file=file)
+sys.excepthook = report
+if not os.path.exists("keepsake"):
+    with open("keepsake", "wb", buffering=0) as file:
+        file.write(os.urandom(200_000))
+        os.fsync(file.fileno())
 try:
     db = sqlite3.connect("memory.sqlite", isolation_level=None)
     db.execute("PRAGMA journal_mode = WAL")
@@ -61,6 +84,10 @@ while True:
     time.sleep(0.2)
 "#;
 
+/// The agent that writes without end, 4 MB a second.
+const HOG: &str = "hog/hog";
+const HOG_SCRIPT: &str = "while sleep 0.5; do head -c 2M /dev/urandom > $(date +%s%N); done";
+
 /// Number of agents that the operator has yet to delete and create again.
 static TO_CREATE_AGAIN: AtomicU32 = AtomicU32::new(0);
 
@@ -76,6 +103,8 @@ struct Duty {
     agents: u32,
     /// Number of agents that were created again.
     created_again: u32,
+    /// Number of times that a node has parked the agent that writes without end.
+    parked_hogs: u32,
     /// Fleets whose creation the cluster has acknowledged.
     acknowledged: Vec<String>,
 }
@@ -117,6 +146,20 @@ impl Duty {
         self.created_again += 1;
     }
 
+    /// Creates the agent that writes without end, and purges the agent once its node has parked it.
+    fn tend_hog(&mut self) {
+        let said: Said = self.run(&["agent", "get", HOG, "-o", "json"]);
+        if said.code != 0 {
+            let create: &[&str] = &["agent", "create", HOG, "--runtime", "exec", "--no-wait"];
+            self.run(&[create, &["--allow-overcommit", "--", "sh", "-c", HOG_SCRIPT]].concat());
+        } else if said.out.contains("STATE_CRASH_LOOPING") {
+            let purged: Said = self.run(&["agent", "delete", HOG, "--purge", "--no-wait"]);
+            self.parked_hogs += u32::from(purged.code == 0);
+        } else {
+            self.run(&["agent", "home", "accept", "--fleet", "hog"]);
+        }
+    }
+
     fn visit(&mut self, number: u32) {
         let fleet = format!("written-{number}");
         if self.run(&["fleet", "create", &fleet]).code == 0 {
@@ -125,6 +168,7 @@ impl Duty {
         // Most agents wait for a node that returns in seconds, and should get their newest HOME.
         if number.is_multiple_of(15) {
             self.run(&["agent", "home", "accept", "--fleet", "f"]);
+            self.tend_hog();
         }
         if self.created_again < TO_CREATE_AGAIN.load(Ordering::Relaxed) {
             self.create_again();
@@ -175,8 +219,10 @@ fn judge(cluster: &Cluster, duty: &Duty) -> Result<()> {
     let is_listed = |name: &&String| fleets.split_whitespace().any(|word| word == *name);
     let forgotten = duty.acknowledged.iter().filter(|name| !is_listed(name));
     faults.extend(forgotten.map(|name| format!("the fleet {name} is forgotten")));
+    faults.extend(fs::read_to_string(cluster.shared().join("no-room"))?.lines().map(String::from));
+    println!("\nthe agent that writes without end was parked {} times", duty.parked_hogs);
     println!(
-        "\n{starts} starts, {} of them with a loss, of at most {:.1} s; {} acknowledged writes; {} faults",
+        "{starts} starts, {} of them with a loss, of at most {:.1} s; {} acknowledged writes; {} faults",
         losses.len(),
         losses.iter().copied().fold(0.0, f64::max),
         duty.acknowledged.len(),
@@ -189,43 +235,90 @@ fn judge(cluster: &Cluster, duty: &Duty) -> Result<()> {
     Ok(())
 }
 
-/// Runs the faults, and checks what the agents and the cluster have kept.
-pub fn run(args: &Args, rng: &mut ChaCha8Rng, mutant: Option<&'static str>) -> Result<()> {
-    let (profile, _) = args.profile.of_cluster();
-    let mut cluster = Cluster::hosts(HOSTS).plant(mutant).on_disks().form(HOSTS, profile);
+/// Creates the agents, and waits until each agent has a copy.
+fn populate(cluster: &Cluster, agents: u32) -> Result<Duty> {
     cluster.ok(&["fleet", "create", "f"]);
-    let logs = cluster.shared().to_string_lossy().into_owned();
-    let operator = cluster.operator();
-    let mut duty =
-        Duty { operator, logs, agents: args.agents, created_again: 0, acknowledged: Vec::new() };
-    for number in 1..=args.agents {
-        let log = format!("{}/a{number}.log", duty.logs);
+    cluster.ok(&["fleet", "create", "hog"]);
+    let duty: Duty = Duty {
+        operator: cluster.operator(),
+        logs: cluster.shared().to_string_lossy().into_owned(),
+        agents,
+        created_again: 0,
+        parked_hogs: 0,
+        acknowledged: Vec::new(),
+    };
+    for name in (1..=agents).map(|number| format!("a{number}.log")).chain(["no-room".into()]) {
+        let log: String = format!("{}/{name}", duty.logs);
         fs::write(&log, "")?;
         // An agent that is created again has another uid.
         fs::set_permissions(log, std::os::unix::fs::PermissionsExt::from_mode(0o666))?;
+    }
+    for number in 1..=agents {
         ensure!(duty.create(number), "f/a{number} was not created");
     }
-    for number in 1..=args.agents {
+    for number in 1..=agents {
         let agent = format!("f/a{number}");
         until(HEALING, "a first copy", || cluster.agent(&agent)["homeCopies"].get(0).cloned());
     }
+    Ok(duty)
+}
+
+/// Calls `work` with a rising number after each pause, until the returned sender is dropped.
+fn repeat<'scope>(
+    scope: &'scope thread::Scope<'scope, '_>,
+    pause: Duration,
+    work: impl FnMut(u32) + Send + 'scope,
+) -> mpsc::Sender<()> {
+    let (on_duty, off_duty) = mpsc::channel::<()>();
+    let goes_on = move |_: &u32| off_duty.recv_timeout(pause) == Err(RecvTimeoutError::Timeout);
+    scope.spawn(move || (1..).take_while(goes_on).for_each(work));
+    on_duty
+}
+
+/// Runs the faults, and checks what the agents and the cluster have kept.
+pub fn run(args: &Args, rng: &mut ChaCha8Rng, mutant: Option<&'static str>) -> Result<()> {
+    let (profile, _) = args.profile.of_cluster();
+    let hosts: Cluster = Cluster::hosts(HOSTS).plant(mutant).on_disks();
+    target::mount(&hosts)?;
+    let mut cluster: Cluster = hosts.form(HOSTS, profile);
+    let mut duty: Duty = populate(&cluster, args.agents)?;
+    let mut target: Target = Target::set(&cluster, ChaCha8Rng::from_rng(rng));
+    duty.tend_hog();
+    let is_backed_up: AtomicBool = AtomicBool::new(false);
+    let mut backup_due: u32 = FAULTS_BETWEEN_BACKUPS;
+    let mut paused: Option<Instant> = None;
+    let awaits_backup = |faults: u32| {
+        let is_in_vain: bool = paused.is_some_and(|since| since.elapsed().as_secs() > HEALING);
+        if is_backed_up.swap(false, Ordering::Relaxed) || is_in_vain {
+            backup_due = faults + FAULTS_BETWEEN_BACKUPS;
+        }
+        paused = (faults >= backup_due).then(|| paused.unwrap_or_else(Instant::now));
+        paused.is_some()
+    };
+    let back_up = |_: u32| match target.back_up() {
+        Ok(()) => is_backed_up.store(true, Ordering::Relaxed),
+        Err(error) => eprintln!("a backup failed: {:.600}", error.to_string().replace('\n', " ")),
+    };
     let counts = thread::scope(|scope| {
-        // The operator leaves when the sender is dropped, also by a panic.
-        let (_on_duty, off_duty) = mpsc::channel::<()>();
-        let duty = &mut duty;
-        scope.spawn(move || {
-            let goes_on =
-                |_: &u32| off_duty.recv_timeout(VISIT_PAUSE) == Err(RecvTimeoutError::Timeout);
-            (1..).take_while(goes_on).for_each(|number| duty.visit(number));
-        });
-        torment(&mut cluster, rng, &FAULTS, args)
+        // The operators leave when the senders are dropped, also by a panic.
+        let _visits: mpsc::Sender<()> = repeat(scope, VISIT_PAUSE, |number| duty.visit(number));
+        let _backups: mpsc::Sender<()> = repeat(scope, BACKUP_PAUSE, back_up);
+        torment(&mut cluster, rng, &FAULTS, args, awaits_backup)
     })?;
     cluster.wait_active(HOSTS);
+    // The operator may have purged the agent just now.
+    cluster.cli(&["agent", "delete", HOG, "--purge"]);
     until(HEALING, "all agents ready", || {
         duty.run(&["agent", "home", "accept", "--fleet", "f"]);
         let ready = duty.run(&["agent", "list", "-o", "json"]).out.matches("STATE_READY").count();
         (ready == args.agents as usize).then_some(())
     });
     print_counts(&counts);
-    judge(&cluster, &duty)
+    let judged: Result<()> = judge(&cluster, &duty);
+    let agents: Vec<String> = (1..=args.agents).map(|number| format!("f/a{number}")).collect();
+    let restored: Result<()> = disaster::strike(&mut cluster, &mut target, &agents);
+    let mut faults: Vec<String> = target.unreadable;
+    faults.extend([judged.err(), restored.err()].iter().flatten().map(|it| format!("{it:#}")));
+    ensure!(faults.is_empty(), "{}", faults.join("\n"));
+    Ok(())
 }

@@ -13,8 +13,10 @@
 )]
 
 mod customers;
+mod disaster;
 mod homes;
 mod losses;
+mod target;
 
 use std::{
     collections::BTreeMap,
@@ -56,7 +58,7 @@ struct Args {
     /// Number of faults, in place of a duration
     #[arg(long, conflicts_with = "minutes")]
     faults: Option<u32>,
-    /// Cut the power, empty disks and create agents again, and check the HOME at every start
+    /// Cut the power, empty and fill disks, damage backups, and check the HOME at every start
     #[arg(long)]
     homes: bool,
     /// Send numbered messages while one node at a time fails, and count the answers
@@ -138,6 +140,10 @@ enum Fault {
     EmptyDisk,
     /// The operator deletes an agent and creates it again.
     CreateAgain,
+    /// The backup target loses an object.
+    LoseObject,
+    /// The backup target has no byte free.
+    FillTarget,
 }
 
 const FAULTS: [Fault; 11] = [
@@ -201,6 +207,8 @@ fn begin(cluster: &mut Cluster, fault: Fault, host: u32, other: u32) -> Result<V
             cluster.replace_disk(host, "fleets");
         }
         Fault::CreateAgain => homes::ask_to_create_again(),
+        Fault::LoseObject => target::ask_to_lose_object(),
+        Fault::FillTarget => target::fill(cluster)?,
         Fault::Starve => return (0..40).map(|_| spinner()).collect(),
     }
     Ok(Vec::new())
@@ -227,7 +235,12 @@ fn end(cluster: &mut Cluster, mut going: Going) -> Result<()> {
         Fault::Part => cluster.unpart(host, other),
         Fault::Silence => cluster.unsilence(host, other),
         Fault::SetClock => set_clock(-SET)?,
-        Fault::KillGuard | Fault::ReplaceGuard | Fault::Starve | Fault::CreateAgain => {}
+        Fault::FillTarget => target::make_room(cluster)?,
+        Fault::KillGuard
+        | Fault::ReplaceGuard
+        | Fault::Starve
+        | Fault::CreateAgain
+        | Fault::LoseObject => {}
     }
     for spinner in &mut going.spinners {
         spinner.kill()?;
@@ -250,12 +263,13 @@ fn may_begin(fault: Fault, host: u32, going: &[Going]) -> bool {
 }
 
 /// Begins and ends random `faults` for as long as `args` say. Returns how often each fault
-/// occurred.
+/// occurred. No fault begins while `pause_after` returns true for the number of faults so far.
 fn torment(
     cluster: &mut Cluster,
     rng: &mut ChaCha8Rng,
     faults: &[Fault],
     args: &Args,
+    mut pause_after: impl FnMut(u32) -> bool,
 ) -> Result<BTreeMap<Fault, u32>> {
     let (mut counts, mut going, started) = (BTreeMap::new(), Vec::<Going>::new(), Instant::now());
     let (_, w) = args.profile.of_cluster();
@@ -268,7 +282,7 @@ fn torment(
         while let Some(over) = going.iter().position(|going| going.until <= now) {
             end(cluster, going.swap_remove(over))?;
         }
-        if now < next || is_over(&counts) {
+        if now < next || is_over(&counts) || pause_after(counts.values().sum()) {
             continue;
         }
         let fault = *faults.choose(rng).expect("there are faults");
@@ -326,7 +340,7 @@ fn main() -> Result<()> {
         cluster
             .ok(&create.into_iter().chain(stamping.each_ref().map(|s| &**s)).collect::<Vec<_>>());
     }
-    let counts = torment(&mut cluster, &mut rng, &FAULTS, &args)?;
+    let counts = torment(&mut cluster, &mut rng, &FAULTS, &args, |_| false)?;
     let stamps = cluster.stamps();
     let overlaps = oracle::overlaps(&oracle::runs(&stamps));
     ensure!(overlaps.is_empty(), "two copies at once: {}; seed {seed}", overlaps[0]);
