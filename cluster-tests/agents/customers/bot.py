@@ -15,6 +15,10 @@ from typing import Any, BinaryIO
 
 AGENT: str = os.environ["FLEET_AGENT"]
 TELEGRAM: str = "10.87.0.254:8087"
+NODE: str = os.environ["FLEET_URL"].removeprefix("http://")
+KEY: dict[str, str] = {"Authorization": f"Bearer {os.environ['FLEET_KEY']}"}
+MODEL_PATH: str = "/models/main/chat/completions"
+MODEL_TIMEOUT_S: float = 120
 POLL_S: int = 3
 RETRY_PAUSE_S: float = 0.2
 SYNC_PATIENCE_S: float = 30
@@ -31,7 +35,7 @@ def post(host: str, path: str, body: str, headers: dict[str, str], timeout_s: fl
         if response.status == 200:
             return json.load(response)
         return False if response.status < 500 else None
-    except (OSError, http.client.HTTPException):
+    except (OSError, ValueError, http.client.HTTPException):
         return None
     finally:
         connection.close()
@@ -47,11 +51,23 @@ def telegram(method: str, **parameters: object) -> Any:
 
 def await_copy() -> None:
     """Waits until another node has the HOME, as docs/guides/messages.md asks."""
-    node: str = os.environ["FLEET_URL"].removeprefix("http://")
-    headers: dict[str, str] = {"Authorization": f"Bearer {os.environ['FLEET_KEY']}"}
     end: float = time.monotonic() + SYNC_PATIENCE_S
-    while post(node, "/home/sync", "", headers, SYNC_PATIENCE_S) is None and time.monotonic() < end:
+    while post(NODE, "/home/sync", "", KEY, SYNC_PATIENCE_S) is None and time.monotonic() < end:
         time.sleep(RETRY_PAUSE_S)
+
+
+def ask_model(question: str, customer: str) -> str:
+    """Repeats a call until the model answers. The customer reads of the first failure."""
+    messages: list[dict[str, str]] = [{"role": "user", "content": f"{question} {customer}"}]
+    body: str = json.dumps({"model": "judge", "messages": messages})
+    headers: dict[str, str] = {**KEY, "Content-Type": "application/json"}
+    has_failed: bool = False
+    while not (reply := post(NODE, MODEL_PATH, body, headers, MODEL_TIMEOUT_S)):
+        if not has_failed:
+            telegram("sendMessage", chat_id=int(customer[1:]), text="The model has failed")
+        has_failed = True
+        time.sleep(RETRY_PAUSE_S)
+    return str(reply["choices"][0]["message"]["content"])
 
 
 class Journal:
@@ -88,7 +104,7 @@ class Journal:
 
     def answer(self, text: str) -> None:
         question, customer, *wishes = text.split()
-        words: list[str] = [f"A{question[1:]}"]
+        words: list[str] = [ask_model(question, customer)]
         if "recall" in wishes:
             with self.lock:
                 words += [f"R{it[0][1:]}" for it in map(str.split, self.lines) if customer in it]

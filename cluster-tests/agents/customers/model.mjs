@@ -1,8 +1,9 @@
-// Stands in for a model provider with the streaming format of OpenAI.
+// Stands in for two model providers with the format of OpenAI, of which the first can fail.
 //
 // The model knows only its prompt, so its replies show which messages the agent remembers.
 import { setTimeout as sleep } from "node:timers/promises";
 
+import { TROUBLES } from "./troubles.mjs";
 import { report } from "./wire.mjs";
 
 /** @typedef {{role: string, content: string | {text?: string}[] | null}} Entry */
@@ -32,11 +33,17 @@ function reply(entries) {
 }
 
 /** @type {import("./wire.mjs").Handler} */
-export async function complete(_path, { messages, model }, response) {
+export async function complete(_path, { messages, model, stream }, response) {
   const content = reply(messages);
   report("model", { content });
-  await sleep(THINKING_MS);
   const usage = { prompt_tokens: 1, completion_tokens: 1, total_tokens: 2 };
+  if (!stream) {
+    const choices = [{ index: 0, message: { role: "assistant", content }, finish_reason: "stop" }];
+    response.writeHead(200, { "content-type": "application/json" });
+    response.end(JSON.stringify({ id: "reply", object: "chat.completion", model, choices, usage }));
+    return;
+  }
+  await sleep(THINKING_MS);
   const chunks = [
     { choices: [{ index: 0, delta: { role: "assistant", content } }] },
     { choices: [{ index: 0, delta: {}, finish_reason: "stop" }], usage },
@@ -47,4 +54,26 @@ export async function complete(_path, { messages, model }, response) {
     response.write(`data: ${JSON.stringify(event)}\n\n`);
   }
   response.end("data: [DONE]\n\n");
+}
+
+/** @type {string | undefined} */
+let trouble;
+/** @type {number} */
+let troublesSoFar = 0;
+
+/**
+ * Lets the first provider fail in its next way, or work again.
+ * @type {(isFailing: boolean) => void}
+ */
+export function setFailing(isFailing) {
+  const names = Object.keys(TROUBLES);
+  trouble = isFailing ? names[troublesSoFar % names.length] : undefined;
+  troublesSoFar += Number(isFailing);
+}
+
+/** @type {import("./wire.mjs").Handler} */
+export async function completeOrFail(path, body, response) {
+  report("first provider", { trouble });
+  if (trouble) TROUBLES[trouble](response);
+  else await complete(path, body, response);
 }

@@ -3,8 +3,6 @@
 fleets:
   shop:
     secrets: [signature, polling, webhook, stored]
-    models:
-      main: { api: openai, url: "http://10.87.0.254:8088/v1" }
     config:
       session: { dmScope: per-channel-peer }
       tools: { profile: minimal }

@@ -1,16 +1,18 @@
-// The world outside the cluster in `cargo xtask chaos --customers`: Telegram, a model provider,
+// The world outside the cluster in `cargo xtask chaos --customers`: Telegram, model providers,
 // the customers of the HTTP entry, and a sender of webhooks that never repeats.
 //
 // Input and output are JSON lines. The first line of the input has the `Settings`, and each further
-// line is a `Message` to send. The judge counts these reports, and only logs the others:
+// line is a `Message` to send, or `{"isFailing"}` for the first provider. The judge counts these
+// reports, and only logs the others:
 //
 //   {"kind": "acknowledged", "number", "ms"}           the sender has forgotten the message
 //   {"kind": "given up", "number"}                     the sender has stopped trying
 //   {"kind": "text", "channel", "customer", "text"}    a customer has received a text
+//   {"kind": "first provider", "trouble"}              the first provider has got a call
 import { createInterface } from "node:readline";
 import { setTimeout as sleep } from "node:timers/promises";
 
-import { complete } from "./model.mjs";
+import { complete, completeOrFail, setFailing } from "./model.mjs";
 import { answerBot, sendOnce, sendUpdate } from "./telegram.mjs";
 import { acknowledge, inOrder, post, report, serve, settings } from "./wire.mjs";
 
@@ -18,6 +20,7 @@ import { acknowledge, inOrder, post, report, serve, settings } from "./wire.mjs"
 
 const TELEGRAM_PORT = 8087;
 const MODEL_PORT = 8088;
+const SPARE_MODEL_PORT = 8089;
 const CHAT_TIMEOUT_MS = 120_000;
 /** Pauses of a client library before it repeats a request, as in the libraries of OpenAI. */
 const CLIENT_PAUSES_MS = [500, 1000];
@@ -67,11 +70,13 @@ const SENDERS = {
 };
 
 await serve(TELEGRAM_PORT, answerBot);
-await serve(MODEL_PORT, complete);
+await serve(MODEL_PORT, completeOrFail);
+await serve(SPARE_MODEL_PORT, complete);
 report("listening", {});
 for await (const line of createInterface({ input: process.stdin })) {
   const order = JSON.parse(line);
   if (order.nodes) Object.assign(settings, order);
+  else if ("isFailing" in order) setFailing(order.isFailing);
   else SENDERS[order.channel](order);
 }
 process.exit(0);

@@ -1,4 +1,4 @@
-//! The faults that hit one node at a time while customers write.
+//! The faults that hit one node at a time, or the provider of the model, while customers write.
 
 use anyhow::Result;
 use clap::ValueEnum;
@@ -18,6 +18,8 @@ pub enum Fault {
     Drain,
     /// Guards and daemon start their programs again, as in `scripts/install`
     Upgrade,
+    /// The first provider of the route fails, in the next of ten ways
+    Provider,
 }
 
 /// Returns both directions of each link between a node and its peers.
@@ -28,7 +30,7 @@ fn links(node: u32) -> impl Iterator<Item = (u32, u32)> {
 impl Fault {
     /// Returns whether the node's agents move if the fault lasts.
     pub fn moves_agents(self) -> bool {
-        self != Self::Upgrade
+        !matches!(self, Self::Upgrade | Self::Provider)
     }
 
     pub fn begin(self, cluster: &mut Cluster, node: u32, options: &Options) -> Result<()> {
@@ -47,6 +49,7 @@ impl Fault {
                 cluster.signal_guards(node, "HUP");
                 cluster.end(node, "TERM");
             }
+            Self::Provider => {}
         }
         Ok(())
     }
@@ -60,6 +63,7 @@ impl Fault {
                 operate(cluster, &["node", "uncordon", &format!("n{node}")], "")?;
             }
             Self::Upgrade => cluster.start(node),
+            Self::Provider => {}
         }
         Ok(())
     }

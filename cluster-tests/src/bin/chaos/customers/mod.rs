@@ -55,6 +55,13 @@ pub struct Options {
     logs: Option<PathBuf>,
 }
 
+impl Options {
+    /// Returns whether the route has a fallback, which earlier releases would refuse.
+    fn has_fallback(&self) -> bool {
+        self.upgrade_from.is_none()
+    }
+}
+
 /// Runs the faults, prints the figures, and fails if a promise to customers is broken.
 pub fn run(args: &Args, rng: &mut ChaCha8Rng, mutant: Option<&'static str>) -> Result<()> {
     let hosts: Cluster = Cluster::hosts(NODES).plant(mutant);

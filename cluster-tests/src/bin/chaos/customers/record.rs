@@ -71,6 +71,8 @@ pub struct Record {
     /// Texts that answer no message of their reader, each with its frequency.
     pub error_texts: BTreeMap<(Channel, String), usize>,
     pub samples: Vec<StatusSample>,
+    /// Number of calls that the first provider of the route has got.
+    pub first_provider_calls: usize,
 }
 
 /// Returns the numbers of all words like `A17`.

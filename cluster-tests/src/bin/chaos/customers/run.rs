@@ -13,7 +13,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use clap::ValueEnum;
 use cluster_tests::Cluster;
 use fleet_proto::v1::{Problem, node::State};
@@ -24,7 +24,7 @@ use serde_json::Value;
 use super::{
     NODES,
     faults::Fault,
-    record::{Channel, Conversation},
+    record::{Channel, Conversation, Message},
     report,
     shop::{self, Traits},
     verdict::median,
@@ -90,7 +90,7 @@ impl<'a> Run<'a> {
         channels.sort();
         channels.dedup();
         Ok(Self {
-            world: shop::open(&cluster, &traits, &channels)?,
+            world: shop::open(&cluster, &traits, &channels, &args.shop)?,
             cluster,
             traits,
             channels,
@@ -238,6 +238,8 @@ impl<'a> Run<'a> {
         let only: &[Fault] = &args.shop.only;
         let mut kinds: Vec<Fault> =
             if only.is_empty() { Fault::value_variants() } else { only }.to_vec();
+        kinds.retain(|kind| *kind != Fault::Provider || args.shop.has_fallback());
+        ensure!(!kinds.is_empty(), "--only provider: earlier releases have no fallback");
         let mut count: u32 = 0;
         while !args.is_over(count, began) || self.world.record().messages.len() < args.shop.messages
         {
@@ -245,13 +247,44 @@ impl<'a> Run<'a> {
             if turn == 0 {
                 kinds.shuffle(rng);
             }
-            let node: u32 = self.inject(kinds[turn], count as usize, rng)?;
+            let victim: String = match kinds[turn] {
+                Fault::Provider => self.fail_provider().map(|()| "the route".to_owned())?,
+                kind => format!("n{}", self.inject(kind, count as usize, rng)?),
+            };
+            *self.faults.entry(kinds[turn]).or_default() += 1;
             count += 1;
             let seconds: f64 = self.world.now().as_secs_f64();
             let totals: String = report::totals(self);
-            eprintln!("{seconds:7.1} s  fault {count}, {:?} of n{node}: {totals}", kinds[turn]);
+            eprintln!("{seconds:7.1} s  fault {count}, {:?} of {victim}: {totals}", kinds[turn]);
         }
         Ok(())
+    }
+
+    /// Lets customers write until the first provider has got a call. A node pauses a provider that
+    /// has failed, and must return to the provider.
+    fn await_first_provider(&self) -> Result<()> {
+        let before: usize = self.world.record().first_provider_calls;
+        self.wait("a call to the first provider", AIM, || {
+            self.await_service().ok()?;
+            (self.world.record().first_provider_calls > before).then_some(())
+        })
+    }
+
+    /// Lets the first provider fail for a while. No customer may read an error meanwhile.
+    fn fail_provider(&self) -> Result<()> {
+        let error_texts = || self.world.record().error_texts.values().sum::<usize>();
+        self.await_first_provider()?;
+        let before: usize = error_texts();
+        self.world.set_provider_failing(true)?;
+        self.await_first_provider()?;
+        let sent: usize = self.world.record().messages.len();
+        self.await_service()?;
+        self.wait("the answers of the fallback", LOCAL_PAUSE, || {
+            let is_done = |it: &Message| it.is_given_up || !it.answers.is_empty();
+            self.world.record().messages[..sent].iter().all(is_done).then_some(())
+        })?;
+        ensure!(error_texts() == before, "customers read errors although the route has a fallback");
+        self.world.set_provider_failing(false)
     }
 
     /// Injects a fault just after a message, and waits for the recovery. Returns the node.
@@ -275,7 +308,6 @@ impl<'a> Run<'a> {
         thread::sleep(AIM.mul_f64(rng.random::<f64>().powi(2)));
         self.world.note(&format!("fault {fault:?} of n{node} begins; agents: {placements:?}"));
         fault.begin(&mut self.cluster, node, &self.args.shop)?;
-        *self.faults.entry(fault).or_default() += 1;
         for (channel, _) in placements.iter().filter(|(_, own)| **own == node) {
             *self.hits.entry(*channel).or_default() += 1;
         }

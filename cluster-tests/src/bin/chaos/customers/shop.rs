@@ -119,13 +119,32 @@ pub fn operate(cluster: &Cluster, args: &[&str], input: &str) -> Result<String> 
     Ok(said.out)
 }
 
+/// Returns the fleet's routes to the two providers of `model.mjs`.
+fn routes(options: &Options) -> Value {
+    let mut routes: Value = json!({
+        "main": {"api": "openai", "url": "http://10.87.0.254:8088/v1"},
+        "spare": {"api": "openai", "url": "http://10.87.0.254:8089/v1"},
+    });
+    if options.has_fallback() {
+        routes["main"]["fallback"] = json!(["spare"]);
+        routes["main"]["timeout"] = json!("10s");
+    }
+    routes
+}
+
 /// Starts the stand-ins, and creates the agent of each channel.
-pub fn open(cluster: &Cluster, traits: &Traits, channels: &[Channel]) -> Result<Arc<World>> {
+pub fn open(
+    cluster: &Cluster,
+    traits: &Traits,
+    channels: &[Channel],
+    options: &Options,
+) -> Result<Arc<World>> {
     let text: String =
         read_checkout(&format!("cluster-tests/agents/customers/{}", traits.manifest));
     let text: String = text.replace("$SHARED", &cluster.shared().to_string_lossy());
     let mut manifest: Value = serde_yaml_ng::from_str(&text)?;
     let offered: Value = manifest["fleets"]["shop"]["agents"].take();
+    manifest["fleets"]["shop"]["models"] = routes(options);
     operate(cluster, &["fleet", "create", "shop"], "")?;
     for name in channels.iter().map(|channel| channel.name()) {
         let agent: &Value = offered.get(name).with_context(|| format!("no agent for {name}"))?;

@@ -102,6 +102,7 @@ impl World {
                 record.messages.get_mut(number()?)?.acknowledged_after = Some(after);
             }
             "given up" => record.messages.get_mut(number()?)?.is_given_up = true,
+            "first provider" => record.first_provider_calls += 1,
             "text" => {
                 let channel: Channel =
                     Channel::from_str(report["channel"].as_str()?, false).ok()?;
@@ -126,6 +127,12 @@ impl World {
         self.note(&order.to_string());
         orders.write_all(format!("{order}\n").as_bytes()).context("the stand-ins have ended")?;
         Ok(number)
+    }
+
+    /// Lets the first provider of the route fail in its next way, or work again.
+    pub fn set_provider_failing(&self, is_failing: bool) -> Result<()> {
+        let order: String = format!("{}\n", json!({"isFailing": is_failing}));
+        lock(&self.orders).write_all(order.as_bytes()).context("the stand-ins have ended")
     }
 
     /// Samples the status for as long as the world exists.
