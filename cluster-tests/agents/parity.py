@@ -21,6 +21,8 @@ PHOTO: str = "iVBORw0KGgoAAAANSUhEUgAAAAEAAAABCAYAAAAfFcSJAAAADUlEQVR42mP8z8BQDw
 IMAGE: re.Pattern[str] = re.compile("iVBORw0KGgo|/9j/")
 CREDENTIALS: set[str] = {"authorization", "x-api-key", "x-goog-api-key"}
 TRANSPORT: set[str] = {"accept-encoding", "connection", "content-length", "transfer-encoding"}
+# OpenClaw defines this alias if it finds Anthropic's key in its environment.
+ALIAS: re.Pattern[str] = re.compile(r"## Model Aliases\\n[^\\]*\\n- sonnet: [^\\]*\\n")
 # Names of the two agents, ids and times.
 CHANCE: re.Pattern[str] = re.compile(
     r"(?<=f[/-])(own|via)\b|agent-\d+|[0-9a-f][0-9a-f-]{31,}|ses_\w+|\d{4}-\d\d-\d\d[T ][\d:.]+|read_file_\w+"
@@ -72,7 +74,7 @@ def comparable(file: str) -> list[str]:
     found: list[str] = [it for it in lines if IMAGE.search(it) and '"tools"' in it]
     assert found, f"no photo among the requests of {file}: {[it[:60] + it[-300:] for it in lines]}"
     assert re.search(r'"(effort|thinkingBudget|thinkingLevel)": "?[-1-9hm]', found[0]), f"{file} does not think"
-    request: Json = json.loads(found[0])
+    request: Json = json.loads(ALIAS.sub("", found[0]))
     for name in CREDENTIALS | TRANSPORT:
         request["headers"].pop(name, None)
     if sys.argv[2] == "claude-code":
