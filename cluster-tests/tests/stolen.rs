@@ -33,7 +33,9 @@ pub fn shell(cluster: &Cluster, agent: &str, script: &str) -> String {
 }
 
 /// Returns voters of which the first has 32 MiB for HOMEs, and a worker for all agents.
-pub fn with_small_voter(voters: u32, worker: &Path) -> Cluster {
+///
+/// With `release`, the nodes begin with these programs, and only the first voter is upgraded.
+pub fn with_small_voter(voters: u32, release: Option<&Path>) -> Cluster {
     let mut cluster = Cluster::hosts(voters + 1);
     let mount = ["-t", "tmpfs", "-o", "size=32m,mode=755", "tmpfs"];
     assert!(
@@ -44,7 +46,9 @@ pub fn with_small_voter(voters: u32, worker: &Path) -> Cluster {
             .unwrap()
             .success()
     );
-    cluster.install(voters + 1, worker);
+    if let Some(release) = release {
+        (1..=voters + 1).for_each(|host| cluster.set_program(host, release));
+    }
     let mut cluster = cluster.form(1, CALM);
     for host in 2..=voters {
         assert_eq!(cluster.join(host, &cluster.token(&["--role", "voter"])).code, 0);
@@ -52,6 +56,13 @@ pub fn with_small_voter(voters: u32, worker: &Path) -> Cluster {
         until(30, "a voter", || cluster.log(host).contains("this node is ready").then_some(()));
     }
     add_worker(&mut cluster, voters + 1);
+    if release.is_some() {
+        cluster.power_off(1);
+        cluster.set_program(1, &binary());
+        cluster.start(1);
+        let is_ready = || cluster.log(1).matches("this node is ready").count() == 2;
+        until(60, "the upgraded voter", || is_ready().then_some(()));
+    }
     for host in 1..=voters {
         cluster.ok(&["node", "drain", &format!("n{host}")]);
     }
@@ -60,8 +71,8 @@ pub fn with_small_voter(voters: u32, worker: &Path) -> Cluster {
 }
 
 /// Backs up 36 MiB through a voter with 32 MiB, and restores one agent. Returns the cluster.
-pub fn back_up_and_restore(worker: &Path) -> Cluster {
-    let cluster = with_small_voter(1, worker);
+pub fn back_up_and_restore(release: Option<&Path>) -> Cluster {
+    let cluster = with_small_voter(1, release);
     for (agent, size) in [("f/a", 1), ("f/b", 7), ("f/c", 14), ("f/d", 14)] {
         create(&cluster, agent, &[]);
         shell(
@@ -87,7 +98,7 @@ pub fn back_up_and_restore(worker: &Path) -> Cluster {
 
 #[test]
 fn a_small_voter_backs_up_and_restores_the_homes_of_a_worker() {
-    back_up_and_restore(&binary());
+    back_up_and_restore(None);
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use cluster_tests::{binary, release};
+use cluster_tests::release;
 
 use crate::{
     backup_target::{assert_fails, create, memory, remember, restic},
@@ -11,7 +11,7 @@ use crate::{
 
 #[test]
 fn a_worker_of_the_last_release_needs_no_password_and_a_huge_home_fails_alone() {
-    let cluster = back_up_and_restore(&release("a9bab24"));
+    let cluster = back_up_and_restore(Some(&release("a9bab24")));
     remember(&cluster, "f/a", "later");
     shell(&cluster, "f/c", "yes | head -c 40M > big");
     let said = cluster.cli(&["backup", "now"]);
@@ -24,7 +24,7 @@ fn a_worker_of_the_last_release_needs_no_password_and_a_huge_home_fails_alone() 
 
 #[test]
 fn another_voter_takes_the_homes_that_do_not_fit() {
-    let cluster = with_small_voter(2, &binary());
+    let cluster = with_small_voter(2, None);
     for number in 0..8 {
         create(&cluster, &format!("f/a{number}"), &[]);
         shell(&cluster, &format!("f/a{number}"), "yes | head -c 33M > big");

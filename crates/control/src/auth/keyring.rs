@@ -1,8 +1,8 @@
 //! The keys with which voters encrypt values.
 //!
-//! The first key is the cluster's `agent-token.key`. A later key is first only *stored*, and becomes
-//! *active* once every voter has it. The newest active key encrypts, and every key decrypts. Keys
-//! are only added and activated, so voters can merge their keyrings in any order.
+//! The first key is the cluster's `agent-token.key`. A later key is first only *stored*, and
+//! becomes *active* once every voter has it. The newest active key encrypts, and every key
+//! decrypts. Keys are only added and activated, so voters can merge their keyrings in any order.
 //!
 //! The file of the later keys has one line for each key: `NUMBER HEX stored|active`.
 

@@ -123,8 +123,8 @@ impl Replacement<'_> {
                 Ok(keys) => self.store(keys).await?,
                 Err(status) => {
                     result = Err(format!(
-                        "voter {name} has not stored the keys ({}): bring the voter back, or remove \
-                         it with `fleet-cluster node remove {name}`",
+                        "voter {name} has not stored the keys ({}): bring the voter back, or \
+                         remove it with `fleet-cluster node remove {name}`",
                         cause(&status)
                     ));
                 }

@@ -13,7 +13,7 @@ use fleet_proto::{
 };
 use fleet_runtime::clock;
 use fleet_types::AgentId;
-use tokio::runtime::Handle;
+use tokio::runtime::{EnterGuard, Handle};
 use tokio_util::sync::CancellationToken;
 use tonic::Code;
 
@@ -30,6 +30,15 @@ use crate::{
 /// Line of descent of all mirrors. With one line, a mirror never gets earlier states.
 const LINE: u64 = 1;
 
+/// Returns the text of an error, followed by the causes that the text lacks.
+fn with_causes(error: &dyn Error) -> String {
+    std::iter::successors(error.source(), |it| (*it).source())
+        .map(ToString::to_string)
+        .fold(error.to_string(), |text, cause| {
+            if text.contains(&cause) { text } else { format!("{text}: {cause}") }
+        })
+}
+
 /// Makes the mirror of an agent equal to its HOME. This blocks.
 pub(super) fn update(
     host: &Host,
@@ -40,7 +49,7 @@ pub(super) fn update(
 ) -> Result<(), String> {
     let _alone = runtime.block_on(host.homes().serving.alone(agent, host.homes().node));
     let updated = update_alone(host, indexes.remove(agent), agent, agent_runtime);
-    indexes.insert(agent.clone(), updated.map_err(|error| error.to_string())?);
+    indexes.insert(agent.clone(), updated.map_err(|error| with_causes(&*error))?);
     Ok(())
 }
 
@@ -122,6 +131,8 @@ pub(super) fn fetch(
     agent: &AgentId,
     home: &FetchedHome,
 ) -> Result<Fetched, CopyError> {
+    // A new connection needs the async runtime, and the thread of a backup belongs to none.
+    let _runtime: EnterGuard<'_> = runtime.enter();
     let state: Point = home.state.clone().unwrap_or_default();
     let source: &HomeSource = &home.source.clone().unwrap_or_default();
     let mirror: HomeStore = mirrors().of(agent);
