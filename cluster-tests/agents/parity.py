@@ -6,6 +6,7 @@
 import base64
 import difflib
 import json
+import os
 import re
 import subprocess
 import sys
@@ -53,8 +54,11 @@ def media() -> None:
         note.writeframes(bytes(8000))
     call_gateway("tts.convert", {"text": "hello"})
     openclaw("infer", "audio", "transcribe", "--file=note.wav")
-    openclaw("infer", "image", "generate", "--prompt=cat")
     openclaw("infer", "embedding", "create", "--text=cat")
+    # Images need the tuning, which a gateway has and the command lacks.
+    os.environ["NODE_OPTIONS"] = f"--require={Path(__file__).parent}/openclaw/tuning/preload.cjs"
+    os.environ["GATEWAY_TUNING"] = "route"
+    openclaw("infer", "image", "generate", "--prompt=cat")
 
 
 def drop_extras_of_claude_code(request: Json) -> None:
