@@ -4,7 +4,7 @@ use fleet_control::leader::{
     backups::UpNode,
     copies::{ReadPermit, home_source},
 };
-use fleet_core::{Agent, Role, State};
+use fleet_core::{Agent, State};
 use fleet_proto::{
     error::{reason, target_failed},
     host::{DownloadHomeRequest, DownloadHomeResponse, HomeRecipient},
@@ -21,13 +21,13 @@ impl Api {
         node: &mut UpNode,
         request: DownloadHomeRequest,
     ) -> Result<Response<DownloadHomeResponse>, Status> {
-        if self.raft.read(|state| state.nodes().get(&node.id).map(|it| it.role))
-            == Some(Role::Voter)
-        {
+        let relays: Vec<UpNode> = self.raft.read(|state| UpNode::relays(&self.identity, state));
+        // A voter of release 0.3.0 counts as a worker, because it cannot unfold a HOME.
+        if relays.iter().any(|voter| voter.id == node.id) {
             return node.client.download_home(request).await;
         }
         let mut failure: Status = target_failed("no voter that is up can download for a worker");
-        for mut voter in self.raft.read(|state| UpNode::relays(&self.identity, state)) {
+        for mut voter in relays {
             let permit: ReadPermit = ReadPermit::default();
             self.copies.permit(&permit, &agent.id, voter.id, node.id);
             let recipient = |state: &State| HomeRecipient {
