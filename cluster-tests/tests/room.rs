@@ -125,7 +125,12 @@ fn slow_a_short_keeper_gives_its_copies_away() {
     // No node is left for the large copy, but the agents on its node need the room.
     write(&cluster, "large", 30);
     keeper_of(&cluster, "large");
-    cluster.leave_free(next, "fleets", 35);
+    cluster.leave_free(next, "fleets", 41);
+    await_status(&cluster, "copy of f/a 3", true);
+    // Nothing may happen for a whole period of the reports.
+    std::thread::sleep(std::time::Duration::from_secs(7));
+    assert!(has_copy_of(&cluster, next, "large"), "the only copy stays at 91 %");
+    cluster.leave_free(next, "fleets", 32);
     until(30, "room", || (cluster.free_mib(next, "fleets") > 60).then_some(()));
     await_status(&cluster, "HOME_NO_ROOM", true);
     cluster.ok(&["agent", "delete", "f/a", "--purge"]);
@@ -142,6 +147,9 @@ fn the_owner_removes_the_files_of_a_parked_agent() {
         (cluster.agent("f/w")["state"] == "STATE_CRASH_LOOPING").then_some(())
     });
     await_status(&cluster, "HOME of f/w", true);
+    let said =
+        cluster.cli(&["agent", "create", "f/n", "--stopped", "--runtime", "exec", "--", "true"]);
+    assert!(said.code == 0 && said.err.contains("n1 is short of disk"), "{said:?}");
     let files = cluster.ok(&["agent", "home", "files", "f/w"]);
     assert!(files.lines().nth(1).unwrap().contains("junk/"), "{files}");
     for (agent, path, why) in [("f/a", "tmp", "stop it first"), ("f/w", "../a", "not below HOME")] {
@@ -167,4 +175,22 @@ fn a_log_keeps_only_its_last_lines_while_the_reserve_is_in_use() {
     until(10, "a short log", || {
         (size("logs/f/a.log")? + size("logs/f/a.log.1")? <= 128 << 10).then_some(())
     });
+}
+
+#[test]
+fn slow_an_agent_continues_on_a_nearly_full_keeper() {
+    let mut cluster = on_small_disks(3);
+    let own = host_of(&cluster.agent("f/a"));
+    let hourly = until(30, "an earlier state", || states(&cluster, "hourly-").pop()).1;
+    write(&cluster, "large", 30);
+    let keeper = keeper_of(&cluster, "large");
+    // The state of the next hour would share the file in this way.
+    let store = cluster.folder(keeper, "fleets").join(".homes/f/a");
+    fs::hard_link(store.join("copy/large"), store.join(format!("points/{hourly}/large"))).unwrap();
+    cluster.leave_free(6 - keeper - own, "fleets", 60);
+    cluster.leave_free(keeper, "fleets", 30);
+    await_status(&cluster, "copy of f/a 30", true);
+    cluster.power_off(own);
+    assert_eq!(cluster.wait_ready("f/a", 2, 90), keeper);
+    cluster.ok(&["agent", "exec", "f/a", "--", "test", "-s", "large"]);
 }

@@ -16,3 +16,11 @@ pub const NOT_ENCRYPTED: &str = "is not encrypted";
 pub fn placeable(swap_bytes: u64) -> u64 {
     swap_bytes / 2
 }
+
+/// Returns the warning for the owner of a new agent on a node that reports [`LOW_DISK`].
+pub fn low_disk_warning(node: &str) -> String {
+    format!(
+        "node {node} is short of disk, so a new agent may be parked there; make room or add a \
+         node (`fleet-cluster status` names the largest files)"
+    )
+}

@@ -259,6 +259,18 @@ impl Api {
                 Some((id, &draft.spec, defaults.get(fleet)?))
             });
             warnings = self.tuning_warnings(state, planned);
+            let is_planned =
+                |node: &&fleet_core::Node| drafts(&op).any(|(_, it)| it.node == Some(node.id));
+            warnings.extend(
+                state
+                    .nodes()
+                    .values()
+                    .filter(|node| {
+                        node.report.as_ref().is_some_and(fleet_core::NodeReport::is_short_of_disk)
+                    })
+                    .filter(is_planned)
+                    .map(|node| fleet_proto::node_report::low_disk_warning(node.name.as_str())),
+            );
             let admitted = check_create_all(state, &op)
                 .and_then(|()| LossCheck::new(state).admit(drafts(&op), admission));
             if let Err(refusal) = admitted {

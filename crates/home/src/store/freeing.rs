@@ -4,7 +4,7 @@
 //! of other nodes would age meanwhile. They return false if they have changed nothing.
 
 use std::{
-    collections::HashSet,
+    collections::{HashMap, HashSet},
     os::fd::OwnedFd,
     path::{Path, PathBuf},
 };
@@ -12,14 +12,18 @@ use std::{
 use fleet_proto::host::Point;
 use rustix::fs::fstat;
 
-use super::{HomeStore, StoreError, retention::LEFT, work::Work};
+use super::{
+    HomeStore, StoreError,
+    retention::{DAILY, HOURLY, LEFT},
+    work::Work,
+};
 use crate::{
     Skip,
     attributes::{self, Attributes, Kind},
     error::{At, FileError},
     journal,
     left_out::Reason,
-    room::ENTRY_BYTES,
+    room::{ENTRY_BYTES, on_disk},
     tree::{Seen, Tree, split},
 };
 
@@ -48,7 +52,67 @@ impl Meter {
     }
 }
 
+/// Passes each name of a file below `directory` to `visit`.
+fn each_file(directory: &Path, mut visit: impl FnMut(&Attributes)) -> Result<(), FileError> {
+    Tree::new(directory).at(directory)?.walk(&Skip::default(), &mut |_, about| {
+        if about.kind == Kind::File {
+            visit(about);
+        }
+        Ok(())
+    })
+}
+
+/// Files by inode. `links` counts only the names that were not seen yet.
+type Files = HashMap<u64, Attributes>;
+
 impl HomeStore {
+    /// Returns the files of the copy, each with the number of its names outside the copy.
+    fn files_of_copy(&self) -> Result<Files, FileError> {
+        let mut files: Files = Files::new();
+        each_file(&self.path("copy"), |about| {
+            let file: &mut Attributes = files.entry(about.inode).or_insert(*about);
+            file.links = file.links.saturating_sub(1);
+        })?;
+        Ok(files)
+    }
+
+    /// Returns the size of the files of the copy that no point shares, in bytes.
+    pub fn unshared_copy_bytes(&self) -> u64 {
+        let files: Files = self.files_of_copy().unwrap_or_default();
+        files.values().filter(|it| it.links == 0).map(|it| it.stored).sum()
+    }
+
+    /// Deletes hourly and daily points, the newest first, until the copy has the room to become the
+    /// HOME. Returns their names. Deletes nothing if deleting them all would not be enough.
+    ///
+    /// A HOME needs its own copy of each file that a point shares.
+    pub fn unshare_copy(&self) -> Result<Vec<String>, StoreError> {
+        let mut work: Work = Work::start(self)?;
+        work.empty_trash()?;
+        let mut files: Files = self.files_of_copy()?;
+        let needed = |files: &Files| -> u64 {
+            files.values().filter(|it| it.links > 0).map(|it| on_disk(it.stored, 1)).sum()
+        };
+        let mut points: Vec<Point> = self.made_points();
+        points.retain(|point| [HOURLY, DAILY].iter().any(|it| point.name.starts_with(it.prefix)));
+        points.sort_by_key(|point| point.at_ms);
+        let mut names: Vec<String> = Vec::new();
+        while needed(&files) > self.room().available(self.purpose) {
+            let Some(Point { name, .. }) = points.pop() else { return Ok(Vec::new()) };
+            let mut shares: bool = false;
+            each_file(&self.state_path(&name), |about| {
+                if let Some(file) = files.get_mut(&about.inode) {
+                    file.links = file.links.saturating_sub(1);
+                    shares = true;
+                }
+            })?;
+            names.extend(shares.then_some(name));
+        }
+        names.iter().try_for_each(|name| work.delete_point(name))?;
+        work.empty_trash()?;
+        Ok(names)
+    }
+
     /// Returns the room that the HOME takes without the files in `skip`, in bytes.
     pub fn home_bytes(&self, skip: &Skip) -> u64 {
         Meter::default().directory(&self.home, skip)

@@ -21,6 +21,7 @@ use crate::{
         preflight,
         start_key::StartKey,
     },
+    homes::marks::Mark,
     lease::{egress::keep_from_metadata, network},
     node::{home_files, log_watch::last_words},
 };
@@ -195,6 +196,7 @@ pub(crate) async fn launch(
     let Start { id, assignment, number, crashes, repair, group, limited, log, used_version } =
         start;
     let of_node = |why: String| Refusal::new(Fault::Node, why);
+    let _starting: Mark<'_> = node.homes.starting.mark(&id);
     // The group is usually empty and can be recreated at once.
     let renewed = match group.renew() {
         Ok(renewed) => renewed,

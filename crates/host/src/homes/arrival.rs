@@ -11,7 +11,7 @@
 use std::time::{Duration, Instant, SystemTime};
 
 use fleet_definition::launch_plan::Refusal;
-use fleet_home::{HomeLabel, StoreError, room::Purpose};
+use fleet_home::{HomeLabel, HomeStore, StoreError, room::Purpose};
 use fleet_proto::{
     error::reason,
     host::{Assignment, HomeSource},
@@ -78,7 +78,9 @@ impl NodeHomes {
         let (uid, generation) = (assignment.uid, assignment.generation);
         let label = HomeLabel { uid, generation };
         if self.is_replacing(agent) {
-            return Err(refused("an import or a restore of its HOME has not ended yet".into()));
+            return Err(refused(
+                "an import, a restore or a removal in its HOME has not ended yet".into(),
+            ));
         }
         if self.home_label(agent).is_some() && !self.of(agent).home().exists() {
             self.reread(agent);
@@ -127,7 +129,18 @@ impl NodeHomes {
     }
 
     fn install_copy(&self, agent: &AgentId, label: HomeLabel) -> Result<(), StoreError> {
-        let replaced = self.of(agent).writing_for(Purpose::Start).install("copy", label)?;
+        let store: HomeStore = self.of(agent).writing_for(Purpose::Start);
+        let replaced: Option<String> = match store.install("copy", label) {
+            Err(error) if error.lacks_room() => {
+                let states: Vec<String> = store.unshare_copy()?;
+                if states.is_empty() {
+                    return Err(error);
+                }
+                tracing::warn!(%agent, ?states, "deleted earlier states, because the agent had no room to start");
+                store.install("copy", label)?
+            }
+            installed => installed?,
+        };
         tracing::info!(%agent, ?replaced, "the agent continues with a copy of its HOME");
         Ok(())
     }

@@ -14,11 +14,12 @@ use tokio_util::sync::CancellationToken;
 
 use crate::homes::{
     copying::{CopyError, Remote},
+    marks::{Mark, Marks},
     table::NodeHomes,
 };
 
-/// The earlier states on this node.
-pub(crate) struct KnownHistories(Mutex<Known>);
+/// The earlier states on this node, and the agents whose states are being deleted.
+pub(crate) struct KnownHistories(Mutex<Known>, Marks);
 
 struct Known {
     /// Number that changes with `states`. A restarted daemon begins at a random number, so that the
@@ -31,7 +32,7 @@ struct Known {
 impl Default for KnownHistories {
     fn default() -> Self {
         let version = rand::random_range(1..u64::MAX / 2);
-        Self(Mutex::new(Known { version, states: BTreeMap::new() }))
+        Self(Mutex::new(Known { version, states: BTreeMap::new() }), Marks::default())
     }
 }
 
@@ -40,7 +41,7 @@ impl KnownHistories {
     pub(super) fn reread(&self, agent: &AgentId, store: &HomeStore) {
         let mut known = self.0.lock().expect("no holder panics");
         let before = known.states.get(agent).into_iter().flatten().map(|point| &point.name);
-        if before.eq(&store.point_names()) {
+        if self.1.contains(agent) || before.eq(&store.point_names()) {
             return;
         }
         known.version += 1;
@@ -57,11 +58,13 @@ impl KnownHistories {
         store: &HomeStore,
         delete: impl FnOnce() -> T,
     ) -> T {
+        let hidden: Mark<'_> = self.1.mark(agent);
         {
             let known: &mut Known = &mut self.0.lock().expect("no holder panics");
             known.version += u64::from(known.states.remove(agent).is_some());
         }
         let result: T = delete();
+        drop(hidden);
         self.reread(agent, store);
         result
     }

@@ -13,7 +13,7 @@
 //! files of purged agents. `histories.rs` fetches the earlier states that other nodes have.
 //! `backup_files.rs` says where the files for backups lie. `demands.rs` asks keepers for a round at
 //! once, `writes.rs` does so after a write, and `peers.rs` has the connections to other nodes.
-//! `room.rs` frees room on the disk.
+//! `room.rs` frees room on the disk, and `marks.rs` marks agents during an operation.
 
 pub(crate) mod arrival;
 pub(crate) mod backup_files;
@@ -21,6 +21,7 @@ pub(crate) mod copying;
 pub(crate) mod demands;
 mod histories;
 pub(crate) mod keeping;
+pub(crate) mod marks;
 pub(crate) mod pacing;
 mod peers;
 mod purging;

@@ -31,7 +31,7 @@ use crate::homes::table::NodeHomes;
 const REFUSAL_KEPT: Duration = Duration::from_secs(20);
 /// Time for which a node fetches no earlier states after a state did not fit.
 const STATES_PAUSE: Duration = Duration::from_secs(120);
-/// Time for which the leader's word on other nodes counts.
+/// Time for which the leader's word on other nodes counts, from the report that the leader answers.
 const ORDER_MAX: Duration = Duration::from_secs(3);
 /// Number of the largest users of the disk in a report.
 const USERS_MAX: usize = 5;
@@ -45,8 +45,8 @@ enum Step {
     Superseded,
     /// Earlier states that another node has.
     SharedStates,
-    /// Large copies of HOMEs on live nodes. Only a node whose agents use the reserve drops them,
-    /// and such a node could not update them anyway.
+    /// Large copies of HOMEs on live nodes. Only a node that is about to park agents drops them,
+    /// because they may be the only copies.
     LargeCopies,
 }
 
@@ -58,10 +58,28 @@ pub(crate) struct Findings {
     /// HOMEs whose sizes the leader needs, with the sizes in bytes once they are known.
     pub(crate) measured: BTreeMap<AgentId, Option<u64>>,
     pub(crate) users: Vec<DiskUser>,
-    /// Files that this node can do without, and the time at which the leader said so.
+    /// Files that this node can do without, and the deadline for dropping them.
     dispensable: Option<(Instant, Vec<Dispensable>)>,
     /// Time at which an earlier state last did not fit.
     pub(super) state_refused: Option<Instant>,
+    /// Stamp and time of the last report.
+    stamped: Option<(u64, Instant)>,
+}
+
+impl Findings {
+    /// Stores the dispensable files if the orders answer the last report. Returns the next stamp.
+    ///
+    /// The arrival says nothing on the age of orders, because a frozen node or a cut link can delay
+    /// them until the other node has dropped the same files.
+    fn take_orders(&mut self, orders: RoomOrders, now: Instant) -> u64 {
+        let next: u64 = rand::random_range(1..=u64::MAX);
+        self.dispensable = self
+            .stamped
+            .replace((next, now))
+            .filter(|(stamp, _)| *stamp == orders.stamp)
+            .map(|(_, reported)| (reported + ORDER_MAX, orders.dispensable));
+        next
+    }
 }
 
 /// The room on the disk of the HOMEs.
@@ -108,8 +126,8 @@ impl NodeHomes {
         if !orders.dispensable.is_empty() {
             self.room.ordered.notify_one();
         }
-        findings.dispensable = Some((Instant::now(), orders.dispensable));
         Some(DiskRoom {
+            stamp: findings.take_orders(orders, Instant::now()),
             refused,
             users: findings.users.clone(),
             home_bytes: findings
@@ -148,17 +166,22 @@ impl NodeHomes {
     /// Drops files that other nodes have, while this node wants room. `is_here` says whether an
     /// agent is assigned to this node. This blocks.
     pub(crate) fn drop_dispensable(&self, is_here: impl Fn(&AgentId) -> bool) {
-        let Some((at, orders)) = self.room.findings().dispensable.take() else { return };
+        let Some((deadline, orders)) = self.room.findings().dispensable.take() else { return };
         let mut orders: Vec<(AgentId, Dispensable)> =
             orders.into_iter().filter_map(|it| Some((parse(it.agent.as_ref()?)?, it))).collect();
         orders.sort_by_cached_key(|(agent, _)| Reverse(self.copy(agent).map(|it| it.label.bytes)));
         for step in [Step::Superseded, Step::SharedStates, Step::LargeCopies] {
             for (agent, order) in &orders {
                 let room: Room = measure();
-                if at.elapsed() > ORDER_MAX || !wants_room(&room) {
+                if matches!(step, Step::LargeCopies)
+                    && !(order.has_live_home && self.must_drop_copy(agent, &room))
+                {
+                    continue;
+                }
+                if Instant::now() > deadline || !wants_room(&room) {
                     return;
                 }
-                match self.take_step(step, agent, order, &room, is_here(agent)) {
+                match self.take_step(step, agent, order, is_here(agent)) {
                     Ok(false) => continue,
                     Ok(true) => {
                         tracing::info!(%agent, ?step, "dropped files that another node has, because the disk needs room")
@@ -170,20 +193,25 @@ impl NodeHomes {
         }
     }
 
+    /// Returns whether agents are about to be parked, and dropping a copy would free much room.
+    fn must_drop_copy(&self, agent: &AgentId, room: &Room) -> bool {
+        let store: HomeStore = self.of(agent);
+        let is_large = |bytes: u64| bytes + store.journal_bytes() >= room.reserve / LARGE_PART;
+        // Parking begins at about two thirds of the reserve.
+        room.free < room.reserve - room.reserve / 4
+            && self.copy(agent).is_some_and(|copy| is_large(copy.label.bytes))
+            && (store.point_names().is_empty() || is_large(store.unshared_copy_bytes()))
+    }
+
     /// Returns whether any files of the agent have changed.
     fn take_step(
         &self,
         step: Step,
         agent: &AgentId,
         order: &Dispensable,
-        room: &Room,
         is_here: bool,
     ) -> Result<bool, StoreError> {
         let store: HomeStore = self.of(agent);
-        let is_large = || {
-            let bytes: u64 = self.copy(agent).map_or(0, |copy| copy.label.bytes);
-            bytes + store.journal_bytes() >= room.reserve / LARGE_PART
-        };
         match step {
             Step::SharedStates if !order.points.is_empty() => {
                 // No report may show these states while their deletion takes its time.
@@ -193,7 +221,7 @@ impl NodeHomes {
             Step::Superseded if order.is_superseded && !self.kept.contains(agent) => Ok(store
                 .drop_copy(order.uid, order.generation)?
                 | store.retire_older(order.uid, order.generation)?),
-            Step::LargeCopies if order.has_live_home && room.is_short(false) && is_large() => {
+            Step::LargeCopies => {
                 // The keeper of a resting agent would not notice that its copy is gone.
                 self.stop_keeping(agent);
                 store.drop_copy(order.uid, order.generation)
@@ -230,5 +258,24 @@ impl NodeHomes {
         users.sort_by_key(|user| Reverse(user.bytes));
         users.truncate(USERS_MAX);
         users
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn orders_are_as_old_as_the_report_that_they_answer() {
+        let mut findings = Findings::default();
+        let orders = |stamp| RoomOrders { stamp, ..RoomOrders::default() };
+        let reported = Instant::now();
+        let late = reported + 10 * ORDER_MAX;
+        let stamp = findings.take_orders(orders(0), reported);
+        assert!(findings.dispensable.is_none());
+        findings.take_orders(orders(stamp), late);
+        assert_eq!(findings.dispensable.as_ref().unwrap().0, reported + ORDER_MAX);
+        findings.take_orders(orders(stamp), late);
+        assert!(findings.dispensable.is_none(), "a later call has overtaken these orders");
     }
 }

@@ -19,8 +19,8 @@ use tonic::{Status, transport::Channel};
 
 use crate::homes::{
     backup_files::BackupFiles, demands::Demands, histories::KnownHistories, keeping::KeptCopies,
-    peers::Peers, purging::Purges, resting::RestingCopies, room::NodeRoom, serving::Serving,
-    starts::Starts, turns::Turns,
+    marks::Marks, peers::Peers, purging::Purges, resting::RestingCopies, room::NodeRoom,
+    serving::Serving, starts::Starts, turns::Turns,
 };
 
 /// Copies that this node updates at the same time, and long updates besides them.
@@ -71,6 +71,8 @@ pub(crate) struct NodeHomes {
     /// Shortest pause between two updates of a copy.
     pub(super) pause: Duration,
     pub(crate) room: NodeRoom,
+    /// Agents that are starting, and may have no process yet.
+    pub(crate) starting: Marks,
 }
 
 /// Keeps an agent from starting while an operator replaces its HOME.
@@ -131,6 +133,7 @@ impl NodeHomes {
             updates: Turns::new(UPDATES_MAX, LONG_UPDATES_MAX),
             pause,
             room: NodeRoom::default(),
+            starting: Marks::default(),
         };
         for agent in homes.store.all() {
             if let Err(error) = homes.store.of(&agent).recover() {

@@ -166,7 +166,8 @@ impl Host {
             );
             return Err(refuse("HOME_NOT_CHANGED", why));
         };
-        if self.freezer(agent).is_some() {
+        // Check in this order, because a start ends only after its process exists.
+        if self.homes().starting.contains(agent) || self.freezer(agent).is_some() {
             let why: String = format!("agent {agent} runs; stop it first, or use `agent exec`");
             return Err(refuse("AGENT_RUNNING", why));
         }

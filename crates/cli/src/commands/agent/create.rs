@@ -1,11 +1,14 @@
 //! The command `agent create`.
 
+use std::time::Duration;
+
 use anyhow::Result;
 use clap::Parser;
 use fleet_client::Client;
+use fleet_proto::node_report::{LOW_DISK, low_disk_warning};
 use fleet_proto::v1::{
     self, AgentSpec, CreateAgentRequest, agent::DesiredState,
-    agent_service_client::AgentServiceClient,
+    agent_service_client::AgentServiceClient, node_service_client::NodeServiceClient,
 };
 use fleet_types::AgentClass;
 
@@ -20,8 +23,11 @@ use crate::{
     client::{call, request_id},
     commands::{change::Mask, secret::name_missing},
     lookup::{display_agent, parse_agent},
-    output::print,
+    output::{print, warn},
 };
+
+/// Longest wait for the facts behind a warning.
+const WARNING_MAX: Duration = Duration::from_secs(2);
 
 /// Arguments of `agent create`.
 #[derive(Parser)]
@@ -84,6 +90,19 @@ pub fn home_left_behind(agent: &v1::Agent) -> Option<&str> {
     (home.node != *node).then_some(home.node_display_name.as_str())
 }
 
+/// Returns a warning if the agent's node is short of disk. A failed call gives none, because the
+/// agent is created already.
+async fn disk_warning(client: &Client, agent: Option<&v1::Agent>) -> Option<String> {
+    let placement: &v1::Placement = agent?.placement.as_ref()?;
+    let request: v1::GetNodeRequest = v1::GetNodeRequest { name: placement.node.clone() };
+    let get = async { NodeServiceClient::new(client.channel().ok()?).get_node(request).await.ok() };
+    let node: v1::Node = tokio::time::timeout(WARNING_MAX, get).await.ok()??.into_inner().node?;
+    node.degraded
+        .iter()
+        .any(|why| why == LOW_DISK)
+        .then(|| low_disk_warning(&placement.node_display_name))
+}
+
 /// Creates an agent and waits until it is ready.
 pub async fn run(global: &Global, client: &Client, args: CreateAgent) -> Result<()> {
     let (id, name) = parse_agent(&args.agent)?;
@@ -105,6 +124,7 @@ pub async fn run(global: &Global, client: &Client, args: CreateAgent) -> Result<
         validate_only: args.dry_run,
     };
     let mut answer = call!(client, AgentServiceClient::create_agent, request).await?;
+    warn(disk_warning(client, answer.agent.as_ref()).await.as_slice());
     name_missing(client, id.fleet.as_str(), &secrets).await?;
     if !args.wait.no_wait && !args.stopped && !args.dry_run {
         answer.agent = Some(wait_proved(client, &name, args.wait, proof).await?);

@@ -79,6 +79,8 @@ impl Rooms {
         self.turns.retain(|_, (_, at)| at.elapsed() < TURN);
         let is_urgent = |node: &NodeId| {
             state.nodes().get(node).is_some_and(is_full)
+                // A host follows only orders that come soon after its report.
+                || self.reports.get(node).is_some_and(|room| room.wants_room)
                 || self
                     .measured
                     .get(node)
@@ -118,10 +120,25 @@ impl Inner {
     /// Returns the earlier states of an agent on `node` that another node has, too.
     fn shared_states(&self, state: &State, node: NodeId, agent: &Agent) -> Vec<Point> {
         let is_placed_here: bool = agent.placement.as_ref().is_some_and(|it| it.node == node);
+        // A former keeper deletes its hourly and daily states together with its copy.
+        let former: Vec<NodeId> = self
+            .of_name(&agent.id)
+            .filter(|it| {
+                it.node != node && it.report.is_copy && !self.is_ordered(it.node, &agent.id)
+            })
+            .map(|it| it.node)
+            .collect();
         let is_elsewhere = |point: &&Point| {
-            self.histories.keys().filter(|other| self.is_witness(state, **other, node)).any(
-                |other| self.states_on(state, *other, &agent.id).any(|it| is_same_state(it, point)),
-            )
+            let is_periodic: bool =
+                ["hourly-", "daily-"].iter().any(|it| point.name.starts_with(it));
+            let retains = |other: &&NodeId| !(is_periodic && former.contains(other));
+            self.histories
+                .keys()
+                .filter(retains)
+                .filter(|other| self.is_witness(state, **other, node))
+                .any(|other| {
+                    self.states_on(state, *other, &agent.id).any(|it| is_same_state(it, point))
+                })
         };
         self.states_on(state, node, &agent.id)
             // A return to an older version looks for its state only on the agent's own node.
@@ -197,6 +214,7 @@ impl Copies {
             );
         }
         RoomOrders {
+            stamp: inner.rooms.reports.get(&node).map_or(0, |room| room.stamp),
             measured: inner
                 .rooms
                 .measured
