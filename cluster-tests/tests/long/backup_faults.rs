@@ -151,6 +151,20 @@ fn the_cache_hides_no_damage_of_the_structure() {
 }
 
 #[test]
+fn a_cache_of_empty_files_after_a_power_cut_costs_no_backup() {
+    let disk = Disk::new("8m");
+    let mut shop = Shop::new(&disk);
+    shop.keep(1);
+    shop.cluster.end(1, "KILL");
+    let cached = files(&shop.cluster.folder(1, "fleets").join(".backup/cache"));
+    assert!(!cached.is_empty());
+    cached.iter().for_each(|file| fs::write(file, "").unwrap());
+    shop.cluster.start(1);
+    shop.cluster.wait_active(1);
+    shop.cluster.ok(&["backup", "now"]);
+}
+
+#[test]
 fn a_folder_without_a_free_byte_has_a_way_out() {
     with_both_versions(Shop::fill_and_leave);
 }

@@ -68,7 +68,7 @@ pub fn s3(cluster: &Cluster) -> Server {
 pub fn s3_of_folder(cluster: &Cluster, folder: &Path) -> Server {
     let [(_, key), (_, secret)] = S3_KEYS;
     let script = format!(
-        "exec {} serve s3 {} --addr {ADDRESS}:8333 --auth-key {key},{secret} --dir-cache-time 0 \
+        "exec {} serve s3 {} --addr {ADDRESS}:8333 --auth-key {key},{secret} --dir-cache-time 1s \
          --config /dev/null 2>{}/rclone.log",
         installed("backup-servers/bin/rclone").display(),
         folder.display(),

@@ -193,8 +193,11 @@ impl Restic {
         }
         let count: Vec<&str> = [&["stats", "--no-lock", "--mode", "raw-data"], snapshots].concat();
         match self.run(Effort::Upkeep, &count) {
-            Err(ResticError::Failed(said))
-                if said.contains("> not found") || said.contains("not found in") =>
+            // Restic 0.18 may escape the bracket, and warnings may precede the cause.
+            Err(ResticError::Files { messages, .. })
+                if ["> not found", "\\u003e not found", "not found in"]
+                    .iter()
+                    .any(|it| messages.contains(it)) =>
             {
                 Ok(false)
             }

@@ -23,6 +23,7 @@ use std::{
     },
     path::{Path, PathBuf},
     process::{Child, Command, ExitStatus, Stdio},
+    sync::Once,
     thread,
     time::{Duration, Instant},
 };
@@ -309,6 +310,9 @@ impl Restic {
     }
 
     fn command(&self) -> Command {
+        // Restic does not sync its cache, and fails on the empty files that a power cut leaves.
+        static FIRST_CALL: Once = Once::new();
+        FIRST_CALL.call_once(|| drop(remove_directory(&self.cache)));
         let mut command = bare_command("restic");
         let cores = thread::available_parallelism().map_or(1, usize::from);
         let has_cache: bool = fleet_home::room::available(&self.cache) >= CACHE_ROOM_MIN
@@ -383,9 +387,14 @@ impl Restic {
         let status = self.wait(child, effort.limit(), is_hopeless)?;
         let text: String = messages::read(&errors)?;
         let said = messages::summary(&text, &self.credentials);
-        if messages::has_wrong_bytes(&text) && !matches!(name, "check" | "restore" | "repair") {
-            // Restic 0.14 never replaces a cached file that a power cut has damaged.
+        if messages::may_blame_cache(&text) && !matches!(name, "check" | "restore" | "repair") {
+            // Restic 0.14 never replaces a damaged file in its cache.
             let _ = remove_directory(&self.cache);
+        }
+        // Restic only warns of a snapshot that it cannot load. A leader that trusted such a list
+        // would delete the parts of the unseen backup.
+        if name == "snapshots" && self.cluster.is_some() && text.contains(" load snapshot") {
+            return Err(ResticError::Failed(said));
         }
         match status {
             Some(status) if status.success() => Ok(read_from_start(&mut output, u64::MAX)?),

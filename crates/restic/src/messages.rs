@@ -62,6 +62,8 @@ pub(crate) fn summary(messages: &str, credentials: &BackupCredentials) -> String
     // `ssh` draws a frame around its warning about a changed key.
     let lines = messages.lines().map(str::trim);
     let lines = lines.filter(|line| !line.is_empty() && !line.contains("@@@"));
+    // Restic goes on without its cache, so that warning is never the cause.
+    let lines = lines.filter(|line| !line.starts_with("unable to open cache"));
     let fatal = lines.clone().rfind(|line| line.starts_with("Fatal: "));
     let mut shown: Vec<&str> = lines.take(1).chain(fatal).collect();
     shown.dedup();
@@ -71,7 +73,13 @@ pub(crate) fn summary(messages: &str, credentials: &BackupCredentials) -> String
 }
 
 fn retries<'a>(messages: &'a str, request: &'a str) -> impl Iterator<Item = &'a str> {
-    messages.lines().filter(move |line| line.contains(request) && line.contains(RETRY))
+    // The request is the first word, so that the name of an agent's file cannot pass for it.
+    let is_meant = move |word: &str| -> bool {
+        word.contains('(') && !word.starts_with('{') && word.contains(request)
+    };
+    messages
+        .lines()
+        .filter(move |line| line.split(' ').next().is_some_and(is_meant) && line.contains(RETRY))
 }
 
 /// Returns whether restic 0.18 keeps asking for a repository, as after a wrong key of S3.
@@ -93,14 +101,19 @@ pub(crate) fn is_hopeless(messages: &str) -> bool {
     cannot_open(messages)
         || retries(messages, "Load(<data/").filter(is_lost).count() >= 2
         || retries(messages, "Save(<").any(|line| has_any(line, &FULL))
+        // SFTP has no code for a full disk.
+        || retries(messages, "Save(<").filter(|line| line.contains("SSH_FX_FAILURE")).count() >= 3
         // Restic's client of S3 has repeated such a write already before restic reports it.
         || retries(messages, "Save(<").any(|line| has_any(line, &["internal error"]))
         || retries(messages, "").any(has_long_pause)
 }
 
-/// Returns whether restic has read wrong bytes, from the target or from its cache.
-pub(crate) fn has_wrong_bytes(messages: &str) -> bool {
-    has_any(messages, &["invalid data returned", "ciphertext verification failed"])
+/// Returns whether restic cannot open its cache, or has read wrong bytes from there or elsewhere.
+pub(crate) fn may_blame_cache(messages: &str) -> bool {
+    has_any(
+        messages,
+        &["unable to open cache", "invalid data returned", "ciphertext verification failed"],
+    )
 }
 
 /// Returns the error of a restic that has failed. `said` is the [`summary`] of `messages`.
@@ -115,17 +128,18 @@ pub(crate) fn error(
         line.contains("Save(<") && !has_any(line, &NOT_FULL)
             || !matches!(command, "restore" | "check") && has_any(line, &FULL[..1])
     };
-    if messages.contains("wrong password") {
+    // Agents choose the names of their files, so messages about files decide first.
+    if code == Some(3) || has_any(&messages, &["ignoring error for ", "not found in index"]) {
+        ResticError::Files { said, messages }
+    } else if messages.contains("wrong password") {
         ResticError::WrongPassword
     } else if messages.contains("Is there a repository") || cannot_open(&messages) {
         ResticError::NoRepository(said)
-    } else if code == Some(3) || messages.contains("ignoring error for ") {
-        ResticError::Files { said, messages }
     } else if has_any(&messages, &["is already locked", "invalid lock"]) {
         ResticError::Locked(said)
     } else if messages.lines().any(is_refused) {
         ResticError::Full(said)
-    } else if command == "check" {
+    } else if matches!(command, "check" | "stats") {
         ResticError::Files { said, messages }
     } else {
         ResticError::Failed(said)
@@ -145,7 +159,7 @@ mod tests {
             summary(messages, &credentials),
             "subprocess ssh: Permission denied; *** failed"
         );
-        assert_eq!(summary("Fatal: full\n", &credentials), "full");
+        assert_eq!(summary("unable to open cache: empty\nFatal: full\n", &credentials), "full");
     }
 
     #[test]
@@ -165,6 +179,9 @@ mod tests {
             let text = error("backup", None, String::new(), messages).to_string();
             assert_eq!(means_full(&text), why.contains("quota"), "{text}");
         }
+        let file = format!("  tree 82: file \"wrong password {RETRY}1m\" blob not found in index");
+        assert!(!is_hopeless(&file));
+        assert!(matches!(error("check", Some(1), String::new(), file), ResticError::Files { .. }));
         let bucket = retry("Stat(<config/0000000000>)", "1s", "no bucket").repeat(3);
         assert!(is_hopeless(&bucket));
         assert!(matches!(error("cat", None, String::new(), bucket), ResticError::NoRepository(_)));

@@ -18,7 +18,7 @@ const WEEK_MS: u64 = 168 * HOUR_MS;
 /// The next backup continues the catalog of the latest backup, and a restore needs a sound one.
 pub fn indispensable<'a>(backups: &'a [Stored], damaged: &[String]) -> Vec<&'a Stored> {
     let sound: Option<&Stored> = backups.iter().find(|it| it.failed == 0 && !it.is_among(damaged));
-    backups.first().filter(|it| !it.is_among(damaged)).into_iter().chain(sound).collect()
+    backups.iter().find(|it| !it.is_among(damaged)).into_iter().chain(sound).collect()
 }
 
 /// Returns the positions that the rules name, among the `backups` that are `eligible`.
@@ -41,15 +41,16 @@ fn named(
 
 /// Returns the backups that stay, of one cluster's `backups`, which stand the latest first.
 ///
-/// The rules apply twice. They count only the sound and complete backups, so that no other backup
-/// pushes one of these out. And they count all backups, so that a HOME that always fails costs the
-/// other agents no history. For a week after a restore, all earlier backups stay.
+/// The rules apply to the sound and complete backups, to the sound ones, and to all. So no backup
+/// pushes a better one out, and a HOME that always fails costs the other agents no history. For a
+/// week after a restore, all earlier backups stay.
 pub(crate) fn kept<'a>(backups: &'a [Stored], record: &Backups, now: Timestamp) -> Vec<&'a Stored> {
     let retention: Retention = record.target.retention;
     let mut kept: BTreeSet<usize> = named(backups, retention, |_| true);
     kept.extend(named(backups, retention, |it| {
         it.failed == 0 && !it.is_among(&record.checks.damaged)
     }));
+    kept.extend(named(backups, retention, |it| !it.is_among(&record.checks.damaged)));
     if record.restored > Timestamp(0) && now < record.restored.plus_ms(WEEK_MS) {
         // The clock of the lost cluster may have been ahead.
         let is_earlier = |it: &Stored| -> bool {
@@ -104,6 +105,7 @@ mod tests {
         record.target.retention = Retention { last: 1, hourly: 0, daily: 0, weekly: 0 };
         record.checks.damaged = vec!["00000009".into(), "00000008".into()];
         assert_eq!(kept_by(&[(9, 0), (8, 0), (7, 0), (6, 0)], &record), [9, 7]);
+        assert_eq!(kept_by(&[(9, 1), (8, 1), (7, 1), (6, 1)], &record), [9, 7]);
         record.restored = Timestamp(10 * HOUR_MS);
         assert_eq!(kept_by(&[(177, 0), (11, 0), (7, 1), (6, 0)], &record), [177, 7, 6]);
         assert_eq!(kept_by(&[(178, 0), (11, 0), (7, 1), (6, 0)], &record), [178]);

@@ -110,14 +110,15 @@ impl Upkeep {
         }
     }
 
-    /// Opens the repository, and removes stale locks and the backups that an operator has deleted.
+    /// Opens the repository, and removes stale locks and the damaged backups that are unwanted.
+    ///
+    /// Other unwanted backups wait for the check, because one may be the last sound backup.
     pub(crate) fn prepare(&mut self, restic: &Restic) -> Result<(), ResticError> {
         restic.run(fleet_restic::Effort::Probe, &["unlock"])?;
         if !self.record.unwanted.is_empty() {
             let backups: Vec<Stored> = Listing::read(restic)?.backups_of(&self.cluster);
-            let needed: Vec<&Stored> = indispensable(&backups, &self.record.checks.damaged);
             let is_deleted = |it: &&Stored| -> bool {
-                it.is_among(&self.record.unwanted) && !needed.contains(it)
+                it.is_among(&self.record.unwanted) && it.is_among(&self.record.checks.damaged)
             };
             let states: Vec<&str> =
                 backups.iter().filter(is_deleted).map(|it| &*it.snapshot).collect();
@@ -238,7 +239,10 @@ impl Upkeep {
         let mut backups: Vec<Stored> = listing.backups_of(&self.cluster);
         let needed: Vec<Stored> =
             indispensable(&backups, &self.record.checks.damaged).into_iter().cloned().collect();
-        backups.retain(|backup| !backup.is_among(&self.replaced) || needed.contains(backup));
+        backups.retain(|backup| {
+            !backup.is_among(self.replaced.iter().chain(&self.record.unwanted))
+                || needed.contains(backup)
+        });
         let kept: Vec<&Stored> = kept(&backups, &self.record, clock::now());
         let unneeded: Vec<&str> = listing.unneeded(&self.cluster, &kept);
         restic.forget(&unneeded, is_full)?;
