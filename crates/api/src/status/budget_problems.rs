@@ -3,7 +3,10 @@
 use std::collections::BTreeSet;
 
 use fleet_control::auth::caller::Caller;
-use fleet_core::{Agent, AgentSpec, Fleet, State, model::Budget};
+use fleet_core::{
+    Agent, AgentSpec, Fleet, State,
+    model::{Budget, Models, Tally, allows_model, split_fallback},
+};
 use fleet_proto::{resource, v1::Problem};
 use fleet_runtime::clock;
 use fleet_types::Day;
@@ -56,22 +59,63 @@ fn add_price(fleet: &Fleet) -> String {
     format!("state the price with `fleet-cluster fleet update {} --price`", fleet.name)
 }
 
-/// Describes an agent whose own model is refused, because a budget could not count its cost.
-fn of_refused_model(fleet: &Fleet, agent: &Agent) -> Option<Problem> {
-    let spec: &AgentSpec = agent.wanted();
-    let (route, model): (&str, &str) = spec.model.split_once('/')?;
-    let needs_price: bool = spec.quota.limits_cost() || fleet.models.quota.limits_cost();
-    (needs_price && fleet.models.prices.of(route, model).is_none()).then(|| {
-        let message: String = format!(
-            "the calls of agent {} to {} are refused, because a budget in money applies and the \
-             model has no price",
-            agent.id, spec.model
-        );
-        about(resource::agent(&agent.id), problem("PRICE_MISSING", message, &add_price(fleet)))
-    })
+/// Returns the routes and models that may answer a call to an agent's own `model`.
+fn targets_of<'a>(models: &'a Models, spec: &'a AgentSpec) -> Vec<(&'a str, &'a str)> {
+    let Some((route, own)) = models.route_of(spec).zip(spec.model.split_once('/')) else {
+        return Vec::new();
+    };
+    let allows_own = |name: &str| {
+        let mut named = models.routes.iter().filter(|(it, _)| it.as_str() == name);
+        named.any(|(_, it)| allows_model(&it.options.allowed_models, own.1))
+    };
+    let fallbacks = route.options.fallback.iter().map(|it| split_fallback(it));
+    let suitable = fallbacks.filter(|(name, model)| model.is_some() || allows_own(name));
+    suitable.map(|(name, model)| (name, model.unwrap_or(own.1))).chain([own]).collect()
+}
+
+fn listed(models: &BTreeSet<String>) -> String {
+    let named: Vec<&str> = models.iter().take(NAMES_MAX).map(String::as_str).collect();
+    named.join(", ") + if models.len() > NAMES_MAX { " and others" } else { "" }
 }
 
 impl Api {
+    /// Describes the models that an agent cannot use, because a budget could not count their cost.
+    fn refused_models(
+        &self,
+        state: &State,
+        fleet: &Fleet,
+        agent: &Agent,
+        today: Day,
+    ) -> Option<Problem> {
+        let spec: &AgentSpec = agent.wanted();
+        if !spec.quota.limits_cost() && !fleet.models.quota.limits_cost() {
+            return None;
+        }
+        let tally: Tally = self
+            .meters
+            .ledger
+            .get(state, today, &agent.id)
+            .map(|it| it.tally())
+            .unwrap_or_default();
+        let models: BTreeSet<String> = (tally.lines.iter())
+            .filter(|it| it.counts.failed_calls > 0 && !it.model.is_empty())
+            .filter(|it| fleet.models.routes.keys().any(|name| name.as_str() == it.route))
+            .map(|it| (it.route.as_str(), it.model.as_str()))
+            .chain(targets_of(&fleet.models, spec))
+            .filter(|(route, model)| fleet.models.prices.of(route, model).is_none())
+            .map(|(route, model)| format!("{route}/{model}"))
+            .collect();
+        (!models.is_empty()).then(|| {
+            let message: String = format!(
+                "the calls of agent {} to {} are refused, also as a fallback, because a budget in \
+                 money applies and the model has no price",
+                agent.id,
+                listed(&models)
+            );
+            about(resource::agent(&agent.id), problem("PRICE_MISSING", message, &add_price(fleet)))
+        })
+    }
+
     /// Describes the models that a fleet with prices has used today, and that still have no price.
     fn unpriced_usage(&self, state: &State, fleet: &Fleet, today: Day) -> Option<Problem> {
         if fleet.models.prices.0.is_empty() {
@@ -86,12 +130,10 @@ impl Api {
             .filter(|it| fleet.models.prices.of(&it.route, &it.model).is_none())
             .map(|it| format!("{}/{}", it.route, if it.model.is_empty() { "*" } else { &it.model }))
             .collect();
-        let named: Vec<&str> = models.iter().take(NAMES_MAX).map(String::as_str).collect();
         let message: String = format!(
-            "the cost of fleet {} lacks today's calls to models without a price: {}{}",
+            "the cost of fleet {} lacks today's calls to models without a price: {}",
             fleet.name,
-            named.join(", "),
-            if models.len() > NAMES_MAX { " and others" } else { "" }
+            listed(&models)
         );
         let found: Problem = problem("USAGE_UNPRICED", message, &add_price(fleet));
         (!models.is_empty()).then(|| about(resource::fleet(&fleet.name), found))
@@ -105,7 +147,9 @@ impl Api {
             standings.iter().filter_map(|it| of_budgets(it, today)).collect();
         for fleet in state.fleets().values().filter(|it| caller.sees(&it.name)) {
             all.extend(
-                state.fleet_agents(&fleet.name).filter_map(|it| of_refused_model(fleet, it)),
+                state
+                    .fleet_agents(&fleet.name)
+                    .filter_map(|it| self.refused_models(state, fleet, it, today)),
             );
             all.extend(self.unpriced_usage(state, fleet, today));
         }

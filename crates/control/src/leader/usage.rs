@@ -53,7 +53,12 @@ impl Meters {
         let tomorrow = Day::of(clock::now()).0.saturating_add(1);
         for Counter { agent, day, run, counts, lines } in counters {
             let Ok(agent) = agent.parse::<AgentId>() else { continue };
-            if day <= tomorrow && may_report(state, node, &agent) {
+            // A late report completes a known run, even if the agent has moved on or is deleted.
+            let is_known = || {
+                let usage: Option<Usage> = self.ledger.get(state, Day(day), &agent);
+                usage.is_some_and(|it| it.runs.iter().any(|(known, _)| *known == run))
+            };
+            if day <= tomorrow && (may_report(state, node, &agent) || is_known()) {
                 let runs = vec![(run, parse_tally(counts, lines))];
                 self.ledger.note(&Usage { day: Day(day), agent, runs });
             }
@@ -131,5 +136,30 @@ pub(super) async fn run(leader: Leader) {
         if let Err(status) = commit(&leader).await {
             tracing::debug!(%status, "the usage of models was not stored");
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use fleet_core::{Record, model::TokenCounts};
+
+    use super::*;
+
+    #[test]
+    fn a_late_report_about_a_deleted_agent_completes_only_a_known_run() {
+        let agent: AgentId = "f/a".parse().unwrap();
+        let counts = |output| TokenCounts { output, ..TokenCounts::default() };
+        let stored = Usage { day: Day(1), agent: agent.clone(), runs: vec![(7, counts(1).into())] };
+        let state = State::restore([Record::Usage(stored)]);
+        let late = [7, 8].map(|run| Counter {
+            agent: agent.to_string(),
+            day: 1,
+            run,
+            counts: Some(counts(5).into()),
+            lines: Vec::new(),
+        });
+        let meters = Meters::default();
+        meters.note(&state, NodeId(1), late.into());
+        assert_eq!(meters.ledger.get(&state, Day(1), &agent).unwrap().total().output, 5);
     }
 }

@@ -8,6 +8,9 @@
 //! anything of a budget, and otherwise waits. So only the last call can exceed the budget. If
 //! several nodes serve a fleet, each node keeps its open and recent calls within an equal share of
 //! the rest of the fleet's budget.
+//!
+//! A single reservation can cover a whole modest budget. One silent call is therefore left out, so
+//! that a hung call does not stop its fleet. If that call recovers, it can exceed the budget, too.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -38,6 +41,9 @@ const RECHECK: Duration = Duration::from_millis(500);
 /// Time in which other nodes learn of a call, and this node of the calls that they began meanwhile.
 const NEWS_TIME: Duration = Duration::from_secs(4);
 
+/// Time without output after which a call may be hung. OpenClaw waits 120 s for an answer.
+const SILENT_AFTER: Duration = Duration::from_secs(30);
+
 const MINUTE: Duration = Duration::from_secs(60);
 
 type Routes = watch::Receiver<Option<Arc<SetRoutesRequest>>>;
@@ -51,11 +57,19 @@ struct Budget {
     used: u64,
 }
 
+/// The most that an open call may use.
+struct Reservation {
+    agent: AgentId,
+    amount: Reserved,
+    /// Time of the call's latest output, or else of its admission.
+    active_at: Instant,
+}
+
 /// The calls of one fleet on this node.
 #[derive(Default)]
 struct Calls {
     /// The reservations of open calls, by the id of the permit.
-    open: BTreeMap<u64, (AgentId, Reserved)>,
+    open: BTreeMap<u64, Reservation>,
     /// The usage of the calls that ended within [`NEWS_TIME`].
     recent: VecDeque<(Instant, Reserved)>,
     /// The beginnings of the last minute's calls, for agents with a limit.
@@ -132,10 +146,17 @@ impl Calls {
         });
     }
 
+    /// Returns the reservations of an agent or of the whole fleet, without the oldest silent call.
+    fn binding(&self, agent: Option<&AgentId>) -> impl Iterator<Item = &Reserved> {
+        let open = self.open.iter().filter(move |(_, it)| agent.is_none_or(|id| *id == it.agent));
+        let silent: Option<u64> =
+            open.clone().find(|(_, it)| it.active_at.elapsed() >= SILENT_AFTER).map(|(id, _)| *id);
+        open.filter(move |(id, _)| Some(**id) != silent).map(|(_, it)| &it.amount)
+    }
+
     /// Returns whether the open calls leave anything of a budget.
     fn leave_room(&self, budget: &Budget, fleet: &FleetRoutes, agent: &AgentId) -> bool {
-        let open = self.open.values().filter(|(caller, _)| budget.is_fleet || caller == agent);
-        let reserved: u64 = budget.sum(open.map(|(_, amount)| amount));
+        let reserved: u64 = budget.sum(self.binding((!budget.is_fleet).then_some(agent)));
         let rest: u64 = budget.limit.saturating_sub(budget.used);
         if !budget.is_fleet || fleet.nodes <= 1 {
             return reserved < rest;
@@ -166,7 +187,7 @@ impl Calls {
     /// the other nodes. That call is the one by which this node may exceed a budget.
     fn reserved(&self) -> Reserved {
         let sum = |unit: fn(&Reserved) -> u64| {
-            let mut amounts: Vec<u64> = self.open.values().map(|(_, it)| unit(it)).collect();
+            let mut amounts: Vec<u64> = self.binding(None).map(unit).collect();
             amounts.sort_unstable();
             amounts.into_iter().rev().skip(1).fold(0, u64::saturating_add)
         };
@@ -240,11 +261,6 @@ impl Budgets {
         if let Some(spent) = budgets.iter().find(|it| it.used >= it.limit) {
             return Err(spent.refusal(agent));
         }
-        let calls: &mut Calls = all.entry(agent.fleet.clone()).or_default();
-        calls.forget_old();
-        if !budgets.iter().all(|it| calls.leave_room(it, fleet, agent)) {
-            return Ok(None);
-        }
         let prices: Prices = parse_prices(&fleet.prices).unwrap_or_default();
         let needs_price: bool = budgets.iter().any(|it| it.is_money);
         if let Some((route, model)) = targets.first()
@@ -256,14 +272,25 @@ impl Budgets {
                  `fleet-cluster fleet update {} --price {route}/{model:.100},input=N,output=N`",
                 agent.fleet
             );
+            // The failed call lets `status` name the model.
+            let failed: TokenCounts =
+                TokenCounts { calls: 1, failed_calls: 1, ..TokenCounts::default() };
+            self.counters.add(agent, route, model, failed.priced(None));
             return Err(unavailable("price_missing", why));
         }
-        calls.begin(agent, own.calls_per_minute)?;
         let most: TokenCounts = facts.ceiling();
         let costs = targets.iter().map(|(route, model)| most.priced(prices.of(route, model)).cost);
         let reserved: Reserved = Reserved { tokens: most.tokens(), cost: costs.max().unwrap_or(0) };
+        let calls: &mut Calls = all.entry(agent.fleet.clone()).or_default();
+        calls.forget_old();
+        let mut affected = budgets.iter().filter(|it| !it.is_money || reserved.cost > 0);
+        if !affected.all(|it| calls.leave_room(it, fleet, agent)) {
+            return Ok(None);
+        }
+        calls.begin(agent, own.calls_per_minute)?;
         let id: u64 = calls.open.last_key_value().map_or(0, |(last, _)| last + 1);
-        calls.open.insert(id, (agent.clone(), reserved));
+        let active_at: Instant = Instant::now();
+        calls.open.insert(id, Reservation { agent: agent.clone(), amount: reserved, active_at });
         Ok(Some(Permit {
             budgets: self.clone(),
             id,
@@ -305,6 +332,13 @@ impl Permit {
     /// Returns false for a model that would escape a budget in money, because it has no price.
     pub(super) fn allows(&self, route: &str, model: &str) -> bool {
         !self.needs_price || self.prices.of(route, model).is_some()
+    }
+
+    /// Notes that the call is not hung.
+    pub(super) fn note_output(&self) {
+        if let Some(calls) = self.budgets.calls().get_mut(&self.agent.fleet) {
+            calls.open.entry(self.id).and_modify(|it| it.active_at = Instant::now());
+        }
     }
 
     /// Adds a call to the counters, and returns its counts with their cost.

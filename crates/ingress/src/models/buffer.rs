@@ -26,8 +26,22 @@ const WAITING_MAX: Duration = Duration::from_secs(60);
 /// Longest time in which an agent must send a body, so that a stalled upload frees its memory.
 const READING_MAX: Duration = Duration::from_secs(45);
 
-/// The free memory for requests. A permit stands for one byte.
+/// Largest request that may use the spare memory, in bytes.
+const SMALL_BYTES_MAX: u32 = 1 << 20;
+
+/// Factor by which the spare memory is smaller than the main memory.
+const SPARE_DIVISOR: usize = 8;
+
+/// The free memory for requests.
 pub(super) struct Buffers {
+    main: Pool,
+    /// Memory for small requests only, so that chats do not queue behind large or stalled uploads.
+    spare: Pool,
+}
+
+/// Memory with limits for the node and for each fleet. A permit stands for one byte.
+struct Pool {
+    fleet_bytes: usize,
     node: Arc<Semaphore>,
     fleets: Mutex<BTreeMap<FleetName, Arc<Semaphore>>>,
 }
@@ -69,16 +83,20 @@ async fn collect(body: &mut Incoming) -> Result<Vec<u8>, Refusal> {
     Ok(bytes)
 }
 
-impl Buffers {
-    pub(super) fn new() -> Self {
-        Self { node: Arc::new(Semaphore::new(MODEL_BUFFER_BYTES_MAX)), fleets: Mutex::default() }
+impl Pool {
+    fn new(divisor: usize) -> Self {
+        Self {
+            fleet_bytes: FLEET_MODEL_BUFFER_BYTES_MAX / divisor,
+            node: Arc::new(Semaphore::new(MODEL_BUFFER_BYTES_MAX / divisor)),
+            fleets: Mutex::default(),
+        }
     }
 
     fn of_fleet(&self, fleet: &FleetName) -> Arc<Semaphore> {
         let mut fleets: MutexGuard<'_, BTreeMap<FleetName, Arc<Semaphore>>> =
             self.fleets.lock().expect("no holder panics");
         fleets.retain(|_, it| Arc::strong_count(it) > 1);
-        let new = || Arc::new(Semaphore::new(FLEET_MODEL_BUFFER_BYTES_MAX));
+        let new = || Arc::new(Semaphore::new(self.fleet_bytes));
         fleets.entry(fleet.clone()).or_insert_with(new).clone()
     }
 
@@ -86,6 +104,20 @@ impl Buffers {
         let own: OwnedSemaphorePermit =
             self.of_fleet(fleet).acquire_many_owned(bytes).await.ok()?;
         Some(vec![own, self.node.clone().acquire_many_owned(bytes).await.ok()?])
+    }
+}
+
+impl Buffers {
+    pub(super) fn new() -> Self {
+        Self { main: Pool::new(1), spare: Pool::new(SPARE_DIVISOR) }
+    }
+
+    async fn reserve(&self, fleet: &FleetName, bytes: u32) -> Option<Vec<OwnedSemaphorePermit>> {
+        tokio::select! {
+            biased;
+            permits = self.main.reserve(fleet, bytes) => permits,
+            permits = self.spare.reserve(fleet, bytes), if bytes <= SMALL_BYTES_MAX => permits,
+        }
     }
 
     /// Reads a whole body. Waits while other requests use the memory.

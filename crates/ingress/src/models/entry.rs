@@ -97,7 +97,10 @@ fn examine(
     call: &Call<'_>,
     body: &[u8],
 ) -> Result<Facts, Refusal> {
-    let facts: Facts = Facts::of(call.path, &head.headers, body)?;
+    let mut facts: Facts = Facts::of(call.path, &head.headers, body)?;
+    if call.loses_deployment(&target.route.url) && !facts.model_in_body.is_empty() {
+        facts.model.clone_from(&facts.model_in_body);
+    }
     if facts.is_background && !facts.is_stream {
         let why: &str = "the node cannot count a background response: set `stream`, or leave \
                          `background` out";

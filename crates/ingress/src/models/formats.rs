@@ -173,6 +173,15 @@ impl<'a> Call<'a> {
         (method == Method::POST).then_some(Self { version, path, action, kind })
     }
 
+    /// Returns whether the provider gets the call without the deployment that its path names.
+    ///
+    /// Such a base address has no deployments below it, and takes the body's model.
+    pub(super) fn loses_deployment(&self, base: &str) -> bool {
+        let last: Option<&str> = base.trim_end_matches('/').rsplit('/').next();
+        self.path.starts_with("deployments/")
+            && (matches!(last, Some("v1" | "v1beta")) || base.contains("/deployments/"))
+    }
+
     /// Returns the address of the call at a provider. `model` replaces the path's model.
     ///
     /// The base address of OpenAI's libraries ends with the version, and that of the others does
@@ -184,10 +193,7 @@ impl<'a> Call<'a> {
         let has_path = base.split('/').count() > 3;
         let has_deployment: bool = api == Api::Openai && self.path != self.action;
         let path: String = match model.map(escaped) {
-            // Such a base address has no deployments below it, and takes the body's model.
-            _ if has_deployment && (base != bare || base.contains("/deployments/")) => {
-                self.action.into()
-            }
+            _ if self.loses_deployment(base) => self.action.into(),
             Some(model) if has_deployment => format!("deployments/{model}/{}", self.action),
             Some(model) if api == Api::Gemini => format!("models/{model}:{}", self.action),
             _ => self.path.into(),
@@ -220,9 +226,22 @@ pub(super) fn may_name_model(head: &Parts) -> bool {
             .any(|(name, _)| name.eq_ignore_ascii_case("model") || name.contains('%'))
 }
 
+/// Returns whether a parameter could make Google omit the figures, or answer in a binary format.
+fn hides_figures(pair: &str) -> bool {
+    let (name, value): (&str, &str) = pair.split_once('=').unwrap_or((pair, ""));
+    match name.trim_start_matches('$').trim_start_matches("%24") {
+        "fields" => true,
+        "alt" => value != "sse" && !value.starts_with("json"),
+        // An escaped letter could disguise these names. Brackets mark a list.
+        other => other.contains('%') && !other.contains("%5B"),
+    }
+}
+
 /// Returns the query for the provider, with its `?`. The route's parameters replace the agent's.
 pub(super) fn query(uri: &Uri, of_route: &BTreeMap<String, String>) -> String {
-    let own = parameters(uri).filter(|(name, _)| *name != "key" && !of_route.contains_key(*name));
+    let own = parameters(uri).filter(|(name, pair)| {
+        *name != "key" && !of_route.contains_key(*name) && !hides_figures(pair)
+    });
     let added =
         of_route.iter().map(|(name, value)| format!("{}={}", escaped(name), escaped(value)));
     let pairs: Vec<String> = own.map(|(_, pair)| pair.to_owned()).chain(added).collect();

@@ -74,9 +74,15 @@ impl Meter {
 
     /// Reads the next piece of a successful answer.
     pub(super) fn read(&mut self, piece: &[u8]) {
+        let before: u64 = self.figures.output_tokens();
         match &mut self.scanner {
             Some(scanner) => scanner.read(piece, &mut *self.figures),
             None => self.raw_bytes += piece.len() as u64,
+        }
+        if let Some(permit) = &self.permit
+            && (self.raw_bytes > 0 || self.figures.output_tokens() > before)
+        {
+            permit.note_output();
         }
     }
 

@@ -46,6 +46,8 @@ pub(super) enum Kind {
 pub(super) struct Facts {
     /// The model that the path or the body names; empty for none.
     pub(super) model: String,
+    /// The model in the body, if the path names a model too.
+    pub(super) model_in_body: String,
     /// True if a provider might read the name of a further model from the request.
     pub(super) names_other_models: bool,
     pub(super) is_stream: bool,
@@ -75,6 +77,12 @@ fn invalid(why: impl Into<String>) -> Refusal {
 fn parameter<'a>(header: &'a str, name: &str) -> Option<&'a str> {
     let mut pairs = header.split(';').filter_map(|it| it.split_once('='));
     pairs.find(|it| it.0.trim().eq_ignore_ascii_case(name)).map(|it| it.1.trim().trim_matches('"'))
+}
+
+/// Returns whether servers may read different values of a parameter from headers.
+fn is_doubtful(headers: &str, name: &str) -> bool {
+    let keys = headers.split(';').filter_map(|it| it.split_once('=')?.0.split('*').next());
+    keys.filter(|it| it.trim().eq_ignore_ascii_case(name)).count() > 1
 }
 
 /// Returns the model in a path of Gemini or Azure.
@@ -115,12 +123,12 @@ impl Facts {
         if let Some(model) = model_in(path) {
             let in_body: &str = facts.model.trim_start_matches("models/");
             facts.names_other_models |= !in_body.is_empty() && in_body != model;
-            facts.model = model.to_owned();
+            facts.model_in_body = std::mem::replace(&mut facts.model, model.to_owned());
         }
         if facts.model_keys > 1 {
             return Err(invalid("the request has `model` more than once: name one model"));
         }
-        if facts.model.len() >= HEAD_BYTES {
+        if facts.model.len().max(facts.model_in_body.len()) >= HEAD_BYTES {
             return Err(invalid(format!("`model` must have fewer than {HEAD_BYTES} bytes")));
         }
         Ok(facts)
@@ -131,13 +139,20 @@ impl Facts {
         self.is_multipart = true;
         let delimiter: Vec<u8> = format!("\r\n--{}", parameter(format, "boundary")?).into_bytes();
         let mut rest: &[u8] = body.trim_ascii_start().strip_prefix(&delimiter[2..])?;
+        // Lenient servers also find parts after a bare line feed, or after the last delimiter.
+        let mut unread: usize = memmem::find_iter(rest, &delimiter[1..]).count();
         while !rest.starts_with(b"--") {
+            unread = unread.saturating_sub(1);
             let end: usize = memmem::find(rest, &delimiter)?;
             let start: usize = memmem::find(&rest[..end], b"\r\n\r\n")? + 4;
             let head: String = String::from_utf8_lossy(&rest[..start]).to_ascii_lowercase();
             let field: &str = head.lines().find(|it| it.starts_with("content-disposition:"))?;
             let value: &[u8] = &rest[start..end];
-            match parameter(field, "name")? {
+            let name: &str = parameter(field, "name")?;
+            self.names_other_models |= is_doubtful(&head, "name")
+                || name.contains(['\\', '%'])
+                || ["models", "model[", "fallbacks"].iter().any(|it| name.starts_with(it));
+            match name {
                 "model" => {
                     let offset: usize = body.len() - rest.len();
                     self.model_keys += 1;
@@ -150,6 +165,7 @@ impl Facts {
             }
             rest = &rest[end + delimiter.len()..];
         }
+        self.names_other_models |= unread > 0 || is_doubtful(format, "boundary");
         Some(())
     }
 

@@ -4,7 +4,7 @@ use fleet_proto::v1::{
     CreateFleetRequest, Fleet, ModelPrice, ModelRoute, Role,
     fleet_service_client::FleetServiceClient, model_route::Api,
 };
-use fleet_testbed::{http::Server, run, within};
+use fleet_testbed::{agent_request, http::Server, run, within};
 use hyper::Response;
 use serde_json::json;
 
@@ -84,5 +84,28 @@ fn prices_and_budgets_that_cannot_work_are_refused() {
                 FleetServiceClient::new(bed.admin()).create_fleet(request).await.unwrap_err();
             assert!(refusal.message().contains(why), "{refusal:?}");
         }
+    });
+}
+
+#[test]
+fn status_names_unpriced_fallbacks_and_refused_models() {
+    run(async |bed| {
+        let (provider, mut fleet) = priced_fleet().await;
+        fleet.models.get_mut("main").unwrap().fallback = vec!["main/spare".into()];
+        bed.create_fleet_with("f", Fleet { cost_per_day: "5".into(), ..fleet }).await;
+        let request = agent_request("f/a", |spec| spec.model = "main/m".into());
+        bed.agents().create_agent(request).await.unwrap();
+        let node = bed.node(bed.wait_ready("f/a").await);
+        let agent = node.for_agents().with_bearer(&node.key_of("f/a"));
+        // This provider would get no deployment, so the body's model decides the price.
+        for (path, model) in [("embeddings", "e"), ("deployments/m/responses", "large")] {
+            agent.post(&format!("/models/main/{path}"), &json!({"model": model})).await.json(503);
+        }
+        assert!(provider.requests().is_empty());
+        within(10, "all three names", async || {
+            let problem = bed.problem("PRICE_MISSING").await;
+            problem.filter(|it| it.message.contains("main/e, main/large, main/spare"))
+        })
+        .await;
     });
 }

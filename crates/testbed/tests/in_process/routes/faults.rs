@@ -187,3 +187,25 @@ fn bad_requests_are_the_problem_of_their_agent() {
         assert_eq!(health(bed).await, RouteHealth::default());
     });
 }
+
+#[test]
+fn one_hung_call_does_not_block_a_modest_budget() {
+    run(async |bed| {
+        let provider = Provider::start().await;
+        let main = ModelRoute { secret: String::new(), ..route(&provider) };
+        let modest = Fleet { tokens_per_day: 100_000, ..fleet(&[("main", main)]) };
+        bed.create_fleet_with("f", modest).await;
+        let node = bed.node(bed.create_agent("f/a").await);
+        let agent = node.for_agents().with_bearer(&node.key_of("f/a"));
+        // A second silent call keeps its reservation, so that slow calls cannot pile up.
+        for is_served in [true, false] {
+            provider.answer(Reply(200, EVENTS, &[WORD, HANG]));
+            let caller = agent.clone();
+            tokio::spawn(async move { ask(&caller).await });
+            pass(5).await;
+            provider.answer(GOOD);
+            let answer = timeout(Duration::from_secs(35), ask(&agent)).await;
+            assert_eq!(answer.is_ok_and(|it| it.status == 200), is_served);
+        }
+    });
+}

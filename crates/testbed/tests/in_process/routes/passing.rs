@@ -48,6 +48,8 @@ fn all_inference_passes_unchanged_and_stored_data_does_not() {
         post(&agent, "responses", JSON, r#"{"model":"m","background":true}"#).await.json(400);
         assert!(provider.take().is_empty());
         agent.get("/models/main/models/meta/llama:8b").await.json(200);
+        post(&agent, "responses?%24fields=a&f%69elds=a&alt=proto&alt=sse", JSON, text).await;
+        assert_eq!(provider.take()[1].uri().query(), Some("alt=sse"));
         provider.answer(Reply(200, "audio/mpeg", &["ID3", "{\"error\":1}"]));
         assert_eq!(post(&agent, "audio/speech", JSON, text).await.body, "ID3{\"error\":1}");
     });
@@ -118,6 +120,15 @@ fn only_allowed_models_pass() {
         for models in [&["large"][..], &["small", "large"]] {
             post(&agent, "audio/transcriptions", FORM, &form(models)).await.json(400);
         }
+        let two = form(&["small", "large"]);
+        let second = "name=\"model\"\r\n\r\nlarge";
+        for body in [
+            two.replace(second, &format!("name=x; {second}")),
+            two.replace(second, &second.replace("model", "mod\\el")),
+            form(&["small"]) + &form(&["large"]),
+        ] {
+            post(&agent, "audio/transcriptions", FORM, &body).await.json(400);
+        }
         post(&agent.with_header("content-encoding", "gzip"), "responses", JSON, good)
             .await
             .json(415);
@@ -132,7 +143,7 @@ fn only_allowed_models_pass() {
 }
 
 #[test]
-fn stalled_uploads_delay_only_their_fleet_and_end() {
+fn stalled_uploads_delay_only_large_requests_of_their_fleet_and_end() {
     use tokio::{io::AsyncWriteExt, net::TcpStream, time::timeout};
     run(async |bed| {
         let provider = Provider::start().await;
@@ -153,8 +164,10 @@ fn stalled_uploads_delay_only_their_fleet_and_end() {
         }
         pass(2).await;
         ask(&node.for_agents().with_bearer(&node.key_of("g/a"))).await.json(200);
-        assert!(timeout(Duration::from_secs(30), ask(&agent)).await.is_err());
-        ask(&agent).await.json(200);
+        timeout(Duration::from_secs(5), ask(&agent)).await.unwrap().json(200);
+        let began = tokio::time::Instant::now();
+        agent.post(CHAT, &json!({"model": "m", "prompt": "x".repeat(1 << 20)})).await.json(200);
+        assert!(began.elapsed() > Duration::from_secs(30));
     });
 }
 
