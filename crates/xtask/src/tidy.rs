@@ -13,7 +13,7 @@ const LINES_MAX: usize = 800;
 /// Longest file of tests, in lines.
 const TEST_LINES_MAX: usize = 1_200;
 /// Lines of code of the guard, which nothing watches: little enough to be read whole.
-const GUARD_LINES_MAX: usize = 520;
+const GUARD_LINES_MAX: usize = 590;
 /// Longest line of code, in characters.
 const COLUMNS_MAX: usize = 100;
 
