@@ -57,7 +57,7 @@ pub fn with_small_voter(voters: u32, release: Option<&Path>) -> Cluster {
     }
     add_worker(&mut cluster, voters + 1);
     if release.is_some() {
-        cluster.power_off(1);
+        cluster.end(1, "TERM");
         cluster.set_program(1, &binary());
         cluster.start(1);
         let is_ready = || cluster.log(1).matches("this node is ready").count() == 2;
