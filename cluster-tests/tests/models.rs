@@ -291,7 +291,7 @@ fn status_names_a_route_whose_provider_is_down_until_a_call_succeeds() {
     (0..3).for_each(|_| assert_answer(&ask(), 502, "does not answer"));
     let is_named = || cluster.cli(&["status"]).out.contains("route main of fleet f has no working");
     until(20, "the problem", || is_named().then_some(()));
-    assert!(cluster.ok(&["fleet", "get", "f"]).contains("main: no working provider on node"));
+    assert!(cluster.ok(&["fleet", "get", "f"]).contains("main: failing calls on node"));
     fs::remove_dir_all(cluster.context().with_file_name("provider")).unwrap();
     let _provider = Provider::start(&cluster);
     assert_answer(&ask(), 200, "");

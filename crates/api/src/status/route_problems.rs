@@ -49,12 +49,12 @@ impl Reports {
             }
         }
         let (node, why): &(String, String) = self.0.get(&format!("{}/{name}", fleet.name))?;
-        let mut lack: String = format!("no working provider on {node}: {why}");
+        let mut lack: String = format!("failing calls on {node}: {why}");
         if !route.options.fallback.is_empty() {
             lack += &format!("; the fallback is {}", route.options.fallback.join(", "));
         }
         let action: &str = "check the route's address and key, and the account at the provider; a \
-                            new key or the next good call ends this";
+                            new key ends this, and so does a good call of the kind that failed";
         Some((lack, action.into()))
     }
 
