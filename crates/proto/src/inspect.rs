@@ -110,6 +110,10 @@ fn hide_values(message: &mut DynamicMessage) {
             variables.values_mut().for_each(|value| *value = Value::String(String::new()));
         }
     }
+    if descriptor.name() == "ModelRoute" {
+        message.clear_field_by_name("headers");
+        message.clear_field_by_name("query");
+    }
     if let Some(mark) = descriptor.get_field_by_name("values_hidden") {
         message.set_field(&mark, Value::Bool(true));
     }

@@ -618,6 +618,7 @@ fn has_unknown_fields(value: &Value) -> bool {
                 || message.fields().any(|(_, value)| has_unknown_fields(value))
         }
         Value::List(values) => values.iter().any(has_unknown_fields),
+        Value::Map(values) => values.values().any(has_unknown_fields),
         _ => false,
     }
 }

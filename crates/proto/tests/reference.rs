@@ -22,6 +22,7 @@ const PUBLIC_ERRORS: &[&str] = &[
     "crates/api/src",
     "crates/control/src/auth",
     "crates/control/src/network",
+    "crates/control/src/leader/keys.rs",
     "crates/control/src/leader/tasks/cron.rs",
     "crates/control/src/proposer.rs",
 ];
@@ -157,6 +158,8 @@ fn the_page_of_the_api_lists_every_reason() {
     in_code.remove("TERM");
     // This is the default time zone of schedules.
     in_code.remove("UTC");
+    // This variable chooses the seeds of a test.
+    in_code.remove("ODD_TREES");
     assert_same("api.md", &in_page, &in_code);
 }
 

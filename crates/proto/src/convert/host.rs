@@ -52,6 +52,7 @@ pub fn assignment(
         purged_below_uid: 0,
         skips_test: false,
         model_api: 0,
+        model_provider_url: String::new(),
         may_delegate: false,
         fleet: agent.id.fleet.to_string(),
         agent: agent.id.agent.to_string(),

@@ -359,7 +359,7 @@ fn was_pending(reason: PendingReason) -> &'static str {
         PendingReason::NoFitNode => "no open node kept strict agents",
         PendingReason::MovesPaused => "its node was lost while agents were not moved",
         PendingReason::HomeOld => "the copies of its HOME were older than it allows",
-        PendingReason::HomeAway => "no live node had a copy of its HOME",
+        PendingReason::HomeAway => "its HOME was missing, and no copy was found yet",
         PendingReason::NodesAwaited => "an earlier copy could still run on a silent node",
         PendingReason::RoomKept => {
             "the room for it was just taken, or kept for agents on their way"

@@ -3305,6 +3305,9 @@ pub struct DiskRoom {
     /// The largest users of the disk, while the reserve is in use.
     #[prost(message, repeated, tag = "8")]
     pub users: ::prost::alloc::vec::Vec<DiskUser>,
+    /// Random number that identifies this report.
+    #[prost(uint64, tag = "9")]
+    pub stamp: u64,
 }
 impl ::prost::Name for DiskRoom {
     const NAME: &'static str = "DiskRoom";
@@ -3342,9 +3345,12 @@ pub struct RoomOrders {
     /// Agents whose HOMEs the host should measure.
     #[prost(message, repeated, tag = "1")]
     pub measured: ::prost::alloc::vec::Vec<AgentKey>,
-    /// Files that the host may drop within the next 3 seconds.
+    /// Files that the host may drop within 3 seconds after the report with `stamp`.
     #[prost(message, repeated, tag = "2")]
     pub dispensable: ::prost::alloc::vec::Vec<Dispensable>,
+    /// `DiskRoom.stamp` of the host's last report; 0 if the leader has none.
+    #[prost(uint64, tag = "3")]
+    pub stamp: u64,
 }
 impl ::prost::Name for RoomOrders {
     const NAME: &'static str = "RoomOrders";

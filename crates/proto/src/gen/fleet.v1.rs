@@ -3089,7 +3089,8 @@ pub struct PlanAgentsResponse {
     /// agents. Absent if no agent would start on another node.
     #[prost(message, optional, tag = "220")]
     pub slowest_loss: ::core::option::Option<SlowestLoss>,
-    /// One sentence for each part of a runtime's tuning that planned agents would lack.
+    /// One sentence for each part of a runtime's tuning that planned agents would lack, and for each
+    /// of their nodes that is short of disk.
     #[prost(string, repeated, tag = "340")]
     pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }

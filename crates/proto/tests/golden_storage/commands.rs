@@ -328,6 +328,7 @@ pub fn operations_of_rules_9() -> Vec<Op> {
     ]
     .into_iter()
     .chain(backups::operations())
+    .chain(backups::operations_with_checks())
     .collect()
 }
 
