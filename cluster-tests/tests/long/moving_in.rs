@@ -36,10 +36,14 @@ pub struct Installation(pub PathBuf);
 impl Installation {
     /// Mounts the folder that an environment variable names.
     pub fn at(cluster: &Cluster, variable: &str, name: &str) -> Self {
-        let from = std::env::var(variable).expect(variable);
+        Self::of(cluster, &std::env::var(variable).expect(variable), name)
+    }
+
+    /// Mounts the folder `from`.
+    pub fn of(cluster: &Cluster, from: &str, name: &str) -> Self {
         let path = cluster.shared().join(name);
         fs::create_dir(&path).unwrap();
-        let mount = Command::new("mount").args(["-o", "bind,ro", &from]).arg(&path).status();
+        let mount = Command::new("mount").args(["-o", "bind,ro", from]).arg(&path).status();
         assert!(mount.unwrap().success());
         Self(path)
     }

@@ -24,7 +24,7 @@ use fleet_proto::{
 use fleet_types::{FleetName, Labels, SecretName};
 use tonic::{Request, Response, Status};
 
-use super::{Api, paging::Page, secret::parse_names};
+use super::{Api, paging::Page, secret::parse_names, status::route_problems};
 
 /// The defaults that a fleet gives its agents.
 #[derive(Clone, Default)]
@@ -165,7 +165,14 @@ impl FleetService for Api {
         request: Request<GetFleetRequest>,
     ) -> Result<Response<GetFleetResponse>, Status> {
         let name = resource::parse_fleet("name", &request.into_inner().name)?;
-        Ok(Response::new(GetFleetResponse { fleet: Some(self.fleet(name).await?) }))
+        let describe = |state: &State| {
+            state.fleets().get(&name).map(|fleet| GetFleetResponse {
+                fleet: Some(convert::fleet(state, fleet)),
+                route_health: route_problems::health(state, &self.meters, fleet),
+            })
+        };
+        let found: Option<GetFleetResponse> = self.read(describe).await?;
+        found.map(Response::new).ok_or_else(|| from_rejection(&Rejection::FleetUnknown(name)))
     }
 
     async fn get_files(

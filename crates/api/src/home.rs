@@ -3,7 +3,7 @@
 use std::{pin::Pin, time::Duration};
 
 use fleet_client::connect_node;
-use fleet_control::leader::copies::{Found, home_source};
+use fleet_control::leader::copies::{Found, ReadPermit, home_source};
 use fleet_core::{
     AcceptHome, Agent, NodeStatus, Operation, PurgeHome, Rejection, State,
     scheduler::pending::waits_for_home,
@@ -35,10 +35,10 @@ use super::Api;
 const LIST_MAX: Duration = Duration::from_secs(5);
 
 /// A node with its name, and a client for its host.
-struct HostOf {
+pub(super) struct HostOf {
     node: NodeId,
-    name: String,
-    client: AgentHostServiceClient<Channel>,
+    pub(super) name: String,
+    pub(super) client: AgentHostServiceClient<Channel>,
 }
 
 pub(crate) fn refused(reason: &str, message: String, agent: &AgentId) -> Status {
@@ -112,7 +112,7 @@ impl Api {
         format!("the copy on {node}, which lacks at most the last {behind}")
     }
 
-    fn host_of(&self, state: &State, node: NodeId) -> Option<HostOf> {
+    pub(super) fn host_of(&self, state: &State, node: NodeId) -> Option<HostOf> {
         let node = state.nodes().get(&node)?;
         let channel = connect_node(&self.identity, node.id, &node.address.peer).ok()?;
         let client = AgentHostServiceClient::new(channel);
@@ -130,7 +130,7 @@ impl Api {
     }
 
     /// Returns an agent and the host of its node.
-    async fn placed(&self, id: &AgentId) -> Result<(Agent, HostOf), Status> {
+    pub(super) async fn placed(&self, id: &AgentId) -> Result<(Agent, HostOf), Status> {
         let found = self.read(|state| {
             let agent = state.agent(id)?.clone();
             let host = agent.placement.as_ref().and_then(|it| self.host_of(state, it.node));
@@ -277,6 +277,20 @@ impl HomeService for Api {
         Ok(Response::new(progress.await?))
     }
 
+    async fn list_home_files(
+        &self,
+        request: Request<v1::ListHomeFilesRequest>,
+    ) -> Result<Response<v1::ListHomeFilesResponse>, Status> {
+        self.list_files_of_home(request.into_inner()).await.map(Response::new)
+    }
+
+    async fn remove_home_files(
+        &self,
+        request: Request<v1::RemoveHomeFilesRequest>,
+    ) -> Result<Response<v1::RemoveHomeFilesResponse>, Status> {
+        self.remove_files_of_home(request.into_inner()).await.map(Response::new)
+    }
+
     async fn restore_home(
         &self,
         request: Request<RestoreHomeRequest>,
@@ -289,6 +303,8 @@ impl HomeService for Api {
             let secret = &self.secrets.agent_token_key;
             (from != host.node).then(|| home_source(state, secret, &agent, from, host.node))
         });
+        let permit: ReadPermit = ReadPermit::default();
+        self.copies.permit(&permit, &id, from, host.node);
         let restore = host::RestorePointRequest {
             agent: Some(agent_key(&id)),
             point: request.state,

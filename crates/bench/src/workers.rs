@@ -23,8 +23,8 @@ use fleet_proto::{
         DropBackupFilesRequest, DropBackupFilesResponse, ExportHomeRequest, ExportHomeResponse,
         ImportHomeRequest, ImportHomeResponse, ListPointsRequest, ListPointsResponse,
         RegisterRequest, RestorePointRequest, RestorePointResponse, SyncHomesRequest,
-        SyncHomesResponse, TailLogsRequest, TailLogsResponse, WatchObservedRequest,
-        WatchObservedResponse,
+        SyncHomesResponse, TailLogsRequest, TailLogsResponse, TidyHomeRequest, TidyHomeResponse,
+        WatchObservedRequest, WatchObservedResponse,
         agent_host_service_server::{AgentHostService, AgentHostServiceServer},
         registration_service_client::RegistrationServiceClient,
     },
@@ -120,6 +120,13 @@ impl AgentHostService for Quiet {
         &self,
         _: Request<ListPointsRequest>,
     ) -> Result<Response<ListPointsResponse>, Status> {
+        Err(Status::unimplemented("there are no HOMEs"))
+    }
+
+    async fn tidy_home(
+        &self,
+        _: Request<TidyHomeRequest>,
+    ) -> Result<Response<TidyHomeResponse>, Status> {
         Err(Status::unimplemented("there are no HOMEs"))
     }
 

@@ -11,8 +11,8 @@ use fleet_proto::{
         DropBackupFilesRequest, DropBackupFilesResponse, ExportHomeRequest, ExportHomeResponse,
         ImportHomeRequest, ImportHomeResponse, ListPointsRequest, ListPointsResponse, Observation,
         Pace, RestorePointRequest, RestorePointResponse, SyncHomesRequest, SyncHomesResponse,
-        TailLogsRequest, TailLogsResponse, WatchObservedRequest, WatchObservedResponse,
-        agent_host_service_server::AgentHostService,
+        TailLogsRequest, TailLogsResponse, TidyHomeRequest, TidyHomeResponse, WatchObservedRequest,
+        WatchObservedResponse, agent_host_service_server::AgentHostService,
     },
 };
 use fleet_types::{Epoch, NodeId, PortBlock, Principal};
@@ -200,6 +200,14 @@ impl AgentHostService for Service {
     ) -> Result<Response<ListPointsResponse>, Status> {
         from_nodes_only(&request)?;
         Ok(Response::new(self.host.list_points(request.into_inner().agent).await?))
+    }
+
+    async fn tidy_home(
+        &self,
+        request: Request<TidyHomeRequest>,
+    ) -> Result<Response<TidyHomeResponse>, Status> {
+        from_nodes_only(&request)?;
+        Ok(Response::new(self.host.tidy_home(request.into_inner()).await?))
     }
 
     async fn restore_point(

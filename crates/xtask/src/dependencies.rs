@@ -40,7 +40,7 @@ const TABLE: &[(&str, &[&str])] = &[
             "fleet-runner",
         ],
     ),
-    ("fleet-restic", &["fleet-proto"]),
+    ("fleet-restic", &["fleet-proto", "fleet-home", "fleet-client"]),
     (
         "fleet-host",
         &[

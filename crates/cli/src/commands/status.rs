@@ -39,8 +39,8 @@ const WATCHING: Duration = Duration::from_secs(2);
 /// Moves a terminal's cursor to the top and clears what is below.
 const CLEAR: &str = "\x1b[H\x1b[J";
 
-/// Reasons of hints. A hint names something that a machine lacks, although its agents run.
-const HINTS: [&str; 2] = ["NODE_DEGRADED", "SWAP_UNUSED"];
+/// Reasons of hints. A hint names a weakness, although agents run and backups are sound.
+const HINTS: [&str; 3] = ["NODE_DEGRADED", "SWAP_UNUSED", "BACKUP_REPAIRED"];
 
 fn is_hint(problem: &Problem) -> bool {
     HINTS.contains(&problem.reason.as_str())
@@ -83,7 +83,7 @@ fn hints(status: &ClusterStatus) -> String {
 fn backups(status: &ClusterStatus) -> Option<String> {
     let backups = status.backups.as_ref()?;
     let location = &backups.target.as_ref()?.location;
-    Some(format!("latest backup to {location}: {}", backup::latest(backups)))
+    Some(format!("latest backup to {location}: {}", backup::summary(backups)))
 }
 
 /// Returns the hint that the HOMEs are in no backup, or an empty text.

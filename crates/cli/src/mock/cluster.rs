@@ -253,7 +253,7 @@ impl FleetService for Cluster {
     ) -> Result<Response<GetFleetResponse>, Status> {
         let fleet = self.known().fleets.get(&request.into_inner().name).cloned();
         let fleet = fleet.ok_or_else(|| Status::not_found("no such fleet"))?;
-        Ok(Response::new(GetFleetResponse { fleet: Some(fleet) }))
+        Ok(Response::new(GetFleetResponse { fleet: Some(fleet), ..Default::default() }))
     }
 
     unused! {

@@ -10,7 +10,7 @@
 //! - `leader_link.rs` asks the leader on behalf of the gate.
 //! - `membership.rs` gives a worker the facts that a voter reads from its state.
 //! - `pki.rs` issues certificates, and `secrets.rs` derives tokens. `recovery_code.rs` encrypts the
-//!   keys in backups.
+//!   keys in backups. `sealing.rs` encrypts values with the keys of `keyring.rs`.
 //!
 //! This folder may import `proposer` and `network`.
 
@@ -18,6 +18,7 @@ mod admission;
 pub mod caller;
 pub mod gate;
 mod grants;
+pub mod keyring;
 pub mod leader_link;
 pub mod membership;
 mod messages;

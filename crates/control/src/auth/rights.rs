@@ -95,6 +95,8 @@ const RIGHTS: &[(&str, Roles, Scope)] = &[
     ("HomeService/RestoreHome", DEPLOY, Named),
     ("HomeService/ExportHome", DEPLOY, Named),
     ("HomeService/ImportHome", DEPLOY, Named),
+    ("HomeService/ListHomeFiles", DEPLOY, Named),
+    ("HomeService/RemoveHomeFiles", DEPLOY, Named),
     ("HomeService/PurgeHome", DEPLOY, Named),
     ("NodeService/GetNode", READ, Listed),
     ("NodeService/ListNodes", READ, Listed),
@@ -129,13 +131,14 @@ const RIGHTS: &[(&str, Roles, Scope)] = &[
 
 /// Methods that open an agent, a HOME or the whole state. The audit gets their entries before they
 /// begin, because they commit no command that could carry an entry.
-const OPENING: [&str; 9] = [
+const OPENING: [&str; 10] = [
     "OpenConnection",
     "Exec",
     "InvokeTool",
     "ResetConfig",
     "ExportHome",
     "ImportHome",
+    "RemoveHomeFiles",
     "RestoreHome",
     "RestoreHomeFromBackup",
     "CreateBackup",

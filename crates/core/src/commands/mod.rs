@@ -46,6 +46,7 @@ pub(crate) mod report_homes_lost;
 pub(crate) mod report_parked;
 pub(crate) mod report_restarted;
 pub(crate) mod report_versions;
+pub(crate) mod reseal;
 pub(crate) mod restart_agent;
 pub(crate) mod revoke_token;
 pub(crate) mod roll_agents;
@@ -106,6 +107,7 @@ pub use report_homes_lost::{LostHome, ReportHomesLost};
 pub use report_parked::{Parked, ReportParked};
 pub use report_restarted::{ReportRestarted, Restarted};
 pub use report_versions::{InstalledRuntimes, ReportVersions, RunningVersion, older_versions};
+pub use reseal::{Reseal, Resealed};
 pub use restart_agent::RestartAgent;
 pub use revoke_token::RevokeToken;
 pub use roll_agents::{RollAgents, RolledAgent};
@@ -194,6 +196,8 @@ pub enum Operation {
     SteerChange(SteerChange),
     /// Stores a new value of a secret.
     SetSecret(SetSecret),
+    /// See [`Reseal`].
+    Reseal(Reseal),
     /// Deletes a secret.
     DeleteSecret(DeleteSecret),
     /// Stores files and variables, to which a following command refers.
@@ -306,6 +310,7 @@ impl Operation {
             Self::RollAgents(op) => op,
             Self::SteerChange(op) => op,
             Self::SetSecret(op) => op,
+            Self::Reseal(op) => op,
             Self::DeleteSecret(op) => op,
             Self::StoreBundles(op) => op,
             Self::NoteBackup(op) => op,

@@ -28,6 +28,7 @@ mod purges;
 pub(crate) mod quarantine;
 pub(crate) mod quorum;
 pub mod recovery;
+pub(crate) mod sealed;
 pub(crate) mod secrets;
 mod table;
 mod tables;

@@ -4,8 +4,8 @@
 //! `install.rs` replaces a HOME, `points.rs` keeps earlier states, and `versions.rs` those from
 //! before an upgrade. `retention.rs` says how many points stay, and `moving.rs` receives the points
 //! of another node. `erase.rs` erases the states of purged agents, and `backup.rs` serves backups.
-//! `growth.rs` says how much room an update needs, `freeing.rs` makes room, and `files.rs` lists and
-//! removes single files of a HOME.
+//! `growth.rs` says how much room an update needs, `freeing.rs` makes room, and `files.rs` lists
+//! and removes single files of a HOME.
 
 mod backup;
 mod erase;

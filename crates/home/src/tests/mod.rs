@@ -8,6 +8,7 @@ mod installing;
 mod moving;
 mod points;
 mod power_cuts;
+mod room;
 mod syncing;
 mod versions;
 mod watching;

@@ -32,11 +32,12 @@ const LINE: u64 = 1;
 
 /// Returns the text of an error, followed by the causes that the text lacks.
 fn with_causes(error: &dyn Error) -> String {
-    std::iter::successors(error.source(), |it| (*it).source())
-        .map(ToString::to_string)
-        .fold(error.to_string(), |text, cause| {
+    std::iter::successors(error.source(), |it| (*it).source()).map(ToString::to_string).fold(
+        error.to_string(),
+        |text, cause| {
             if text.contains(&cause) { text } else { format!("{text}: {cause}") }
-        })
+        },
+    )
 }
 
 /// Makes the mirror of an agent equal to its HOME. This blocks.

@@ -1,8 +1,8 @@
 //! Frees room on the disk of the HOMEs, and tells the leader about that disk.
 //!
-//! A node *wants room* when its disk nears the reserve, or has just refused a write. The leader then
-//! names the files that other nodes have, too. The node drops them in the order of [`Step`], until
-//! the node no longer wants room. A state that only this node has is never dropped.
+//! A node *wants room* when its disk nears the reserve, or has just refused a write. The leader
+//! then names the files that other nodes have, too. The node drops them in the order of [`Step`],
+//! until the node no longer wants room. A state that only this node has is never dropped.
 
 use std::{
     cmp::Reverse,

@@ -45,6 +45,7 @@ impl Host {
         self.check(request.term, NodeId(request.node_id), Epoch(request.epoch))?;
         let homes = self.homes();
         *homes.serving.key.lock().expect("no holder panics") = request.permission_key;
+        homes.serving.readers.set(request.readers);
         let (missing, purged) = {
             // An order may be older than the assignment that brought its agent here. Hold the state
             // until the orders are stored, so that no agent arrives in between.
@@ -73,7 +74,13 @@ impl Host {
         homes
             .note_superseded(superseded.filter_map(|key| parse_agent(&key.fleet, &key.agent).ok()));
         let histories = homes.histories.report(request.histories_version);
-        Ok(SyncHomesResponse { homes: homes.reports(), missing, purged, histories })
+        Ok(SyncHomesResponse {
+            room: homes.exchange_room(request.room.unwrap_or_default()),
+            homes: homes.reports(),
+            missing,
+            purged,
+            histories,
+        })
     }
 
     /// Returns a value if the agent rests: it does not run here, and this host does not start it

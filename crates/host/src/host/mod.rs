@@ -13,6 +13,7 @@ mod homes;
 mod measuring;
 mod points;
 pub(crate) mod readiness;
+mod room;
 mod secrets;
 mod shares;
 mod stopping;
@@ -27,7 +28,7 @@ use std::{
 
 use fleet_client::Identity;
 use fleet_definition::{
-    launch_plan::{NodeContext, disown},
+    launch_plan::{NodeContext, Surroundings, disown},
     registry::Runtimes,
 };
 use fleet_process::{Child, Group, LogFile, Thawer, note_agent_uid};
@@ -127,8 +128,8 @@ struct AgentTask {
     identity: (u32, u64),
     /// Revision of the last assignment that the task received.
     revision: u64,
-    /// The right to delegate in that assignment, which changes without a new revision.
-    may_delegate: bool,
+    /// The parts of that assignment that change without a new revision.
+    surroundings: Surroundings,
     /// True once the task has received the order to remove the agent.
     removed: bool,
     /// Orders for the task. Dropping the sender ends the task.
@@ -224,15 +225,14 @@ async fn end_earlier_cluster(classes: &[ClassContext]) {
 }
 
 /// Reads the labels of this node's HOMEs and copies on a thread that may block.
-async fn open_homes(options: &HostOptions, low_disk: watch::Receiver<bool>) -> NodeHomes {
+async fn open_homes(options: &HostOptions) -> NodeHomes {
     let data_dir = options.data_dir.clone();
     let boot_id = options.boot_id.clone();
     let identity = options.identity.clone();
     let node = options.node;
     let copy_pause = options.copy_pause;
-    let open = move || {
-        NodeHomes::open(Path::new(HOMES), &data_dir, &boot_id, node, identity, low_disk, copy_pause)
-    };
+    let open =
+        move || NodeHomes::open(Path::new(HOMES), &data_dir, &boot_id, node, identity, copy_pause);
     tokio::task::spawn_blocking(open).await.expect("reading labels never panics")
 }
 
@@ -253,7 +253,7 @@ impl Host {
         };
         crash_histories.sweep();
         let (low, low_disk) = watch::channel(false);
-        let homes = open_homes(&options, low_disk.clone()).await;
+        let homes = open_homes(&options).await;
         let installed = versions::find(&options.runtimes);
         let shared = Arc::new(NodeState {
             context: NodeContext {
@@ -315,6 +315,7 @@ impl Host {
 
     /// Starts the tasks that serve all agents of the node.
     fn start_chores(&self) {
+        self.watch_room();
         tokio::spawn(self.clone().remove_old_logs());
         tokio::spawn(self.clone().share_processor());
         tokio::spawn(self.clone().follow_versions());
@@ -633,7 +634,7 @@ impl Host {
             let wanted = (identity(&assignment), assignment.revision, false);
             if (running.identity, running.revision, running.removed) == wanted
                 && assignment.revision > 0
-                && running.may_delegate == assignment.may_delegate
+                && running.surroundings == Surroundings::of(&assignment)
                 && !running.orders.is_closed()
             {
                 return Ok(());
@@ -642,7 +643,7 @@ impl Host {
             match running.orders.try_send(order) {
                 Ok(()) => {
                     (running.identity, running.revision, running.removed) = wanted;
-                    running.may_delegate = assignment.may_delegate;
+                    running.surroundings = Surroundings::of(&assignment);
                     return Ok(());
                 }
                 // Do not create a second task, because it could start the agent while the first one
@@ -666,13 +667,13 @@ impl Host {
         note_agent_uid(assignment.uid);
         let (identity, class) = (identity(&assignment), class_of(&assignment));
         let revision = assignment.revision;
-        let may_delegate = assignment.may_delegate;
+        let surroundings: Surroundings = Surroundings::of(&assignment);
         let (group, log) = (self.agent_group(class, &id), self.log(&id));
         let (orders, queue) = mpsc::channel(ORDERS_WAITING_MAX);
         let (shared, context) = (self.shared.clone(), self.class_context(class).clone());
         let task = Task::new(id.clone(), shared, context, group, log, assignment, adopted);
         state.tasks[class as usize].spawn(Box::new(task).run(queue));
-        let task = AgentTask { class, identity, revision, may_delegate, removed: false, orders };
+        let task = AgentTask { class, identity, revision, surroundings, removed: false, orders };
         state.agents.insert(id, task);
     }
 }

@@ -7,27 +7,40 @@
 //!
 //! - `listener.rs` accepts the connections of agents, and leaves tasks and MCP to `http_api`.
 //! - `formats.rs` knows the paths and headers of the three formats.
+//! - `buffer.rs` holds a request, `request.rs` reads its model, and `budgets.rs` admits the call.
+//! - `target.rs` lists the routes and models for a call, and `fallback.rs` tries them in order.
 //! - `upstream.rs` connects to providers.
-//! - `answer.rs` passes an answer on, while `figures.rs` reads its token counts and `mask.rs`
-//!   removes the key from it.
+//! - `attempt.rs` passes an answer on, `mask.rs` removes the key, and `answer.rs` builds errors.
+//! - `faults.rs` judges errors, and `failures.rs` turns runs of errors into pauses and problems.
+//! - `meter.rs` counts a call, with `scanner.rs`, `figures.rs` and `estimate.rs`.
 //! - `counters.rs` sums the counts up until the leader has them.
 //! - `service.rs` receives the routes from the leader.
 //!
 //! This folder may import `http_api` and the folders before it.
 
 mod answer;
+mod attempt;
+mod budgets;
+mod buffer;
 mod counters;
 mod entry;
+mod estimate;
 mod failures;
+mod fallback;
+mod faults;
 mod figures;
 mod formats;
 mod listener;
 mod mask;
+mod meter;
+mod request;
+mod scanner;
 mod service;
+mod target;
 mod upstream;
 
 pub use entry::Entry;
-pub use listener::listen;
+pub use listener::{Listening, bind, listen};
 
 type Error = Box<dyn std::error::Error + Send + Sync>;
 type Body = http_body_util::combinators::UnsyncBoxBody<hyper::body::Bytes, Error>;

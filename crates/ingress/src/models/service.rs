@@ -34,6 +34,7 @@ impl ModelEntryService for Entry {
         Ok(Response::new(ReadCountersResponse {
             problem,
             failing_routes: self.failures.failing(),
+            reserved: self.budgets.reserved(),
             ..self.counters.since(run, version)
         }))
     }

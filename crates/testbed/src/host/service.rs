@@ -78,6 +78,10 @@ impl AgentHostService for ScriptedHost {
         no_files()
     }
 
+    async fn tidy_home(&self, _: Request<host::TidyHomeRequest>) -> Answer<host::TidyHomeResponse> {
+        no_files()
+    }
+
     async fn restore_point(
         &self,
         _: Request<host::RestorePointRequest>,

@@ -3,6 +3,7 @@
 
 mod api;
 mod bad_input;
+mod bills;
 mod callers;
 mod delegation;
 mod fencing;
@@ -10,9 +11,12 @@ mod grants;
 mod harness;
 mod health;
 mod http_api;
+mod model_counts;
 mod models;
 mod moves;
+mod routes;
 mod schedules;
+mod sealing_key;
 mod stored_webhooks;
 mod tasks;
 mod webhooks;

@@ -243,9 +243,13 @@ fn only_a_public_path_is_stored_even_for_an_agent_without_a_node() {
                 .await
         };
         for path in ["", "in/x", "/in", "/*", "/plain/*", "/in/x?y", "/input"] {
-            assert_eq!(reason(&create(path).await.unwrap_err()).unwrap(), "PATH_INVALID", "{path}");
+            assert_eq!(
+                reason(&Box::pin(create(path)).await.unwrap_err()).unwrap(),
+                "PATH_INVALID",
+                "{path}"
+            );
         }
-        create("/in/orders/*").await.unwrap();
+        Box::pin(create("/in/orders/*")).await.unwrap();
         assert!(bed.get_agent("f/a").await.placement.is_none());
         assert_eq!(post(bed, 1, "/in/orders/1", "").await, 202);
         assert_eq!(post(bed, 1, "/in/orders/../x", "").await, 503);

@@ -86,7 +86,7 @@ fn a_drain_and_a_change_wait_for_the_running_task() {
                 UpdateAgentRequest { agent: Some(agent), update_mask, ..Default::default() };
             changes.update_agent(request).await.unwrap();
         };
-        let next = task_after(bed, update).await;
+        let next = Box::pin(task_after(bed, update)).await;
         assert_eq!((&*next.node_display_name, &*next.result), ("n2", "red"));
         within(15, "the end of the change", async || {
             let request = GetChangeRequest { fleet: "fleets/f".into(), number: 0 };

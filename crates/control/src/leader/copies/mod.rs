@@ -10,12 +10,15 @@
 //! This file stores the reports of the hosts. `keepers.rs` chooses the nodes that keep copies,
 //! `histories.rs` lets earlier states follow them, and `handover.rs` tells whether a node may go.
 //! `on_demand.rs` names the keepers to the nodes of their agents.
-//! `wishes.rs` follows the copies for planned moves.
+//! `wishes.rs` follows the copies for planned moves, and `readers.rs` knows who may read a HOME.
+//! `room.rs` knows the room on disks.
 
 mod handover;
 mod histories;
 mod keepers;
 mod on_demand;
+mod readers;
+mod room;
 mod wishes;
 
 use std::{
@@ -39,12 +42,12 @@ use tokio::{
     time::Instant,
 };
 
-pub use self::keepers::home_source;
 use self::{
     histories::NodeHistories,
     keepers::{is_up, source},
     wishes::Wish,
 };
+pub use self::{keepers::home_source, readers::ReadPermit};
 use super::Leader;
 
 /// Pause between two looks for agents without a copy.
@@ -91,12 +94,14 @@ struct Reported {
 struct Inner {
     hosts: BTreeMap<NodeId, Reported>,
     histories: BTreeMap<NodeId, NodeHistories>,
+    rooms: room::Rooms,
     /// Hosts that have not reported, with the time of the first look.
     awaited: BTreeMap<NodeId, Instant>,
     /// Copies that each node is to keep.
     orders: BTreeMap<NodeId, Vec<KeptCopy>>,
     /// Keepers of the HOMEs on each node.
     keepers: BTreeMap<NodeId, Keepers>,
+    readers: readers::Readers,
     /// Agents whose lost nodes had acknowledged more than their keepers had.
     stranded: BTreeMap<AgentId, on_demand::Stranded>,
     /// Copies for planned moves, by agent and next node.
@@ -247,6 +252,11 @@ impl Copies {
     /// Returns the reports on the HOME of an agent and its copies.
     pub fn of(&self, agent: &Agent) -> Vec<Found> {
         self.inner().of(&agent.id, agent.uid)
+    }
+
+    /// Like [`Copies::of`], with the files of earlier agents of the same name.
+    pub(super) fn of_name(&self, agent: &AgentId) -> Vec<Found> {
+        self.inner().of_name(agent).collect()
     }
 
     /// Returns what the scheduler must know to place these agents.

@@ -229,11 +229,13 @@ impl Session {
             node_id: self.node.0,
             epoch: self.epoch.0,
             permission_key: permission::key(&self.leader.agent_token_key, self.node),
+            readers: Some(self.leader.raft.read(|state| copies.readers(state, self.node))),
             copies: orders,
             // An order of the previous leader could bring purged files back.
             is_undecided: keepers.is_none() && purges.is_empty(),
             keepers: keepers.or(Some(Keepers { nodes: Vec::new(), are_available: true })),
             superseded,
+            room: Some(self.leader.raft.read(|state| copies.room_orders(state, self.node))),
             purges,
             histories_version: copies.histories_version(self.node),
         };
@@ -246,6 +248,7 @@ impl Session {
         if let Some(histories) = response.histories {
             copies.report_histories(self.node, histories);
         }
+        copies.report_room(self.node, response.room);
         self.leader.copies.report(self.node, response.homes);
         self.report_homes_lost(&response.missing).await;
         self.confirm_purged(&response.purged).await;
@@ -278,6 +281,7 @@ impl Session {
         let token = agent_token(&self.leader.agent_token_key, &agent.id, agent.uid);
         let home = agent.placement.as_ref().and_then(|placement| placement.home);
         let secret = &self.leader.agent_token_key;
+        self.leader.copies.permit_arrival(agent);
         let home = home.and_then(|source| home_source(state, secret, agent, source, self.node));
         let mut assignment = assignment(agent, config, token, home)?;
         add_environment(state, agent, &mut assignment);
@@ -288,12 +292,15 @@ impl Session {
         let skips_test = skips_test(state, fleet, &settings.config, agent);
         let model_api =
             fleet.models.route_of(&agent.spec).map_or(0, |it| models_api(it.api).into());
+        let provider: Option<&str> =
+            fleet.models.route_of(&agent.spec).and_then(|it| super::changes::provider(fleet, it));
         let may_delegate = state.may_delegate(&fleet.name);
         Some(Assignment {
             secrets,
             purged_below_uid,
             skips_test,
             model_api,
+            model_provider_url: provider.unwrap_or_default().to_owned(),
             may_delegate,
             ..assignment
         })
@@ -313,7 +320,7 @@ impl Session {
         }
         let value = |(name, version): (&SecretName, &u64)| {
             let secret = state.secret(&fleet.name, name)?.with_version(*version)?;
-            let value = open(&self.leader.agent_token_key, &secret);
+            let value = open(&self.leader.secrets.sealing, &secret);
             if value.is_none() {
                 tracing::error!(fleet = %fleet.name, secret = %name, "cannot decrypt a secret; set it again");
             }

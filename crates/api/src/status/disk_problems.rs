@@ -1,0 +1,57 @@
+//! Finds the problems about the room on disks.
+
+use fleet_control::{auth::caller::Caller, leader::copies::Copies};
+use fleet_core::{Node, NodeReport, NodeStatus, State};
+use fleet_proto::{host::DiskRoom, resource, v1::Problem};
+use fleet_types::{AgentId, units::rounded_size};
+
+use super::{
+    problems::{about_node, problem},
+    remedies::remedy,
+};
+
+/// Says how much is free, and whose files take the room.
+fn describe(room: &DiskRoom) -> String {
+    let mut text: String = format!(
+        "; {} are free, and the reserve is {}",
+        rounded_size(room.free_bytes),
+        rounded_size(room.reserve_bytes)
+    );
+    let users: Vec<String> =
+        room.users.iter().map(|it| format!("{} {}", it.files, rounded_size(it.bytes))).collect();
+    if !users.is_empty() {
+        text += &format!("; the largest: {}", users.join(", "));
+    }
+    text
+}
+
+/// Describes the nodes that are short of room.
+///
+/// A shortage has its own reason, because it is temporary. Operators who accept a node's lasting
+/// problems still want to hear of the disk.
+pub(crate) fn of_nodes(state: &State, copies: &Copies) -> Vec<Problem> {
+    let is_short = |node: &&Node| {
+        node.status == NodeStatus::Active
+            && node.report.as_ref().is_some_and(NodeReport::is_short_of_disk)
+    };
+    let of_node = |node: &Node| {
+        let details: String = copies.room_of(node.id).as_ref().map(describe).unwrap_or_default();
+        let message: String =
+            format!("node {} ({}): {}{details}", node.id, node.name, NodeReport::LOW_DISK);
+        about_node(node.id, problem("NODE_DISK_LOW", message, &remedy(NodeReport::LOW_DISK)))
+    };
+    state.nodes().values().filter(is_short).map(of_node).collect()
+}
+
+/// Describes the agents for whose HOMEs no other node has room.
+pub(crate) fn of_homes(copies: &Copies, caller: &Caller) -> Vec<Problem> {
+    let of_agent = |(agent, bytes): (AgentId, u64)| {
+        let message: String = format!(
+            "agent {agent}: no other node has room for a current copy of its HOME of {}",
+            rounded_size(bytes)
+        );
+        let action: &str = "remove files of the agent, or make room on another node";
+        Problem { subject: resource::agent(&agent), ..problem("HOME_NO_ROOM", message, action) }
+    };
+    copies.too_large().into_iter().filter(|(id, _)| caller.sees(&id.fleet)).map(of_agent).collect()
+}
