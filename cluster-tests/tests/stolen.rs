@@ -87,8 +87,8 @@ pub fn back_up_and_restore(release: Option<&Path>) -> Cluster {
     back_up_to(&cluster, "backups");
     assert_eq!(cluster.json(&["backup", "status"])["status"]["lastRun"]["homes"], 4);
     shell(&cluster, "f/d", "rm big link; echo later > memory");
-    let restored = cluster.json(&["backup", "restore", "f/d"]);
-    assert!(restored["replaced"]["state"].as_str().unwrap().starts_with("left-"), "{restored}");
+    let restored = cluster.cli(&["backup", "restore", "f/d"]);
+    assert!(restored.code == 0 && restored.err.contains("left-"), "{restored:?}");
     assert_eq!((memory(&cluster, "f/d"), describe()), ("f/d".into(), before));
     let files = cluster.folder(1, "fleets").join(".backup");
     let has = |text| is_stored(text, &[&files.join("mirrors"), &files.join("downloads")]);
