@@ -168,4 +168,17 @@ fn the_next_backup_stores_a_lost_object_again() {
     shop.lose_and_heal();
     let many = [&["backup", "delete"][..], &["1a2b3c4d"; 1_001]].concat();
     assert_fails(&shop.cluster.cli(&many), "BACKUP_IDS_INVALID");
+
+    // The intact parts of a changed object must outlast a repair on a full target.
+    let object = shop.largest("data");
+    let mut content = fs::read(&object).unwrap();
+    content[1_000] ^= 1;
+    fs::write(&object, &content).unwrap();
+    disk.fill();
+    let said = shop.cluster.cli(&["backup", "now", "--read-all"]);
+    let is_kept = files(&shop.folder).iter().any(|it| fs::read(it).is_ok_and(|it| it == content));
+    assert!(is_kept, "{said:?}");
+    assert_fails(&said, "make room");
+    fs::remove_file(disk.0.path().join("filler")).unwrap();
+    shop.assert_repairs(&[]);
 }

@@ -171,9 +171,16 @@ impl Restic {
         for path in corrupt {
             let Some(content) = self.wrong_content(path)? else { continue };
             let id: &str = path.rsplit('/').next().unwrap_or_default();
-            // Most of the object is usually intact. But a full target must not stop the repair.
-            let _ = self.create_object(&format!("fleet-cluster-damaged-{id}"), &content);
+            let saved: Result<(), ResticError> =
+                self.create_object(&format!("fleet-cluster-damaged-{id}"), &content);
             if path.starts_with("data/") {
+                // Most of the object is usually intact, and may be the last copy of many files.
+                saved.map_err(|error| {
+                    ResticError::Invalid(format!(
+                        "{path} stays, because the target takes no copy of it ({error}): make room \
+                         there, or set another location with `fleet-cluster backup to`"
+                    ))
+                })?;
                 // Newer versions of restic save the intact parts. Version 0.14 lacks the command.
                 let _ = self
                     .with_scratch(|it| self.run_in(&it, Effort::Lookup, ["repair", "packs", id]));

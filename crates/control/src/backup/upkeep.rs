@@ -252,7 +252,9 @@ impl Upkeep {
         let is_blocked: bool = self.has_gaps && !self.record.checks.damaged.is_empty();
         if is_blocked && is_full {
             return Err(ResticError::Invalid(
-                "restic deletes no data before `fleet-cluster backup delete --damaged`".into(),
+                "restic deletes no data while a damaged backup stays: make room on the target, or \
+                 run `fleet-cluster backup delete --damaged` if a sound backup exists"
+                    .into(),
             ));
         }
         if !is_blocked && (is_full || is_due) {

@@ -62,7 +62,8 @@ pub async fn delete(
                 .iter()
                 .any(|it| it.soundness() == BackupSoundness::Sound && it.failed_homes == 0),
             "no sound backup has all HOMEs, and a damaged one still restores most of them: run \
-             `fleet-cluster backup now` first, or name the backups: {}",
+             `fleet-cluster backup now` first, after you have made room on a full target. To give \
+             these backups up, name them: {}",
             ids.join(" ")
         );
     }

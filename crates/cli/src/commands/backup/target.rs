@@ -198,7 +198,11 @@ fn ago(time: Option<prost_types::Timestamp>, absent: &str) -> String {
 /// Returns the ages of the latest complete backup and of the latest proof, in words.
 pub fn summary(status: &BackupStatus) -> String {
     let latest: String = ago(status.complete_time, "none yet");
-    format!("{latest}; restore proved: {}", ago(status.prove_time, "not yet"))
+    let damaged: String = match status.damaged_backup_ids.len() {
+        0 => String::new(),
+        count => format!("; DAMAGED backups: {count}"),
+    };
+    format!("{latest}; restore proved: {}{damaged}", ago(status.prove_time, "not yet"))
 }
 
 fn describe(status: &BackupStatus) -> String {

@@ -265,6 +265,7 @@ impl Attempt<'_> {
             let listing: Listing = match self.upkeep(Upkeep::check).await {
                 Ok(Some(listing)) => listing,
                 Ok(None) => continue,
+                Err(why) if is_full => return Err(format!("the target is full, and {why}")),
                 Err(why) => return stored.and(Err(format!("the backup is not read back: {why}"))),
             };
             if is_full {
