@@ -18,6 +18,7 @@ path = "config.json"
 live = ["channels", "model"]
 taken = ["took it"]
 refused = ["refused:"]
+busy = ["in a turn"]
 reserved = { port = "{port}" }
 own = { copies = [".good"], accepted = ".good", locked_environment = { READ_ONLY = "1" } }
 [repair]
@@ -58,6 +59,7 @@ reply = { when = { kind = "reply" }, value = "/text" }
 ///
 /// Like OpenClaw, the bot refuses the key `unknown`, copies each file that it accepts, and does not
 /// answer a file that changes nothing. While the file `deaf` exists, only a start reads the file.
+/// The file `busy` lets the bot refuse one configuration.
 const SCRIPT: &str = r"
 config, stamp = None, None
 def read_config():
@@ -68,6 +70,7 @@ def read_config():
     try: read = json.loads(text)
     except ValueError: return print('refused: no JSON', flush=True)
     if 'unknown' in read: return print('refused: no such key', flush=True)
+    if os.path.exists('busy'): os.remove('busy'); return print('refused: in a turn', flush=True)
     with open('copy', 'w') as file: file.write(text)
     os.rename('copy', 'config.json.good')
     if read != config: config = read; print('took it', flush=True)
@@ -289,4 +292,16 @@ fn slow_keys_that_an_agent_writes_stay_until_a_reset_or_a_lock() {
     assert_eq!(cluster.cli(&["agent", "exec", "f/a", "--", "printenv", "READ_ONLY"]).out, "1\n");
     edit("theme", json!("dark"));
     shows(&cluster, "the cluster decides theme");
+}
+
+#[test]
+fn an_agent_that_is_in_a_turn_gets_its_configuration_again() {
+    let cluster = with_bot(1);
+    let pid = cluster.agent("f/a")["pid"].clone();
+    fs::write(in_home(&cluster, "busy"), "").unwrap();
+    let (code, said) = apply(&cluster, "model: large, channels: {chat: good}");
+    assert_eq!(code, 0, "{said}");
+    assert!(!in_home(&cluster, "busy").exists());
+    assert_eq!(cluster.ok(&["agent", "send", "f/a", "hello"]).trim(), "large");
+    assert_eq!(cluster.agent("f/a")["pid"], pid);
 }

@@ -287,6 +287,9 @@ pub struct ConfigFile {
     /// work.
     #[serde(default)]
     pub deferred: Vec<String>,
+    /// Texts in the log that say that only its present work keeps the agent from taking the file.
+    #[serde(default)]
+    pub busy: Vec<String>,
     /// Rules for keys that the agent writes itself. Without them, the host keeps no such keys.
     pub own: Option<OwnTable>,
     /// Values for agents that name a model.

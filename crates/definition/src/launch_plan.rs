@@ -142,6 +142,8 @@ pub struct Plan {
     pub refused: Vec<String>,
     /// Texts in the log that say that the running agent takes a new configuration later.
     pub deferred: Vec<String>,
+    /// Texts in the log that say that the running agent must get a new configuration again.
+    pub busy: Vec<String>,
     /// The configuration file, if the agent may write keys of its own into it.
     pub shared_file: Option<SharedFile>,
     /// Conversation that makes the running agent read its secrets again.
@@ -304,6 +306,7 @@ impl NodeContext {
         });
         let plan = Plan {
             deferred: config.map(|config| config.deferred.clone()).unwrap_or_default(),
+            busy: config.map(|config| config.busy.clone()).unwrap_or_default(),
             shared_file,
             idle: definition.idle_mode(assignment),
             home,

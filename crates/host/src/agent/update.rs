@@ -34,7 +34,7 @@ const SILENCE_DEFERRED: Duration = Duration::from_secs(330);
 pub(super) const ANSWER_POLL: Duration = Duration::from_millis(250);
 /// Number of times that a busy agent is asked to read its secrets again.
 const RELOADS_MAX: usize = 3;
-/// Pause between these attempts.
+/// Pause between these attempts, and before a busy agent gets its configuration again.
 const RELOAD_PAUSE: Duration = Duration::from_secs(2);
 
 /// Assignments from which the running process has its settings; none for unknown settings.
@@ -96,6 +96,8 @@ enum Stage {
     Giving,
     /// The log may say something until this time.
     Listening(Instant),
+    /// The agent was busy, and gets the configuration again at this time.
+    Pausing(Instant),
     /// The agent has the part.
     Settled,
 }
@@ -116,9 +118,18 @@ pub(super) struct LiveUpdate {
     follows_edit: bool,
     /// Words of such a refusal.
     doubt: Option<String>,
+    /// Time at which the agent first said that it is too busy for the configuration.
+    busy_since: Option<Instant>,
 }
 
 impl LiveUpdate {
+    /// Plans another attempt for a busy agent. Returns false once the agent has had enough time.
+    fn pause(&mut self) -> bool {
+        let since: Instant = *self.busy_since.get_or_insert_with(Instant::now);
+        self.stage = Stage::Pausing(Instant::now() + RELOAD_PAUSE);
+        since.elapsed() < SILENCE_DEFERRED
+    }
+
     fn refuse(&mut self, why: String) {
         (self.state, self.refusal, self.stage) = (Update::Refused, why, Stage::Settled);
     }
@@ -192,6 +203,7 @@ impl Task {
             is_repeated: part == Part::Config && is_confirmed,
             follows_edit: false,
             doubt: None,
+            busy_since: None,
         }));
         self.give(part, self.assignment.clone());
     }
@@ -253,7 +265,7 @@ impl Task {
         self.tuned.is_outdated |= part == Part::Config;
         let has_words = self.plan.as_ref().is_some_and(|plan| !plan.taken.is_empty());
         let Some(update) = &mut self.update else { return };
-        let is_news = !update.is_repeated && result != Ok(true);
+        let is_news = !update.is_repeated && result != Ok(true) || update.busy_since.is_some();
         let silence = if has_words && is_news { SILENCE_MAX } else { SILENCE_WITHOUT_WORDS };
         match result {
             Err(why) => update.refuse(why),
@@ -312,7 +324,9 @@ impl Task {
 
     /// Returns whether the agent's answer to new settings is due.
     pub(super) fn is_answer_due(&self) -> bool {
-        self.update.as_ref().is_some_and(|update| matches!(update.stage, Stage::Listening(_)))
+        self.update
+            .as_ref()
+            .is_some_and(|update| matches!(update.stage, Stage::Listening(_) | Stage::Pausing(_)))
     }
 
     /// Returns whether the log may still say something about new settings or about an edit.
@@ -323,6 +337,15 @@ impl Task {
 
     /// Looks in new lines of the log for the agent's answer to a new configuration.
     pub(super) fn hear(&mut self, plan: &Plan, new: &str) {
+        if let Some(line) = line_with(new, &plan.busy)
+            && let Some(update) = self.update.as_mut().filter(|it| it.stage != Stage::Settled)
+        {
+            if !update.pause() {
+                update.refuse(words_in(line));
+                self.given.forget();
+            }
+            return;
+        }
         let refusal = line_with(new, &plan.refused).map(words_in);
         let is_refused = refusal.is_some();
         match refusal {
@@ -357,8 +380,20 @@ impl Task {
     }
 
     /// Ends the wait for an answer that does not come. Returns whether it did.
+    ///
+    /// After the pause of a busy agent, this gives the configuration again.
     pub(super) fn end_silence(&mut self) -> bool {
         let Some(update) = &mut self.update else { return false };
+        if matches!(update.stage, Stage::Pausing(end) if end <= Instant::now())
+            && self.updating.is_none()
+            && self.life.probed()
+        {
+            update.stage = Stage::Giving;
+            let from: Arc<Assignment> =
+                self.given.config.as_ref().unwrap_or(&self.assignment).clone();
+            self.give(Part::Config, from);
+            return false;
+        }
         let is_over = matches!(update.stage, Stage::Listening(end) if end <= Instant::now());
         if is_over {
             update.stage = Stage::Settled;
