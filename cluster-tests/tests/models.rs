@@ -289,7 +289,7 @@ fn status_names_a_route_whose_provider_is_down_until_a_call_succeeds() {
     let ask = || call(&cluster, "f/a", "main/chat/completions", "good", false);
     drop(provider);
     (0..3).for_each(|_| assert_answer(&ask(), 502, "does not answer"));
-    let is_named = || cluster.cli(&["status"]).out.contains("route main of fleet f has no working");
+    let is_named = || cluster.cli(&["status"]).out.contains("route main of fleet f has failing");
     until(20, "the problem", || is_named().then_some(()));
     assert!(cluster.ok(&["fleet", "get", "f"]).contains("main: failing calls on node"));
     fs::remove_dir_all(cluster.context().with_file_name("provider")).unwrap();

@@ -60,9 +60,9 @@ pub struct ModelTable {
 struct Case {
     /// Format of the route.
     api: Option<String>,
-    /// Whether the route's server has the whole API of the format's maker.
+    /// True if the route's server has the whole API of the format's maker.
     native: Option<bool>,
-    /// Whether all properties stem from the catalog.
+    /// True if all properties stem from the catalog.
     listed: Option<bool>,
     /// Names of models, of which one must match.
     models: Vec<String>,
