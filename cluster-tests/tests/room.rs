@@ -6,6 +6,11 @@ use std::fs;
 
 use cluster_tests::{CALM, Cluster, host_of, until};
 
+use crate::{
+    backup_target::{create, memory, remember},
+    stolen::back_up_to,
+};
+
 const RESERVE_MIB: u64 = 44;
 
 fn on_small_disks(count: u32) -> Cluster {
@@ -193,4 +198,17 @@ fn slow_an_agent_continues_on_a_nearly_full_keeper() {
     cluster.power_off(own);
     assert_eq!(cluster.wait_ready("f/a", 2, 90), keeper);
     cluster.ok(&["agent", "exec", "f/a", "--", "test", "-s", "large"]);
+}
+
+#[test]
+fn a_voter_without_room_costs_its_agents_no_backup() {
+    let cluster = on_small_disks(3);
+    // No keeper has a copy of this HOME, so a backup needs a mirror.
+    create(&cluster, "f/local", &["--home", "local"]);
+    let ballast = cluster.leave_free(host_of(&cluster.agent("f/local")), "fleets", 35);
+    back_up_to(&cluster, "backups");
+    fs::remove_file(ballast).unwrap();
+    remember(&cluster, "f/local", "lost");
+    cluster.ok(&["backup", "restore", "f/local"]);
+    assert_eq!(memory(&cluster, "f/local"), "f/local");
 }

@@ -110,7 +110,7 @@ impl<'a> Batches<'a> {
             Ok(state) => result.state = Some(state),
             Err(error) => {
                 result.lacks_room = matches!(&error, CopyError::Store(it) if it.lacks_room());
-                result.problem = format!("the HOME is not fetched from its worker: {error}");
+                result.problem = format!("the HOME is not fetched from its node: {error}");
                 if result.lacks_room || mirror_bytes(agent) == 0 {
                     mirror::erase(agent);
                 }

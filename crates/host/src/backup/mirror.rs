@@ -31,13 +31,22 @@ use crate::{
 const LINE: u64 = 1;
 
 /// Returns the text of an error, followed by the causes that the text lacks.
-fn with_causes(error: &dyn Error) -> String {
+pub(super) fn with_causes(error: &dyn Error) -> String {
     std::iter::successors(error.source(), |it| (*it).source()).map(ToString::to_string).fold(
         error.to_string(),
         |text, cause| {
             if text.contains(&cause) { text } else { format!("{text}: {cause}") }
         },
     )
+}
+
+/// Returns whether an update has failed because the mirror does not fit on the disk.
+pub(super) fn lacks_room(error: &(dyn Error + 'static)) -> bool {
+    std::iter::successors(Some(error), |it| (*it).source()).any(|cause| {
+        let wrapped: Option<&StoreError> =
+            cause.downcast_ref::<io::Error>().and_then(|it| it.get_ref()?.downcast_ref());
+        wrapped.or(cause.downcast_ref()).is_some_and(StoreError::lacks_room)
+    })
 }
 
 /// Makes the mirror of an agent equal to its HOME. This blocks.
@@ -47,10 +56,10 @@ pub(super) fn update(
     indexes: &mut Indexes,
     agent: &AgentId,
     agent_runtime: &str,
-) -> Result<(), String> {
+) -> Result<(), Box<dyn Error>> {
     let _alone = runtime.block_on(host.homes().serving.alone(agent, host.homes().node));
     let updated = update_alone(host, indexes.remove(agent), agent, agent_runtime);
-    indexes.insert(agent.clone(), updated.map_err(|error| with_causes(&*error))?);
+    indexes.insert(agent.clone(), updated?);
     Ok(())
 }
 

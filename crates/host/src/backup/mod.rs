@@ -24,6 +24,7 @@ mod upload;
 
 use std::{
     collections::BTreeSet,
+    error::Error,
     fs,
     os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
@@ -101,7 +102,11 @@ struct Staging<'a> {
 
 impl Staging<'_> {
     /// Links the node's newest state of a HOME. Returns none if the node has no state.
-    fn add(&mut self, agent: &AgentId, wanted: &WantedHome) -> Result<Option<Point>, String> {
+    fn add(
+        &mut self,
+        agent: &AgentId,
+        wanted: &WantedHome,
+    ) -> Result<Option<Point>, Box<dyn Error>> {
         let homes = self.host.homes();
         let [home, copy] = homes.standings(agent, wanted.uid);
         let store = if copy > home {
@@ -113,7 +118,7 @@ impl Staging<'_> {
         } else {
             return Ok(None);
         };
-        link(&store, agent).map(Some).map_err(|error| error.to_string())
+        Ok(Some(link(&store, agent)?))
     }
 
     /// Deletes the mirrors that this backup did not need.
@@ -137,22 +142,16 @@ impl Staging<'_> {
             }
             let key = wanted.agent.clone().unwrap_or_default();
             let Ok(agent) = parse_agent(&key.fleet, &key.agent) else { continue };
-            let (state, problem) = match self.add(&agent, wanted) {
+            let (state, problem, lacks_room) = match self.add(&agent, wanted) {
                 Ok(None) => continue,
-                Ok(state) => (state, String::new()),
-                Err(problem) => (None, problem),
+                Ok(state) => (state, String::new(), false),
+                Err(error) => (None, mirror::with_causes(&*error), mirror::lacks_room(&*error)),
             };
             let left_out: Vec<String> = match self.indexes.get(&agent) {
                 Some((_, index)) if self.mirrored.contains(&agent) => index.left_out(),
                 _ => self.host.homes().kept.left_out(&agent),
             };
-            homes.push(BackedUpHome {
-                agent: Some(key),
-                state,
-                problem,
-                left_out,
-                lacks_room: false,
-            });
+            homes.push(BackedUpHome { agent: Some(key), state, problem, left_out, lacks_room });
         }
         self.drop_other_mirrors(batches);
         homes.append(&mut batches.first());

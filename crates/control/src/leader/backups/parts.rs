@@ -1,7 +1,8 @@
 //! Lets the voters store the HOMEs of a backup.
 //!
 //! Only voters get the password and the credentials of the target. A voter fetches each HOME that
-//! only workers have. If that voter fails or has no room, the next voter tries.
+//! only workers have. If that voter fails or has no room, the next voter tries. So does the
+//! next voter for a HOME whose own voter has no room for a mirror.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -49,10 +50,12 @@ fn name_of(key: Option<&AgentKey>) -> String {
 }
 
 /// Returns the voter for the try with the number `turn`. The order of the voters is the same in
-/// each backup, so that their mirrors stay useful.
+/// each backup, so that their mirrors stay useful. A voter that has the HOME comes first.
 fn voter_for(home: &OnWorker, relays: &[NodeId], turn: usize) -> Option<NodeId> {
     let mut ranked: Vec<NodeId> = relays.to_vec();
-    ranked.sort_by_cached_key(|node| Sha256::digest(format!("{} {node}", home.agent)));
+    ranked.sort_by_cached_key(|node| {
+        (*node != home.worker, Sha256::digest(format!("{} {node}", home.agent)))
+    });
     ranked.get(turn).copied()
 }
 
@@ -125,7 +128,8 @@ async fn ask_voters(leader: &Leader, sources: &Sources, order: &BackUpHomesReque
     let mut parts: Vec<Part> = Vec::new();
     for turn in 0..relays.len().max(1) {
         let mut shares: BTreeMap<Option<NodeId>, Vec<&OnWorker>> = BTreeMap::new();
-        for home in sources.on_workers.iter().filter(|it| open.contains(&it.agent.to_string())) {
+        let is_open = |it: &&OnWorker| open.contains(&it.agent.to_string());
+        for home in sources.on_workers.iter().chain(&sources.on_voters).filter(is_open) {
             shares.entry(voter_for(home, &relays, turn)).or_default().push(home);
         }
         let mut calls: Vec<_> = Vec::new();
@@ -160,7 +164,7 @@ async fn ask_voters(leader: &Leader, sources: &Sources, order: &BackUpHomesReque
             return parts;
         }
     }
-    let why: String = "no voter that is up can fetch the HOME from its worker".into();
+    let why: String = "no voter that is up can fetch the HOME from its node".into();
     parts.push(Part { node: String::new(), wanted: open.into_iter().collect(), answer: Err(why) });
     parts
 }

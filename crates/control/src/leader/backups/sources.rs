@@ -28,7 +28,7 @@ const COPIES_MAX: Duration = Duration::from_secs(30);
 /// Pause between two looks at the copies.
 const COPIES_PAUSE: Duration = Duration::from_millis(500);
 
-/// A HOME that a voter must fetch from a worker.
+/// A HOME that a voter must fetch from a worker, or from a voter without room.
 pub(super) struct OnWorker {
     pub(super) agent: AgentId,
     pub(super) worker: NodeId,
@@ -59,6 +59,8 @@ pub(super) struct Sources {
     /// The HOMEs that each voter has and is to store.
     pub(super) wanted: BTreeMap<NodeId, Vec<WantedHome>>,
     pub(super) on_workers: Vec<OnWorker>,
+    /// The HOMEs of `wanted`, in case their voter has no room for a mirror.
+    pub(super) on_voters: Vec<OnWorker>,
     /// The agents that have had a HOME, so that a backup without it is not complete.
     pub(super) needed: BTreeSet<String>,
     /// The agents whose HOME in use, or a current copy of it, goes into the backup.
@@ -98,10 +100,13 @@ impl Sources {
             uid: agent.map_or(u32::MAX, |agent| agent.uid),
             runtime: agent.map_or_else(String::new, |agent| agent.spec.runtime.to_string()),
         };
+        let to_fetch: Option<OnWorker> = newest_on(node, &leader.copies.of_name(id))
+            .map(|state| OnWorker { agent: id.clone(), worker: node, home: home.clone(), state });
         if is_voter(state, node) {
             self.wanted.entry(node).or_default().push(home);
-        } else if let Some(state) = newest_on(node, &leader.copies.of_name(id)) {
-            self.on_workers.push(OnWorker { agent: id.clone(), worker: node, home, state });
+            self.on_voters.extend(to_fetch);
+        } else {
+            self.on_workers.extend(to_fetch);
         }
     }
 
