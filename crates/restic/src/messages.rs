@@ -67,6 +67,10 @@ pub(crate) fn summary(messages: &str, credentials: &BackupCredentials) -> String
     let fatal = lines.clone().rfind(|line| line.starts_with("Fatal: "));
     let mut shown: Vec<&str> = lines.take(1).chain(fatal).collect();
     shown.dedup();
+    // On a busy machine, restic can end before it has passed on the message of `ssh`.
+    if messages.contains("start the sftp session") && !messages.contains("subprocess ssh") {
+        shown.push("check the host, --ssh-key and --ssh-known-hosts");
+    }
     let short =
         |line: &str| line.trim_start_matches("Fatal: ").chars().take(LINE_CHARS_MAX).collect();
     shown.into_iter().map(short).collect::<Vec<String>>().join("; ")
