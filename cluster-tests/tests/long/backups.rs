@@ -134,6 +134,10 @@ fn sftp_needs_the_right_keys_and_outlasts_the_leader() {
     cluster.ok(&["backup", "to", &location, "--every", "2h"]);
 
     remember(&cluster, "f/a", "later");
+    // The agent may run on the leader, and then goes on with its copy.
+    let copy = |host| cluster.folder(host, "fleets").join(".homes/f/a/copy/memory");
+    let has_it = |host: &u32| fs::read_to_string(copy(*host)).is_ok_and(|it| it == "later\n");
+    until(30, "a copy of the memory", || (1..=3).find(has_it));
     let before = cluster.json(&["backup", "status"]);
     cluster.ok(&["backup", "now", "--no-wait"]);
     cluster.power_off(cluster.leader());
