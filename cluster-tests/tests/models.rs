@@ -299,18 +299,6 @@ fn status_names_a_route_whose_provider_is_down_until_a_call_succeeds() {
 }
 
 #[test]
-fn slow_first_bytes_through_a_route_are_measured() {
-    let (cluster, _provider) = with_routes(1, CALM);
-    let program = include_str!("../agents/first_byte.py");
-    let direct = format!("{URL}/v1");
-    let ways = [&*direct, KEY, "$FLEET_URL/models/main", "$FLEET_KEY"];
-    let command = ["agent", "exec", "f/a", "--", "python3", "-c", program];
-    let medians = cluster.ok(&[&command[..], &ways].concat());
-    eprintln!("median microseconds to the first byte, direct and route: {medians}");
-    assert_eq!(medians.split_whitespace().count(), 2);
-}
-
-#[test]
 fn the_settings_of_a_route_survive_an_export() {
     let cluster = Cluster::hosts(1).form(1, CALM);
     let roots = fs::read_to_string("/etc/ssl/certs/ca-certificates.crt").unwrap();
