@@ -142,21 +142,34 @@ def check_stall(folder: Path) -> None:
             sys.exit(f"with the tuning {tuning}, a gateway reports {report.read_text()!r}")
 
 
-def check_scenes(home: Path, tuning: str, expected: dict[str, object]) -> None:
-    """Expects these outcomes of `tuning-scenes.mjs`."""
-    home.mkdir()
+def play_scenes(home: Path, tuning: str, *scene: str, entry: int = 7403, base: int = 20000) -> dict[str, list]:
+    """Returns the outcomes of `tuning-scenes.mjs` on a node with this port of the entry and this block."""
+    home.mkdir(exist_ok=True)
+    url: str = f"http://127.0.0.1:{entry}"
     command: list[str] = ["unshare", "--net", "sh", "-c", 'ip link set lo up && exec "$@"', "sh"]
     command += ["env", "-i", f"HOME={home}", f"TMPDIR={home}", f"GATEWAY_TUNING={tuning}"]
-    command += ["FLEET_CRASHES=0", "FLEET_KEY=made-up", "FLEET_URL=http://127.0.0.1:7403", f"FLEET_MODEL_URL={ROUTE}"]
-    command += [NODE, "--require", str(TUNING / "preload.cjs"), "scripts/lib/tuning-scenes.mjs"]
-    command += [str(TUNING.parent / "node_modules/openclaw/dist")]
-    said: str = subprocess.check_output(command, text=True, timeout=240).splitlines()[-1]
-    if json.loads(said) != expected:
+    command += ["FLEET_CRASHES=0", "FLEET_KEY=made-up", f"FLEET_URL={url}", f"FLEET_MODEL_URL={url}/models/main"]
+    command += [f"PORT_BASE={base}", "PORT_COUNT=16", NODE, *DEFINITION["idle"]["arguments"]]
+    command += ["--require", str(TUNING / "preload.cjs"), "scripts/lib/tuning-scenes.mjs"]
+    command += [str(TUNING.parent / "node_modules/openclaw/dist"), *scene]
+    return json.loads(subprocess.check_output(command, text=True, timeout=240).splitlines()[-1])
+
+
+def check_scenes(home: Path, tuning: str, expected: dict[str, object]) -> None:
+    """Expects these outcomes of the scenes."""
+    here: dict[str, list] = play_scenes(home, tuning)
+    elsewhere: dict[str, list] = play_scenes(home, tuning, "migrations", entry=7503, base=20480)
+    hashes: list[str] = here["migrations"] + elsewhere["migrations"]
+    said: dict[str, list] = here | {"migrations": [hashes.index(it) for it in hashes]}
+    if said != expected:
         sys.exit(f"with the tuning {tuning}, the scenes end with {said} instead of {expected}")
 
 
 ROUTE: str = "http://127.0.0.1:7403/models/main"
 WITH_PARTS: dict[str, object] = {
+    # Three configurations on two nodes. Equal numbers stand for equal hashes.
+    "migrations": [0, 1, 2, 0, 1, 2],
+    "threads": [33333, 33333, 1, 33333],
     "reminders": ["available", "unavailable"],
     "route": ["https://api.openai.com/v1", f"{ROUTE}/responses", "https://api.openai.com/v1/responses"],
     "telegram": [
@@ -169,6 +182,8 @@ WITH_PARTS: dict[str, object] = {
 }
 # An OpenClaw that does better than this may no longer need the part.
 WITHOUT_PARTS: dict[str, object] = {
+    "migrations": [0, 1, 2, 3, 4, 5],
+    "threads": [1, 1, 1, 30],
     "reminders": ["unavailable", "unavailable"],
     "route": [ROUTE, f"{ROUTE}/responses", f"{ROUTE}/responses"],
     "telegram": ["poll 8", "spool 8", "poll 9", "spool 9", "poll 10"],
@@ -184,5 +199,5 @@ with tempfile.TemporaryDirectory() as folder:
     check_preflight(Path(folder))
     check_tuning(Path(folder))
     check_stall(Path(folder))
-    check_scenes(Path(folder) / "with", "imports,breaker,reminders,route,slack,telegram,whatsapp", WITH_PARTS)
+    check_scenes(Path(folder) / "with", ",".join(["imports", *WITH_PARTS]), WITH_PARTS)
     check_scenes(Path(folder) / "without", "imports", WITHOUT_PARTS)

@@ -1,6 +1,6 @@
 // Plays scenes with OpenClaw's own modules, and prints the outcome of each scene as JSON.
 //
-// Usage: node --require tuning/preload.cjs tuning-scenes.mjs DIST
+// Usage: node --require tuning/preload.cjs tuning-scenes.mjs DIST [SCENE]
 //
 // `check-runtime-scripts.py` runs this file with and without the tuning, in a network of its own.
 // One server at FLEET_URL stands in for the node and for Telegram.
@@ -230,10 +230,49 @@ async function route() {
   return steps;
 }
 
+/**
+ * Returns a hash for each variant of a configuration, by which a start decides on migrations.
+ * @returns {Promise<string[]>}
+ */
+async function migrations() {
+  const identify = await load("doctor-config-preflight-*", "resolveMigrationCheckpointIdentity");
+  const { FLEET_MODEL_URL, PORT_BASE } = process.env;
+  const port = Number(PORT_BASE);
+  const config = {
+    gateway: { port },
+    browser: { profiles: { work: { cdpPort: port + 12 } } },
+    channels: { telegram: { webhookPort: port + 4 }, msteams: { webhook: { port: port + 5 } } },
+    models: { providers: { fleet: { baseUrl: FLEET_MODEL_URL } } },
+  };
+  const snapshot = { valid: true, legacyIssues: [] };
+  return [{}, { irc: { port: 6667 } }, { irc: { port: 6697 } }].map((channels) => {
+    const baseConfig = { ...config, channels: { ...config.channels, ...channels } };
+    return JSON.stringify(identify({ snapshot, baseConfig, pluginMigrationFingerprint: "same" }));
+  });
+}
+
+/**
+ * Returns the idle minutes after which a gateway ends three threads and closes its databases.
+ * @returns {Promise<number[]>}
+ */
+async function threads() {
+  const create = await load("worker-task-pool-*", "createWorkerTaskPoolCore");
+  /** @type {number[]} */
+  const timesMs = [];
+  for (const name of ["memory-search", "session-transcript", "another"]) {
+    const pool = create({ workerUrl: new URL(`file://${DIST}/${name}.worker.js`) });
+    pool.setTimeoutFn = (_, ms) => ({ unref: () => timesMs.push(ms) });
+    pool.idle({});
+  }
+  const [handles] = globSync(`${DIST}/sqlite-handle-lifecycle-*`);
+  return [...timesMs, ...Object.values(await import(handles))].map((ms) => Math.floor(ms / 60_000));
+}
+
 await once(server.listen(new URL(process.env.FLEET_URL).port, "127.0.0.1"), "listening");
 /** @type {Record<string, unknown[]>} */
 const outcomes = {};
-for (const scene of [telegram, breaker, slack, whatsapp, reminders, route]) {
+for (const scene of [threads, telegram, breaker, slack, whatsapp, reminders, route, migrations]) {
+  if (process.argv[3] && process.argv[3] !== scene.name) continue;
   steps = [];
   outcomes[scene.name] = await scene();
 }

@@ -55,6 +55,9 @@ pub struct Part {
     /// True if only an agent that names a model needs the part.
     #[serde(default)]
     model: bool,
+    /// True if only an agent that may doze or sleep needs the part.
+    #[serde(default)]
+    rests: bool,
     /// Treatment that the host withholds from an agent without the part.
     pub needed_for: Option<Treatment>,
 }
@@ -78,6 +81,7 @@ impl Part {
             Some(Treatment::Sleep) => idle == IdleMode::Sleep,
         };
         is_treated
+            && !(self.rests && idle == IdleMode::Stay)
             && !(self.model && model.is_empty())
             && self.channel.as_deref().is_none_or(|channel| channels.contains(&channel))
     }
@@ -184,6 +188,8 @@ mod tests {
         assert_eq!(needed(IdleMode::Stay, &["whatsapp"]), [false, false, true]);
         assert_eq!(needed(IdleMode::Doze, &["telegram"]), [true, false, false]);
         assert_eq!(needed(IdleMode::Sleep, &[]), [true, true, false]);
+        let needs_threads = |idle| parts["threads"].is_needed(idle, &[], "");
+        assert_eq!([IdleMode::Stay, IdleMode::Doze].map(needs_threads), [false, true]);
         let needs_route = |model| parts["route"].is_needed(IdleMode::Stay, &[], model);
         assert_eq!(["", "main/large"].map(needs_route), [false, true]);
     }

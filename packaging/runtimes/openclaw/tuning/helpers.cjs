@@ -4,7 +4,7 @@
 const { Agent, request } = require("node:http");
 const { setTimeout: sleep } = require("node:timers/promises");
 
-const { FLEET_URL, FLEET_KEY } = process.env;
+const { FLEET_URL, FLEET_KEY, PORT_BASE, PORT_COUNT } = process.env;
 const COPY_WAIT_MS = 30_000;
 const COPY_RETRY_MS = 250;
 // Slack expects an acknowledgement within 3 s.
@@ -118,7 +118,22 @@ function setTimeoutOfRunningTime(callback, limitMs) {
   return timer;
 }
 
+/**
+ * Returns a configuration with placeholders for the agent's ports and for the node's entry.
+ * @param {object} config
+ * @returns {object}
+ */
+function withoutNodeValues(config) {
+  return JSON.parse(JSON.stringify(config), (key, value) => {
+    if (typeof value === "string") return value.replace(`${FLEET_URL}/`, "{entry}/");
+    if (typeof value !== "number" || !/port$/i.test(key)) return value;
+    const offset = value - Number(PORT_BASE);
+    return offset >= 0 && offset < Number(PORT_COUNT) ? `{port ${offset}}` : value;
+  });
+}
+
 module.exports = {
   ...require("./route.cjs"),
   awaitCopy, collectMessages, endOfHistoryMs, setTimeoutOfRunningTime, withAckAfterCopy,
+  withoutNodeValues,
 };

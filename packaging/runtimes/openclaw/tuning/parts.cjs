@@ -23,6 +23,10 @@ const DIST = path.resolve(__dirname, "../node_modules/openclaw/dist");
 const HELPERS = 'globalThis[Symbol.for("gateway-tuning")]';
 const POLLER = "telegram-ingress-worker.runtime";
 const WHATSAPP = "extensions/whatsapp/dist/.setup/monitor-";
+// These are 23 days. A timer of more than 2^31 ms would fire at once.
+const KEPT_MS = 2e9;
+// Each answer needs the threads with these modules.
+const ANSWER_THREADS = /memory-search|memory-index|session-transcript\.worker/;
 
 /** @type {Record<string, Part>} */
 const PARTS = {
@@ -40,6 +44,18 @@ const PARTS = {
   cache: { edits: [{ prefix: "../openclaw", text: "OPENCLAW_PACKAGED_COMPILE_CACHE_RESPAWNED" }] },
 
   imports: { edits: [] },
+
+  // A gateway repeats its migrations whenever the hash of its configuration changes, and so after
+  // each move. References to variables would not help, because the hash covers their values, and
+  // because the ports of webhooks and browsers must be numbers.
+  migrations: {
+    isUsed: (environment) => environment.PORT_BASE,
+    edits: ["effectiveConfig", "pluginDoctorConfig"].map((config) => ({
+      prefix: "doctor-config-preflight-plugin-index-",
+      text: `hashRuntimeConfigValue(${config})`,
+      to: `hashRuntimeConfigValue(${HELPERS}.withoutNodeValues(${config}))`,
+    })),
+  },
 
   // Before a scheduled job, a gateway probes a provider on loopback for 2.5 s. After a failure, it
   // skips all jobs for 5 minutes, and disables those that run only once. A route can take longer
@@ -130,6 +146,31 @@ const PARTS = {
         to: `$& if (offset !== copiedOffset) await ${HELPERS}.awaitCopy(stopController.signal);
           if (stopController.signal.aborted) break;
           copiedOffset = offset;`,
+      },
+    ],
+  },
+
+  // A gateway ends its threads after 1 or 30 idle minutes, and builds them again for the next
+  // answer. In swap, idle threads cost no memory, while each new thread must be written again.
+  threads: {
+    // The host adds this option (`idle.arguments`) if the agent may rest and the node has swap.
+    isUsed: () => process.execArgv.includes("--no-memory-reducer"),
+    edits: [
+      { prefix: "worker-task-pool-", text: "this.options.workerUrl" },
+      {
+        prefix: "worker-task-pool-",
+        text: "const idleMs = this.options.idleTimeoutMs ??",
+        to: `$& (${ANSWER_THREADS}.test(this.options.workerUrl) ? ${KEPT_MS} : undefined) ??`,
+      },
+      {
+        prefix: "openclaw-agent-execution-",
+        text: "IDLE_EXECUTION_MS = 6e4;",
+        to: `IDLE_EXECUTION_MS = ${KEPT_MS};`,
+      },
+      {
+        prefix: "sqlite-handle-lifecycle-",
+        text: "SQLITE_IDLE_HANDLE_TTL_MS = 18e5;",
+        to: `SQLITE_IDLE_HANDLE_TTL_MS = ${KEPT_MS};`,
       },
     ],
   },
