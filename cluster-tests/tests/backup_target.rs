@@ -151,6 +151,11 @@ fn a_folder_brings_back_one_agent_and_then_the_whole_cluster() {
     cluster.create_sleeper("f/deleted");
     assert_eq!(memory(&cluster, "f/deleted"), "f/deleted");
     assert!(!is_stored("f/purged", &[&cluster.folder(new, "fleets")]));
+    cluster.ok(&["fleet", "delete", "f", "--with-agents", "4", "--purge"]);
+    cluster.ok(&["fleet", "create", "f"]);
+    cluster.create_sleeper("f/running");
+    let restore = ["backup", "restore", "f/running", "--backup", first.as_str().unwrap()];
+    assert_fails(&cluster.cli(&restore), "belonged to a purged fleet");
     cluster.ok(&["backup", "off"]);
     assert!(cluster.ok(&["backup", "status"]).contains("no target"));
 }

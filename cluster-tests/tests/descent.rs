@@ -276,6 +276,40 @@ fn a_purge_reaches_a_node_that_returns_later_and_spares_the_next_agent() {
     assert_eq!(hosts_with(&cluster, "customer-two").len(), 2);
     cluster.ok(&["agent", "delete", "f/a", "--purge"]);
     assert_eq!(hosts_with(&cluster, "customer-two"), [0; 0]);
+    assert_purge_of_fleet(&mut cluster);
+}
+
+/// Purges the fleet `f` while a keeper is down. The fleet `g` must lose nothing.
+fn assert_purge_of_fleet(cluster: &mut Cluster) {
+    cluster.ok(&["fleet", "create", "g", "--max-disk", "4M", "--home-size", "2M"]);
+    for (agent, text) in [("f/b", "customer-three"), ("g/b", "neighbour")] {
+        cluster.ok(&["agent", "create", agent, "--runtime", "command", "--", "/bin/cat"]);
+        cluster.ok(&["task", "submit", agent, "--wait", text]);
+    }
+    let large = cluster.shared().join("large");
+    fs::create_dir(&large).unwrap();
+    fs::write(large.join("file"), vec![1; 3 << 20]).unwrap();
+    let import = cluster.cli(&["agent", "home", "import", "g/b", large.to_str().unwrap()]);
+    assert!(import.code != 0 && import.err.contains("bounds.disk_bytes"), "{import:?}");
+    let has_output = |cluster: &Cluster, text: &str| {
+        let folders = (1..=3).map(|host| cluster.folder(host, "data").join("task-logs"));
+        Command::new("grep").args(["-rqs", text]).args(folders).status().unwrap().success()
+    };
+    let has_logs =
+        |cluster: &Cluster| (1..=3).any(|it| cluster.folder(it, "data").join("logs/f").exists());
+    assert!(has_output(cluster, "customer-three") && has_logs(cluster));
+    let (host, keeper) = remember(cluster, "f/b", "customer-three");
+    cluster.power_off(keeper);
+    cluster.point_at(&[host]);
+    let purge = ["fleet", "delete", "f", "--with-agents", "1", "--purge"];
+    let first = cluster.cli(&purge);
+    assert!(first.code == 0 && first.err.contains(&format!("except on n{keeper}")), "{first:?}");
+    assert_eq!(hosts_with(cluster, "customer-three"), [keeper]);
+    power_on(cluster, keeper);
+    until(60, "the late purge", || cluster.cli(&purge).err.contains("no node has").then_some(()));
+    assert_eq!(hosts_with(cluster, "customer-three"), [0; 0]);
+    assert!(!has_output(cluster, "customer-three") && !has_logs(cluster));
+    assert!(has_output(cluster, "neighbour"));
 }
 
 /// Returns the earlier states of `f/a` on a host.

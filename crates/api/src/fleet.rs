@@ -2,14 +2,18 @@
 
 use std::{collections::BTreeSet, ops::Bound};
 
-use fleet_control::{auth::caller::Caller, proposer::voter_too_old};
+use fleet_control::{
+    auth::caller::Caller,
+    proposer::{is_by_admin, voter_too_old},
+};
 use fleet_core::{
     CreateFleet, DeleteFleet, Operation, Rejection, State, Wants, check_wants,
-    model::{Models, Shared},
+    commands::{PurgeFleet, check_authority, check_not_purging},
+    model::{Models, NodeStatus, Shared},
 };
 use fleet_proto::{
     convert::{
-        api as convert, files,
+        api as convert, bounds, files,
         models::parse_models,
         placement::{self, Stated},
     },
@@ -18,7 +22,8 @@ use fleet_proto::{
     v1::{
         CreateFleetRequest, CreateFleetResponse, DeleteFleetRequest, DeleteFleetResponse, Fleet,
         GetFilesRequest, GetFilesResponse, GetFleetRequest, GetFleetResponse, ListFleetsRequest,
-        ListFleetsResponse, fleet_service_server::FleetService,
+        ListFleetsResponse, PurgeFleetRequest, PurgeFleetResponse,
+        fleet_service_server::FleetService,
     },
 };
 use fleet_types::{FleetName, Labels, SecretName};
@@ -113,7 +118,47 @@ fn parse(name: FleetName, fleet: Fleet) -> Result<(CreateFleet, FleetDefaults), 
     ))
 }
 
+/// Refuses an operation that a purge or the caller's role forbids, so that a dry run shows that.
+pub(super) fn check_allowed(state: &State, operation: &Operation) -> Result<(), Rejection> {
+    check_not_purging(state, operation)?;
+    if is_by_admin() { Ok(()) } else { check_authority(state, operation) }
+}
+
+/// Returns the grants and the secrets that are tied to the name of a fleet.
+fn remains(state: &State, fleet: &FleetName) -> DeleteFleetResponse {
+    DeleteFleetResponse {
+        grant_ids: state.grants_for(fleet).map(|it| it.name.to_string()).collect(),
+        secret_ids: state.fleet_secrets(fleet).map(|it| it.name.to_string()).collect(),
+    }
+}
+
 impl Api {
+    /// Returns the progress of a purge, and asks the nodes that must still erase files for news.
+    fn purge_progress(&self, state: &State, fleet: &FleetName) -> PurgeFleetResponse {
+        let stopping =
+            state.fleet_agents(fleet).filter(|it| state.is_of_purged_fleet(fleet, it.uid));
+        let mut progress: PurgeFleetResponse = PurgeFleetResponse {
+            done: !state.is_purging(fleet),
+            stopping_agents: convert::count(stopping.count()),
+            backup_location: state
+                .backups()
+                .map(|it| it.target.location.clone())
+                .unwrap_or_default(),
+            ..PurgeFleetResponse::default()
+        };
+        let Some(tenancy) = state.tenancy(fleet) else { return progress };
+        progress.usage_fleet_id = tenancy.billed_as.iter().map(FleetName::as_str).collect();
+        for node in state.erasing_nodes(tenancy) {
+            if node.status == NodeStatus::Active {
+                self.copies.call(node.id);
+                progress.erasing_nodes.push(node.name.to_string());
+            } else {
+                progress.down_nodes.push(node.name.to_string());
+            }
+        }
+        progress
+    }
+
     /// Reads a fleet that is to be created, and refuses settings that a node is too old for. Dry
     /// runs depend on this check, because they never reach the proposer.
     pub(super) fn creation(
@@ -127,7 +172,7 @@ impl Api {
         if !create.secrets.is_empty() {
             self.check_secret_rules()?;
         }
-        if create.wants.min_rules() > self.raft.rules() {
+        if create.wants.min_rules().max(create.models.min_rules()) > self.raft.rules() {
             return Err(voter_too_old(&[]));
         }
         Ok((create, defaults))
@@ -168,6 +213,7 @@ impl FleetService for Api {
         let describe = |state: &State| {
             state.fleets().get(&name).map(|fleet| GetFleetResponse {
                 fleet: Some(convert::fleet(state, fleet)),
+                bounds_used: bounds::used(state, fleet),
                 route_health: route_problems::health(state, &self.meters, fleet),
             })
         };
@@ -208,8 +254,25 @@ impl FleetService for Api {
     ) -> Result<Response<DeleteFleetResponse>, Status> {
         let request = request.into_inner();
         let fleet = resource::parse_fleet("name", &request.name)?;
-        let operation = Operation::DeleteFleet(DeleteFleet { fleet });
+        let operation = Operation::DeleteFleet(DeleteFleet { fleet: fleet.clone() });
         self.change(&request.request_id, &request, operation).await?;
-        Ok(Response::new(DeleteFleetResponse {}))
+        Ok(Response::new(self.raft.read(|state| remains(state, &fleet))))
+    }
+
+    async fn purge_fleet(
+        &self,
+        request: Request<PurgeFleetRequest>,
+    ) -> Result<Response<PurgeFleetResponse>, Status> {
+        let request: PurgeFleetRequest = request.into_inner();
+        let fleet: FleetName = resource::parse_fleet("name", &request.name)?;
+        let mut ended: DeleteFleetResponse = DeleteFleetResponse::default();
+        if !self.is_done(&request.request_id, &request).await? {
+            ended = self.read(|state| remains(state, &fleet)).await?;
+            let purge: PurgeFleet = PurgeFleet { fleet: fleet.clone(), agents: request.agents };
+            self.change(&request.request_id, &request, Operation::PurgeFleet(purge)).await?;
+        }
+        let DeleteFleetResponse { grant_ids, secret_ids } = ended;
+        let progress: PurgeFleetResponse = self.read(|it| self.purge_progress(it, &fleet)).await?;
+        Ok(Response::new(PurgeFleetResponse { grant_ids, secret_ids, ..progress }))
     }
 }

@@ -5,7 +5,7 @@ use std::{pin::Pin, time::Duration};
 use fleet_client::connect_node;
 use fleet_control::leader::copies::{Found, ReadPermit, home_source};
 use fleet_core::{
-    AcceptHome, Agent, NodeStatus, Operation, PurgeHome, Rejection, State,
+    AcceptHome, Agent, FleetRejection, NodeStatus, Operation, PurgeHome, Rejection, State,
     scheduler::pending::waits_for_home,
 };
 use fleet_proto::{
@@ -20,7 +20,7 @@ use fleet_proto::{
         RestoreHomeResponse, home_service_server::HomeService,
     },
 };
-use fleet_types::{AgentId, NodeId, Timestamp};
+use fleet_types::{AgentId, NodeId, Timestamp, units::rounded_size};
 use futures::{
     Stream, StreamExt,
     future::{join_all, pending},
@@ -148,6 +148,20 @@ impl Api {
 
 pub(crate) fn node_name(state: &State, node: NodeId) -> String {
     state.nodes().get(&node).map_or_else(|| node.to_string(), |node| node.name.to_string())
+}
+
+/// Returns the bytes that a fleet's bound allows a new HOME, and the refusal for a larger HOME.
+pub(super) fn home_bound(state: &State, agent: &Agent) -> Option<(u64, Status)> {
+    let bound: u64 = state.fleets().get(&agent.id.fleet)?.bounds()?.disk_bytes;
+    let limit: u64 = agent.wanted().limits.home_bytes;
+    let excess: String = format!(
+        "the new HOME is larger than the {} of agent {}: leave files out, raise its --home-size",
+        rounded_size(limit),
+        agent.id.agent
+    );
+    let refusal: FleetRejection =
+        FleetRejection::Exceeded { bound: "disk_bytes", most: rounded_size(bound), excess };
+    (bound > 0).then(|| (limit, from_rejection(&Rejection::Fleet(agent.id.fleet.clone(), refusal))))
 }
 
 /// An archive that an operator sends, and the signal that the stream broke.
@@ -346,7 +360,13 @@ impl HomeService for Api {
         let first = parts.message().await?.ok_or_else(missing)?;
         let id = resource::parse_agent("name", &first.name)?;
         let (agent, mut host) = self.placed(&id).await?;
+        let (bytes_max, too_large): (Option<u64>, Option<Status>) =
+            self.raft.read(|state| home_bound(state, &agent)).unzip();
+        let explain = |refusal: Status| {
+            too_large.filter(|_| refusal.message().contains("larger than HOME")).unwrap_or(refusal)
+        };
         let first = host::ImportHomeRequest {
+            bytes_max: bytes_max.unwrap_or(0),
             agent: Some(agent_key(&id)),
             uid: agent.uid,
             generation: agent.generation.0,
@@ -355,7 +375,7 @@ impl HomeService for Api {
         let (broken, breaks) = oneshot::channel();
         let archive = stream::iter([first]).chain(stream::unfold((parts, broken), forward));
         let imported = tokio::select! {
-            imported = host.client.import_home(archive) => imported?.into_inner(),
+            imported = host.client.import_home(archive) => imported.map_err(explain)?.into_inner(),
             Ok(status) = breaks => return Err(status),
         };
         let point = Point { name: imported.replaced, ..Point::default() };

@@ -12,16 +12,18 @@ use fleet_control::{
         sealing::{Sealed, fingerprint, open, open_repository, seal},
     },
     leader::keys::{Replacement, Tally},
-    proposer::{Build, SMALL, voter_too_old},
+    proposer::{Build, SMALL, is_by_admin, voter_too_old},
 };
 use fleet_core::{
     ChangeState, DeleteSecret, Lifecycle, Operation, RULES_OF_SECRETS, Rejection,
-    Request as Idempotency, Secret, SetSecret, State, commands::Reseal, model::secret_value_part,
+    Request as Idempotency, Secret, SetSecret, State,
+    commands::{Reseal, check_secret_authority},
+    model::secret_value_part,
     rules::RULES_OF_SEPARATE_CHANGES,
 };
 use fleet_proto::{
     convert::api as convert,
-    error::{from_rejection_in, invalid_field},
+    error::{from_rejection, from_rejection_in, invalid_field},
     host::Repository,
     resource,
     v1::{
@@ -148,6 +150,11 @@ impl SecretService for Api {
             Some((version, version == asked_version(state, secret)))
         });
         let stored = stored.await?;
+        // An unchanged value reaches no log entry, and the answer would confirm a guessed key.
+        if !is_by_admin() {
+            let allowed = |state: &State| check_secret_authority(state, &fleet, &name);
+            self.raft.read(allowed).map_err(|it| from_rejection(&it))?;
+        }
         self.check_secret_rules()?;
         let unchanged = stored.is_some_and(|(_, is_asked)| is_asked);
         let stored = stored.filter(|_| self.raft.rules() >= RULES_OF_SEPARATE_CHANGES);

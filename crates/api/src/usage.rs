@@ -162,9 +162,12 @@ impl UsageService for Api {
         let mut page = Page::new(request.page_size, &request.page_token)?;
         let names =
             (page.start(|name| resource::parse_agent("page_token", name))?, Bound::Unbounded);
+        // A purged fleet's usage has another name, which no grant for the old name covers.
+        let billed_as = |state: &State| state.tenancy(fleet.as_ref()?)?.billed_as.clone();
+        let billed_as: Option<FleetName> = self.read(billed_as).await?;
+        let fleet: Option<FleetName> = billed_as.filter(|it| caller.sees(it)).or(fleet);
         let is_asked = |of: &FleetName| caller.sees(of) && fleet.as_ref().is_none_or(|it| it == of);
         let today = Day::of(clock::now());
-        self.linearize().await?;
         let period: RangeInclusive<Day> = self.raft.read(|state| period(state, &request, today))?;
         let mut days: BTreeSet<Day> = self.raft.read(|state| self.meters.ledger.days(state));
         days.retain(|day| period.contains(day));

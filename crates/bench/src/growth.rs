@@ -41,7 +41,13 @@ pub(crate) struct Grown {
 impl Grown {
     pub(crate) fn apply(&mut self, operation: Operation) -> Result<()> {
         self.index += 1;
-        let command = Command { at: Timestamp(self.index), request: None, operation, audit: None };
+        let command = Command {
+            at: Timestamp(self.index),
+            request: None,
+            operation,
+            audit: None,
+            by_admin: false,
+        };
         apply(&mut self.state, self.index, &command)?;
         self.state.take_changed();
         Ok(())

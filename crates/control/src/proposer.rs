@@ -16,7 +16,7 @@ use std::{
 use fleet_core::{
     Command, Operation, Outcome, RULES_OF_TOGETHER, Rejection, Request, State,
     model::AuditNote,
-    rules::RULES_OF_GRANTS,
+    rules::{RULES_OF_BOUNDS, RULES_OF_GRANTS},
     scheduler::{loss_check::LossCheck, planner::Planner},
 };
 use fleet_raft::{Node, ProposeError, RaftStatus};
@@ -55,6 +55,13 @@ tokio::task_local! {
     /// The audit's note on the call that this task answers. The first command of the call that
     /// takes effect carries the note.
     pub static AUDIT: RefCell<Option<AuditNote>>;
+    /// Says whether an admin has made the call that this task answers.
+    pub(crate) static BY_ADMIN: bool;
+}
+
+/// Returns whether this task answers the call of an admin.
+pub fn is_by_admin() -> bool {
+    BY_ADMIN.try_with(|it| *it).unwrap_or(false)
 }
 
 /// A log entry that is being built.
@@ -78,6 +85,7 @@ struct Job {
     build: Build,
     reply: oneshot::Sender<Result<Outcome, Status>>,
     audit: Option<Box<AuditNote>>,
+    by_admin: bool,
 }
 
 /// A handle to the proposer. Clones share it.
@@ -171,7 +179,8 @@ impl Proposer {
         let (reply, answer) = oneshot::channel();
         let term = self.term.unwrap_or_else(|| self.raft.status().term);
         let audit = AUDIT.try_with(|note| note.borrow().clone()).ok().flatten().map(Box::new);
-        self.jobs.try_send(Job { term, request, bytes, build, reply, audit }).map_err(|_| {
+        let job: Job = Job { term, request, bytes, build, reply, audit, by_admin: is_by_admin() };
+        self.jobs.try_send(job).map_err(|_| {
             let message = "too many calls wait to be committed; try again";
             status(Code::Unavailable, "OVERLOADED", message, &[])
         })?;
@@ -244,7 +253,9 @@ async fn run(raft: Node, mut queue: mpsc::Receiver<Job>) {
                         replies.push(job.reply);
                         let audit =
                             job.audit.filter(|_| rules >= RULES_OF_GRANTS && has_audit(state));
-                        commands.push(Command { at, request: job.request, operation, audit });
+                        let by_admin: bool = job.by_admin && rules >= RULES_OF_BOUNDS;
+                        let request: Option<Request> = job.request;
+                        commands.push(Command { at, request, operation, audit, by_admin });
                     }
                     Err(refusal) => {
                         // A caller that hung up does not want its answer.

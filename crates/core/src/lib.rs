@@ -71,7 +71,7 @@ pub use model::{
     PendingReason, Placement, PlacementPolicy, Quarantine, QuarantineCause, Record, Recovery,
     RequestRecord, Role, RoleCause, Schedulable, Secret, SecretValue, Wants, accepts_agents,
 };
-pub use rejection::{Kind, Rejection, TaskRejection};
+pub use rejection::{FleetRejection, Kind, Rejection, TaskRejection};
 pub use rules::{
     RULES, RULES_OF_ADDRESSES, RULES_OF_BACKUPS, RULES_OF_CHANGES, RULES_OF_DESCENT,
     RULES_OF_FIRST_RELEASE, RULES_OF_HOME_COPIES, RULES_OF_JOINED_CHANGES, RULES_OF_LIVE_CHANGES,

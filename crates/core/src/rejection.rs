@@ -3,6 +3,7 @@
 //! Each refusal has a stable code for programs, and a message that names the value and the way out.
 //! Every replica refuses the same command for the same reason.
 
+mod bounds;
 mod tasks;
 
 use alloc::{
@@ -11,6 +12,7 @@ use alloc::{
 };
 use core::fmt;
 
+pub use bounds::FleetRejection;
 use fleet_types::{
     AgentId, AgentName, Epoch, FleetName, Generation, GrantName, InvalidLimit, NodeId, NodeName,
     NotifierName, RequestId, SecretName, TokenId, limits,
@@ -272,6 +274,8 @@ pub enum Rejection {
     RequestIdReused(RequestId),
     /// A command about tasks or schedules is refused.
     Task(TaskRejection),
+    /// The bounds or the purge of a fleet forbid the command.
+    Fleet(FleetName, FleetRejection),
 }
 
 impl Rejection {
@@ -339,6 +343,7 @@ impl Rejection {
             | R::SecretChanged { .. }
             | R::NodeNumberTaken(_) => Kind::Aborted,
             R::Task(refusal) => refusal.code().0,
+            R::Fleet(_, refusal) => refusal.code().0,
             R::TokenUnknown | R::TokenExpired | R::TokenUsedUp => Kind::PermissionDenied,
         }
     }
@@ -395,6 +400,7 @@ impl Rejection {
             R::UndoLacksSecret { .. } => "SECRET_MISSING",
             R::SecretChanged { .. } => "SECRET_CHANGED",
             R::Task(refusal) => refusal.code().1,
+            R::Fleet(_, refusal) => refusal.code().1,
             R::NoAgents => "NO_AGENTS",
             R::AgentExists(_) => "AGENT_EXISTS",
             R::AgentNamedTwice(_) => "AGENT_NAMED_TWICE",
@@ -462,6 +468,7 @@ impl Rejection {
                 agent.to_string()
             }
             R::Task(refusal) => refusal.subject(),
+            R::Fleet(fleet, _) => fleet.to_string(),
             R::BlockSize(size) => size.to_string(),
             R::Limits(limit) => limit.what.to_string(),
             R::LimitReached { what, .. } => (*what).to_string(),
@@ -736,6 +743,7 @@ impl fmt::Display for Rejection {
                  it is not done: see `fleet-cluster change status {fleet}`"
             ),
             R::Task(refusal) => refusal.fmt(f),
+            R::Fleet(fleet, refusal) => f.write_str(&refusal.message(fleet)),
             R::Limits(limit) => write!(f, "{limit}"),
             R::BlockSize(size) => write!(
                 f,

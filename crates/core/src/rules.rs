@@ -99,6 +99,9 @@ pub const RULES_OF_COPIES_ON_DEMAND: u32 = 10;
 /// First version that stores the results of reading backups back, and orders to delete backups.
 pub const RULES_OF_BACKUP_CHECKS: u32 = 10;
 
+/// First version whose hosts separate the listeners of fleets, as new clusters do by default.
+pub const RULES_OF_SEPARATION: u32 = 10;
+
 /// First version that records times without a majority.
 pub const RULES_OF_OUTAGES: u32 = 10;
 
@@ -119,6 +122,12 @@ pub const RULES_OF_FETCHED_HOMES: u32 = 10;
 
 /// First version that stores prices, usage by model and by month, and the limits of a `Quota`.
 pub const RULES_OF_BILLS: u32 = 10;
+
+/// First version that stores grants with the role owner.
+pub const RULES_OF_OWNERS: u32 = 10;
+
+/// First version that stores the bounds and defaults of fleets, and whose hosts purge fleets.
+pub const RULES_OF_BOUNDS: u32 = 10;
 
 /// Returns the version that content needs: `rules` if the content `is_used`, and otherwise the
 /// version of the first release.

@@ -6,7 +6,7 @@
 
 use std::collections::HashMap;
 
-use fleet_core::{Kind, Rejection, State};
+use fleet_core::{FleetRejection, Kind, Rejection, State};
 use fleet_types::NodeId;
 use tonic::{Code, Status};
 use tonic_types::{ErrorDetails, StatusExt};
@@ -145,6 +145,9 @@ fn with_message(rejection: &Rejection, message: String) -> Status {
     let mut metadata = vec![("subject", subject.as_str())];
     if let Some(field) = field(rejection) {
         metadata.extend([("field", field), ("value", subject.as_str())]);
+    }
+    if let Rejection::Fleet(_, FleetRejection::Exceeded { bound, .. }) = rejection {
+        metadata.push(("bound", *bound));
     }
     status(code, rejection.reason(), message, &metadata)
 }

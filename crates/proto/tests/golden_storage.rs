@@ -9,6 +9,8 @@
 mod backups;
 #[path = "golden_storage/bills.rs"]
 mod bills;
+#[path = "golden_storage/bounds.rs"]
+mod bounds;
 #[path = "golden_storage/changes.rs"]
 mod changes;
 #[path = "golden_storage/commands.rs"]
@@ -17,6 +19,8 @@ mod commands;
 mod reseal;
 #[path = "golden_storage/routes.rs"]
 mod routes;
+#[path = "golden_storage/separation.rs"]
+mod separation;
 #[path = "golden_storage/tasks.rs"]
 mod tasks;
 #[path = "golden_storage/team.rs"]
@@ -103,6 +107,7 @@ fn spec() -> core::AgentSpec {
         shared: core::model::Shared::default(),
         public_paths: Box::default(),
         stored_paths: Box::default(),
+        open_ports: Box::default(),
         ports: 16,
         labels: labels(),
         limits: ResourceLimits {
@@ -199,6 +204,7 @@ fn happenings() -> Vec<core::EventKind> {
         EventKind::NodeRemoved { name: "n3".into() },
         EventKind::RoleChanged { role: core::Role::Voter, cause: core::RoleCause::VoterGone },
         EventKind::NodeHeld { lease_ms: 30_000 },
+        EventKind::FleetPurged { fleet: agent().fleet },
         EventKind::HoldEnded,
         EventKind::PortsQuarantined {
             block: PortBlock { base: 10_240, size: 16 },
@@ -302,6 +308,7 @@ fn records() -> Vec<core::Record> {
             },
             revision: Revision(2),
             certificates_ended: None,
+            separates_fleets: false,
         }),
         core::Record::Node(Box::new(core::Node {
             id: NodeId(5),
@@ -405,6 +412,7 @@ fn records() -> Vec<core::Record> {
     .chain([core::Record::MonthlyUsage(bills::usage())])
     .chain(tasks::records())
     .chain(webhooks::records())
+    .chain([bounds::record()])
     .collect()
 }
 
@@ -457,6 +465,7 @@ fn stored_bytes_stay_what_they_are() {
         .chain(team::changed_records())
         .chain(team::resting_records())
         .chain(bills::changed_record())
+        .chain(separation::changed_record())
         .chain(tasks::changed_records())
     {
         let bytes = encode_record(&record);
@@ -468,9 +477,11 @@ fn stored_bytes_stay_what_they_are() {
     let all = all.chain(team::operations().into_iter().enumerate());
     let all = all.chain(tasks::operations().into_iter().enumerate());
     let all = all.chain(webhooks::operations().into_iter().enumerate());
+    let all = all.chain(separation::operations().into_iter().enumerate());
     let all = all.chain([(0, routes::operation())]);
     let all = all.chain(reseal::operations().into_iter().enumerate());
     let all = all.chain(bills::operations().into_iter().enumerate());
+    let all = all.chain(bounds::operations().into_iter().enumerate());
     let choice = core::EvictAgents { agents: Vec::new(), cause: core::Cause::Choice };
     let all = all.chain([(0, Op::EvictAgents(choice))]);
     for (number, operation) in all.chain(operations_with_bundles().into_iter().enumerate()) {
@@ -479,7 +490,9 @@ fn stored_bytes_stay_what_they_are() {
         // Older commands keep the version of their golden bytes.
         let rules = operation.min_rules().max(8);
         let audit = matches!(operation, Op::RecordAccess(_)).then(|| Box::new(team::note()));
-        let commands = vec![core::Command { at: Timestamp(7), request, operation, audit }];
+        let by_admin = matches!(operation, Op::PurgeFleet(_));
+        let commands =
+            vec![core::Command { at: Timestamp(7), request, operation, audit, by_admin }];
         let bytes = encode_batch(rules, &commands);
         assert_eq!(decode_batch(&bytes).unwrap().0, rules);
         assert_eq!(decoded(&bytes).unwrap(), commands);
@@ -524,7 +537,8 @@ fn dynamic(pool: &DescriptorPool, message: &str, bytes: &[u8]) -> DynamicMessage
 
 /// Returns the stored message of a command, as a build with these descriptors reads it.
 fn stored_command(pool: &DescriptorPool, operation: Op) -> DynamicMessage {
-    let command = core::Command { at: Timestamp(7), request: None, operation, audit: None };
+    let command =
+        core::Command { at: Timestamp(7), request: None, operation, audit: None, by_admin: false };
     let batch = dynamic(pool, "Batch", &encode_batch(core::RULES, &[command]));
     let commands = batch.get_field_by_name("commands").unwrap();
     commands.as_list().unwrap()[0].as_message().unwrap().clone()
@@ -550,6 +564,8 @@ fn every_kind_and_every_command_has_golden_bytes() {
     let operations = operations
         .chain(tasks::operations())
         .chain(webhooks::operations())
+        .chain(separation::operations())
+        .chain(bounds::operations())
         .chain(reseal::operations());
     assert_every_choice(&operations.map(command).collect::<Vec<_>>());
 }
@@ -605,6 +621,7 @@ fn stored_keys_stay_what_they_are_and_each_kind_has_its_own_letter() {
         "lshop/digest",
         "wshop/support/00000000000000001024",
         "ishop/support",
+        "zshop",
     ];
     assert_eq!(stored, expected);
     let letters: BTreeSet<&str> = stored.iter().map(|key| &key[..1]).collect();
@@ -635,8 +652,10 @@ fn a_command_needs_newer_rules_exactly_if_a_release_cannot_read_it() {
             .chain(changes::operations())
             .chain(team::operations())
             .chain(bills::operations())
+            .chain(bounds::operations())
             .chain(tasks::operations())
             .chain(webhooks::operations())
+            .chain(separation::operations())
             .chain(reseal::operations())
             .chain([routes::operation()])
         {

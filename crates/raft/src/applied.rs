@@ -144,7 +144,13 @@ mod tests {
         let mut state = State::default();
         let operations = [Operation::InitCluster(init), Operation::RegisterNode(register)];
         for (index, operation) in (1..).zip(operations) {
-            let command = Command { at: Timestamp(1), request: None, operation, audit: None };
+            let command = Command {
+                at: Timestamp(1),
+                request: None,
+                operation,
+                audit: None,
+                by_admin: false,
+            };
             apply(&mut state, index, &command).unwrap();
         }
         let with_role = |mut record| {

@@ -90,7 +90,13 @@ async fn first(dir: &Path) -> Node {
 }
 
 async fn propose(node: &Node, operation: Operation) {
-    let command = fleet_core::Command { at: Timestamp(1), request: None, operation, audit: None };
+    let command = fleet_core::Command {
+        at: Timestamp(1),
+        request: None,
+        operation,
+        audit: None,
+        by_admin: false,
+    };
     let results = node.propose(node.status().term, node.rules(), &[command]).await.unwrap();
     assert!(results.iter().all(Result::is_ok), "{results:?}");
 }
@@ -128,8 +134,13 @@ async fn a_proposal_from_another_term_is_refused() {
     let leader = first(dir.path()).await;
     let before = digest(&leader);
     let remove = Operation::RemoveNode(RemoveNode { node: NodeId(1) });
-    let command =
-        fleet_core::Command { at: Timestamp(1), request: None, operation: remove, audit: None };
+    let command = fleet_core::Command {
+        at: Timestamp(1),
+        request: None,
+        operation: remove,
+        audit: None,
+        by_admin: false,
+    };
     let refused = leader.propose(leader.status().term - 1, leader.rules(), &[command]).await;
     assert!(matches!(refused, Err(ProposeError::NotLeader { .. })), "{refused:?}");
     assert_eq!(digest(&leader), before);

@@ -87,8 +87,13 @@ impl Api {
             self.check_runtime(&spec.runtime)?;
         }
         let states_ports = fleet.ports > 0 || agent.spec.as_ref().is_some_and(|it| it.ports > 0);
+        let states_network: bool = agent.spec.as_ref().is_some_and(|it| it.network != 0);
         let mut spec = convert::parse_agent_spec(agent.spec, block_size)?;
         spec.shared = fleet.shared.clone();
+        spec.limits = spec.limits.or(fleet.models.defaults.limits);
+        if !states_network {
+            spec.network = fleet.models.default_network();
+        }
         if spec.priority == 0 {
             spec.priority = fleet.priority;
         }

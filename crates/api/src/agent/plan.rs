@@ -4,8 +4,7 @@
 use std::{collections::BTreeMap, slice};
 
 use fleet_core::{
-    Admission, AgentDraft, CreateAll, CreateFleet, Rejection, State, check_create_all,
-    check_drafts,
+    Admission, AgentDraft, CreateAll, CreateFleet, Operation, Rejection, State, check_drafts,
     model::Bundle,
     scheduler::{loss_check::LossCheck, planner::Planner},
 };
@@ -21,7 +20,11 @@ use super::{
     parse::ParsedAgent,
     versions::choose_versions,
 };
-use crate::{Api, files::of_requests, fleet::FleetDefaults};
+use crate::{
+    Api,
+    files::of_requests,
+    fleet::{FleetDefaults, check_allowed},
+};
 
 /// Fleets and agents of a call that are correct by themselves. They have no nodes yet.
 #[derive(Default)]
@@ -101,9 +104,9 @@ impl Refused {
             | Rejection::NoPlaceAfterLoss { agent: id, .. } => {
                 Self::new(&id.fleet, &id.agent, status)
             }
-            Rejection::FleetExists(fleet) | Rejection::FleetUnknown(fleet) => {
-                Self::new(fleet, "", status)
-            }
+            Rejection::FleetExists(fleet)
+            | Rejection::FleetUnknown(fleet)
+            | Rejection::Fleet(fleet, _) => Self::new(fleet, "", status),
             _ => Self::new("", "", status),
         }
     }
@@ -147,6 +150,20 @@ pub(super) fn check_count(fleets: &[PlannedFleet]) -> Result<(), Status> {
         return refuse(agents, limits::AGENTS_PER_PLAN_MAX, "agents");
     }
     Ok(())
+}
+
+/// Checks a command for a caller who first gives the existing fleets these `defaults`.
+fn check_planned(
+    state: &State,
+    op: &CreateAll,
+    defaults: &BTreeMap<FleetName, FleetDefaults>,
+) -> Result<(), Rejection> {
+    op.fleets
+        .iter()
+        .try_for_each(|it| check_allowed(state, &Operation::CreateFleet(it.clone())))?;
+    // An update that states no bounds keeps the present bounds.
+    let bounded = defaults.iter().filter(|(_, it)| it.models.bounds.is_some());
+    op.check_with(state, bounded.map(|(name, it)| (name, &it.models)).collect())
 }
 
 /// Returns the reasons why a command is refused.
@@ -271,7 +288,7 @@ impl Api {
                     .filter(is_planned)
                     .map(|node| fleet_proto::node_report::low_disk_warning(node.name.as_str())),
             );
-            let admitted = check_create_all(state, &op)
+            let admitted = check_planned(state, &op, &defaults)
                 .and_then(|()| LossCheck::new(state).admit(drafts(&op), admission));
             if let Err(refusal) = admitted {
                 refused.extend(all_refusals(state, &op, &refusal));

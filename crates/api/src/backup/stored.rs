@@ -137,6 +137,11 @@ impl Api {
         let id = short_id(&backup.snapshot);
         let read = move |restic: &Restic| repository::catalog(restic, &backup);
         let entry = with_restic(repository, read).await?.homes.remove(&agent.to_string());
+        if let Some(home) = &entry
+            && self.read(|state| state.is_of_purged_fleet(&agent.fleet, home.uid)).await?
+        {
+            return Err(not_found(format!("{agent} in backup {id} belonged to a purged fleet")));
+        }
         let entry =
             entry.ok_or_else(|| not_found(format!("backup {id} has no HOME of {agent}")))?;
         Ok((id, entry))
@@ -167,6 +172,11 @@ impl Api {
         let repository = self.repository().await?;
         let (backup_id, entry) = self.find_home(&repository, &request.backup_id, &id).await?;
         let (agent, mut node) = self.read(|state| self.destination(state, &id)).await??;
+        if let Some((most, refusal)) = self.raft.read(|it| crate::home::home_bound(it, &agent))
+            && entry.bytes > most
+        {
+            return Err(refusal);
+        }
         let home_time = Some(timestamp(Timestamp(entry.time_ms)));
         if request.validate_only {
             return Ok(RestoreHomeFromBackupResponse { backup_id, home_time, replaced: None });

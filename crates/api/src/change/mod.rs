@@ -8,7 +8,7 @@ mod steer;
 mod update;
 mod view;
 
-use fleet_core::{Operation, Outcome, Rejection};
+use fleet_core::{Operation, Outcome, Rejection, State};
 use fleet_proto::{
     convert::api as convert,
     error::{from_rejection, invalid_field},
@@ -90,7 +90,13 @@ impl Api {
         new: Option<v1::Fleet>,
         mask: Option<&FieldMask>,
     ) -> Result<v1::Fleet, Status> {
-        let (new, paths) = (new.unwrap_or_default(), parse_mask(mask));
+        let (mut new, paths) = (new.unwrap_or_default(), parse_mask(mask));
+        // A client of an earlier release does not know bounds, and must not remove them.
+        if new.bounds.is_none() && (paths.is_empty() || paths == ["*"]) {
+            let name: FleetName = fleet_name(Some(&new))?;
+            let present = |state: &State| convert::fleet(state, state.fleets().get(&name)?).bounds;
+            new.bounds = self.read(present).await?;
+        }
         if paths.is_empty() {
             return Ok(new);
         }
@@ -144,8 +150,12 @@ impl ChangeService for Api {
             Some((convert::fleet(state, fleet), convert::agent(state, agent)))
         });
         let unknown = || from_rejection(&Rejection::AgentUnknown(id.clone()));
-        let (fleet, old) = found.await?.ok_or_else(unknown)?;
+        let (mut fleet, old) = found.await?.ok_or_else(unknown)?;
         let paths = agent_mask(request.update_mask.as_ref())?;
+        if !paths.iter().any(|path| path == "spec" || path.starts_with("spec.limits")) {
+            // An edit of another field must not restart an agent that is older than these defaults.
+            fleet.limits = None;
+        }
         let mut merged = mask::merge("fleet.v1.Agent", &old, &new, &paths).map_err(bad_mask)?;
         if let Some(spec) = &mut merged.spec
             && !paths.iter().any(|path| path == "spec" || path == "spec.version")

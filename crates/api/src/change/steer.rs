@@ -122,6 +122,8 @@ impl Api {
         let rehearsed = self.read(|state| {
             let (fleet, change) = find(state, &name, request.number, Rollouts::next_to_undo)?;
             let undo = SteerChange::of(fleet, &change, ChangeStep::Undo);
+            crate::fleet::check_allowed(state, &Operation::SteerChange(undo.clone()))
+                .map_err(|it| from_rejection(&it))?;
             let rehearsed = undo.rehearse_undo(state).map_err(|it| from_rejection(&it))?;
             let effects = effects(state, &rehearsed, &[], &self.host_view(state));
             let is_undone = |it: &Rollout| it.number == change.number;

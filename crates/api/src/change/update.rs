@@ -27,7 +27,7 @@ use crate::{
     agent::{check_variable_count, check_version},
     audit,
     files::of_agents,
-    fleet::FleetDefaults,
+    fleet::{FleetDefaults, check_allowed},
     models,
 };
 
@@ -325,6 +325,7 @@ impl Api {
         audit::name_changes(&name, &updated.fleet_fields, &updated.effects);
         let operation = Operation::ChangeFleet(op);
         // A dry run never reaches the proposer.
+        self.raft.read(|it| check_allowed(it, &operation)).map_err(|it| from_rejection(&it))?;
         if !self.proposer.allows(&operation) {
             return Err(voter_too_old(&[]));
         }

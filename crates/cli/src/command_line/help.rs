@@ -25,7 +25,7 @@ fn command_groups(path: &str) -> &'static [Group] {
         ],
         "agent" => &[
             ("Inspect", "list get logs events explain"),
-            ("Use", "send exec connect tools login"),
+            ("Use", "send exec connect tools login admit"),
             ("Run", "start stop restart move"),
             ("Define", "create update import delete"),
             ("Stored data", "home reset-config"),
@@ -59,12 +59,17 @@ const DEFINITION: &[Group] = &[
     ),
     (
         "Network and callers",
-        "network ports public-path stored-path caller remove-public-path remove-stored-path \
-         remove-caller",
+        "network ports open-port public-path stored-path caller remove-open-port \
+         remove-public-path remove-stored-path remove-caller",
     ),
     ("Placement", "node-label distinct-nodes spread-by min-version priority remove-node-label"),
     ("Reservations", "request-memory request-resting-memory request-cpus idle allow-overcommit"),
     ("Limits", "memory cpus processes open-files home-size log-size"),
+    (
+        "Bounds, for admins",
+        "max-agents max-memory max-cpus max-disk max-priority max-network max-waiting-tasks \
+         remove-bounds",
+    ),
     ("Failover", "class home home-copy-age"),
     ("Rollout", "dry-run at-once trial no-wait timeout"),
 ];

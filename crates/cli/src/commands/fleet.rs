@@ -16,6 +16,8 @@ use crate::{
     args::{Configuration, Global, pair, seconds, unique},
     client::{call, client, request_id},
     commands::{
+        agent::sheet::limits,
+        bounds::{self, BoundOptions, LimitOptions, NetworkEntry},
         budgets::{self, Limits, QuotaOptions},
         change::{
             Mask, effect,
@@ -24,7 +26,7 @@ use crate::{
         manifest::delete,
         models,
         placement::{Wants, home_rule},
-        routes,
+        purge, routes,
         secret::name_missing,
         upgrade::{Options, upgrade},
     },
@@ -87,6 +89,15 @@ pub struct Definition {
     /// an agent for anything that the agent can do.
     #[arg(long = "caller", value_name = "FLEET", value_delimiter = ',')]
     callers: Vec<String>,
+    /// Network of an agent that states none: all, internet or local [default: --max-network]
+    #[arg(long, value_parser = bounds::fleet_network)]
+    network: Option<i32>,
+    /// Limits of an agent that states none.
+    #[command(flatten)]
+    limits: LimitOptions,
+    /// The bounds.
+    #[command(flatten)]
+    bounds: BoundOptions,
 }
 
 impl Definition {
@@ -101,6 +112,9 @@ impl Definition {
         mask.extend("models", &mut fleet.models, unique("--route", self.routes)?);
         mask.set("tokens_per_day", &mut fleet.tokens_per_day, self.tokens_per_day);
         self.quota.write_fleet(fleet, mask);
+        mask.set("network", &mut fleet.network, self.network);
+        self.limits.write_fleet(fleet, mask);
+        self.bounds.write(fleet, mask);
         mask.extend("prices", &mut fleet.prices, unique("--price", self.prices)?);
         mask.add("callers", &mut fleet.callers, self.callers);
         // The cluster keeps the callers in this order.
@@ -138,6 +152,9 @@ pub struct UpdateFleet {
     /// Take no more tasks from the agents of this fleet; may be repeated
     #[arg(long, value_name = "FLEET", value_delimiter = ',')]
     remove_caller: Vec<String>,
+    /// Remove all bounds, so that deployers may change routes, keys and budgets again
+    #[arg(long, conflicts_with = "version")]
+    remove_bounds: bool,
     /// Give all agents of the fleet this version of their runtime, like 2026.9.6
     ///
     /// The HOME of each agent is saved first. An agent that does not become ready gets its previous
@@ -162,6 +179,7 @@ impl UpdateFleet {
     /// Removes from a fleet what the options name.
     fn remove(&self, fleet: &mut v1::Fleet, mask: &mut Mask) {
         let name = &self.name;
+        mask.set("bounds", &mut fleet.bounds, self.remove_bounds.then_some(None));
         mask.remove("labels", &mut fleet.labels, &self.remove_label);
         mask.remove("node_labels", &mut fleet.node_labels, &self.remove_node_label);
         mask.drop("secrets", &mut fleet.secrets, &self.remove_secret);
@@ -242,7 +260,7 @@ pub enum Fleet {
     /// Delete a fleet
     ///
     /// A fleet with agents is deleted only if you say how many agents you expect to lose. Their
-    /// HOME directories stay on disk.
+    /// HOME directories stay on disk, and the fleet's grants and secrets stay, unless you purge.
     ///
     /// Example: `fleet-cluster fleet delete shop --with-agents 12`
     #[command(aliases = ["rm", "remove", "del"])]
@@ -252,6 +270,12 @@ pub enum Fleet {
         /// Also delete the agents of the fleet, if their number is this one
         #[arg(long, value_name = "COUNT")]
         with_agents: Option<usize>,
+        /// Also end its grants, and erase its secrets, HOMEs, logs and tasks; this cannot be undone
+        ///
+        /// Needs an admin, and works for a fleet that was deleted earlier, too. The usage stays for
+        /// the bill. The cluster finishes the purge even if you interrupt the command.
+        #[arg(long)]
+        purge: bool,
         /// Longest time to wait until the agents have stopped, like 90s or 5m
         #[arg(long, default_value = "5m", value_parser = seconds, value_name = "TIME")]
         timeout: u64,
@@ -280,7 +304,7 @@ fn table(fleets: &[v1::Fleet]) -> String {
 }
 
 /// Returns a line for each known fact about a fleet.
-fn sheet(fleet: &v1::Fleet, route_health: String) -> String {
+fn sheet(fleet: &v1::Fleet, route_health: String, used: Option<v1::FleetBounds>) -> String {
     let in_force = fleet.in_force.as_ref().map(|_| {
         let name = last(&fleet.name);
         format!(
@@ -296,6 +320,9 @@ fn sheet(fleet: &v1::Fleet, route_health: String) -> String {
         ("age", age(fleet.create_time.as_ref())),
         ("only on", labels(&fleet.node_labels)),
         ("requests", requests(fleet.requests)),
+        ("limits", limits(&fleet.limits.unwrap_or_default().into())),
+        ("network", NetworkEntry(fleet.network).name().into()),
+        ("bounds", fleet.bounds.map(|it| bounds::in_words(it, used)).unwrap_or_default()),
         ("version", fleet.runtime_version.clone()),
         ("nodes", if fleet.apart { "distinct".into() } else { String::new() }),
         ("spread by", fleet.spread_by.clone()),
@@ -438,10 +465,13 @@ pub async fn run(global: &Global, command: Fleet) -> Result<ExitCode> {
             let answer = get_fleet(&client, &name).await?;
             let shown = answer.fleet.clone().unwrap_or_default();
             print(global.output, "GetFleetResponse", &answer, |_| {
-                sheet(&shown, routes::health(&answer.route_health))
+                sheet(&shown, routes::health(&answer.route_health), answer.bounds_used)
             })?;
         }
-        Fleet::Delete { name, with_agents, timeout } => {
+        Fleet::Delete { name, with_agents, timeout, purge: true } => {
+            purge::run(global, &client, &name, with_agents.unwrap_or(0), timeout).await?;
+        }
+        Fleet::Delete { name, with_agents, timeout, purge: false } => {
             delete::fleet(&client, &name, with_agents, timeout).await?;
         }
     }

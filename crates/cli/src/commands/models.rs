@@ -1,5 +1,6 @@
 //! Model routes and networks, as options and manifests state them.
 
+use super::bounds::NetworkEntry;
 use super::budgets::{Limits, needs_bills};
 use super::manifest::sets::check_known;
 use super::routes::{check_options_known, routes};
@@ -11,10 +12,11 @@ use fleet_proto::{
 };
 use tonic::Status;
 
-/// Parses the name of a network, and returns its number in the API. An empty text means `all`.
+/// Parses the name of a network, and returns its number in the API. An empty text is the default.
 pub fn network(text: &str) -> Result<i32, String> {
     match text.trim().to_lowercase().as_str() {
-        "" | "all" => Ok(Network::Unspecified.into()),
+        "" => Ok(Network::Unspecified.into()),
+        "all" => Ok(Network::All.into()),
         "internet" => Ok(Network::Internet.into()),
         "local" => Ok(Network::Local.into()),
         _ => Err(format!("network {text:?}: use all, internet or local")),
@@ -24,7 +26,8 @@ pub fn network(text: &str) -> Result<i32, String> {
 /// Returns the name of a network; empty for the default.
 pub fn network_name(network: Network) -> &'static str {
     match network {
-        Network::Unspecified | Network::All => "",
+        Network::Unspecified => "",
+        Network::All => "all",
         Network::Internet => "internet",
         Network::Local => "local",
     }
@@ -37,7 +40,7 @@ pub fn has_recent_setting(spec: &v1::AgentSpec) -> bool {
         || !spec.model.is_empty()
         || !spec.description.is_empty()
         || spec.tokens_per_day > 0
-        || !network_name(spec.network()).is_empty()
+        || matches!(spec.network(), Network::Internet | Network::Local)
 }
 
 /// Refuses a leader that would silently drop the model, the budget, the network, the description
@@ -45,6 +48,9 @@ pub fn has_recent_setting(spec: &v1::AgentSpec) -> bool {
 pub async fn check_known_for_agent(client: &Client, spec: &v1::AgentSpec) -> Result<(), Status> {
     if !spec.stored_paths.is_empty() {
         check_stored_paths_known(client).await?;
+    }
+    if !spec.open_ports.is_empty() {
+        check_open_ports_known(client).await?;
     }
     if needs_bills(None, [spec]) {
         check_bills_known(client).await?;
@@ -57,13 +63,18 @@ pub async fn check_stored_paths_known(client: &Client) -> Result<(), Status> {
     check_leader_knows(client, "`stored_paths`").await
 }
 
+/// Refuses a leader that would silently drop the open ports of an agent.
+pub async fn check_open_ports_known(client: &Client) -> Result<(), Status> {
+    check_leader_knows(client, "`open_ports`").await
+}
+
 /// Refuses a leader that would silently drop prices, or limits other than `tokens_per_day`.
 pub async fn check_bills_known(client: &Client) -> Result<(), Status> {
     check_leader_knows(client, "prices, and with no limit but `tokens_per_day`").await
 }
 
 /// Refuses a leader that does not state its rules, because such a leader lacks `settings`.
-async fn check_leader_knows(client: &Client, settings: &str) -> Result<(), Status> {
+pub(super) async fn check_leader_knows(client: &Client, settings: &str) -> Result<(), Status> {
     let request: v1::GetCallerRequest = v1::GetCallerRequest {};
     match call!(client, GrantServiceClient::get_caller, request).await {
         Ok(answer) if answer.leader_rules > 0 => Ok(()),
@@ -85,6 +96,7 @@ pub fn has_recent_fleet_setting(fleet: &v1::Fleet) -> bool {
 /// Refuses a leader that would silently drop the routes, the budget or the callers of a fleet.
 pub async fn check_known_for_fleet(client: &Client, fleet: &v1::Fleet) -> Result<(), Status> {
     check_options_known(client, fleet).await?;
+    super::bounds::check_known(client, fleet).await?;
     if needs_bills(Some(fleet), []) {
         check_bills_known(client).await?;
     }
@@ -92,17 +104,26 @@ pub async fn check_known_for_fleet(client: &Client, fleet: &v1::Fleet) -> Result
 }
 
 /// Warns if an agent is to lose its budget, or to reach more addresses than now.
-pub fn warn_of_lost_limits(agent: &str, present: &v1::AgentSpec, stated: &v1::AgentSpec) {
+pub fn warn_of_lost_limits(
+    agent: &str,
+    fleet: &v1::Fleet,
+    present: &v1::AgentSpec,
+    stated: &v1::AgentSpec,
+) {
     Limits::of_agent(present).announce(&format!("agent {agent}"), &Limits::of_agent(stated));
-    let [old, new] = [present, stated].map(|spec| network_name(spec.network()));
-    if !old.is_empty() && old != new && new != "local" {
-        let new = if new.is_empty() { "all" } else { new };
+    let choices: [i32; 3] =
+        [stated.network, fleet.network, fleet.bounds.map_or(0, |it| it.network)];
+    let new: &str =
+        choices.into_iter().find(|it| *it != 0).map_or("all", |it| NetworkEntry(it).name());
+    let old: &str = network_name(present.network());
+    if matches!(old, "internet" | "local") && old != new && new != "local" {
         eprintln!("warning: agent {agent} is to get the network {new} in place of {old}");
     }
 }
 
 /// Says how the routes of a fleet are to change, because they decide where its keys go.
 pub fn name_new_routes(fleet: &str, present: &v1::Fleet, stated: &v1::Fleet) {
+    super::bounds::announce(fleet, present, stated);
     Limits::of_fleet(present).announce(&format!("fleet {fleet}"), &Limits::of_fleet(stated));
     for (name, old) in
         present.models.iter().filter(|(name, old)| stated.models.get(*name) != Some(old))

@@ -261,6 +261,7 @@ impl FleetService for Cluster {
         get_files GetFilesRequest GetFilesResponse
         list_fleets ListFleetsRequest ListFleetsResponse
         delete_fleet DeleteFleetRequest DeleteFleetResponse
+        purge_fleet PurgeFleetRequest PurgeFleetResponse
     }
 }
 

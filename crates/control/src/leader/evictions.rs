@@ -281,7 +281,13 @@ mod tests {
         let mut state = State::default();
         let operations = [Operation::InitCluster(init), Operation::SetSchedulable(drain)];
         for (index, operation) in (1..).zip(operations) {
-            let command = Command { at: Timestamp(1), request: None, operation, audit: None };
+            let command = Command {
+                at: Timestamp(1),
+                request: None,
+                operation,
+                audit: None,
+                by_admin: false,
+            };
             apply(&mut state, index, &command).unwrap();
         }
         let left = |number, evidence, from| Agent {

@@ -134,6 +134,13 @@ impl Ledger {
         self.books().earlier.clear();
     }
 
+    /// Forgets the reports and the cached sums of some fleets.
+    pub(super) fn forget_fleets(&self, is_chosen: impl Fn(&FleetName) -> bool) {
+        let mut books: MutexGuard<'_, Books> = self.books();
+        books.uncommitted.retain(|(_, agent), _| !is_chosen(&agent.fleet));
+        books.earlier.retain(|fleet, _| !is_chosen(fleet));
+    }
+
     /// Returns the usage of a fleet on the day `today` and in its month.
     pub fn spending(&self, state: &State, fleet: &FleetName, today: Day) -> Spending {
         let mut books: MutexGuard<'_, Books> = self.books();

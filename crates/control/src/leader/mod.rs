@@ -11,6 +11,7 @@
 //! - `backups/` makes backups to the target.
 //! - `tasks/` gives tasks to agents, and fires schedules.
 //! - `usage.rs` commits the tokens that agents have used, and `ledger.rs` sums them up.
+//! - `purges.rs` carries the purges of fleets through.
 //! - `links.rs` looks for blocked ports and wrong clocks.
 //! - `hosts/` assigns agents to the hosts, and receives their reports.
 //!
@@ -35,6 +36,7 @@ pub mod links;
 mod meeting;
 mod outages;
 mod placing;
+mod purges;
 mod raft_members;
 pub mod tasks;
 mod usage;
@@ -123,6 +125,7 @@ impl Leader {
             self.leases.begin_term(self.raft.since_predecessors(term), &self.timing);
             self.leases.note_outage(self.raft.outage_before(term));
             self.observed.clear();
+            self.raft.read(|state| self.meters.forget_purged(state));
             self.copies.clear();
             self.observed.turns.reset(&self.timers);
             tracing::info!(raft.term = term, "this node leads");
@@ -143,6 +146,7 @@ impl Leader {
             loops.spawn(tasks::schedules::run(leader.clone()));
             loops.spawn(tasks::preparing::run(leader.clone()));
             loops.spawn(usage::run(leader.clone()));
+            loops.spawn(purges::run(leader.clone()));
             loops.spawn(meeting::run(leader.clone()));
             loops.spawn(hosts::run(leader, term));
             while status.is_leader && status.term == term {

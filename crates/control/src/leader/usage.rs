@@ -5,7 +5,11 @@
 
 use std::{collections::BTreeMap, sync::Mutex, time::Duration};
 
-use fleet_core::{Operation, State, model::Usage, rules::RULES_OF_BILLS};
+use fleet_core::{
+    Operation, State,
+    model::{PurgeStage, Usage},
+    rules::RULES_OF_BILLS,
+};
 use fleet_proto::{
     convert::usage::parse_tally,
     host::{Counter, Reserved},
@@ -58,11 +62,21 @@ impl Meters {
                 let usage: Option<Usage> = self.ledger.get(state, Day(day), &agent);
                 usage.is_some_and(|it| it.runs.iter().any(|(known, _)| *known == run))
             };
-            if day <= tomorrow && (may_report(state, node, &agent) || is_known()) {
+            let is_accepted: bool = match state.tenancy(&agent.fleet) {
+                // A purge forgets where the agents were, and takes a last report from each node.
+                Some(it) if it.stage == PurgeStage::Nodes => it.nodes.contains(&node),
+                _ => may_report(state, node, &agent) || is_known(),
+            };
+            if day <= tomorrow && is_accepted {
                 let runs = vec![(run, parse_tally(counts, lines))];
                 self.ledger.note(&Usage { day: Day(day), agent, runs });
             }
         }
+    }
+
+    /// Forgets reports from an earlier term that may belong to a fleet that was purged since.
+    pub(super) fn forget_purged(&self, state: &State) {
+        self.ledger.forget_fleets(|fleet| state.tenancy(fleet).is_some_and(|it| it.purge > 0));
     }
 
     /// Replaces the reservations of a node.

@@ -67,6 +67,10 @@ pub fn apply_by(
             Err(Rejection::RequestIdReused(request.id.clone()))
         };
     }
+    commands::check_not_purging(state, &command.operation)?;
+    if !command.by_admin {
+        commands::check_authority(state, &command.operation)?;
+    }
     let context = Context { rules, revision, at: command.at };
     let outcome = command.operation.behaviour().apply(state, context)?;
     state.forget_events();

@@ -191,6 +191,7 @@ impl ChangeFleet {
             undoes: 0,
         };
         let number = draft.edit(&edit, now)?;
+        super::bounds::check_edited(state, &draft)?;
         Ok(Rehearsed { draft, number })
     }
 }

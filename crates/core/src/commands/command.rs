@@ -22,6 +22,8 @@ pub struct Command {
     pub operation: Operation,
     /// Entry for the audit, which the state gets if the operation takes effect.
     pub audit: Option<Box<AuditNote>>,
+    /// True if an admin's call has caused the command, which may then change bounds.
+    pub by_admin: bool,
 }
 
 /// An idempotency key with the request that it belongs to.

@@ -11,7 +11,7 @@ use fleet_types::{
 
 use crate::{
     capacity::Dimension,
-    commands::{Admission, Apply, Context, Outcome, admission, single_change},
+    commands::{Admission, Apply, Context, Outcome, admission, bounds, single_change},
     model::{
         Agent, AgentSpec, ChangeState, Desired, Evidence, HomeMode, Lifecycle, Rollout, Shared,
         Wants,
@@ -140,7 +140,10 @@ pub(crate) fn check_all(state: &State, op: &CreateAgents) -> Result<(), Rejectio
     if op.agents.len() > AGENTS_PER_CALL_MAX {
         return Err(Rejection::LimitReached { what: "agents a call", limit: AGENTS_PER_CALL_MAX });
     }
-    check_drafts(state, core::iter::once((&op.fleet, op.agents.as_slice())), op.admission)
+    check_drafts(state, core::iter::once((&op.fleet, op.agents.as_slice())), Admission::Unchecked)?;
+    let new: Vec<&AgentDraft> = op.agents.iter().collect();
+    bounds::check_new_agents(state, &op.fleet, &state.require_fleet(&op.fleet)?.models, &new)?;
+    admission::check(state, op.agents.iter(), op.admission)
 }
 
 /// Returns the first reason why agents of several fleets cannot be created. Does not limit the

@@ -1,6 +1,9 @@
 //! Creates fleets and agents together: all of them, or none.
 
-use alloc::{collections::BTreeSet, vec::Vec};
+use alloc::{
+    collections::{BTreeMap, BTreeSet},
+    vec::Vec,
+};
 
 use fleet_types::{
     FleetName,
@@ -9,8 +12,10 @@ use fleet_types::{
 
 use crate::{
     commands::{
-        Admission, AgentDraft, Apply, Context, CreateFleet, Outcome, create_agents, create_fleet,
+        Admission, AgentDraft, Apply, Context, CreateFleet, Outcome, admission, bounds,
+        create_agents, create_fleet,
     },
+    model::Models,
     rejection::Rejection,
     rules::RULES_OF_TOGETHER,
     state::State,
@@ -51,8 +56,40 @@ impl Apply for CreateAll {
     }
 }
 
+impl CreateAll {
+    /// Checks the command as if existing fleets already had the `planned` bounds and routes.
+    ///
+    /// # Errors
+    /// Returns the [`Rejection`] that the command would end in.
+    pub fn check_with<'a>(
+        &'a self,
+        state: &'a State,
+        mut planned: BTreeMap<&'a FleetName, &'a Models>,
+    ) -> Result<(), Rejection> {
+        check_definitions(state, self)?;
+        planned.extend(self.fleets.iter().map(|it| (&it.fleet, &it.models)));
+        // A command may name a fleet several times.
+        let mut new: BTreeMap<&FleetName, Vec<&AgentDraft>> = BTreeMap::new();
+        for (fleet, drafts) in &self.agents {
+            new.entry(fleet).or_default().extend(drafts);
+        }
+        for (fleet, drafts) in new {
+            let models: &Models = match planned.get(fleet) {
+                Some(models) => models,
+                None => &state.require_fleet(fleet)?.models,
+            };
+            bounds::check_new_agents(state, fleet, models, &drafts)?;
+        }
+        admission::check(state, self.agents.iter().flat_map(|(_, drafts)| drafts), self.admission)
+    }
+}
+
 /// Returns the first reason why the fleets and agents cannot be made.
 pub(crate) fn check(state: &State, op: &CreateAll) -> Result<(), Rejection> {
+    op.check_with(state, BTreeMap::new())
+}
+
+fn check_definitions(state: &State, op: &CreateAll) -> Result<(), Rejection> {
     if op.fleets.is_empty() && op.agents.is_empty() {
         return Err(Rejection::NoAgents);
     }
@@ -77,5 +114,5 @@ pub(crate) fn check(state: &State, op: &CreateAll) -> Result<(), Rejection> {
         return Err(Rejection::FleetUnknown(unknown.clone()));
     }
     let drafts = op.agents.iter().map(|(fleet, drafts)| (fleet, drafts.as_slice()));
-    create_agents::check_drafts(state, drafts, op.admission)
+    create_agents::check_drafts(state, drafts, Admission::Unchecked)
 }

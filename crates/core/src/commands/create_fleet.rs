@@ -70,7 +70,7 @@ pub(crate) fn check(state: &State, op: &CreateFleet) -> Result<(), Rejection> {
     if op.ports > 0 {
         super::create_agents::check_block(op.ports)?;
     }
-    Ok(())
+    super::bounds::check_defaults(state, &op.fleet, &op.models, op.priority, &op.secrets)
 }
 
 /// Refuses a fleet that names too many secrets.

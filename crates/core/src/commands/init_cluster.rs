@@ -14,7 +14,7 @@ use crate::{
         Schedulable,
     },
     rejection::Rejection,
-    rules::{RULES_OF_FIRST_RELEASE, RULES_OF_UIDS},
+    rules::{RULES_OF_FIRST_RELEASE, RULES_OF_SEPARATION, RULES_OF_UIDS},
     state::State,
 };
 
@@ -58,6 +58,7 @@ impl Apply for InitCluster {
             recovery: Recovery::default(),
             revision,
             certificates_ended: None,
+            separates_fleets: rules >= RULES_OF_SEPARATION,
         });
         state.put_node(Node {
             id: self.node,
@@ -106,7 +107,8 @@ mod tests {
             storage: String::new(),
         };
         let operation = Operation::InitCluster(init);
-        let command = Command { at: Timestamp(1), request: None, operation, audit: None };
+        let command =
+            Command { at: Timestamp(1), request: None, operation, audit: None, by_admin: false };
         for (rules, first) in [(1, 2_000_000), (5, 2_000_000), (RULES, 1_879_048_192)] {
             let mut state = State::default();
             apply_by(rules, &mut state, 1, &command).unwrap();

@@ -13,7 +13,9 @@ pub(crate) mod access;
 pub(crate) mod admission;
 pub(crate) mod admit_node;
 pub(crate) mod apply;
+mod authority;
 pub(crate) mod backups;
+mod bounds;
 pub(crate) mod change_fleet;
 pub(crate) mod command;
 pub(crate) mod confirm_stopped;
@@ -34,6 +36,7 @@ pub(crate) mod init_cluster;
 pub(crate) mod note_backup;
 pub(crate) mod notifiers;
 pub(crate) mod place_agents;
+mod purge_fleet;
 pub(crate) mod purge_home;
 pub(crate) mod quarantine_ports;
 pub(crate) mod record_outage;
@@ -51,6 +54,7 @@ pub(crate) mod restart_agent;
 pub(crate) mod revoke_token;
 pub(crate) mod roll_agents;
 pub(crate) mod schedules;
+pub(crate) mod separate_fleets;
 pub(crate) mod set_agent_desired;
 pub(crate) mod set_move_policy;
 pub(crate) mod set_node_address;
@@ -75,6 +79,7 @@ pub use apply::{
     check_create_all, check_drafts, check_register, check_wants, is_parked_anew, is_restarted_anew,
     is_without_version,
 };
+pub use authority::{check_authority, check_secret_authority};
 pub use backups::{NoteBackupRun, RequestBackup, SetBackupTarget};
 pub use change_fleet::{ChangeFleet, ChangedAgent, Rehearsed, keep_version, latest_change};
 pub(crate) use command::{Apply, Context};
@@ -95,6 +100,7 @@ pub use init_cluster::InitCluster;
 pub use note_backup::NoteBackup;
 pub use notifiers::{CreateNotifier, DeleteNotifier, RecordTold};
 pub use place_agents::PlaceAgents;
+pub use purge_fleet::{ConfirmFleetPurged, ContinuePurge, PurgeFleet, check_not_purging};
 pub use purge_home::{ConfirmPurged, PurgeHome};
 pub use quarantine_ports::QuarantinePorts;
 pub use record_outage::RecordOutage;
@@ -112,6 +118,7 @@ pub use restart_agent::RestartAgent;
 pub use revoke_token::RevokeToken;
 pub use roll_agents::{RollAgents, RolledAgent};
 pub use schedules::{DeleteSchedule, FireSchedule, PauseSchedule, SetSchedule};
+pub use separate_fleets::SeparateFleets;
 pub use set_agent_desired::SetAgentDesired;
 pub use set_move_policy::SetMovePolicy;
 pub use set_node_address::SetNodeAddress;
@@ -228,6 +235,8 @@ pub enum Operation {
     RevokeGrant(RevokeGrant),
     /// Refuses the certificates of operators from now on.
     EndCertificates(EndCertificates),
+    /// Switches the separation of fleets on or off.
+    SeparateFleets(SeparateFleets),
     /// Changes nothing but the audit.
     RecordAccess(RecordAccess),
     /// Records the tokens that agents have used.
@@ -266,6 +275,12 @@ pub enum Operation {
     RemoveWebhook(RemoveWebhook),
     /// See [`CountWebhooks`].
     CountWebhooks(CountWebhooks),
+    /// See [`PurgeFleet`].
+    PurgeFleet(PurgeFleet),
+    /// See [`ContinuePurge`].
+    ContinuePurge(ContinuePurge),
+    /// See [`ConfirmFleetPurged`].
+    ConfirmFleetPurged(ConfirmFleetPurged),
 }
 
 impl Operation {
@@ -275,6 +290,7 @@ impl Operation {
         self.behaviour().min_rules()
     }
 
+    #[expect(clippy::too_many_lines, reason = "one line an operation")]
     fn behaviour(&self) -> &dyn Apply {
         match self {
             Self::InitCluster(op) => op,
@@ -326,6 +342,7 @@ impl Operation {
             Self::CreateGrant(op) => op,
             Self::RevokeGrant(op) => op,
             Self::EndCertificates(op) => op,
+            Self::SeparateFleets(op) => op,
             Self::RecordAccess(op) => op,
             Self::RecordUsage(op) => op,
             Self::CreateNotifier(op) => op,
@@ -345,6 +362,9 @@ impl Operation {
             Self::StoreWebhook(op) => op,
             Self::RemoveWebhook(op) => op,
             Self::CountWebhooks(op) => op,
+            Self::PurgeFleet(op) => op,
+            Self::ContinuePurge(op) => op,
+            Self::ConfirmFleetPurged(op) => op,
         }
     }
 }

@@ -221,7 +221,9 @@ impl FleetDraft<'_> {
             return Err(Rejection::UndoLacksSecret { fleet: name, name: missing });
         }
         edit.fleet = Some(fleet);
-        self.edit(&edit, now)?.ok_or(Rejection::NothingToUndo { fleet: name, number })
+        let undo: Option<u64> = self.edit(&edit, now)?;
+        super::bounds::check_edited(state, self)?;
+        undo.ok_or(Rejection::NothingToUndo { fleet: name, number })
     }
 }
 

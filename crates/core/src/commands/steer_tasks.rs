@@ -148,6 +148,7 @@ impl Apply for RetryTasks {
         check_predecessors(state, fleet, &first.terms)?;
         let agents = tasks.iter().map(|task| Ok(live_agent(state, &task.agent)?.id.clone()));
         let agents: Vec<AgentId> = agents.collect::<Result<_, Rejection>>()?;
+        super::bounds::check_tasks(state, &self.fleet, agents.len())?;
         check_queues(state, &agents)?;
 
         for task in tasks {

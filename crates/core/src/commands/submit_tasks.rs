@@ -153,6 +153,7 @@ impl Apply for SubmitTasks {
         let delegate = |caller| delegation::check(state, caller, &agents[0], self.id, context.at);
         let delegation = self.caller.as_ref().map(delegate).transpose()?;
         check_predecessors(state, &self.fleet, &self.terms)?;
+        super::bounds::check_tasks(state, &self.fleet, agents.len())?;
         check_queues(state, &agents)?;
         state.check_text_room(&self.fleet, self.sealed.len())?;
 

@@ -174,6 +174,11 @@ pub enum EventKind {
         /// The new setting.
         schedulable: Schedulable,
     },
+    /// A fleet was purged, with the events of its agents.
+    FleetPurged {
+        /// Name of the fleet.
+        fleet: fleet_types::FleetName,
+    },
     /// The node was removed.
     NodeRemoved {
         /// Name of the removed node; empty in old events.
@@ -269,6 +274,7 @@ impl EventKind {
             | Self::NodeFenced { .. }
             | Self::NodeScheduling { .. }
             | Self::NodeRemoved { .. }
+            | Self::FleetPurged { .. }
             | Self::RoleChanged { .. }
             | Self::NodeHeld { .. }
             | Self::HoldEnded

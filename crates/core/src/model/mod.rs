@@ -7,6 +7,7 @@
 mod agent;
 mod audit;
 mod backups;
+mod bounds;
 mod bundle;
 mod change;
 mod cluster;
@@ -28,6 +29,7 @@ mod secret;
 mod spec_fields;
 mod tally;
 mod task;
+mod tenancy;
 mod token;
 mod usage;
 mod webhook;
@@ -38,6 +40,7 @@ pub use agent::{
 };
 pub use audit::{AuditEntry, AuditNote, fleet_in};
 pub use backups::{BackupChecks, BackupRun, BackupTarget, Backups, Retention};
+pub use bounds::{AgentDefaults, Bounds, Summed};
 pub use bundle::{Bundle, BundleFile, Shared};
 pub use change::{Change, ChangeState, Cost, FleetDefinition};
 pub use cluster::{Cluster, MovePolicy, MoveRule, PlacementPolicy, Recovery};
@@ -68,6 +71,7 @@ pub use tally::{Tally, UsageLine};
 pub use task::{
     Attempt, AttemptEnd, Delegation, Task, TaskReason, TaskState, TaskTerms, TaskText, TextKey,
 };
+pub use tenancy::{PurgeStage, Tenancy};
 pub use token::JoinToken;
 pub use usage::{TokenCounts, Usage};
 pub use webhook::{Webhook, WebhookCounts, WebhookFailures, WebhookFate};
@@ -127,6 +131,8 @@ pub enum Key {
     Webhook(AgentId, u64),
     /// The counts of an agent's webhooks.
     WebhookCounts(AgentId),
+    /// The facts about the name of a fleet.
+    Tenancy(FleetName),
 }
 
 /// A record of any type, which is the unit of storage and of snapshots.
@@ -181,6 +187,8 @@ pub enum Record {
     Webhook(Webhook),
     /// The counts of an agent's webhooks.
     WebhookCounts(AgentId, Box<WebhookCounts>),
+    /// The facts about the name of a fleet.
+    Tenancy(Tenancy),
 }
 
 impl Record {
@@ -195,6 +203,7 @@ impl Record {
             Self::Schedule(schedule) => Key::Schedule(schedule.key()),
             Self::Webhook(webhook) => Key::Webhook(webhook.agent.clone(), webhook.serial),
             Self::WebhookCounts(agent, _) => Key::WebhookCounts(agent.clone()),
+            Self::Tenancy(tenancy) => Key::Tenancy(tenancy.fleet.clone()),
             Self::Grant(grant) => Key::Grant(grant.name.clone()),
             Self::Audit(entry) => Key::Audit(entry.serial),
             Self::MonthlyUsage(usage) => Key::MonthlyUsage(usage.day, usage.agent.clone()),

@@ -5,10 +5,13 @@ use alloc::{collections::BTreeMap, string::String, vec::Vec};
 use fleet_types::{AgentId, FleetName, RouteName, SecretName};
 
 use super::RouteOptions;
-use super::{Prices, Quota};
+use super::{AgentDefaults, Bounds, Prices, Quota};
 use crate::{
     model::AgentSpec,
-    rules::{RULES_OF_BILLS, RULES_OF_MODELS, RULES_OF_ROUTE_OPTIONS, RULES_OF_TASKS, needed_if},
+    rules::{
+        RULES_OF_BILLS, RULES_OF_BOUNDS, RULES_OF_MODELS, RULES_OF_ROUTE_OPTIONS, RULES_OF_TASKS,
+        needed_if,
+    },
 };
 
 /// The format of the calls to a provider.
@@ -51,10 +54,9 @@ impl ModelRoute {
     }
 }
 
-/// The routes, the budget and the callers of a fleet.
+/// The routes, the budget, the callers and the bounds of a fleet.
 ///
-/// They govern the calls that agents make to the entry of their node, so a change restarts no
-/// agent.
+/// A change of these settings takes effect at once, and restarts no agent.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Models {
     /// The routes by name.
@@ -67,6 +69,10 @@ pub struct Models {
     pub prices: Prices,
     /// Fleets whose agents may give tasks to the agents of this fleet, sorted by name.
     pub callers: Vec<FleetName>,
+    /// The most that the fleet may use. Bounds also reserve routes, prices and budgets for admins.
+    pub bounds: Option<Bounds>,
+    /// Network and limits for agents that do not state their own.
+    pub defaults: AgentDefaults,
 }
 
 impl Models {
@@ -74,6 +80,8 @@ impl Models {
     pub fn min_rules(&self) -> u32 {
         needed_if(*self != Self::default(), RULES_OF_MODELS)
             .max(self.quota.min_rules())
+            .max(needed_if(self.bounds.is_some(), RULES_OF_BOUNDS))
+            .max(needed_if(self.defaults != AgentDefaults::default(), RULES_OF_BOUNDS))
             .max(needed_if(!self.prices.0.is_empty(), RULES_OF_BILLS))
             .max(needed_if(self.has_route_options(), RULES_OF_ROUTE_OPTIONS))
             .max(needed_if(!self.callers.is_empty(), RULES_OF_TASKS))

@@ -165,6 +165,7 @@ impl Parts for AgentSpec {
             shared,
             public_paths,
             stored_paths,
+            open_ports,
             ports,
             labels,
             limits,
@@ -192,6 +193,7 @@ impl Parts for AgentSpec {
         offer_shared(shared, &other.shared, chooser);
         chooser.pairs("spec.public_paths", public_paths, &other.public_paths);
         chooser.field("spec.stored_paths", stored_paths, &other.stored_paths);
+        chooser.field("spec.open_ports", open_ports, &other.open_ports);
         offer_limits(limits, &other.limits, chooser);
         // Labels are one part, because a mixture of two sets could exceed their limit.
         chooser.field("spec.labels", labels, &other.labels);
@@ -265,13 +267,16 @@ impl Parts for FleetSpec {
     #[deny(unused_variables, reason = "each field needs a row")]
     fn offer(&mut self, other: &Self, chooser: &mut Chooser<'_>) {
         let Self { settings, shared, labels, wants, ports, priority, models } = self;
-        let Models { routes, tokens_per_day, quota, prices, callers } = models;
+        let Models { routes, tokens_per_day, quota, prices, callers, bounds, defaults } = models;
         settings.offer(&other.settings, chooser);
         offer_shared(shared, &other.shared, chooser);
         chooser.field("fleet.labels", labels, &other.labels);
         chooser.field("fleet.wants", wants, &other.wants);
         chooser.field("fleet.ports", ports, &other.ports);
         chooser.field("fleet.priority", priority, &other.priority);
+        chooser.field("fleet.bounds", bounds, &other.models.bounds);
+        chooser.field("fleet.network", &mut defaults.network, &other.models.defaults.network);
+        chooser.field("fleet.limits", &mut defaults.limits, &other.models.defaults.limits);
         chooser.map("fleet.models", routes, &other.models.routes);
         chooser.field("fleet.tokens_per_day", tokens_per_day, &other.models.tokens_per_day);
         offer_quota("fleet", quota, &other.models.quota, chooser);
@@ -306,6 +311,9 @@ pub(crate) fn may_fail(part: &str) -> bool {
     const HARMLESS: &[&str] = &[
         "spec.description",
         "fleet.callers",
+        "fleet.bounds",
+        "fleet.network",
+        "fleet.limits",
         "spec.tokens_per_day",
         "fleet.models",
         "fleet.tokens_per_day",
@@ -322,6 +330,7 @@ pub(crate) fn may_fail(part: &str) -> bool {
         "spec.priority",
         "spec.public_paths",
         "spec.stored_paths",
+        "spec.open_ports",
         "fleet.labels",
         "fleet.wants",
         "fleet.ports",

@@ -33,6 +33,7 @@ pub(crate) mod secrets;
 mod table;
 mod tables;
 pub(crate) mod tasks;
+mod tenancies;
 pub(crate) mod usage;
 mod webhooks;
 
@@ -53,7 +54,7 @@ use crate::{
     index::Index,
     model::{
         Agent, Cluster, EventGroup, EventKind, Fleet, Home, JoinToken, Key, Lifecycle, Node,
-        NodeStatus, PendingReason, PlacementPolicy, Record, RequestRecord,
+        NodeStatus, PendingReason, PlacementPolicy, PurgeStage, Record, RequestRecord,
     },
     rejection::Rejection,
     rules::{RULES, RULES_OF_DESCENT, RULES_OF_HOMES},
@@ -69,6 +70,7 @@ pub struct State {
     events_by_kind: BTreeMap<EventGroup, VecDeque<u64>>,
     homes_by_age: BTreeSet<(Revision, AgentId)>,
     audit_by_caller: BTreeMap<String, VecDeque<u64>>,
+    purging: BTreeSet<FleetName>,
     task_index: TaskIndex,
     webhook_sizes: WebhookSizes,
     index: Index,
@@ -96,6 +98,8 @@ impl State {
         for (serial, entry) in state.tables.audit.iter() {
             state.audit_by_caller.entry(entry.note.caller.clone()).or_default().push_back(*serial);
         }
+        let purges = state.tables.tenancies.values().filter(|it| it.stage != PurgeStage::Idle);
+        state.purging = purges.map(|it| it.fleet.clone()).collect();
         state.task_index = TaskIndex::of(&state.tables);
         state.tables.webhooks.values().for_each(|it| state.webhook_sizes.note(it, true));
         let policy = state.placement_policy();
@@ -331,6 +335,7 @@ impl State {
     }
 
     pub(crate) fn put_fleet(&mut self, fleet: Fleet) {
+        self.note_bounds(&fleet);
         self.tables.fleets.insert(fleet.name.clone(), fleet);
     }
 

@@ -20,6 +20,7 @@ impl State {
     /// Returns whether the files that the agent with `uid` left under a name are to be erased.
     pub fn is_purged(&self, agent: &AgentId, uid: u32) -> bool {
         self.purges().get(agent).is_some_and(|purge| uid < purge.below_uid)
+            || self.is_of_purged_fleet(&agent.fleet, uid)
     }
 
     /// Stores a purge, or forgets a purge that waits for no node any more.

@@ -185,6 +185,7 @@ pub fn recovered(before: &State, how: &Circumstances) -> State {
             | Record::Schedule(_)
             | Record::Webhook(_)
             | Record::WebhookCounts(..)
+            | Record::Tenancy(_)
             | Record::Token(_)
             | Record::Request(_)
             | Record::Quarantine(_)

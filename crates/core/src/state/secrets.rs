@@ -78,6 +78,7 @@ impl State {
     }
 
     pub(crate) fn remove_secret(&mut self, fleet: &FleetName, name: &SecretName) {
+        self.forget_key(fleet, name);
         self.tables.secrets.remove(&(fleet.clone(), name.clone()));
     }
 }

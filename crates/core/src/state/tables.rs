@@ -14,7 +14,7 @@ use crate::{
     model::{
         Agent, AuditEntry, Backups, Bundle, Cluster, Event, Fleet, Grant, Home, JoinToken, Key,
         Node, Notifier, Purge, Quarantine, Record, RequestRecord, Schedule, ScheduleKey, Secret,
-        Task, TaskText, TextKey, Usage, Webhook, WebhookCounts,
+        Task, TaskText, Tenancy, TextKey, Usage, Webhook, WebhookCounts,
     },
     state::table::Table,
 };
@@ -45,6 +45,7 @@ pub(super) struct Tables {
     pub(super) texts: Table<TextKey, TaskText>,
     pub(super) schedules: Table<ScheduleKey, Box<Schedule>>,
     pub(super) webhooks: Table<(AgentId, u64), Webhook>,
+    pub(super) tenancies: Table<FleetName, Tenancy>,
     pub(super) webhook_counts: Table<AgentId, Box<WebhookCounts>>,
 }
 
@@ -75,6 +76,7 @@ impl Tables {
         let mut schedules = Vec::new();
         let mut webhooks: Vec<((AgentId, u64), Webhook)> = Vec::new();
         let mut webhook_counts: Vec<(AgentId, Box<WebhookCounts>)> = Vec::new();
+        let mut tenancies: Vec<(FleetName, Tenancy)> = Vec::new();
         for record in records {
             match record {
                 Record::Cluster(it) => cluster.push(((), it)),
@@ -89,6 +91,7 @@ impl Tables {
                 Record::Home(it) => homes.push((it.agent.clone(), it)),
                 Record::Bundle(it) => bundles.push(((it.fleet.clone(), it.digest.clone()), it)),
                 Record::Secret(it) => secrets.push(((it.fleet.clone(), it.name.clone()), it)),
+                Record::Tenancy(it) => tenancies.push((it.fleet.clone(), it)),
                 Record::Purge(it) => purges.push((it.agent.clone(), it)),
                 Record::Grant(it) => grants.push((it.name.clone(), it)),
                 Record::Audit(it) => audit.push((it.serial, it)),
@@ -125,6 +128,7 @@ impl Tables {
             texts: Table::restore(texts),
             schedules: Table::restore(schedules),
             webhooks: Table::restore(webhooks),
+            tenancies: Table::restore(tenancies),
             webhook_counts: Table::restore(webhook_counts),
         }
     }
@@ -154,6 +158,7 @@ impl Tables {
             texts,
             schedules,
             webhooks,
+            tenancies,
             webhook_counts,
         } = self;
         core::iter::empty()
@@ -178,6 +183,7 @@ impl Tables {
             .chain(texts.values().cloned().map(Record::TaskText))
             .chain(schedules.values().cloned().map(Record::Schedule))
             .chain(webhooks.values().cloned().map(Record::Webhook))
+            .chain(tenancies.values().cloned().map(Record::Tenancy))
             .chain(
                 webhook_counts.iter().map(|(id, it)| Record::WebhookCounts(id.clone(), it.clone())),
             )
@@ -216,6 +222,7 @@ impl Tables {
             }
             Key::Event(serial) => self.events.get(serial).cloned().map(Record::Event),
             Key::Home(agent) => self.homes.get(agent).cloned().map(Record::Home),
+            Key::Tenancy(fleet) => self.tenancies.get(fleet).cloned().map(Record::Tenancy),
             Key::Purge(agent) => self.purges.get(agent).cloned().map(Record::Purge),
             Key::Bundle(fleet, digest) => {
                 self.bundles.get(&(fleet.clone(), digest.clone())).cloned().map(Record::Bundle)
@@ -251,6 +258,7 @@ impl Tables {
             texts,
             schedules,
             webhooks,
+            tenancies,
             webhook_counts,
         } = self;
         let mut keys = Vec::new();
@@ -277,6 +285,7 @@ impl Tables {
         keys.extend(schedules.take_changed().map(Key::Schedule));
         keys.extend(webhooks.take_changed().map(|(agent, serial)| Key::Webhook(agent, serial)));
         keys.extend(webhook_counts.take_changed().map(Key::WebhookCounts));
+        keys.extend(tenancies.take_changed().map(Key::Tenancy));
         keys.into_iter().collect()
     }
 }

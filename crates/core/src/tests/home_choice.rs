@@ -49,7 +49,7 @@ fn copy(node: NodeId, generation: u64, behind_ms: u64) -> KnownHome {
 }
 
 fn homes(known: Vec<KnownHome>) -> Homes {
-    Homes { known: [(id(), known)].into(), is_complete: true }
+    Homes { known: [(id(), known)].into(), is_complete: true, unheard: vec![] }
 }
 
 /// Loses the node of the agent while these HOMEs are known.
@@ -64,6 +64,7 @@ fn lose(state: &mut State, homes: &Homes) {
         request: None,
         operation: Operation::FenceNode(fence),
         audit: None,
+        by_admin: false,
     };
     apply(state, 3_000, &fence).unwrap();
     assert_eq!(state.agent(&id()).unwrap().left, LEFT);
@@ -207,7 +208,8 @@ fn an_agent_whose_node_lost_its_home_gets_a_copy_or_waits() {
 
 /// Deletes the agent at [`LEFT`], and creates its name again without a node.
 fn create_again(state: &mut State, home: HomePolicy) {
-    let at_left = |operation| Command { at: LEFT, request: None, operation, audit: None };
+    let at_left =
+        |operation| Command { at: LEFT, request: None, operation, audit: None, by_admin: false };
     let agent = state.agent(&id()).unwrap().clone();
     let node = agent.placement.unwrap().node;
     let epoch = state.nodes()[&node].epoch;
@@ -275,4 +277,25 @@ fn a_state_of_an_earlier_cluster_never_beats_a_state_of_this_cluster() {
     let old = KnownHome { owner: Owner::OtherCluster(9), is_copy: false, ..copy(nodes[2], 3, 0) };
     lose(&mut state, &homes(vec![old, copy(nodes[1], 1, 2_000)]));
     assert_eq!(placed(&state), Some((nodes[1], None)));
+}
+
+#[test]
+fn no_agent_starts_empty_while_a_live_node_has_not_reported() {
+    let (mut state, nodes) = with_agent(HomePolicy { mode: None, age_max_s: 2_000 });
+    let unheard = |node| Homes { unheard: vec![node], ..homes(vec![]) };
+    let mut without_copy = state.clone();
+    lose(&mut without_copy, &unheard(nodes[0]));
+    assert!(placed(&without_copy).is_some(), "nobody expects a report of the lost node");
+
+    lose(&mut state, &unheard(nodes[2]));
+    assert_eq!(state.agent(&id()).unwrap().pending, Some(PendingReason::HomeAway));
+    place(&mut state, &homes(vec![copy(nodes[2], 1, 200)]));
+    assert_eq!(placed(&state), Some((nodes[2], None)));
+
+    let (mut state, nodes) = with_agent(follow());
+    create_again(&mut state, follow());
+    place(&mut state, &unheard(nodes[0]));
+    assert_eq!(placed(&state), None, "the silent node has the HOME of the deleted agent");
+    place(&mut state, &homes(vec![]));
+    assert!(placed(&state).is_some());
 }

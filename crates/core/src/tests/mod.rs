@@ -3,6 +3,7 @@
 //! `fixtures.rs` builds clusters, agents and commands. `naive_planner.rs` is the reference for the
 //! planner. `properties.rs` runs random histories, which consist of the steps in `steps.rs`.
 
+mod bounds;
 mod change;
 mod change_contents;
 mod change_histories;

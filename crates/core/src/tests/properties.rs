@@ -218,6 +218,13 @@ fn any_history_leaves_a_sound_state() {
     let histories = proptest::collection::vec(mixed, 1..120);
     let histories = histories.prop_map(|steps| (RULES, [start.clone(), steps].concat()));
     let config = ProptestConfig { cases: 40, ..config };
+    if let Err(failure) = TestRunner::new(config.clone()).run(&histories, run) {
+        panic!("{failure}");
+    }
+    // A purge needs many steps, and would leave the other histories without fleets.
+    let mixed = prop_oneof![3 => step(), 1 => (0_u8..2).prop_map(|name| Step::PurgeFleet { name })];
+    let histories = proptest::collection::vec(mixed, 1..120);
+    let histories = histories.prop_map(|steps| (RULES, [start.clone(), steps].concat()));
     if let Err(failure) = TestRunner::new(config).run(&histories, run) {
         panic!("{failure}");
     }

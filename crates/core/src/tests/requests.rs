@@ -19,7 +19,13 @@ fn ask(rules: u32, state: &mut State, number: usize, at: Timestamp) {
     let operation = Operation::SetMovePolicy(SetMovePolicy { policy: MovePolicy::default() });
     let request = Some(Request { id: format!("r{number}").parse().unwrap(), fingerprint: 1 });
     let index = 1_000 + u64::try_from(number).unwrap();
-    apply_by(rules, state, index, &Command { at, request, operation, audit: None }).unwrap();
+    apply_by(
+        rules,
+        state,
+        index,
+        &Command { at, request, operation, audit: None, by_admin: false },
+    )
+    .unwrap();
 }
 
 #[test]

@@ -78,12 +78,14 @@ pub(super) enum Step {
     Grant { name: u8, ttl_ms: u64 },
     RevokeGrant { name: u8 },
     EndCertificates,
+    SeparateFleets { is_on: bool },
     Access { agent: usize },
     Usage { agent: usize, run: u64, input: u64 },
     Notifier { name: u8, change: u8 },
     Webhook { agent: usize, change: u8 },
     Outage { length_ms: u64 },
     Task { kind: u8, which: usize },
+    PurgeFleet { name: u8 },
 }
 
 #[expect(clippy::too_many_lines, reason = "one line a kind of step")]
@@ -155,6 +157,7 @@ pub(super) fn step() -> impl Strategy<Value = Step> {
         2 => (0_u8..3, 0_u64..2).prop_map(|(name, ttl_ms)| Step::Grant { name, ttl_ms }),
         1 => (0_u8..3).prop_map(|name| Step::RevokeGrant { name }),
         1 => Just(Step::EndCertificates),
+        1 => any::<bool>().prop_map(|is_on| Step::SeparateFleets { is_on }),
         1 => (0_u64..999_000).prop_map(|length_ms| Step::Outage { length_ms }),
         1 => any::<usize>().prop_map(|agent| Step::Access { agent }),
         1 => (any::<usize>(), 0_u64..2, 0_u64..100)
@@ -169,7 +172,7 @@ pub(super) fn pick<T: Clone>(items: impl Iterator<Item = T>, number: usize) -> O
     items.get(number.checked_rem(items.len())?).cloned()
 }
 
-fn plain_fleet(name: u8) -> CreateFleet {
+pub(super) fn plain_fleet(name: u8) -> CreateFleet {
     CreateFleet {
         shared: crate::model::Shared::default(),
         fleet: fleet(name),
@@ -183,13 +186,18 @@ fn plain_fleet(name: u8) -> CreateFleet {
     }
 }
 
-fn secret_name(name: u8) -> SecretName {
+pub(super) fn secret_name(name: u8) -> SecretName {
     format!("s{name}").parse().unwrap()
 }
 
 /// Returns a change that gives the first `count` agents of a fleet other needs. `number` selects
 /// the needs, so that the change costs nothing, a restart or a move.
-fn change_of_agents(state: &State, fleet: &Fleet, count: usize, number: usize) -> ChangeFleet {
+pub(super) fn change_of_agents(
+    state: &State,
+    fleet: &Fleet,
+    count: usize,
+    number: usize,
+) -> ChangeFleet {
     let changed = |agent: &Agent| {
         let mut changed = (*agent.spec).clone();
         changed.wants = spec(0, u8::try_from(number % 30).unwrap()).wants;
@@ -574,7 +582,11 @@ pub(super) fn propose(state: &State, number: usize, step: &Step) -> Option<Comma
         Step::Notifier { name, change } => change_of_notifier(name, change),
         Step::Webhook { agent: n, change } => change_of_webhooks(state, agent(n)?, change),
         Step::Task { kind, which } => return super::tasks::propose(state, number, kind, which),
+        Step::PurgeFleet { name } => return Some(super::bounds::next_of_purge(state, name)),
         Step::EndCertificates => Operation::EndCertificates(EndCertificates),
+        Step::SeparateFleets { is_on } => {
+            Operation::SeparateFleets(crate::commands::SeparateFleets { is_on })
+        }
         Step::Access { agent: n } => {
             let subjects = [format!("fleets/{}", agent(n)?.fleet)].into();
             let note = AuditNote::new("g0", "Exec", &subjects, &[].into());

@@ -103,7 +103,7 @@ impl Attempts {
             slot.stop.cancel();
         }
         slots.insert(id.clone(), slot.clone());
-        let log = self.logs.of(TaskId(request.task), request.number);
+        let log = self.logs.of(&id.fleet, TaskId(request.task), request.number);
         let delivery = Delivery::new(self.host.clone(), id, request, log);
         let stop = slot.stop.clone();
         tokio::spawn(async move {

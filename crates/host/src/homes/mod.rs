@@ -19,6 +19,7 @@ pub(crate) mod arrival;
 pub(crate) mod backup_files;
 pub(crate) mod copying;
 pub(crate) mod demands;
+mod fleet_purging;
 mod histories;
 pub(crate) mod keeping;
 pub(crate) mod marks;

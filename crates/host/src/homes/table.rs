@@ -18,9 +18,9 @@ use fleet_types::{AgentId, Descent, NodeId, Owner, Standing};
 use tonic::{Status, transport::Channel};
 
 use crate::homes::{
-    backup_files::BackupFiles, demands::Demands, histories::KnownHistories, keeping::KeptCopies,
-    marks::Marks, peers::Peers, purging::Purges, resting::RestingCopies, room::NodeRoom,
-    serving::Serving, starts::Starts, turns::Turns,
+    backup_files::BackupFiles, demands::Demands, fleet_purging::FleetPurges,
+    histories::KnownHistories, keeping::KeptCopies, marks::Marks, peers::Peers, purging::Purges,
+    resting::RestingCopies, room::NodeRoom, serving::Serving, starts::Starts, turns::Turns,
 };
 
 /// Copies that this node updates at the same time, and long updates besides them.
@@ -64,6 +64,7 @@ pub(crate) struct NodeHomes {
     pub(crate) histories: KnownHistories,
     pub(crate) backup_files: BackupFiles,
     pub(super) purges: Purges,
+    pub(super) fleet_purges: FleetPurges,
     pub(crate) kept: KeptCopies,
     pub(crate) serving: Serving,
     pub(super) resting: RestingCopies,
@@ -121,6 +122,7 @@ impl NodeHomes {
             replacing: Mutex::default(),
             histories: KnownHistories::default(),
             purges: Purges::default(),
+            fleet_purges: FleetPurges::new(data_dir),
             backup_files: BackupFiles::default(),
             starts: Starts::new(data_dir.join("starts")),
             node,

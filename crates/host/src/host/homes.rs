@@ -11,7 +11,7 @@ use fleet_proto::{
     convert::host::parse_agent,
     host::{Assignment, SyncHomesRequest, SyncHomesResponse},
 };
-use fleet_types::{AgentId, Epoch, NodeId};
+use fleet_types::{AgentId, Epoch, FleetName, NodeId};
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 
@@ -46,7 +46,7 @@ impl Host {
         let homes = self.homes();
         *homes.serving.key.lock().expect("no holder panics") = request.permission_key;
         homes.serving.readers.set(request.readers);
-        let (missing, purged) = {
+        let (missing, purged, purged_fleets) = {
             // An order may be older than the assignment that brought its agent here. Hold the state
             // until the orders are stored, so that no agent arrives in between.
             let state = self.state.lock().expect("no holder panics");
@@ -68,7 +68,17 @@ impl Host {
                 assigned.get(agent).map_or_else(|| is_here(agent), |it| it.uid < below_uid)
             };
             let missing = homes.starts.missing(|agent| assigned.contains_key(agent));
-            (missing, homes.purge(request.purges, may_run))
+            let has_agents = |fleet: &FleetName| {
+                assigned
+                    .keys()
+                    .chain(state.agents.keys())
+                    .any(|it| it.fleet == *fleet && is_here(it))
+            };
+            (
+                missing,
+                homes.purge(request.purges, may_run),
+                homes.purge_fleets(request.fleet_purges, has_agents),
+            )
         };
         let superseded = request.superseded.iter();
         homes
@@ -79,6 +89,7 @@ impl Host {
             homes: homes.reports(),
             missing,
             purged,
+            purged_fleets,
             histories,
         })
     }

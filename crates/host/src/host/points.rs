@@ -221,7 +221,11 @@ impl Host {
         blocking(move || {
             let homes = replacing.homes();
             let mut archive = Archive { data: first.data, read: 0, requests, runtime };
-            let imported = homes.of(&agent).import(&mut archive, HOME_IMPORT_BYTES_MAX, label);
+            let bytes_max: u64 = match first.bytes_max {
+                0 => HOME_IMPORT_BYTES_MAX,
+                bound => bound.min(HOME_IMPORT_BYTES_MAX),
+            };
+            let imported = homes.of(&agent).import(&mut archive, bytes_max, label);
             homes.reread(&agent);
             let imported = imported.map_err(|error| refused(&error))?;
             homes.label_home(&agent, label).map_err(|error| refused(&error))?;

@@ -1,24 +1,27 @@
 //! Keeps the output of attempts on this node's disk, in one file for each task.
 //!
 //! The output is only for people, so a failure to write it fails no task.
+//! A symbolic link `TASK.FLEET` beside each file lets a purge find the output of a fleet.
 
 use std::{
     fs::{self, DirBuilder},
     io::{self, SeekFrom},
-    os::unix::fs::DirBuilderExt,
+    os::unix::fs::{DirBuilderExt, symlink},
     path::{Path, PathBuf},
     sync::Arc,
     time::Duration,
 };
 
 use fleet_home::room::{Admitted, admit};
-use fleet_types::{TaskId, limits::TASK_TEXTS_KEPT_MS};
+use fleet_types::{FleetName, TaskId, limits::TASK_TEXTS_KEPT_MS};
 use tokio::{
     fs::File,
     io::{AsyncReadExt, AsyncSeekExt, AsyncWriteExt},
     sync::Mutex,
 };
 
+/// Name of the directory with the logs, below the data directory.
+const DIRECTORY: &str = "task-logs";
 /// Most bytes that one attempt writes before its reply, and most bytes of the reply.
 const ATTEMPT_BYTES_MAX: usize = 4 << 20;
 /// Size of all logs from which on the oldest are deleted, in bytes.
@@ -38,6 +41,7 @@ pub(crate) struct TaskLogs {
 /// The log of one attempt.
 pub(crate) struct TaskLog {
     path: PathBuf,
+    fleet: FleetName,
     number: u32,
     /// The file once it is open, and the number of bytes that the agent has sent.
     written: Mutex<(Option<File>, usize)>,
@@ -47,7 +51,7 @@ pub(crate) struct TaskLog {
 fn clean(directory: &Path) -> io::Result<()> {
     let logs = fs::read_dir(directory)?.filter_map(|entry| {
         let entry = entry.ok()?;
-        let facts = entry.metadata().ok()?;
+        let facts = entry.metadata().ok().filter(fs::Metadata::is_file)?;
         Some((facts.modified().ok()?.elapsed().unwrap_or_default(), facts.len(), entry.path()))
     });
     let mut logs: Vec<(Duration, u64, PathBuf)> = logs.collect();
@@ -59,13 +63,32 @@ fn clean(directory: &Path) -> io::Result<()> {
             fs::remove_file(path)?;
         }
     }
+    let paths = fs::read_dir(directory)?.flatten().map(|entry| entry.path());
+    paths.filter(|link| !link.exists()).try_for_each(fs::remove_file)
+}
+
+/// Deletes the output of a fleet's tasks. This blocks.
+pub(crate) fn erase(data_dir: &Path, fleet: &FleetName) -> io::Result<()> {
+    let entries: fs::ReadDir = match fs::read_dir(data_dir.join(DIRECTORY)) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+        entries => entries?,
+    };
+    for entry in entries {
+        let link: PathBuf = entry?.path();
+        if link.extension().is_some_and(|it| it == fleet.as_str()) {
+            if link.exists() {
+                fs::remove_file(link.with_extension(""))?;
+            }
+            fs::remove_file(link)?;
+        }
+    }
     Ok(())
 }
 
 impl TaskLogs {
     /// Opens the logs below a data directory, and keeps them within their limits.
     pub(crate) fn open(data_dir: &Path) -> Arc<Self> {
-        let directory = data_dir.join("task-logs");
+        let directory = data_dir.join(DIRECTORY);
         let cleaned = directory.clone();
         tokio::spawn(async move {
             loop {
@@ -79,8 +102,13 @@ impl TaskLogs {
     }
 
     /// Returns the log for the attempt with this number.
-    pub(crate) fn of(&self, task: TaskId, number: u32) -> TaskLog {
-        TaskLog { path: self.directory.join(task.to_string()), number, written: Mutex::default() }
+    pub(crate) fn of(&self, fleet: &FleetName, task: TaskId, number: u32) -> TaskLog {
+        TaskLog {
+            path: self.directory.join(task.to_string()),
+            fleet: fleet.clone(),
+            number,
+            written: Mutex::default(),
+        }
     }
 
     /// Returns the bytes of a task's log from `offset` on; none for a task without a log.
@@ -109,6 +137,10 @@ impl TaskLog {
                 let mut options = File::options();
                 let mut opened =
                     options.append(true).create(true).mode(0o600).open(&self.path).await?;
+                let link: PathBuf = self.path.with_extension(self.fleet.as_str());
+                if !link.is_symlink() {
+                    symlink(self.path.file_name().unwrap_or_default(), link)?;
+                }
                 if self.number > 1 {
                     let heading = format!("\n--- attempt {} ---\n", self.number);
                     opened.write_all(heading.as_bytes()).await?;

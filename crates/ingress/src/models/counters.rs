@@ -120,6 +120,19 @@ impl Counters {
         }
     }
 
+    /// Forgets the sums of purged fleets, also on disk. This blocks.
+    pub(super) fn forget(&self, fleets: &[String]) -> io::Result<()> {
+        let is_kept = |fleet: &str| fleets.iter().all(|it| it != fleet);
+        {
+            let mut sums: MutexGuard<'_, Sums> = self.sums();
+            sums.own.retain(|(_, agent), _| is_kept(agent.fleet.as_str()));
+            sums.earlier.retain(|it| it.agent.split('/').next().is_some_and(is_kept));
+            sums.version += 1;
+        }
+        self.save()?;
+        self.file.ancestors().take(2).try_for_each(|path| fs::File::open(path)?.sync_all())
+    }
+
     /// Returns whether the file lacks a change.
     pub(super) fn is_unsaved(&self) -> bool {
         let version = self.sums().version;

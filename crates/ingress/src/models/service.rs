@@ -9,7 +9,7 @@ use fleet_proto::host::{
 use fleet_types::Timestamp;
 use tonic::{Request, Response, Status};
 
-use super::Entry;
+use super::{Entry, counters::Counters};
 
 #[tonic::async_trait]
 impl ModelEntryService for Entry {
@@ -27,9 +27,15 @@ impl ModelEntryService for Entry {
         &self,
         request: Request<ReadCountersRequest>,
     ) -> Result<Response<ReadCountersResponse>, Status> {
-        let ReadCountersRequest { addressee, run, version, now_ms } = request.into_inner();
+        let ReadCountersRequest { addressee, run, version, now_ms, purged_fleets } =
+            request.into_inner();
         self.backend.check_leader(addressee).await?;
         self.counters.follow_clock(Timestamp(now_ms));
+        if !purged_fleets.is_empty() {
+            let counters: Arc<Counters> = self.counters.clone();
+            let forget = move || counters.forget(&purged_fleets);
+            tokio::task::spawn_blocking(forget).await.map_err(std::io::Error::other)??;
+        }
         let problem = self.problem.lock().expect("no holder panics").clone();
         Ok(Response::new(ReadCountersResponse {
             problem,

@@ -4,11 +4,13 @@
 //! [`host`] to and from the messages of the agent hosts.
 
 pub mod api;
+pub mod bounds;
 pub mod change;
 mod config_text;
 pub mod files;
 pub mod host;
 pub mod models;
+mod open_ports;
 pub mod placement;
 pub mod route_options;
 pub mod storage;

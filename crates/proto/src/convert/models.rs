@@ -155,6 +155,8 @@ pub fn parse_models(fleet: &v1::Fleet) -> Result<Models, Status> {
         tokens_per_day: fleet.tokens_per_day,
         quota: super::usage::parse_fleet_quota(fleet)?,
         prices: super::usage::parse_prices(&fleet.prices)?,
+        bounds: fleet.bounds.map(super::bounds::parse).transpose()?,
+        defaults: super::bounds::parse_defaults(fleet)?,
         callers,
     })
 }
@@ -191,18 +193,18 @@ pub fn network(network: Network) -> i32 {
     .into()
 }
 
-/// Parses the network of an agent.
+/// Parses a network. `field` is its path in the request.
 ///
 /// # Errors
 /// Returns `INVALID_ARGUMENT` for a number that this release does not know.
-pub fn parse_network(number: i32) -> Result<Network, Status> {
+pub fn parse_network(field: &str, number: i32) -> Result<Network, Status> {
     match agent_spec::Network::try_from(number) {
         Ok(agent_spec::Network::Unspecified | agent_spec::Network::All) => Ok(Network::All),
         Ok(agent_spec::Network::Internet) => Ok(Network::Internet),
         Ok(agent_spec::Network::Local) => Ok(Network::Local),
         Err(_) => {
             let why = "use NETWORK_ALL, NETWORK_INTERNET or NETWORK_LOCAL";
-            Err(invalid_field("NETWORK_INVALID", "agent.spec.network", &number.to_string(), why))
+            Err(invalid_field("NETWORK_INVALID", field, &number.to_string(), why))
         }
     }
 }

@@ -482,6 +482,7 @@ fn told(state: &State, event: &fleet_core::Event) -> (&'static str, String) {
             };
             ("NODE_SCHEDULING", what.into())
         }
+        EventKind::FleetPurged { fleet } => ("FLEET_PURGED", format!("fleet {fleet} purged")),
         EventKind::NodeRemoved { name } => {
             ("NODE_REMOVED", format!("{name} removed").trim().into())
         }

@@ -156,7 +156,7 @@ impl ::prost::Name for Allowance {
     }
 }
 /// Request for ModelEntryService.ReadCounters.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReadCountersRequest {
     /// The caller and the node.
     #[prost(message, optional, tag = "1")]
@@ -170,6 +170,9 @@ pub struct ReadCountersRequest {
     /// Time on the leader's clock, in milliseconds since 1970. It decides when a day ends.
     #[prost(uint64, tag = "4")]
     pub now_ms: u64,
+    /// Purged fleets whose counters the leader has stored, and the node must forget.
+    #[prost(string, repeated, tag = "450")]
+    pub purged_fleets: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 impl ::prost::Name for ReadCountersRequest {
     const NAME: &'static str = "ReadCountersRequest";
@@ -1703,6 +1706,9 @@ pub struct Assignment {
     /// True if a fleet lets the agent give tasks to its agents.
     #[prost(bool, tag = "230")]
     pub may_delegate: bool,
+    /// True if other fleets reach only `spec.open_ports`, and the agent binds only its own ports.
+    #[prost(bool, tag = "610")]
+    pub is_separated: bool,
 }
 impl ::prost::Name for Assignment {
     const NAME: &'static str = "Assignment";
@@ -1960,6 +1966,13 @@ pub struct WatchObservedResponse {
     /// Tuning of the runtimes in `installed`, for those runtimes that define a tuning.
     #[prost(message, repeated, tag = "340")]
     pub tuning: ::prost::alloc::vec::Vec<InstalledTuning>,
+    /// Digest of each runtime definition of the node by name, or "built in". Only messages without
+    /// observations contain the digests.
+    #[prost(btree_map = "string, string", tag = "420")]
+    pub definitions: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
 }
 impl ::prost::Name for WatchObservedResponse {
     const NAME: &'static str = "WatchObservedResponse";
@@ -2431,6 +2444,12 @@ pub struct SyncHomesRequest {
     /// Names whose files the host must erase.
     #[prost(message, repeated, tag = "21")]
     pub purges: ::prost::alloc::vec::Vec<Purge>,
+    /// Fleets whose files the host must erase, each with a uid limit as in Purge.
+    #[prost(btree_map = "string, uint32", tag = "450")]
+    pub fleet_purges: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        u32,
+    >,
     /// `version` of the last report on earlier states that the caller has; 0 for none.
     #[prost(uint64, tag = "50")]
     pub histories_version: u64,
@@ -2549,6 +2568,12 @@ pub struct SyncHomesResponse {
     /// The purges of the request that the host has completed.
     #[prost(message, repeated, tag = "21")]
     pub purged: ::prost::alloc::vec::Vec<Purge>,
+    /// The `fleet_purges` of the request that the host has completed.
+    #[prost(btree_map = "string, uint32", tag = "450")]
+    pub purged_fleets: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        u32,
+    >,
     /// The earlier states on the node. Absent if the caller knows them.
     #[prost(message, optional, tag = "50")]
     pub histories: ::core::option::Option<Histories>,
@@ -7602,6 +7627,9 @@ pub struct MeasuredAgent {
     /// Time for which the agent has waited for its turn or its wake, in seconds; 0 if it does not.
     #[prost(uint64, tag = "8")]
     pub waiting_seconds: u64,
+    /// Part of `memory_bytes` that holds cached files, in bytes.
+    #[prost(uint64, tag = "9")]
+    pub cached_bytes: u64,
 }
 impl ::prost::Name for MeasuredAgent {
     const NAME: &'static str = "MeasuredAgent";

@@ -882,7 +882,7 @@ pub struct Record {
     /// The kind of record, with its content.
     #[prost(
         oneof = "record::Kind",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 80, 60, 200, 201, 202, 320, 210, 230, 231, 232, 270, 271"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 80, 60, 200, 201, 202, 320, 210, 230, 231, 232, 270, 271, 450"
     )]
     pub kind: ::core::option::Option<record::Kind>,
 }
@@ -960,6 +960,9 @@ pub mod record {
         /// The counts of an agent's webhooks.
         #[prost(message, tag = "271")]
         WebhookCounts(super::WebhookCountsRecord),
+        /// The facts about the name of a fleet.
+        #[prost(message, tag = "450")]
+        Tenancy(super::TenancyRecord),
     }
 }
 impl ::prost::Name for Record {
@@ -1013,6 +1016,9 @@ pub struct ClusterRecord {
     /// while they work.
     #[prost(uint64, tag = "200")]
     pub certificates_ended_ms: u64,
+    /// True if nodes keep the listeners of each fleet from the agents of other fleets.
+    #[prost(bool, tag = "610")]
+    pub separates_fleets: bool,
 }
 impl ::prost::Name for ClusterRecord {
     const NAME: &'static str = "ClusterRecord";
@@ -1635,6 +1641,9 @@ pub struct AgentSpec {
     /// Public paths whose requests the cluster stores while the agent is away.
     #[prost(string, repeated, tag = "270")]
     pub stored_paths: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Numbers of the ports that other fleets may reach.
+    #[prost(uint32, repeated, tag = "610")]
+    pub open_ports: ::prost::alloc::vec::Vec<u32>,
     /// Files and variables that the fleet gives all its agents.
     #[prost(message, optional, tag = "80")]
     pub shared: ::core::option::Option<Shared>,
@@ -2089,7 +2098,7 @@ pub struct EventRecord {
     /// The kind of event, with its details.
     #[prost(
         oneof = "event_record::What",
-        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 90, 210, 211"
+        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 450, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 90, 210, 211"
     )]
     pub what: ::core::option::Option<event_record::What>,
 }
@@ -2133,6 +2142,9 @@ pub mod event_record {
         /// Only earlier releases wrote this field; today's release writes `node_gone`.
         #[prost(bool, tag = "19")]
         NodeRemoved(bool),
+        /// The fleet of this name was purged.
+        #[prost(string, tag = "450")]
+        FleetPurged(::prost::alloc::string::String),
         /// The node's role changed.
         #[prost(message, tag = "20")]
         RoleChanged(super::RoleChanged),
@@ -2891,7 +2903,7 @@ pub struct GrantRecord {
     /// SHA-256 of the token's secret.
     #[prost(bytes = "vec", tag = "3")]
     pub secret_sha256: ::prost::alloc::vec::Vec<u8>,
-    /// Role: 1 viewer, 2 caller, 3 operator, 4 deployer, 5 admin.
+    /// Role: 1 viewer, 2 caller, 3 operator, 4 deployer, 5 admin, 6 owner.
     #[prost(uint32, tag = "4")]
     pub role: u32,
     /// Fleets to which the rights are limited; empty for the whole cluster.
@@ -2993,6 +3005,12 @@ pub struct Models {
         ::prost::alloc::string::String,
         Price,
     >,
+    /// The bounds; absent for none.
+    #[prost(message, optional, tag = "450")]
+    pub bounds: ::core::option::Option<Bounds>,
+    /// The defaults of the fleet's agents; absent for none.
+    #[prost(message, optional, tag = "451")]
+    pub defaults: ::core::option::Option<AgentDefaults>,
 }
 impl ::prost::Name for Models {
     const NAME: &'static str = "Models";
@@ -3320,6 +3338,99 @@ impl ::prost::Name for Price {
         "/fleet.internal.storage.v1.Price".into()
     }
 }
+/// The most that a fleet may use. An amount of 0 stands for no bound.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Bounds {
+    /// Number of agents, including stopped agents.
+    #[prost(uint32, tag = "1")]
+    pub agents: u32,
+    /// Sum of the agents' `limits.memory_bytes`. Each agent then needs that limit.
+    #[prost(uint64, tag = "2")]
+    pub memory_bytes: u64,
+    /// Sum of the agents' `limits.cpu_millis`. Each agent then needs that limit.
+    #[prost(uint64, tag = "3")]
+    pub cpu_millis: u64,
+    /// Sum of the agents' `limits.home_bytes`. Each agent then needs that limit.
+    #[prost(uint64, tag = "4")]
+    pub disk_bytes: u64,
+    /// Highest priority of an agent, from -1000 to 1000. The value 0 is a bound, too.
+    #[prost(int32, tag = "5")]
+    pub priority: i32,
+    /// Widest network of an agent, as in AgentSpec.network.
+    #[prost(uint32, tag = "6")]
+    pub network: u32,
+    /// Number of waiting tasks from which on the fleet accepts no task.
+    #[prost(uint32, tag = "7")]
+    pub waiting_tasks: u32,
+}
+impl ::prost::Name for Bounds {
+    const NAME: &'static str = "Bounds";
+    const PACKAGE: &'static str = "fleet.internal.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.storage.v1.Bounds".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.storage.v1.Bounds".into()
+    }
+}
+/// Settings for the agents of a fleet that do not state their own.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AgentDefaults {
+    /// The network, as in AgentSpec.network.
+    #[prost(uint32, tag = "1")]
+    pub network: u32,
+    /// The limits.
+    #[prost(message, optional, tag = "2")]
+    pub limits: ::core::option::Option<ResourceLimits>,
+}
+impl ::prost::Name for AgentDefaults {
+    const NAME: &'static str = "AgentDefaults";
+    const PACKAGE: &'static str = "fleet.internal.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.storage.v1.AgentDefaults".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.storage.v1.AgentDefaults".into()
+    }
+}
+/// The facts about a name whose fleet has had bounds or was purged.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TenancyRecord {
+    /// The name.
+    #[prost(string, tag = "1")]
+    pub fleet: ::prost::alloc::string::String,
+    /// True if the fleet has bounds, or had bounds when it was deleted.
+    #[prost(bool, tag = "2")]
+    pub is_bounded: bool,
+    /// Secrets that routes have used under the bounds.
+    #[prost(string, repeated, tag = "3")]
+    pub keys: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Stage of the purge: 0 none, 1 records, 2 nodes.
+    #[prost(uint32, tag = "4")]
+    pub stage: u32,
+    /// Number of the latest purge; 0 for none.
+    #[prost(uint64, tag = "5")]
+    pub purge: u64,
+    /// Agents with a lower uid belonged to a purged fleet.
+    #[prost(uint32, tag = "6")]
+    pub below_uid: u32,
+    /// Nodes that have not confirmed the purge.
+    #[prost(uint64, repeated, tag = "7")]
+    pub nodes: ::prost::alloc::vec::Vec<u64>,
+    /// Name that has the usage of the purged fleet; empty for none.
+    #[prost(string, tag = "8")]
+    pub billed_as: ::prost::alloc::string::String,
+}
+impl ::prost::Name for TenancyRecord {
+    const NAME: &'static str = "TenancyRecord";
+    const PACKAGE: &'static str = "fleet.internal.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.storage.v1.TenancyRecord".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.storage.v1.TenancyRecord".into()
+    }
+}
 /// The commands of one log entry. Nodes apply them in order.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Batch {
@@ -3357,10 +3468,13 @@ pub struct Command {
     /// Entry for the audit, if the command takes effect. Absent for commands of the cluster itself.
     #[prost(message, optional, tag = "4")]
     pub audit: ::core::option::Option<AuditNote>,
+    /// True if an admin's call has caused the command.
+    #[prost(bool, tag = "453")]
+    pub by_admin: bool,
     /// The change to apply.
     #[prost(
         oneof = "command::Operation",
-        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 50, 49, 80, 60, 61, 62, 200, 201, 202, 203, 204, 210, 211, 212, 213, 230, 231, 232, 233, 234, 235, 236, 237, 238, 239, 270, 271, 272, 370"
+        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 50, 49, 80, 60, 61, 62, 200, 201, 202, 610, 203, 204, 210, 211, 212, 213, 230, 231, 232, 233, 234, 235, 236, 237, 238, 239, 270, 271, 272, 370, 450, 451, 452"
     )]
     pub operation: ::core::option::Option<command::Operation>,
 }
@@ -3513,6 +3627,9 @@ pub mod command {
         /// Refuses the certificates of operators from now on.
         #[prost(message, tag = "202")]
         EndCertificates(super::EndCertificates),
+        /// Switches the separation of fleets on or off.
+        #[prost(bool, tag = "610")]
+        SeparateFleets(bool),
         /// Changes nothing but the audit.
         #[prost(message, tag = "203")]
         RecordAccess(super::RecordAccess),
@@ -3573,6 +3690,15 @@ pub mod command {
         /// Stores values under a new key.
         #[prost(message, tag = "370")]
         Reseal(super::Reseal),
+        /// Begins the purge of a fleet.
+        #[prost(message, tag = "450")]
+        PurgeFleet(super::PurgeFleet),
+        /// Takes the next step in the purge of the fleet of this name.
+        #[prost(string, tag = "451")]
+        ContinuePurge(::prost::alloc::string::String),
+        /// Records that a node has erased a fleet.
+        #[prost(message, tag = "452")]
+        ConfirmFleetPurged(super::ConfirmFleetPurged),
     }
 }
 impl ::prost::Name for Command {
@@ -4990,5 +5116,51 @@ impl ::prost::Name for Resealed {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "/fleet.internal.storage.v1.Resealed".into()
+    }
+}
+/// Begins the purge of a fleet.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PurgeFleet {
+    /// The fleet.
+    #[prost(string, tag = "1")]
+    pub fleet: ::prost::alloc::string::String,
+    /// Number of agents that the caller expects to lose.
+    #[prost(uint32, tag = "2")]
+    pub agents: u32,
+}
+impl ::prost::Name for PurgeFleet {
+    const NAME: &'static str = "PurgeFleet";
+    const PACKAGE: &'static str = "fleet.internal.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.storage.v1.PurgeFleet".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.storage.v1.PurgeFleet".into()
+    }
+}
+/// Records that a node has erased the files and the counters of a fleet.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ConfirmFleetPurged {
+    /// Number of the node.
+    #[prost(uint64, tag = "1")]
+    pub node: u64,
+    /// Epoch of the node.
+    #[prost(uint64, tag = "2")]
+    pub epoch: u64,
+    /// The fleet.
+    #[prost(string, tag = "3")]
+    pub fleet: ::prost::alloc::string::String,
+    /// The uid limit that the node followed.
+    #[prost(uint32, tag = "4")]
+    pub below_uid: u32,
+}
+impl ::prost::Name for ConfirmFleetPurged {
+    const NAME: &'static str = "ConfirmFleetPurged";
+    const PACKAGE: &'static str = "fleet.internal.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.storage.v1.ConfirmFleetPurged".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.storage.v1.ConfirmFleetPurged".into()
     }
 }

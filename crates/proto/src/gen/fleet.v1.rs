@@ -959,6 +959,18 @@ pub struct Fleet {
     /// The fleet's own agents may call each other only if the list has the fleet's own id.
     #[prost(string, repeated, tag = "230")]
     pub callers: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The most that the fleet may use; absent for a fleet without bounds.
+    ///
+    /// With bounds, only an admin may delete the fleet, or change `bounds`, `models`, the secrets of
+    /// routes, `prices` and the budgets. An update removes the bounds only if its mask names `bounds`.
+    #[prost(message, optional, tag = "450")]
+    pub bounds: ::core::option::Option<FleetBounds>,
+    /// Network of an agent without own `network`. Default: the widest that `bounds` allows.
+    #[prost(enumeration = "Network", tag = "451")]
+    pub network: i32,
+    /// Limits for an agent that does not state them.
+    #[prost(message, optional, tag = "452")]
+    pub limits: ::core::option::Option<DefaultLimits>,
 }
 impl ::prost::Name for Fleet {
     const NAME: &'static str = "Fleet";
@@ -1120,6 +1132,9 @@ pub struct GetFleetResponse {
         ::prost::alloc::string::String,
         RouteHealth,
     >,
+    /// Amounts that count towards `fleet.bounds`, without `priority` and `network`.
+    #[prost(message, optional, tag = "450")]
+    pub bounds_used: ::core::option::Option<FleetBounds>,
 }
 impl ::prost::Name for GetFleetResponse {
     const NAME: &'static str = "GetFleetResponse";
@@ -1195,8 +1210,15 @@ impl ::prost::Name for DeleteFleetRequest {
     }
 }
 /// Response of FleetService.DeleteFleet.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct DeleteFleetResponse {}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DeleteFleetResponse {
+    /// Ids of the grants that still name the fleet.
+    #[prost(string, repeated, tag = "1")]
+    pub grant_ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Ids of the fleet's secrets, which are still stored.
+    #[prost(string, repeated, tag = "2")]
+    pub secret_ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
 impl ::prost::Name for DeleteFleetResponse {
     const NAME: &'static str = "DeleteFleetResponse";
     const PACKAGE: &'static str = "fleet.v1";
@@ -1297,6 +1319,171 @@ impl ::prost::Name for GetFilesResponse {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "/fleet.v1.GetFilesResponse".into()
+    }
+}
+/// The most that a fleet may use. An amount of 0 stands for no bound.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FleetBounds {
+    /// Number of agents, including stopped agents.
+    #[prost(uint32, tag = "1")]
+    pub agents: u32,
+    /// Sum of the agents' `limits.memory_bytes`. Each agent then needs that limit.
+    #[prost(uint64, tag = "2")]
+    pub memory_bytes: u64,
+    /// Sum of the agents' `limits.cpu_millis`. Each agent then needs that limit.
+    #[prost(uint64, tag = "3")]
+    pub cpu_millis: u64,
+    /// Sum of the agents' `limits.home_bytes`. Each agent then needs that limit.
+    #[prost(uint64, tag = "4")]
+    pub disk_bytes: u64,
+    /// Highest priority of an agent, from -1000 to 1000. The value 0 is a bound, too.
+    #[prost(int32, tag = "5")]
+    pub priority: i32,
+    /// Widest network of an agent. Default: NETWORK_ALL.
+    #[prost(enumeration = "Network", tag = "6")]
+    pub network: i32,
+    /// Number of waiting tasks from which on the fleet accepts no task.
+    #[prost(uint32, tag = "7")]
+    pub waiting_tasks: u32,
+}
+impl ::prost::Name for FleetBounds {
+    const NAME: &'static str = "FleetBounds";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.FleetBounds".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.FleetBounds".into()
+    }
+}
+/// Limits for the agents of a fleet, as in ResourceLimits. 0 stands for the runtime's limit.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DefaultLimits {
+    /// Memory, in bytes.
+    #[prost(uint64, tag = "1")]
+    pub memory_bytes: u64,
+    /// Processor time, in thousandths of a core.
+    #[prost(uint32, tag = "2")]
+    pub cpu_millis: u32,
+    /// Number of processes and threads.
+    #[prost(uint32, tag = "3")]
+    pub processes: u32,
+    /// Number of files that one process may have open.
+    #[prost(uint32, tag = "4")]
+    pub open_files: u32,
+    /// Size of an agent's HOME, in bytes.
+    #[prost(uint64, tag = "5")]
+    pub home_bytes: u64,
+    /// Size of an agent's current log, in bytes.
+    #[prost(uint64, tag = "6")]
+    pub log_bytes: u64,
+}
+impl ::prost::Name for DefaultLimits {
+    const NAME: &'static str = "DefaultLimits";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.DefaultLimits".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.DefaultLimits".into()
+    }
+}
+/// Request for FleetService.PurgeFleet.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PurgeFleetRequest {
+    /// Resource name of the fleet: "fleets/{fleet}". Required.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// Idempotency key: 1 to 64 visible ASCII characters that the caller chooses, or empty.
+    #[prost(string, tag = "2")]
+    pub request_id: ::prost::alloc::string::String,
+    /// Number of agents that the caller expects to lose. Any number suits a fleet without agents.
+    #[prost(uint32, tag = "3")]
+    pub agents: u32,
+}
+impl ::prost::Name for PurgeFleetRequest {
+    const NAME: &'static str = "PurgeFleetRequest";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.PurgeFleetRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.PurgeFleetRequest".into()
+    }
+}
+/// Response of FleetService.PurgeFleet.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PurgeFleetResponse {
+    /// True once everything is erased, so that the name is free.
+    #[prost(bool, tag = "1")]
+    pub done: bool,
+    /// Number of agents that have not stopped yet.
+    #[prost(uint32, tag = "2")]
+    pub stopping_agents: u32,
+    /// Names of the nodes that are up and must still erase files.
+    #[prost(string, repeated, tag = "3")]
+    pub erasing_nodes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Names of the nodes that will erase their files when they return.
+    #[prost(string, repeated, tag = "4")]
+    pub down_nodes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Ids of the grants that lose the fleet. Empty in the response to a repeated request.
+    #[prost(string, repeated, tag = "5")]
+    pub grant_ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Ids of the secrets that are erased. Empty in the response to a repeated request.
+    #[prost(string, repeated, tag = "6")]
+    pub secret_ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Id under which UsageService lists the fleet's usage once the purge is done; empty without usage.
+    #[prost(string, tag = "7")]
+    pub usage_fleet_id: ::prost::alloc::string::String,
+    /// Target whose earlier backups still have the fleet's data; empty for none.
+    #[prost(string, tag = "8")]
+    pub backup_location: ::prost::alloc::string::String,
+}
+impl ::prost::Name for PurgeFleetResponse {
+    const NAME: &'static str = "PurgeFleetResponse";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.PurgeFleetResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.PurgeFleetResponse".into()
+    }
+}
+/// Addresses that the agents of a fleet may connect to. The numbers are those of AgentSpec.Network.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum Network {
+    /// The same as NETWORK_ALL.
+    Unspecified = 0,
+    /// Every address, except for those that the node blocks for all agents.
+    All = 1,
+    /// Like NETWORK_LOCAL, and public addresses and the node's name servers.
+    Internet = 2,
+    /// Only the agent's own ports and the model routes of its fleet.
+    Local = 3,
+}
+impl Network {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "NETWORK_UNSPECIFIED",
+            Self::All => "NETWORK_ALL",
+            Self::Internet => "NETWORK_INTERNET",
+            Self::Local => "NETWORK_LOCAL",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "NETWORK_UNSPECIFIED" => Some(Self::Unspecified),
+            "NETWORK_ALL" => Some(Self::All),
+            "NETWORK_INTERNET" => Some(Self::Internet),
+            "NETWORK_LOCAL" => Some(Self::Local),
+            _ => None,
+        }
     }
 }
 /// Generated client implementations.
@@ -1494,6 +1681,34 @@ pub mod fleet_service_client {
                 .insert(GrpcMethod::new("fleet.v1.FleetService", "DeleteFleet"));
             self.inner.unary(req, path, codec).await
         }
+        /// Deletes a fleet with its agents, grants, secrets, HOMEs, logs, events and tasks.
+        ///
+        /// The call returns at once, and the cluster finishes the purge by itself. Repeat the call with
+        /// the same `request_id` to see the progress. The fleet may be deleted already.
+        pub async fn purge_fleet(
+            &mut self,
+            request: impl tonic::IntoRequest<super::PurgeFleetRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::PurgeFleetResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.v1.FleetService/PurgeFleet",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("fleet.v1.FleetService", "PurgeFleet"));
+            self.inner.unary(req, path, codec).await
+        }
         /// Returns the files that a fleet or one of its agents states, with their contents.
         pub async fn get_files(
             &mut self,
@@ -1564,6 +1779,17 @@ pub mod fleet_service_server {
             request: tonic::Request<super::DeleteFleetRequest>,
         ) -> std::result::Result<
             tonic::Response<super::DeleteFleetResponse>,
+            tonic::Status,
+        >;
+        /// Deletes a fleet with its agents, grants, secrets, HOMEs, logs, events and tasks.
+        ///
+        /// The call returns at once, and the cluster finishes the purge by itself. Repeat the call with
+        /// the same `request_id` to see the progress. The fleet may be deleted already.
+        async fn purge_fleet(
+            &self,
+            request: tonic::Request<super::PurgeFleetRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::PurgeFleetResponse>,
             tonic::Status,
         >;
         /// Returns the files that a fleet or one of its agents states, with their contents.
@@ -1820,6 +2046,51 @@ pub mod fleet_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = DeleteFleetSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.v1.FleetService/PurgeFleet" => {
+                    #[allow(non_camel_case_types)]
+                    struct PurgeFleetSvc<T: FleetService>(pub Arc<T>);
+                    impl<
+                        T: FleetService,
+                    > tonic::server::UnaryService<super::PurgeFleetRequest>
+                    for PurgeFleetSvc<T> {
+                        type Response = super::PurgeFleetResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::PurgeFleetRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as FleetService>::purge_fleet(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = PurgeFleetSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
@@ -2375,6 +2646,8 @@ pub mod channel_status {
         Failing = 4,
         /// The configuration has switched the channel off.
         Off = 5,
+        /// The runtime does not reveal whether the channel works.
+        NotWatched = 6,
     }
     impl State {
         /// String value of the enum field names used in the ProtoBuf definition.
@@ -2389,6 +2662,7 @@ pub mod channel_status {
                 Self::NotLinked => "STATE_NOT_LINKED",
                 Self::Failing => "STATE_FAILING",
                 Self::Off => "STATE_OFF",
+                Self::NotWatched => "STATE_NOT_WATCHED",
             }
         }
         /// Creates an enum from field names used in the ProtoBuf definition.
@@ -2400,6 +2674,7 @@ pub mod channel_status {
                 "STATE_NOT_LINKED" => Some(Self::NotLinked),
                 "STATE_FAILING" => Some(Self::Failing),
                 "STATE_OFF" => Some(Self::Off),
+                "STATE_NOT_WATCHED" => Some(Self::NotWatched),
                 _ => None,
             }
         }
@@ -2587,6 +2862,10 @@ pub struct AgentSpec {
     /// `public_paths` or by the agent's runtime.
     #[prost(string, repeated, tag = "270")]
     pub stored_paths: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Ports that agents of other fleets on the same node may reach, by their numbers within the
+    /// agent's block: 0 is the first port. A change needs no restart.
+    #[prost(uint32, repeated, tag = "610")]
+    pub open_ports: ::prost::alloc::vec::Vec<u32>,
     /// Files that the agent gets in its HOME. They win over files of the fleet with the same paths.
     ///
     /// A change restarts the agent.
@@ -2751,7 +3030,7 @@ pub mod agent_spec {
     )]
     #[repr(i32)]
     pub enum Network {
-        /// The same as NETWORK_ALL.
+        /// The fleet's `network`, or else the widest network that the fleet's bounds allow.
         Unspecified = 0,
         /// Every address, except for those that the node blocks for all agents.
         All = 1,
@@ -2797,10 +3076,10 @@ impl ::prost::Name for AgentSpec {
 }
 /// Upper bounds for an agent's use of its node.
 ///
-/// 0 stands for the runtime's limit. If the runtime has none either, the agent has no limit.
+/// 0 stands for the fleet's limit, or else the runtime's. Without either, the agent has no limit.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ResourceLimits {
-    /// Memory, in bytes: 4 MiB to 1 PiB.
+    /// Memory and swap together, in bytes: 4 MiB to 1 PiB.
     #[prost(uint64, tag = "1")]
     pub memory_bytes: u64,
     /// Processor time, in thousandths of a core: 10 to 1,024,000.
@@ -3735,6 +4014,9 @@ pub struct AgentLoad {
     /// rounded up; 0 if the agent does not wait.
     #[prost(uint64, tag = "7")]
     pub waiting_seconds: u64,
+    /// Part of `memory_bytes` that holds cached files, which the kernel can drop, in bytes.
+    #[prost(uint64, tag = "8")]
+    pub cached_bytes: u64,
 }
 /// Nested message and enum types in `AgentLoad`.
 pub mod agent_load {
@@ -11306,6 +11588,10 @@ pub struct SendMessageRequest {
     /// OpenClaw remembers 1,000 ids for 5 minutes, and forgets them when it restarts.
     #[prost(string, tag = "5")]
     pub request_id: ::prost::alloc::string::String,
+    /// If true, a text that the agent's runtime would take for a command gets a line in front. Always
+    /// true for the role caller. Default: false.
+    #[prost(bool, tag = "6")]
+    pub no_commands: bool,
 }
 impl ::prost::Name for SendMessageRequest {
     const NAME: &'static str = "SendMessageRequest";
@@ -11492,6 +11778,172 @@ impl ::prost::Name for ResetConfigResponse {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "/fleet.v1.ResetConfigResponse".into()
+    }
+}
+/// Request for AccessService.LinkChannel.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LinkChannelRequest {
+    /// Resource name of the agent: "fleets/{fleet}/agents/{agent}". Required.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// Name of a channel in the agent's status, such as "whatsapp" or "whatsapp/sales". Required.
+    #[prost(string, tag = "2")]
+    pub channel: ::prost::alloc::string::String,
+    /// If true, the agent first forgets the account that is linked now. Default: that account stays.
+    #[prost(bool, tag = "3")]
+    pub relink: bool,
+}
+impl ::prost::Name for LinkChannelRequest {
+    const NAME: &'static str = "LinkChannelRequest";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.LinkChannelRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.LinkChannelRequest".into()
+    }
+}
+/// Part of a response of AccessService.LinkChannel.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LinkChannelResponse {
+    /// The last message is `linked`.
+    #[prost(oneof = "link_channel_response::Part", tags = "1, 2")]
+    pub part: ::core::option::Option<link_channel_response::Part>,
+}
+/// Nested message and enum types in `LinkChannelResponse`.
+pub mod link_channel_response {
+    /// The last message is `linked`.
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Part {
+        /// The code to scan, which replaces the previous code. It is a secret.
+        #[prost(message, tag = "1")]
+        Code(super::QrCode),
+        /// The account is linked. Has the agent's words, which may be empty.
+        #[prost(string, tag = "2")]
+        Linked(::prost::alloc::string::String),
+    }
+}
+impl ::prost::Name for LinkChannelResponse {
+    const NAME: &'static str = "LinkChannelResponse";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.LinkChannelResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.LinkChannelResponse".into()
+    }
+}
+/// A QR code. Draw it dark on light, with a light margin of four modules.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct QrCode {
+    /// The 21 to 177 rows of the square, from the top: "1" is a dark module, and "0" a light module.
+    #[prost(string, repeated, tag = "1")]
+    pub rows: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+impl ::prost::Name for QrCode {
+    const NAME: &'static str = "QrCode";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.QrCode".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.QrCode".into()
+    }
+}
+/// Request for AccessService.ListWaitingPersons.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListWaitingPersonsRequest {
+    /// Resource name of the agent: "fleets/{fleet}/agents/{agent}". Required.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+}
+impl ::prost::Name for ListWaitingPersonsRequest {
+    const NAME: &'static str = "ListWaitingPersonsRequest";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.ListWaitingPersonsRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.ListWaitingPersonsRequest".into()
+    }
+}
+/// Response of AccessService.ListWaitingPersons.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListWaitingPersonsResponse {
+    /// The first 100 persons, in the agent's order.
+    #[prost(message, repeated, tag = "1")]
+    pub persons: ::prost::alloc::vec::Vec<WaitingPerson>,
+}
+impl ::prost::Name for ListWaitingPersonsResponse {
+    const NAME: &'static str = "ListWaitingPersonsResponse";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.ListWaitingPersonsResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.ListWaitingPersonsResponse".into()
+    }
+}
+/// A person who has written to an agent, and gets no answer until somebody admits the person.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct WaitingPerson {
+    /// Name of the channel, such as "whatsapp" or "whatsapp/sales".
+    #[prost(string, tag = "1")]
+    pub channel: ::prost::alloc::string::String,
+    /// Identifies the person's request for AdmitPerson.
+    #[prost(string, tag = "2")]
+    pub id: ::prost::alloc::string::String,
+    /// The person's address in the channel, such as a phone number.
+    #[prost(string, tag = "3")]
+    pub sender: ::prost::alloc::string::String,
+    /// Name that the person has chosen, which proves nothing; may be empty.
+    #[prost(string, tag = "4")]
+    pub display_name: ::prost::alloc::string::String,
+}
+impl ::prost::Name for WaitingPerson {
+    const NAME: &'static str = "WaitingPerson";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.WaitingPerson".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.WaitingPerson".into()
+    }
+}
+/// Request for AccessService.AdmitPerson.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AdmitPersonRequest {
+    /// Resource name of the agent: "fleets/{fleet}/agents/{agent}". Required.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// `channel` of a waiting person. Required.
+    #[prost(string, tag = "2")]
+    pub channel: ::prost::alloc::string::String,
+    /// `id` of that person. Required.
+    #[prost(string, tag = "3")]
+    pub id: ::prost::alloc::string::String,
+}
+impl ::prost::Name for AdmitPersonRequest {
+    const NAME: &'static str = "AdmitPersonRequest";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.AdmitPersonRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.AdmitPersonRequest".into()
+    }
+}
+/// Response of AccessService.AdmitPerson.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AdmitPersonResponse {}
+impl ::prost::Name for AdmitPersonResponse {
+    const NAME: &'static str = "AdmitPersonResponse";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.AdmitPersonResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.AdmitPersonResponse".into()
     }
 }
 /// Generated client implementations.
@@ -11754,6 +12206,86 @@ pub mod access_service_client {
                 .insert(GrpcMethod::new("fleet.v1.AccessService", "ResetConfig"));
             self.inner.unary(req, path, codec).await
         }
+        /// Links an account to a channel of an agent. Streams the QR codes to scan, and then the outcome.
+        ///
+        /// The stream fails with the reason AGENT_REFUSED if the agent gives up, for example because nobody
+        /// scans. It lasts at most 5 minutes. The last code can still be scanned after the call has ended.
+        pub async fn link_channel(
+            &mut self,
+            request: impl tonic::IntoRequest<super::LinkChannelRequest>,
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::LinkChannelResponse>>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.v1.AccessService/LinkChannel",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("fleet.v1.AccessService", "LinkChannel"));
+            self.inner.server_streaming(req, path, codec).await
+        }
+        /// Lists the persons who wait for admission. The call wakes a sleeping agent, so do not poll.
+        pub async fn list_waiting_persons(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListWaitingPersonsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListWaitingPersonsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.v1.AccessService/ListWaitingPersons",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("fleet.v1.AccessService", "ListWaitingPersons"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Lets a waiting person chat with an agent.
+        ///
+        /// Fails with the reason AGENT_REFUSED if the person no longer waits, as in a repeated call.
+        pub async fn admit_person(
+            &mut self,
+            request: impl tonic::IntoRequest<super::AdmitPersonRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::AdmitPersonResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.v1.AccessService/AdmitPerson",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("fleet.v1.AccessService", "AdmitPerson"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -11841,6 +12373,41 @@ pub mod access_service_server {
             request: tonic::Request<super::ResetConfigRequest>,
         ) -> std::result::Result<
             tonic::Response<super::ResetConfigResponse>,
+            tonic::Status,
+        >;
+        /// Server streaming response type for the LinkChannel method.
+        type LinkChannelStream: tonic::codegen::tokio_stream::Stream<
+                Item = std::result::Result<super::LinkChannelResponse, tonic::Status>,
+            >
+            + std::marker::Send
+            + 'static;
+        /// Links an account to a channel of an agent. Streams the QR codes to scan, and then the outcome.
+        ///
+        /// The stream fails with the reason AGENT_REFUSED if the agent gives up, for example because nobody
+        /// scans. It lasts at most 5 minutes. The last code can still be scanned after the call has ended.
+        async fn link_channel(
+            &self,
+            request: tonic::Request<super::LinkChannelRequest>,
+        ) -> std::result::Result<
+            tonic::Response<Self::LinkChannelStream>,
+            tonic::Status,
+        >;
+        /// Lists the persons who wait for admission. The call wakes a sleeping agent, so do not poll.
+        async fn list_waiting_persons(
+            &self,
+            request: tonic::Request<super::ListWaitingPersonsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListWaitingPersonsResponse>,
+            tonic::Status,
+        >;
+        /// Lets a waiting person chat with an agent.
+        ///
+        /// Fails with the reason AGENT_REFUSED if the person no longer waits, as in a repeated call.
+        async fn admit_person(
+            &self,
+            request: tonic::Request<super::AdmitPersonRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::AdmitPersonResponse>,
             tonic::Status,
         >;
     }
@@ -12186,6 +12753,143 @@ pub mod access_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ResetConfigSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.v1.AccessService/LinkChannel" => {
+                    #[allow(non_camel_case_types)]
+                    struct LinkChannelSvc<T: AccessService>(pub Arc<T>);
+                    impl<
+                        T: AccessService,
+                    > tonic::server::ServerStreamingService<super::LinkChannelRequest>
+                    for LinkChannelSvc<T> {
+                        type Response = super::LinkChannelResponse;
+                        type ResponseStream = T::LinkChannelStream;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::LinkChannelRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as AccessService>::link_channel(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = LinkChannelSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.server_streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.v1.AccessService/ListWaitingPersons" => {
+                    #[allow(non_camel_case_types)]
+                    struct ListWaitingPersonsSvc<T: AccessService>(pub Arc<T>);
+                    impl<
+                        T: AccessService,
+                    > tonic::server::UnaryService<super::ListWaitingPersonsRequest>
+                    for ListWaitingPersonsSvc<T> {
+                        type Response = super::ListWaitingPersonsResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ListWaitingPersonsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as AccessService>::list_waiting_persons(&inner, request)
+                                    .await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ListWaitingPersonsSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.v1.AccessService/AdmitPerson" => {
+                    #[allow(non_camel_case_types)]
+                    struct AdmitPersonSvc<T: AccessService>(pub Arc<T>);
+                    impl<
+                        T: AccessService,
+                    > tonic::server::UnaryService<super::AdmitPersonRequest>
+                    for AdmitPersonSvc<T> {
+                        type Response = super::AdmitPersonResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::AdmitPersonRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as AccessService>::admit_person(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = AdmitPersonSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
@@ -16837,6 +17541,39 @@ impl ::prost::Name for PlacementPolicy {
         "/fleet.v1.PlacementPolicy".into()
     }
 }
+/// Request for ClusterService.SeparateFleets.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SeparateFleetsRequest {
+    /// If true, the call ends the separation.
+    #[prost(bool, tag = "1")]
+    pub off: bool,
+    /// Idempotency key.
+    #[prost(string, tag = "2")]
+    pub request_id: ::prost::alloc::string::String,
+}
+impl ::prost::Name for SeparateFleetsRequest {
+    const NAME: &'static str = "SeparateFleetsRequest";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.SeparateFleetsRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.SeparateFleetsRequest".into()
+    }
+}
+/// Response of ClusterService.SeparateFleets.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SeparateFleetsResponse {}
+impl ::prost::Name for SeparateFleetsResponse {
+    const NAME: &'static str = "SeparateFleetsResponse";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.SeparateFleetsResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.SeparateFleetsResponse".into()
+    }
+}
 /// Request for ClusterService.PlanRebalance.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PlanRebalanceRequest {
@@ -17187,6 +17924,88 @@ impl ::prost::Name for Problem {
         "/fleet.v1.Problem".into()
     }
 }
+/// Request for ClusterService.ListRuntimes.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListRuntimesRequest {}
+impl ::prost::Name for ListRuntimesRequest {
+    const NAME: &'static str = "ListRuntimesRequest";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.ListRuntimesRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.ListRuntimesRequest".into()
+    }
+}
+/// Response of ClusterService.ListRuntimes.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListRuntimesResponse {
+    /// All runtimes, ordered by name.
+    #[prost(message, repeated, tag = "1")]
+    pub runtimes: ::prost::alloc::vec::Vec<Runtime>,
+}
+impl ::prost::Name for ListRuntimesResponse {
+    const NAME: &'static str = "ListRuntimesResponse";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.ListRuntimesResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.ListRuntimesResponse".into()
+    }
+}
+/// A kind of agent. The server sets all fields.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Runtime {
+    /// Name of the runtime, such as "openclaw".
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// True if the agents take messages and tasks.
+    #[prost(bool, tag = "2")]
+    pub takes_messages: bool,
+    /// Formats of the routes for which the node configures the agents, such as "openai".
+    #[prost(string, repeated, tag = "3")]
+    pub model_formats: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Directory below HOME with the configuration file, such as ".openclaw". May be empty.
+    #[prost(string, tag = "4")]
+    pub state_directory: ::prost::alloc::string::String,
+    /// Unset if the runtime's configuration takes no references to secrets.
+    #[prost(message, optional, tag = "5")]
+    pub secret_references: ::core::option::Option<SecretReferences>,
+}
+impl ::prost::Name for Runtime {
+    const NAME: &'static str = "Runtime";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.Runtime".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.Runtime".into()
+    }
+}
+/// The form and the places of references to secrets in a configuration.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SecretReferences {
+    /// A reference as a JSON object, in which "{name}" stands for the name of the secret.
+    #[prost(string, tag = "1")]
+    pub template_json: ::prost::alloc::string::String,
+    /// Top-level keys below which references can stand. Empty for all keys.
+    #[prost(string, repeated, tag = "2")]
+    pub parts: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Names of the keys there whose values are secret.
+    #[prost(string, repeated, tag = "3")]
+    pub keys: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+impl ::prost::Name for SecretReferences {
+    const NAME: &'static str = "SecretReferences";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.SecretReferences".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.SecretReferences".into()
+    }
+}
 /// Generated client implementations.
 pub mod cluster_service_client {
     #![allow(
@@ -17308,6 +18127,31 @@ pub mod cluster_service_client {
                 .insert(GrpcMethod::new("fleet.v1.ClusterService", "GetClusterStatus"));
             self.inner.unary(req, path, codec).await
         }
+        /// Lists the runtimes of which the leader has a definition, whether or not they are installed.
+        pub async fn list_runtimes(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListRuntimesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListRuntimesResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.v1.ClusterService/ListRuntimes",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("fleet.v1.ClusterService", "ListRuntimes"));
+            self.inner.unary(req, path, codec).await
+        }
         /// Sets the failover policy, which decides when agents of lost nodes are placed on other nodes.
         pub async fn set_move_policy(
             &mut self,
@@ -17358,6 +18202,34 @@ pub mod cluster_service_client {
                 .insert(
                     GrpcMethod::new("fleet.v1.ClusterService", "SetPlacementPolicy"),
                 );
+            self.inner.unary(req, path, codec).await
+        }
+        /// Keeps the listeners of each fleet from the agents of other fleets on the same node, and lets
+        /// agents bind only their own ports. New clusters begin this way. Needs the role admin.
+        ///
+        /// Nodes follow within seconds, and restart no agent.
+        pub async fn separate_fleets(
+            &mut self,
+            request: impl tonic::IntoRequest<super::SeparateFleetsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::SeparateFleetsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.v1.ClusterService/SeparateFleets",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("fleet.v1.ClusterService", "SeparateFleets"));
             self.inner.unary(req, path, codec).await
         }
         /// Returns the moves that a rebalance would make, without moving any agent.
@@ -17437,6 +18309,14 @@ pub mod cluster_service_server {
             tonic::Response<super::GetClusterStatusResponse>,
             tonic::Status,
         >;
+        /// Lists the runtimes of which the leader has a definition, whether or not they are installed.
+        async fn list_runtimes(
+            &self,
+            request: tonic::Request<super::ListRuntimesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListRuntimesResponse>,
+            tonic::Status,
+        >;
         /// Sets the failover policy, which decides when agents of lost nodes are placed on other nodes.
         async fn set_move_policy(
             &self,
@@ -17451,6 +18331,17 @@ pub mod cluster_service_server {
             request: tonic::Request<super::SetPlacementPolicyRequest>,
         ) -> std::result::Result<
             tonic::Response<super::SetPlacementPolicyResponse>,
+            tonic::Status,
+        >;
+        /// Keeps the listeners of each fleet from the agents of other fleets on the same node, and lets
+        /// agents bind only their own ports. New clusters begin this way. Needs the role admin.
+        ///
+        /// Nodes follow within seconds, and restart no agent.
+        async fn separate_fleets(
+            &self,
+            request: tonic::Request<super::SeparateFleetsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::SeparateFleetsResponse>,
             tonic::Status,
         >;
         /// Returns the moves that a rebalance would make, without moving any agent.
@@ -17593,6 +18484,51 @@ pub mod cluster_service_server {
                     };
                     Box::pin(fut)
                 }
+                "/fleet.v1.ClusterService/ListRuntimes" => {
+                    #[allow(non_camel_case_types)]
+                    struct ListRuntimesSvc<T: ClusterService>(pub Arc<T>);
+                    impl<
+                        T: ClusterService,
+                    > tonic::server::UnaryService<super::ListRuntimesRequest>
+                    for ListRuntimesSvc<T> {
+                        type Response = super::ListRuntimesResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ListRuntimesRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as ClusterService>::list_runtimes(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ListRuntimesSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
                 "/fleet.v1.ClusterService/SetMovePolicy" => {
                     #[allow(non_camel_case_types)]
                     struct SetMovePolicySvc<T: ClusterService>(pub Arc<T>);
@@ -17670,6 +18606,52 @@ pub mod cluster_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = SetPlacementPolicySvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.v1.ClusterService/SeparateFleets" => {
+                    #[allow(non_camel_case_types)]
+                    struct SeparateFleetsSvc<T: ClusterService>(pub Arc<T>);
+                    impl<
+                        T: ClusterService,
+                    > tonic::server::UnaryService<super::SeparateFleetsRequest>
+                    for SeparateFleetsSvc<T> {
+                        type Response = super::SeparateFleetsResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::SeparateFleetsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as ClusterService>::separate_fleets(&inner, request)
+                                    .await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = SeparateFleetsSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
@@ -17835,7 +18817,7 @@ pub struct Event {
     /// AGENT_CHANGED, CHANGE_STOPPED, AGENT_RUNS_TWICE,
     /// AGENT_RESTARTED, AGENT_PARKED, AGENT_ENDED, MAJORITY_LOST, NODE_ADMITTED,
     /// NODE_REGISTERED, NODE_FENCED, NODE_SCHEDULING, NODE_REMOVED, NODE_HELD, HOLD_ENDED,
-    /// ROLE_CHANGED, PORTS_QUARANTINED or PORTS_RELEASED.
+    /// FLEET_PURGED, ROLE_CHANGED, PORTS_QUARANTINED or PORTS_RELEASED.
     #[prost(string, tag = "4")]
     pub reason: ::prost::alloc::string::String,
     /// Description of the event and its cause, in words.
@@ -18275,7 +19257,8 @@ pub struct CreateGrantRequest {
     pub role: i32,
     /// Ids of the fleets to which the rights are limited, such as "shop"; at most 64.
     ///
-    /// The fleets need not exist. Empty for the whole cluster, as the role admin requires.
+    /// The fleets need not exist. Empty for the whole cluster, as the role admin requires. The role
+    /// owner needs a fleet.
     #[prost(string, repeated, tag = "3")]
     pub fleet_ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// Lifetime, from a second to ten years. Default: 90 days.
@@ -18458,6 +19441,9 @@ pub struct GetCallerResponse {
     /// the fields of later versions, such as `AgentSpec.stored_paths` of version 10.
     #[prost(uint32, tag = "270")]
     pub leader_rules: u32,
+    /// Names of the methods that the caller may call, such as "SendMessage". Empty before version 10.
+    #[prost(string, repeated, tag = "4")]
+    pub methods: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 impl ::prost::Name for GetCallerResponse {
     const NAME: &'static str = "GetCallerResponse";
@@ -18486,6 +19472,9 @@ pub enum GrantRole {
     Deployer = 4,
     /// Does everything.
     Admin = 5,
+    /// Chats with the agents of some fleets, links their channels, admits persons, starts and stops the
+    /// agents, and reads their logs, tasks and usage. Runs no command, and changes no definition.
+    Owner = 6,
 }
 impl GrantRole {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -18500,6 +19489,7 @@ impl GrantRole {
             Self::Operator => "GRANT_ROLE_OPERATOR",
             Self::Deployer => "GRANT_ROLE_DEPLOYER",
             Self::Admin => "GRANT_ROLE_ADMIN",
+            Self::Owner => "GRANT_ROLE_OWNER",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -18511,6 +19501,7 @@ impl GrantRole {
             "GRANT_ROLE_OPERATOR" => Some(Self::Operator),
             "GRANT_ROLE_DEPLOYER" => Some(Self::Deployer),
             "GRANT_ROLE_ADMIN" => Some(Self::Admin),
+            "GRANT_ROLE_OWNER" => Some(Self::Owner),
             _ => None,
         }
     }

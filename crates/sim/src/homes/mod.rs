@@ -143,7 +143,13 @@ impl World {
     /// Applies a command, and notes each loss that the command states.
     fn commit(&mut self, operation: Operation) {
         self.entries += 1;
-        let command = Command { at: Timestamp(self.now_ms), request: None, operation, audit: None };
+        let command = Command {
+            at: Timestamp(self.now_ms),
+            request: None,
+            operation,
+            audit: None,
+            by_admin: false,
+        };
         if apply(&mut self.state, self.entries, &command).is_err() {
             return;
         }
@@ -266,7 +272,8 @@ impl World {
         let is_heard = |machine: &Machine| {
             machine.cut_at.is_none() || self.state.nodes()[&machine.id].status != NodeStatus::Active
         };
-        Homes { known: [(name(), known)].into(), is_complete: self.machines.iter().all(is_heard) }
+        let is_complete: bool = self.machines.iter().all(is_heard);
+        Homes { known: [(name(), known)].into(), is_complete, ..Homes::default() }
     }
 
     /// Fences silent nodes, releases ports, and places the agent.

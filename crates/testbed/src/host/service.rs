@@ -63,6 +63,7 @@ impl AgentHostService for ScriptedHost {
         self.admit(request.term, request.node_id, request.epoch).await?;
         Ok(Response::new(SyncHomesResponse {
             homes: self.keep_copies(request.copies),
+            purged_fleets: request.fleet_purges,
             ..Default::default()
         }))
     }

@@ -8,8 +8,8 @@ use fleet_proto::v1::AgentSpec;
 use fleet_types::units;
 
 use crate::{
-    args::{Configuration, cores, pair, size, unique},
-    commands::{change::Mask, idle, models, placement::Wants},
+    args::{Configuration, pair, unique},
+    commands::{bounds::LimitOptions, change::Mask, idle, models, placement::Wants},
 };
 
 /// Options that define an agent.
@@ -43,6 +43,9 @@ pub struct Definition {
     /// The sender gets 202, and the agent gets the requests later, in order and at least once.
     #[arg(long = "stored-path", value_name = "PATH")]
     pub stored_paths: Vec<String>,
+    /// Port that other fleets on the agent's node may reach, with 0 for its first; may be repeated
+    #[arg(long = "open-port", value_name = "NUMBER")]
+    pub open_ports: Vec<u32>,
     /// A route of the fleet and the provider's name for a model, like main/gpt-5; '' for none
     ///
     /// OpenClaw needs no other configuration for the model, and never gets the provider's key.
@@ -56,7 +59,7 @@ pub struct Definition {
     #[command(flatten)]
     pub quota: crate::commands::budgets::QuotaOptions,
     /// Addresses that the agent may connect to: all, internet (no private ones) or local (only the
-    /// routes of its fleet)
+    /// routes of its fleet) [default: the fleet's network]
     #[arg(long, value_parser = models::network)]
     pub network: Option<i32>,
     /// Treatment of the agent while it has nothing to do: stay, doze, sleep or default [default:
@@ -81,26 +84,9 @@ pub struct Definition {
     /// Number of ports that the agent gets; 0 for the number of its fleet or runtime
     #[arg(long, value_name = "COUNT")]
     pub ports: Option<u32>,
-    /// Memory limit, like 512M or 2G; 0 for the runtime's limit
-    #[arg(long, value_parser = size, value_name = "SIZE")]
-    pub memory: Option<u64>,
-    /// Limit of processor cores, like 0.5 or 2; 0 for the runtime's limit
-    #[arg(long, value_parser = cores, value_name = "CORES")]
-    pub cpus: Option<u32>,
-    /// Limit of processes and threads; 0 for the runtime's limit
-    #[arg(long, value_name = "COUNT")]
-    pub processes: Option<u32>,
-    /// Limit of open files of each process; 0 for the runtime's limit
-    #[arg(long, value_name = "COUNT")]
-    pub open_files: Option<u32>,
-    /// Size limit of the HOME directory, like 500M or 10G; 0 for the runtime's limit
-    #[arg(long, value_parser = size, value_name = "SIZE")]
-    pub home_size: Option<u64>,
-    /// Size at which the log is rotated, like 16M; 0 for the limit of the runtime or the node
-    ///
-    /// One older log file of the same size is kept.
-    #[arg(long, value_parser = size, value_name = "SIZE")]
-    pub log_size: Option<u64>,
+    /// The limits.
+    #[command(flatten)]
+    pub limits: LimitOptions,
     /// Priority from -1000 to 1000; 0 for the priority of the fleet
     ///
     /// When many agents wait, those with a higher priority are placed and started first.
@@ -141,6 +127,7 @@ impl Definition {
         let public = self.public_paths.into_iter().collect();
         mask.extend("public_paths", &mut spec.public_paths, public);
         mask.add("stored_paths", &mut spec.stored_paths, self.stored_paths);
+        mask.add("open_ports", &mut spec.open_ports, self.open_ports);
         mask.extend("labels", &mut spec.labels, unique("--label", self.labels)?);
         mask.set("version", &mut spec.version, self.version);
         mask.set("description", &mut spec.description, self.description);
@@ -151,13 +138,7 @@ impl Definition {
         mask.set("idle", &mut spec.idle, self.idle);
         mask.set("ports", &mut spec.ports, self.ports);
         mask.set("priority", &mut spec.priority, self.priority);
-        let limits = spec.limits.get_or_insert_default();
-        mask.set("limits.memory_bytes", &mut limits.memory_bytes, self.memory);
-        mask.set("limits.cpu_millis", &mut limits.cpu_millis, self.cpus);
-        mask.set("limits.processes", &mut limits.processes, self.processes);
-        mask.set("limits.open_files", &mut limits.open_files, self.open_files);
-        mask.set("limits.home_bytes", &mut limits.home_bytes, self.home_size);
-        mask.set("limits.log_bytes", &mut limits.log_bytes, self.log_size);
+        self.limits.write(spec.limits.get_or_insert_default(), mask);
         self.wants.write(spec.into(), mask)
     }
 }

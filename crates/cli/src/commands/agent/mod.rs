@@ -5,6 +5,7 @@
 
 pub mod awaited;
 mod change;
+mod channels;
 pub(super) mod connect;
 mod create;
 mod definition;
@@ -18,7 +19,7 @@ mod ready;
 mod reset_config;
 mod send;
 mod several;
-mod sheet;
+pub mod sheet;
 pub mod trial;
 pub mod update;
 
@@ -163,7 +164,12 @@ pub enum Agent {
     ///
     /// Example: `fleet-cluster agent login shop/support whatsapp`
     #[command(alias = "link")]
-    Login(exec::Login),
+    Login(channels::Login),
+    /// List the persons who have written to an agent and wait for admission, or admit one of them
+    ///
+    /// Example: `fleet-cluster agent admit shop/support +15550100`
+    #[command(alias = "approve")]
+    Admit(channels::Admit),
     /// Remove the keys that an agent has written into its own configuration
     ///
     /// `agent get` lists these keys. The earlier file stays in the agent's HOME.
@@ -290,7 +296,8 @@ pub async fn run(global: &Global, command: Agent) -> Result<ExitCode> {
             print(global.output, "GetAgentResponse", &answer, |_| sheet::sheet(&shown))?;
         }
         Agent::Exec(args) => return exec::run(&client, args).await,
-        Agent::Login(args) => return exec::login(&client, args).await,
+        Agent::Login(args) => return channels::login(global, &client, args).await,
+        Agent::Admit(args) => channels::admit(global, &client, args).await?,
         Agent::ResetConfig { agent } => reset_config::run(global, &client, &agent).await?,
         Agent::Send(args) => send::send(global, &client, args).await?,
         Agent::Tools(args) => send::tools(global, &client, args).await?,

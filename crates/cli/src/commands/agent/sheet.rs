@@ -44,7 +44,7 @@ fn command_line(words: &[String]) -> String {
 }
 
 /// Returns the limits that the agent states. The runtime decides the others.
-fn limits(limits: &ResourceLimits) -> String {
+pub fn limits(limits: &ResourceLimits) -> String {
     let stated = [
         ("memory", limits.memory_bytes, amount(limits.memory_bytes)),
         ("cpus", limits.cpu_millis.into(), cores(limits.cpu_millis.into())),
@@ -79,6 +79,7 @@ fn stated(spec: &AgentSpec) -> Vec<(&'static str, String)> {
         files,
         public_paths,
         stored_paths,
+        open_ports,
         labels: own_labels,
         node_labels,
         requests: requested,
@@ -118,6 +119,7 @@ fn stated(spec: &AgentSpec) -> Vec<(&'static str, String)> {
         ("files", output::files(files.as_ref())),
         ("public paths", public.join(" ")),
         ("stored paths", stored_paths.join(" ")),
+        ("open ports", open_ports.iter().map(u32::to_string).collect::<Vec<_>>().join(" ")),
         ("model", model.clone()),
         ("budget", Limits::of_agent(spec).line()),
         ("network", network_name(spec.network()).into()),

@@ -13,7 +13,7 @@ use fleet_client::Client;
 use fleet_proto::{
     resource::shortened,
     v1::{
-        Agent, BatchDeleteAgentsRequest, DeleteFleetRequest,
+        Agent, BatchDeleteAgentsRequest, DeleteFleetRequest, DeleteFleetResponse,
         agent_service_client::AgentServiceClient, fleet_service_client::FleetServiceClient,
     },
 };
@@ -24,6 +24,7 @@ use super::{load, schedules};
 use crate::{
     args::{Global, seconds},
     client::{call, client, request_id},
+    commands::purge::name_remains,
     exit::{Refused, TimedOut},
     lookup::{display_agent, find_fleet, list_agents},
     output::{number_of, some_of},
@@ -126,9 +127,19 @@ pub(super) async fn wait_gone(
 }
 
 /// Deletes a fleet that has no agents any more.
-async fn delete_fleet(client: &Client, name: &str) -> Result<()> {
+async fn delete_fleet(client: &Client, name: &str) -> Result<DeleteFleetResponse, Status> {
     let request = DeleteFleetRequest { name: format!("fleets/{name}"), request_id: request_id() };
-    call!(client, FleetServiceClient::delete_fleet, request).await?;
+    call!(client, FleetServiceClient::delete_fleet, request).await
+}
+
+/// Refuses a caller who could delete the agents of a fleet, but not the fleet with its bounds.
+async fn check_may_delete(client: &Client, name: &str) -> Result<()> {
+    if find_fleet(client, name).await?.is_some_and(|it| it.bounds.is_some() && it.agents > 0)
+        && let Err(refusal) = delete_fleet(client, name).await
+        && refusal.code() == Code::PermissionDenied
+    {
+        return Err(refusal.into());
+    }
     Ok(())
 }
 
@@ -145,11 +156,12 @@ pub async fn fleet(
         let agents = list_agents(client, Some(name)).await?.agents;
         let live = agents.iter().filter(|agent| !agent.deleting).count();
         check_count(&format!("fleet {name}"), live, expected)?;
+        check_may_delete(client, name).await?;
         let fleets = BTreeSet::from([name]);
         delete_agents(client, &fleets, &agents, Duration::from_secs(timeout)).await?;
         deleted = agents.len();
     }
-    delete_fleet(client, name).await?;
+    let remains: DeleteFleetResponse = delete_fleet(client, name).await?;
     match deleted {
         0 => eprintln!("fleet {name} deleted"),
         count => eprintln!(
@@ -157,6 +169,7 @@ pub async fn fleet(
             number_of(count, "agent")
         ),
     }
+    name_remains(name, &remains);
     Ok(())
 }
 
@@ -231,6 +244,9 @@ pub async fn run(global: &Global, args: Delete) -> Result<ExitCode> {
         None if !args.yes => return Err(doomed.unconfirmed().into()),
         None => {}
     }
+    for name in &doomed.fleets {
+        check_may_delete(&client, name).await?;
+    }
     let named = doomed.fleets.iter().chain(doomed.kept.iter().map(|(name, _)| name));
     let fleets: BTreeSet<&str> = named.map(String::as_str).collect();
     let timeout = Duration::from_secs(args.timeout);
@@ -241,8 +257,11 @@ pub async fn run(global: &Global, args: Delete) -> Result<ExitCode> {
         eprintln!("{count} deleted; their HOME directories stay on disk");
     }
     for name in &doomed.fleets {
-        match delete_fleet(&client, name).await {
-            Ok(()) => eprintln!("fleet {name} deleted"),
+        match delete_fleet(&client, name).await.map_err(anyhow::Error::from) {
+            Ok(remains) => {
+                eprintln!("fleet {name} deleted");
+                name_remains(name, &remains);
+            }
             // Somebody else deleted the fleet meanwhile.
             Err(error) if is_not_found(&error) => {}
             Err(error) => return Err(error),

@@ -111,7 +111,7 @@ impl Compared {
         let present = there.spec.clone().unwrap_or_default();
         let mut spec = stated.spec.clone().unwrap_or_default();
         same_text(&mut spec.config_json, &present.config_json);
-        warn_of_lost_limits(&display_agent(&there.name), &present, &spec);
+        warn_of_lost_limits(&display_agent(&there.name), &self.fleet, &present, &spec);
         // Another default of the fleet or the runtime concerns only new agents.
         if spec.ports == 0 {
             spec.ports = present.ports;
@@ -189,8 +189,12 @@ pub async fn compare(client: &Client, stated: &[Stated]) -> Result<Vec<Compared>
     if all.iter().flat_map(Compared::specs).any(|(_, spec)| !spec.stored_paths.is_empty()) {
         crate::commands::models::check_stored_paths_known(client).await?;
     }
+    if all.iter().flat_map(Compared::specs).any(|(_, spec)| !spec.open_ports.is_empty()) {
+        crate::commands::models::check_open_ports_known(client).await?;
+    }
     for compared in &all {
         crate::commands::routes::check_options_known(client, &compared.fleet).await?;
+        crate::commands::bounds::check_known(client, &compared.fleet).await?;
     }
     if all.iter().any(|it| {
         crate::commands::budgets::needs_bills(Some(&it.fleet), it.specs().map(|(_, spec)| spec))

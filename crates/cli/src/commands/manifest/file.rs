@@ -3,8 +3,9 @@
 use std::{collections::BTreeMap, path::Path};
 
 use anyhow::{Result, anyhow, bail};
+use fleet_proto::convert::{api, bounds::default_limits};
 use fleet_proto::v1::{
-    Agent, AgentSpec, Fleet, HomePolicy, agent::DesiredState, agent_spec::Class,
+    Agent, AgentSpec, Fleet, HomePolicy, ResourceLimits, agent::DesiredState, agent_spec::Class,
 };
 use fleet_text::{Text, TextError, amount};
 use fleet_types::limits::MANIFEST_BYTES_MAX;
@@ -20,6 +21,7 @@ use super::{
     schedules::ScheduleEntry,
 };
 use crate::commands::{
+    bounds::{BoundsEntry, NetworkEntry},
     budgets::{Price, read_cost, stated_cost},
     idle::{idle, idle_name},
     models::{network, network_name},
@@ -98,6 +100,12 @@ pub struct FleetEntry {
     ports: Option<u32>,
     #[serde(skip_serializing_if = "is_default")]
     priority: Option<i32>,
+    #[serde(skip_serializing_if = "is_default")]
+    bounds: Option<BoundsEntry>,
+    #[serde(skip_serializing_if = "is_default")]
+    network: Option<NetworkEntry>,
+    #[serde(skip_serializing_if = "is_default")]
+    limits: Option<Limits>,
     /// Names of the secrets that its agents get.
     #[serde(skip_serializing_if = "is_default")]
     secrets: Option<Vec<String>>,
@@ -174,6 +182,9 @@ pub struct AgentEntry {
     /// Public paths whose requests the cluster stores while the agent is away.
     #[serde(default, skip_serializing_if = "is_default")]
     stored_paths: Vec<String>,
+    /// Numbers of the ports that other fleets on the agent's node may reach.
+    #[serde(default, skip_serializing_if = "is_default")]
+    open_ports: Vec<u32>,
     /// A route of the fleet and the name of a model there, as `route/model`.
     #[serde(default, skip_serializing_if = "is_default")]
     model: String,
@@ -236,6 +247,8 @@ impl FleetEntry {
             create_time: None,
             revision: 0,
             home: self.home.or(present.home),
+            bounds: self.bounds.map(Into::into).or(present.bounds),
+            network: self.network.map_or(present.network, |it| it.0),
             ports: self.ports.unwrap_or(present.ports),
             priority: self.priority.unwrap_or(present.priority),
             tokens_per_day: self.tokens_per_day.unwrap_or(present.tokens_per_day),
@@ -248,6 +261,9 @@ impl FleetEntry {
         if let Some(config) = &self.config {
             fleet.config_json = text(config);
             same_text(&mut fleet.config_json, &present.config_json);
+        }
+        if let Some(limits) = &self.limits {
+            fleet.limits = default_limits(api::limits(Some(limits.into())));
         }
         if let Some(labels) = &self.labels {
             fleet.labels.clone_from(labels);
@@ -283,6 +299,9 @@ impl From<Fleet> for FleetEntry {
             wants: stated(Wants::from(&fleet)),
             labels: stated(fleet.labels),
             home: fleet.home,
+            bounds: fleet.bounds.map(Into::into),
+            network: stated(NetworkEntry(fleet.network)),
+            limits: fleet.limits.map(|it| ResourceLimits::from(it).into()),
             ports: stated(fleet.ports),
             priority: stated(fleet.priority),
             secrets: stated(fleet.secrets),
@@ -359,6 +378,7 @@ impl AgentEntry {
             files: None,
             public_paths: self.public_paths.clone(),
             stored_paths: self.stored_paths.clone(),
+            open_ports: self.open_ports.clone(),
             model: self.model.trim().to_owned(),
             tokens_per_day: self.tokens_per_day,
             tokens_per_month: self.tokens_per_month,
@@ -423,6 +443,7 @@ impl From<Agent> for AgentEntry {
             files: spec.files.map(|set| Files::Text(set.digest)),
             public_paths: spec.public_paths,
             stored_paths: spec.stored_paths,
+            open_ports: spec.open_ports,
             labels: spec.labels,
             ports: spec.ports,
             limits: spec.limits.unwrap_or_default().into(),
@@ -639,6 +660,7 @@ fleets: {g: {agents: {}}}
         let stated = "
 fleets:
   empty:
+    bounds: {}
     agents: {}
   shop:
     config:
@@ -649,6 +671,9 @@ fleets:
     home: exact
     ports: 4
     priority: -7
+    bounds: {agents: 1, memory_bytes: 2, cpu_millis: 3, disk_bytes: 4, network: internet}
+    network: local
+    limits: {memory_bytes: 1, home_bytes: 2}
     secrets: [hook, openai]
     callers: [dev, shop]
     environment: {TZ: UTC}
@@ -661,7 +686,9 @@ fleets:
         config: {models: {none: null, no: false}}
         labels: {a: b}
         ports: 8
+        network: all
         stored_paths: [/a]
+        open_ports: [1]
         limits:
           {memory_bytes: 1, cpu_millis: 2, processes: 3, open_files: 4, home_bytes: 5, log_bytes: 6}
         class: sticky

@@ -23,6 +23,8 @@ mod schedules;
 pub(super) mod sets;
 mod update;
 
+pub(super) use parts::is_default;
+
 use std::{
     collections::BTreeMap,
     fs,

@@ -37,7 +37,7 @@ pub(super) fn stated<T: Default + PartialEq>(value: T) -> Option<T> {
 }
 
 /// Returns whether a value equals the default, so that the written manifest can leave it out.
-pub(super) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+pub fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }
 

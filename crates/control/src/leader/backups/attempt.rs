@@ -154,6 +154,10 @@ impl Attempt<'_> {
         let lost = catalog.snapshots().into_iter().filter(|id| listing.whole_id(id).is_none());
         let lost: Vec<String> = lost.map(str::to_owned).collect();
         catalog.homes.retain(|name, it| !purged.contains(name) && !lost.contains(&it.snapshot));
+        self.leader.raft.read(|state| {
+            let is_purged = |id: AgentId, uid: u32| state.is_of_purged_fleet(&id.fleet, uid);
+            catalog.homes.retain(|name, it| !name.parse().is_ok_and(|id| is_purged(id, it.uid)));
+        });
         catalog.failed.clear();
         Ok(catalog)
     }

@@ -193,7 +193,8 @@ impl Copies {
                 order.agent.as_ref().and_then(|key| parse_agent(&key.fleet, &key.agent).ok());
             agent.is_some_and(|agent| state.is_purged(&agent, order.uid))
         };
-        orders.retain(|order| state.purges().is_empty() || !is_purged(order));
+        let has_purges: bool = !state.purges().is_empty() || state.fleet_purges().next().is_some();
+        orders.retain(|order| !has_purges || !is_purged(order));
         orders
     }
 
@@ -267,6 +268,7 @@ impl Copies {
             if !inner.hosts.contains_key(&node.id) {
                 let since = inner.awaited.entry(node.id).or_insert_with(Instant::now);
                 homes.is_complete &= since.elapsed() >= REPORT_MAX;
+                homes.unheard.push(node.id);
             }
         }
         for id in agents {

@@ -15,6 +15,7 @@ mod loads;
 mod models;
 pub(super) mod observations;
 pub(super) use changes::members;
+mod purges;
 mod reports;
 mod session;
 

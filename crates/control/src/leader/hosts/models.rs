@@ -142,6 +142,7 @@ impl Exchange<'_> {
             run,
             version,
             now_ms: clock::now().0,
+            purged_fleets: Vec::new(),
         };
         let answer = self.client.read_counters(request).await?.into_inner();
         if answer.run != run {

@@ -129,8 +129,8 @@ impl Session {
         self.members.mark_unchanged();
         self.removals.mark_unchanged();
         let mut files = SentFiles::default();
-        let (mut sent, complete) =
-            self.leader.raft.read(|state| self.complete_assignment(state, &mut files));
+        let read = |it: &State| (self.complete_assignment(it, &mut files), it.separates_fleets());
+        let ((mut sent, complete), is_separated) = self.leader.raft.read(read);
         let mut standing = (complete.role, complete.certificates_ended);
         client.assign(complete).await?;
         self.leader.observed.note_answer(self.node, Ok(()));
@@ -145,7 +145,8 @@ impl Session {
         let homes_called = self.leader.copies.calls(self.node);
         let (mut unused, mut heard) = (Vec::new(), Some(BTreeSet::new()));
         let mut installed = InstalledRuntimes::new();
-        loop {
+        // The separation of fleets is part of every assignment, so a change leads back to step 1.
+        while self.leader.raft.read(State::separates_fleets) == is_separated {
             tokio::select! {
                 () = self.changes.changed() => {
                     let keys = self.changes.take();
@@ -171,6 +172,7 @@ impl Session {
                     if report.observations.is_empty() {
                         self.leader.observed.note_channels(self.node, report.channels);
                         self.leader.observed.note_tuning(self.node, report.tuning);
+                        self.leader.observed.note_definitions(self.node, report.definitions);
                         // The first empty report follows the reports on all agents of
                         // the host, so step 2 is complete.
                         if let Some(heard) = heard.take() {
@@ -193,6 +195,7 @@ impl Session {
                 }
             }
         }
+        Ok(())
     }
 
     /// Tells the host its role, and whether certificates are ended, if they differ from `sent`.
@@ -224,6 +227,7 @@ impl Session {
             let purges = self.purges(state);
             (copies.orders(state, self.node), copies.superseded(state, self.node), purges)
         });
+        let fleet_purges: BTreeMap<String, u32> = self.leader.raft.read(|it| self.fleet_purges(it));
         let request = SyncHomesRequest {
             term: self.term,
             node_id: self.node.0,
@@ -232,11 +236,12 @@ impl Session {
             readers: Some(self.leader.raft.read(|state| copies.readers(state, self.node))),
             copies: orders,
             // An order of the previous leader could bring purged files back.
-            is_undecided: keepers.is_none() && purges.is_empty(),
+            is_undecided: keepers.is_none() && purges.is_empty() && fleet_purges.is_empty(),
             keepers: keepers.or(Some(Keepers { nodes: Vec::new(), are_available: true })),
             superseded,
             room: Some(self.leader.raft.read(|state| copies.room_orders(state, self.node))),
             purges,
+            fleet_purges,
             histories_version: copies.histories_version(self.node),
         };
         let response = match client.sync_homes(request).await {
@@ -252,6 +257,9 @@ impl Session {
         self.leader.copies.report(self.node, response.homes);
         self.report_homes_lost(&response.missing).await;
         self.confirm_purged(&response.purged).await;
+        if let Err(status) = self.confirm_fleets(&response.purged_fleets).await {
+            tracing::warn!(%status, "could not record an erased fleet; trying again");
+        }
         Ok(())
     }
 
@@ -302,6 +310,7 @@ impl Session {
             model_api,
             model_provider_url: provider.unwrap_or_default().to_owned(),
             may_delegate,
+            is_separated: state.separates_fleets(),
             ..assignment
         })
     }

@@ -3,7 +3,7 @@
 use alloc::{boxed::Box, vec::Vec};
 
 use fleet_types::{
-    AgentId, TaskId, Timestamp,
+    AgentId, FleetName, TaskId, Timestamp,
     limits::{TASKS_REMEMBERED_MAX, TASKS_REMEMBERED_MS},
 };
 
@@ -194,11 +194,36 @@ impl State {
     /// Forgets tasks that have ended long ago, or that exceed the limit.
     pub(crate) fn forget_old_tasks(&mut self, now: Timestamp) {
         for id in self.old_tasks(now).take(SWEEP_MAX).collect::<Vec<_>>() {
-            if let Some(task) = self.tables.tasks.remove(&id) {
-                self.task_index.note(&task, false);
-                self.remove_text(TextKey::Result(id));
-            }
+            self.forget_task(id);
         }
+    }
+
+    fn forget_task(&mut self, id: TaskId) {
+        if let Some(task) = self.tables.tasks.remove(&id) {
+            self.task_index.note(&task, false);
+            self.remove_text(TextKey::Result(id));
+        }
+    }
+
+    /// Erases up to `most` tasks or texts of a fleet without agents. Returns their number.
+    pub(in crate::state) fn erase_tasks_of(
+        &mut self,
+        fleet: &FleetName,
+        most: usize,
+        at: Timestamp,
+    ) -> usize {
+        let tasks = self.tables.tasks.values().filter(|task| task.agent.fleet == *fleet);
+        let tasks: Vec<TaskId> = tasks.take(most).map(|task| task.id).collect();
+        for id in &tasks {
+            for successor in self.successors(*id).map(|it| it.id).collect::<Vec<TaskId>>() {
+                self.abandon_task(successor, TaskReason::PredecessorFailed, at);
+            }
+            self.forget_task(*id);
+        }
+        let texts = self.tables.texts.values().filter(|text| text.fleet == *fleet);
+        let texts: Vec<TextKey> = texts.take(most - tasks.len()).map(|text| text.key).collect();
+        texts.iter().for_each(|key| self.remove_text(*key));
+        tasks.len() + texts.len()
     }
 
     /// Fails waiting tasks whose deadlines have passed, and forgets old tasks and texts.

@@ -86,6 +86,11 @@ impl State {
         &self.task_index.counts
     }
 
+    /// Returns the number of tasks that wait for agents of a fleet.
+    pub fn count_waiting_tasks(&self, fleet: &FleetName) -> u32 {
+        self.task_counts().get(fleet).and_then(|it| it.get(&TaskState::Waiting)).map_or(0, |it| *it)
+    }
+
     /// Returns the agents with open tasks.
     pub fn agents_with_tasks(&self) -> impl Iterator<Item = &AgentId> {
         self.task_index.queues.keys()

@@ -21,6 +21,7 @@ fn put_command(command: &core::Command) -> wire::Command {
         request_id: request.map(|r| r.id.to_string()).unwrap_or_default(),
         request_fingerprint: request.map_or(0, |r| r.fingerprint),
         audit: command.audit.as_deref().map(access::put_note),
+        by_admin: command.by_admin,
         operation: Some(put_operation(&command.operation)),
     }
 }
@@ -34,7 +35,13 @@ fn get_command(command: wire::Command) -> Result<core::Command> {
     };
     let operation = get_operation(need("operation", command.operation)?)?;
     let audit = command.audit.map(access::get_note).transpose()?.map(Box::new);
-    Ok(core::Command { at: Timestamp(command.at_ms), request, operation, audit })
+    Ok(core::Command {
+        at: Timestamp(command.at_ms),
+        request,
+        operation,
+        audit,
+        by_admin: command.by_admin,
+    })
 }
 
 /// Tag byte in front of each command of a `Batch`: field 1, length-delimited.

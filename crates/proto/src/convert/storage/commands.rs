@@ -218,10 +218,14 @@ pub(super) fn put_operation(operation: &core::Operation) -> wire::command::Opera
         Op::FireSchedule(o) => Wire::FireSchedule(tasks::put_fire(o)),
         Op::StoreWebhook(o) => Wire::StoreWebhook(super::webhooks::put_store(o)),
         Op::RemoveWebhook(o) => Wire::RemoveWebhook(super::webhooks::put_remove(o)),
+        Op::PurgeFleet(o) => Wire::PurgeFleet(super::bounds::put_purge(o)),
+        Op::ContinuePurge(o) => Wire::ContinuePurge(o.fleet.to_string()),
+        Op::ConfirmFleetPurged(o) => Wire::ConfirmFleetPurged(super::bounds::put_confirm(o)),
         Op::CountWebhooks(o) => Wire::CountWebhooks(super::webhooks::put_failures(o)),
         Op::CreateGrant(o) => Wire::CreateGrant(access::put_create_grant(o)),
         Op::RevokeGrant(o) => Wire::RevokeGrant(o.name.to_string()),
         Op::EndCertificates(_) => Wire::EndCertificates(wire::EndCertificates {}),
+        Op::SeparateFleets(o) => Wire::SeparateFleets(o.is_on),
         Op::RecordAccess(_) => Wire::RecordAccess(wire::RecordAccess {}),
         Op::RecordUsage(o) => Wire::RecordUsage(super::usage::put_record_usage(o)),
         Op::RequestBackup(o) => Wire::RequestBackup(backups::put_request(o)),
@@ -651,12 +655,16 @@ pub(super) fn get_operation(operation: wire::command::Operation) -> Result<core:
         Wire::FireSchedule(o) => Op::FireSchedule(tasks::get_fire(o)?),
         Wire::StoreWebhook(o) => Op::StoreWebhook(super::webhooks::get_store(o)?),
         Wire::RemoveWebhook(o) => Op::RemoveWebhook(super::webhooks::get_remove(o)?),
+        Wire::PurgeFleet(o) => Op::PurgeFleet(super::bounds::get_purge(&o)?),
+        Wire::ContinuePurge(o) => Op::ContinuePurge(super::bounds::get_continue(&o)?),
+        Wire::ConfirmFleetPurged(o) => Op::ConfirmFleetPurged(super::bounds::get_confirm(&o)?),
         Wire::CountWebhooks(o) => Op::CountWebhooks(super::webhooks::get_failures(o)?),
         Wire::CreateGrant(o) => Op::CreateGrant(access::get_create_grant(o)?),
         Wire::RevokeGrant(name) => {
             Op::RevokeGrant(core::commands::RevokeGrant { name: parse("grant", &name)? })
         }
         Wire::EndCertificates(_) => Op::EndCertificates(core::commands::EndCertificates),
+        Wire::SeparateFleets(is_on) => Op::SeparateFleets(core::commands::SeparateFleets { is_on }),
         Wire::RecordAccess(_) => Op::RecordAccess(core::commands::RecordAccess),
         Wire::RecordUsage(o) => Op::RecordUsage(super::usage::get_record_usage(&o)?),
         Wire::RevokeToken(token) => {

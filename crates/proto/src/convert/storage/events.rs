@@ -52,6 +52,7 @@ fn put_kind(kind: &EventKind) -> wire::event_record::What {
         EventKind::NodeScheduling { schedulable } => {
             Wire::NodeScheduling(put_schedulable(*schedulable))
         }
+        EventKind::FleetPurged { fleet } => Wire::FleetPurged(fleet.to_string()),
         EventKind::NodeRemoved { name } => Wire::NodeGone(name.clone()),
         EventKind::RoleChanged { role, cause } => Wire::RoleChanged(wire::RoleChanged {
             role: put_role(*role),
@@ -135,6 +136,7 @@ pub(super) fn get_event(e: wire::EventRecord) -> Result<Event> {
             EventKind::NodeFenced { evidence: get_evidence(w.evidence)?, agents: w.agents }
         }
         Wire::NodeScheduling(s) => EventKind::NodeScheduling { schedulable: get_schedulable(s)? },
+        Wire::FleetPurged(fleet) => EventKind::FleetPurged { fleet: parse("fleet", &fleet)? },
         Wire::NodeRemoved(_) => EventKind::NodeRemoved { name: String::new() },
         Wire::NodeGone(name) => EventKind::NodeRemoved { name },
         Wire::RoleChanged(w) => {

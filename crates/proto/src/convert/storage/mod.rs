@@ -6,6 +6,7 @@
 mod access;
 mod backups;
 mod batch;
+mod bounds;
 mod bundles;
 mod commands;
 mod events;
@@ -22,7 +23,7 @@ mod webhooks;
 
 use fleet_core::{
     self as core,
-    model::{AttemptEnd, TaskReason, TaskState, WebhookFate},
+    model::{AttemptEnd, PurgeStage, TaskReason, TaskState, WebhookFate},
 };
 use fleet_types::{AgentClass, Labels, NodeId, PortBlock, SecretName};
 
@@ -147,13 +148,15 @@ coded!(put_rule, get_rule, core::MoveRule, "move rule",
 coded!(put_grant_role, get_grant_role, core::model::GrantRole, "role of a grant",
     1 => core::model::GrantRole::Viewer, 2 => core::model::GrantRole::Caller,
     3 => core::model::GrantRole::Operator, 4 => core::model::GrantRole::Deployer,
-    5 => core::model::GrantRole::Admin);
+    5 => core::model::GrantRole::Admin, 6 => core::model::GrantRole::Owner);
 coded!(put_model_api, get_model_api, core::model::ModelApi, "format of a route",
     1 => core::model::ModelApi::OpenAi, 2 => core::model::ModelApi::Anthropic,
     3 => core::model::ModelApi::Gemini);
 coded!(put_network, get_network, core::model::Network, "network",
     0 => core::model::Network::All, 1 => core::model::Network::Internet,
     2 => core::model::Network::Local);
+coded!(put_purge_stage, get_purge_stage, PurgeStage, "stage of a purge",
+    0 => PurgeStage::Idle, 1 => PurgeStage::Records, 2 => PurgeStage::Nodes);
 coded!(put_idle, get_idle, core::model::Idle, "treatment of an idle agent",
     1 => core::model::Idle::Stay, 2 => core::model::Idle::Doze, 3 => core::model::Idle::Sleep);
 coded!(put_task_state, get_task_state, TaskState, "state of a task",

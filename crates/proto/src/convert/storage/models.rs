@@ -40,13 +40,15 @@ pub(super) fn put_models(models: &Models) -> Option<wire::Models> {
         routes: models.routes.iter().map(|(name, it)| (name.to_string(), put_route(it))).collect(),
         tokens_per_day: models.tokens_per_day,
         quota: usage::put_quota(models.quota),
+        bounds: models.bounds.map(super::bounds::put_bounds),
+        defaults: super::bounds::put_defaults(models.defaults),
         prices: usage::put_prices(&models.prices),
         callers: models.callers.iter().map(ToString::to_string).collect(),
     })
 }
 
 pub(super) fn get_models(models: Option<wire::Models>) -> Result<Models> {
-    let wire::Models { routes, tokens_per_day, callers, quota, prices } =
+    let wire::Models { routes, tokens_per_day, callers, quota, prices, bounds, defaults } =
         models.unwrap_or_default();
     let callers = callers.iter().map(|name| parse("fleet", name)).collect::<Result<_>>()?;
     let routes = routes.into_iter().map(|(name, it)| Ok((parse("route", &name)?, get_route(it)?)));
@@ -54,6 +56,8 @@ pub(super) fn get_models(models: Option<wire::Models>) -> Result<Models> {
         routes: routes.collect::<Result<_>>()?,
         tokens_per_day,
         quota: usage::get_quota(quota),
+        bounds: bounds.map(super::bounds::get_bounds).transpose()?,
+        defaults: super::bounds::get_defaults(defaults)?,
         prices: usage::get_prices(prices),
         callers,
     })

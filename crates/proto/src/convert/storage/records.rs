@@ -4,8 +4,8 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use fleet_core as core;
 use fleet_types::{
-    AgentId, Epoch, Generation, NodeId, PortRange, ResourceLimits, Resources, Revision,
-    RuntimeName, SecretName, Timestamp,
+    AgentId, Epoch, Generation, NodeId, PortRange, Resources, Revision, RuntimeName, SecretName,
+    Timestamp,
 };
 use prost::Message;
 
@@ -197,14 +197,7 @@ pub(super) fn put_spec(s: &core::AgentSpec) -> wire::AgentSpec {
         environment: s.environment.iter().cloned().collect(),
         ports: s.ports.into(),
         labels: pairs(&s.labels),
-        limits: Some(wire::ResourceLimits {
-            memory_bytes: s.limits.memory_bytes,
-            cpu_millis: s.limits.cpu_millis,
-            processes: s.limits.processes,
-            open_files: s.limits.open_files,
-            home_bytes: s.limits.home_bytes,
-            log_bytes: s.limits.log_bytes,
-        }),
+        limits: Some(bounds::put_limits(s.limits)),
         class: put_class(s.class),
         priority: s.priority,
         node_labels: BTreeMap::new(),
@@ -220,6 +213,7 @@ pub(super) fn put_spec(s: &core::AgentSpec) -> wire::AgentSpec {
         idle: s.idle.map_or(0, put_idle),
         description: s.description.clone(),
         stored_paths: s.stored_paths.to_vec(),
+        open_ports: s.open_ports.iter().copied().map(u32::from).collect(),
         public_paths: s
             .public_paths
             .iter()
@@ -256,17 +250,11 @@ pub(super) fn get_spec(s: Option<wire::AgentSpec>) -> Result<core::AgentSpec> {
         idle: (s.idle > 0).then(|| get_idle(s.idle)).transpose()?,
         description: s.description,
         stored_paths: s.stored_paths.into(),
+        open_ports: s.open_ports.iter().map(|it| port("open port", *it)).collect::<Result<_>>()?,
         public_paths: s.public_paths.into_iter().map(public).collect::<Result<_>>()?,
         ports: port("block size", s.ports)?,
         labels: labels(s.labels)?,
-        limits: s.limits.map_or(ResourceLimits::default(), |limits| ResourceLimits {
-            memory_bytes: limits.memory_bytes,
-            cpu_millis: limits.cpu_millis,
-            processes: limits.processes,
-            open_files: limits.open_files,
-            home_bytes: limits.home_bytes,
-            log_bytes: limits.log_bytes,
-        }),
+        limits: bounds::get_limits(s.limits),
         class: get_class(s.class)?,
         priority: s.priority,
         wants,
@@ -585,6 +573,7 @@ pub fn encode_key(key: &core::Key) -> Vec<u8> {
         Key::Schedule((fleet, name)) => ('l', format!("{fleet}/{name}")),
         Key::Webhook(agent, serial) => ('w', format!("{agent}/{serial:020}")),
         Key::WebhookCounts(agent) => ('i', agent.to_string()),
+        Key::Tenancy(fleet) => ('z', fleet.to_string()),
         Key::Grant(name) => ('g', name.to_string()),
         Key::Audit(serial) => ('d', format!("{serial:020}")),
         Key::Usage(day, agent) => ('m', format!("{:010}/{agent}", day.0)),
@@ -614,6 +603,7 @@ pub fn encode_record(record: &core::Record) -> Vec<u8> {
             moves: Some(put_move_policy(c.moves)),
             placement: Some(put_placement_policy(&c.placement)),
             backed_up_ms: c.backed_up.0,
+            separates_fleets: c.separates_fleets,
             certificates_ended_ms: c.certificates_ended.map_or(0, |at| at.0),
             recovery: c.recovery.number,
             awaited_nodes: c.recovery.awaited.iter().map(|node| node.0).collect(),
@@ -671,6 +661,7 @@ pub fn encode_record(record: &core::Record) -> Vec<u8> {
         core::Record::TaskText(it) => Kind::TaskText(super::tasks::put_text(it)),
         core::Record::Schedule(it) => Kind::Schedule(super::tasks::put_schedule(it)),
         core::Record::Webhook(it) => Kind::Webhook(super::webhooks::put_webhook(it)),
+        core::Record::Tenancy(it) => Kind::Tenancy(bounds::put_tenancy(it)),
         core::Record::WebhookCounts(agent, it) => {
             Kind::WebhookCounts(super::webhooks::put_counts(agent, it))
         }
@@ -700,6 +691,7 @@ pub fn decode_record(bytes: &[u8]) -> Result<core::Record> {
             placement: c.placement.map(get_placement_policy).transpose()?.unwrap_or_default(),
             created: Timestamp(c.created_ms),
             backed_up: Timestamp(c.backed_up_ms),
+            separates_fleets: c.separates_fleets,
             certificates_ended: Some(Timestamp(c.certificates_ended_ms)).filter(|at| at.0 > 0),
             recovery: core::Recovery {
                 number: c.recovery,
@@ -754,6 +746,7 @@ pub fn decode_record(bytes: &[u8]) -> Result<core::Record> {
         Kind::TaskText(it) => core::Record::TaskText(super::tasks::get_text(it)?),
         Kind::Schedule(it) => core::Record::Schedule(super::tasks::get_schedule(it)?.into()),
         Kind::Webhook(it) => core::Record::Webhook(super::webhooks::get_webhook(it)?),
+        Kind::Tenancy(it) => core::Record::Tenancy(bounds::get_tenancy(it)?),
         Kind::WebhookCounts(it) => super::webhooks::get_counts(it)?,
         Kind::Notifier(it) => core::Record::Notifier(notifiers::get_notifier(it)?),
         Kind::Grant(grant) => core::Record::Grant(Box::new(access::get_grant(&grant)?)),

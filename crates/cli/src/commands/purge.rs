@@ -1,0 +1,102 @@
+//! The command `fleet delete --purge`, and the report on the remains of a deleted fleet.
+
+use anyhow::Result;
+use fleet_client::Client;
+use fleet_proto::v1::{
+    DeleteFleetResponse, PurgeFleetRequest, PurgeFleetResponse,
+    fleet_service_client::FleetServiceClient,
+};
+
+use crate::{
+    args::{Format, Global},
+    client::{call, request_id, wait_for},
+    output::{number_of, print},
+};
+
+/// Names the grants and secrets that outlive a deleted fleet, with the commands that end them.
+pub fn name_remains(fleet: &str, remains: &DeleteFleetResponse) {
+    for grant in &remains.grant_ids {
+        eprintln!("the grant {grant} remains: `fleet-cluster access revoke {grant}`");
+    }
+    for secret in &remains.secret_ids {
+        eprintln!("the secret {secret} remains: `fleet-cluster secret delete {fleet}/{secret}`");
+    }
+    if *remains != DeleteFleetResponse::default() {
+        eprintln!(
+            "a new fleet {fleet} would inherit them; `fleet-cluster fleet delete {fleet} --purge` \
+             ends them, and erases HOMEs, logs and tasks"
+        );
+    }
+}
+
+/// Returns the work that the command waits for; none if only nodes that are down are left.
+fn awaited(progress: &PurgeFleetResponse) -> Option<String> {
+    if progress.stopping_agents > 0 {
+        let agents: String = number_of(progress.stopping_agents as usize, "agent");
+        Some(format!("{agents} must still stop, see `fleet-cluster status`"))
+    } else if !progress.erasing_nodes.is_empty() {
+        Some(format!("{} must still erase files", progress.erasing_nodes.join(", ")))
+    } else {
+        (!progress.done && progress.down_nodes.is_empty()).then(|| "records are left".into())
+    }
+}
+
+fn report(fleet: &str, result: &PurgeFleetResponse) {
+    match result.down_nodes.join(", ") {
+        down if down.is_empty() => {
+            eprintln!("fleet {fleet} purged\nno node has its HOMEs, logs or tasks any more");
+        }
+        down => eprintln!(
+            "fleet {fleet} purged, except on {down}\na node that is down erases its files when it \
+             returns; the name {fleet} is locked until then, or until `fleet-cluster node remove`"
+        ),
+    }
+    for (what, names) in
+        [("grants ended", &result.grant_ids), ("secrets erased", &result.secret_ids)]
+    {
+        if !names.is_empty() {
+            eprintln!("{what} for this fleet: {}", names.join(", "));
+        }
+    }
+    if !result.usage_fleet_id.is_empty() {
+        eprintln!("its usage stays: `fleet-cluster usage --fleet {}`", result.usage_fleet_id);
+    }
+    if !result.backup_location.is_empty() {
+        eprintln!(
+            "earlier backups at {} hold its data until their retention or `fleet-cluster backup \
+             delete` removes them",
+            result.backup_location
+        );
+    }
+}
+
+/// Purges a fleet that has this number of `agents`, and waits for up to `timeout` seconds.
+pub async fn run(
+    global: &Global,
+    client: &Client,
+    fleet: &str,
+    agents: usize,
+    timeout: u64,
+) -> Result<()> {
+    // The same request id makes each further call a question about the first call.
+    let request: PurgeFleetRequest = PurgeFleetRequest {
+        name: format!("fleets/{fleet}"),
+        agents: u32::try_from(agents).unwrap_or(u32::MAX),
+        request_id: request_id(),
+    };
+    let PurgeFleetResponse { grant_ids, secret_ids, .. } =
+        call!(client, FleetServiceClient::purge_fleet, request).await?;
+    let look = || async {
+        let now: PurgeFleetResponse =
+            call!(client, FleetServiceClient::purge_fleet, request).await?;
+        Ok(awaited(&now).map_or(Ok(now), Err))
+    };
+    let last: PurgeFleetResponse =
+        wait_for(timeout, &format!("the cluster still purges fleet {fleet}"), look).await?;
+    let result: PurgeFleetResponse = PurgeFleetResponse { grant_ids, secret_ids, ..last };
+    report(fleet, &result);
+    if matches!(global.output, Format::Json | Format::Yaml) {
+        print(global.output, "PurgeFleetResponse", &result, |_| String::new())?;
+    }
+    Ok(())
+}

@@ -1,0 +1,178 @@
+//! Deletes a fleet, and erases everything of its name except the sums for the bill.
+//!
+//! [`PurgeFleet`] ends all access at once. The leader then proposes [`ContinuePurge`] until nothing
+//! is left, so that each log entry stays small and a purge needs no caller to finish. The name stays
+//! locked until every node has confirmed, so that no node has to tell old files from new files.
+
+use alloc::vec::Vec;
+
+use fleet_types::{AgentId, Epoch, FleetName, NodeId};
+
+use crate::{
+    commands::{Apply, Context, DeleteAgent, Operation, Outcome},
+    model::{EventKind, NodeStatus, PurgeStage, Tenancy},
+    rejection::{FleetRejection, Rejection},
+    rules::RULES_OF_BOUNDS,
+    state::State,
+};
+
+/// Most agents that one command deletes. An agent can have many tasks and webhooks.
+const AGENTS_MAX: usize = 100;
+
+/// Begins the purge of a fleet, which may be deleted already.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PurgeFleet {
+    /// The fleet.
+    pub fleet: FleetName,
+    /// Number of agents that the caller expects to lose. Any number suits a fleet without agents.
+    pub agents: u32,
+}
+
+impl Apply for PurgeFleet {
+    fn min_rules(&self) -> u32 {
+        RULES_OF_BOUNDS
+    }
+
+    fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
+        let fleet: &FleetName = &self.fleet;
+        let below_uid: u32 = state.cluster().ok_or(Rejection::NoCluster)?.next_uid;
+        if state.is_purging(fleet) {
+            return Ok(Outcome::Done(context.revision));
+        }
+        if let Some(node) = state.node_before_rules(RULES_OF_BOUNDS) {
+            return Err(Rejection::TooOld(node));
+        }
+        if !state.has_trace_of(fleet) {
+            return Err(Rejection::FleetUnknown(fleet.clone()));
+        }
+        let count: usize = state.live_agents(fleet).count();
+        if count > 0 && count != self.agents as usize {
+            return Err(FleetRejection::AgentCount(count).of(fleet));
+        }
+        state.end_access_of(fleet, context.revision);
+        let stage: PurgeStage = PurgeStage::Records;
+        let known: Tenancy = state.tenancy_or_new(fleet);
+        state.put_tenancy(Tenancy { stage, purge: state.next_purge_number(), below_uid, ..known });
+        Ok(Outcome::Done(context.revision))
+    }
+}
+
+/// Takes the next step of a purge, if the purge waits for no agent and no node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ContinuePurge {
+    /// The fleet.
+    pub fleet: FleetName,
+}
+
+impl ContinuePurge {
+    /// Returns whether the command would change anything.
+    pub fn is_due(state: &State, tenancy: &Tenancy) -> bool {
+        match tenancy.stage {
+            PurgeStage::Idle => false,
+            PurgeStage::Records => {
+                state.live_agents(&tenancy.fleet).next().is_some()
+                    || state.fleet_agents(&tenancy.fleet).next().is_none()
+            }
+            PurgeStage::Nodes => state.erasing_nodes(tenancy).next().is_none(),
+        }
+    }
+
+    /// Erases some records of a fleet without agents. Returns whether none is left.
+    fn erase_records(&self, state: &mut State, context: Context) -> bool {
+        let fleet: &FleetName = &self.fleet;
+        // The newest event must stay, because the next serial number follows from it.
+        let newest: Option<&AgentId> =
+            state.events().values().next_back().and_then(|it| it.agent.as_ref());
+        let is_own: bool = newest.is_some_and(|agent| agent.fleet == *fleet);
+        if is_own || state.fleets().contains_key(fleet) {
+            let purged: EventKind = EventKind::FleetPurged { fleet: fleet.clone() };
+            state.record_event(context.now(), None, None, purged);
+        }
+        state.remove_fleet(fleet);
+        state.remove_bundles(fleet);
+        state.erase_some_of(fleet, context.at) == 0
+    }
+}
+
+impl Apply for ContinuePurge {
+    fn min_rules(&self) -> u32 {
+        RULES_OF_BOUNDS
+    }
+
+    fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
+        let fleet: &FleetName = &self.fleet;
+        let mut tenancy: Tenancy = state.tenancy_or_new(fleet);
+        if !Self::is_due(state, &tenancy) {
+            return Ok(Outcome::Done(context.revision));
+        }
+        let agents: Vec<AgentId> =
+            state.live_agents(fleet).take(AGENTS_MAX).map(|it| it.id.clone()).collect();
+        if !agents.is_empty() {
+            for agent in agents {
+                DeleteAgent { agent }.apply(state, context)?;
+            }
+        } else if tenancy.stage == PurgeStage::Nodes {
+            if state.archive_some_usage(&mut tenancy) == 0 {
+                let Tenancy { purge, below_uid, billed_as, .. } = tenancy;
+                tenancy = Tenancy { purge, below_uid, billed_as, ..Tenancy::new(fleet.clone()) };
+            }
+            state.put_tenancy(tenancy);
+        } else if self.erase_records(state, context) {
+            let nodes = state.nodes().values().filter(|node| node.status != NodeStatus::Joining);
+            tenancy.nodes = nodes.map(|node| node.id).collect();
+            state.put_tenancy(Tenancy { stage: PurgeStage::Nodes, ..tenancy });
+        }
+        Ok(Outcome::Done(context.revision))
+    }
+}
+
+/// Records that a node has erased the files and the counters of a purged fleet.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ConfirmFleetPurged {
+    /// Node that confirms.
+    pub node: NodeId,
+    /// Epoch of the node.
+    pub epoch: Epoch,
+    /// The fleet.
+    pub fleet: FleetName,
+    /// The [`Tenancy::below_uid`] that the node followed.
+    pub below_uid: u32,
+}
+
+impl Apply for ConfirmFleetPurged {
+    fn min_rules(&self) -> u32 {
+        RULES_OF_BOUNDS
+    }
+
+    fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
+        state.require_epoch(self.node, self.epoch)?;
+        let mut tenancy: Tenancy = state.tenancy_or_new(&self.fleet);
+        if tenancy.below_uid == self.below_uid && tenancy.nodes.remove(&self.node) {
+            state.put_tenancy(tenancy);
+        }
+        Ok(Outcome::Done(context.revision))
+    }
+}
+
+/// Refuses an operation that would add to a fleet while the fleet is being purged.
+///
+/// # Errors
+/// Returns the [`Rejection`] that names the fleet.
+pub fn check_not_purging(state: &State, operation: &Operation) -> Result<(), Rejection> {
+    let check = |fleet: &FleetName| match state.is_purging(fleet) {
+        true => Err(FleetRejection::Purging.of(fleet)),
+        false => Ok(()),
+    };
+    match operation {
+        Operation::CreateFleet(op) => check(&op.fleet),
+        Operation::CreateAgents(op) => check(&op.fleet),
+        Operation::CreateAll(op) => {
+            let new = op.fleets.iter().map(|it| &it.fleet);
+            new.chain(op.agents.iter().map(|(fleet, _)| fleet)).try_for_each(check)
+        }
+        Operation::SetSecret(op) => check(&op.fleet),
+        Operation::StoreBundles(op) => op.bundles.iter().try_for_each(|it| check(&it.fleet)),
+        Operation::CreateGrant(op) => op.grant.fleets.iter().try_for_each(check),
+        _ => Ok(()),
+    }
+}

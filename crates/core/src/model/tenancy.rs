@@ -1,0 +1,54 @@
+//! The facts about the name of a fleet that must outlive the fleet.
+
+use alloc::collections::BTreeSet;
+
+use fleet_types::{FleetName, NodeId, SecretName};
+
+/// Stage of the purge of a fleet.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum PurgeStage {
+    /// No purge is in progress.
+    #[default]
+    Idle,
+    /// The agents stop, and then the state erases the fleet's records.
+    Records,
+    /// The nodes erase their files, and then the usage moves to another name.
+    Nodes,
+}
+
+/// The record of a name whose fleet has had bounds or was purged.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Tenancy {
+    /// The name. The fleet need not exist.
+    pub fleet: FleetName,
+    /// True if the fleet has bounds, or had bounds when it was deleted.
+    pub is_bounded: bool,
+    /// Secrets that routes have used under the bounds. A key stays here after its route is removed.
+    pub keys: BTreeSet<SecretName>,
+    /// Stage of the latest purge.
+    pub stage: PurgeStage,
+    /// Number of the latest purge among all purges of the cluster; 0 for none.
+    pub purge: u64,
+    /// Agents with a lower uid belonged to a purged fleet.
+    pub below_uid: u32,
+    /// Nodes that have not confirmed the purge. Some of them may have left the cluster.
+    pub nodes: BTreeSet<NodeId>,
+    /// Name that has the usage of the purged fleet, until a new fleet is created.
+    pub billed_as: Option<FleetName>,
+}
+
+impl Tenancy {
+    /// Returns the record of a name without bounds and purges.
+    pub fn new(fleet: FleetName) -> Self {
+        Self {
+            fleet,
+            is_bounded: false,
+            keys: BTreeSet::new(),
+            stage: PurgeStage::Idle,
+            purge: 0,
+            below_uid: 0,
+            nodes: BTreeSet::new(),
+            billed_as: None,
+        }
+    }
+}

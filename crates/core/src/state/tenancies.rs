@@ -1,0 +1,205 @@
+//! Keeps the facts that outlive a fleet, and erases the records of a purged fleet.
+
+use alloc::{format, string::String, vec::Vec};
+
+use fleet_types::{
+    AgentId, FleetName, Revision, SecretName, Timestamp,
+    limits::{FLEETS_MAX, NAME_BYTES_MAX},
+};
+
+use crate::{
+    model::{Agent, Event, Fleet, Grant, Lifecycle, Node, PurgeStage, Tenancy, Usage},
+    state::{
+        State,
+        usage::{UsageRecords, usage_days, usage_on},
+    },
+};
+
+/// Most records of each kind that one step of a purge erases or moves.
+const STEP_MAX: usize = 500;
+/// Number of records beyond which the state forgets the name that was purged first.
+const TENANCIES_MAX: usize = 10 * FLEETS_MAX;
+
+fn usage_of<'a>(
+    records: &'a UsageRecords,
+    fleet: &'a FleetName,
+) -> impl Iterator<Item = &'a Usage> {
+    usage_days(records).flat_map(move |day| usage_on(records, day, Some(fleet)))
+}
+
+/// Returns the name for the usage of a purged fleet, such as `shop-purged-17`.
+fn archive_name(tenancy: &Tenancy) -> FleetName {
+    let end: String = format!("-purged-{}", tenancy.purge);
+    let room: usize = NAME_BYTES_MAX - end.len();
+    format!("{:.room$}{end}", tenancy.fleet.as_str())
+        .parse()
+        .expect("the parts are valid in a name")
+}
+
+fn is_about(event: &Event, fleet: &FleetName) -> bool {
+    event.agent.as_ref().is_some_and(|agent| agent.fleet == *fleet)
+}
+
+impl State {
+    /// Returns the record of a name whose fleet has had bounds or was purged.
+    pub fn tenancy(&self, fleet: &FleetName) -> Option<&Tenancy> {
+        self.tables.tenancies.get(fleet)
+    }
+
+    pub(crate) fn tenancy_or_new(&self, fleet: &FleetName) -> Tenancy {
+        self.tenancy(fleet).cloned().unwrap_or_else(|| Tenancy::new(fleet.clone()))
+    }
+
+    /// Returns the records of the fleets that are being purged.
+    pub fn fleet_purges(&self) -> impl Iterator<Item = &Tenancy> {
+        self.purging.iter().filter_map(|fleet| self.tenancy(fleet))
+    }
+
+    /// Returns the number for the next purge of a fleet.
+    pub(crate) fn next_purge_number(&self) -> u64 {
+        self.tables.tenancies.values().map(|it| it.purge).max().unwrap_or(0) + 1
+    }
+
+    /// Returns whether a fleet is being purged.
+    pub fn is_purging(&self, fleet: &FleetName) -> bool {
+        self.purging.contains(fleet)
+    }
+
+    /// Returns whether the agent with `uid` belonged to a purged fleet of this name.
+    pub fn is_of_purged_fleet(&self, fleet: &FleetName, uid: u32) -> bool {
+        self.tenancy(fleet).is_some_and(|it| uid < it.below_uid)
+    }
+
+    /// Returns the nodes for which a purge waits.
+    pub fn erasing_nodes<'a>(&'a self, tenancy: &'a Tenancy) -> impl Iterator<Item = &'a Node> {
+        tenancy.nodes.iter().filter_map(|node| self.nodes().get(node))
+    }
+
+    /// Returns the grants that name a fleet.
+    pub fn grants_for<'a>(&'a self, fleet: &'a FleetName) -> impl Iterator<Item = &'a Grant> {
+        self.grants().values().map(|it| &**it).filter(move |grant| grant.fleets.contains(fleet))
+    }
+
+    pub(crate) fn live_agents(&self, fleet: &FleetName) -> impl Iterator<Item = &Agent> {
+        self.fleet_agents(fleet).filter(|agent| agent.lifecycle == Lifecycle::Live)
+    }
+
+    pub(crate) fn put_tenancy(&mut self, tenancy: Tenancy) {
+        if self.tables.tenancies.len() >= TENANCIES_MAX && self.tenancy(&tenancy.fleet).is_none() {
+            let idle = self.tables.tenancies.values().filter(|it| it.stage == PurgeStage::Idle);
+            let unused = idle.filter(|it| !self.fleets().contains_key(&it.fleet));
+            if let Some(oldest) = unused.min_by_key(|it| (it.is_bounded, it.purge)).cloned() {
+                self.tables.tenancies.remove(&oldest.fleet);
+            }
+        }
+        match tenancy.stage {
+            PurgeStage::Idle => self.purging.remove(&tenancy.fleet),
+            PurgeStage::Records | PurgeStage::Nodes => self.purging.insert(tenancy.fleet.clone()),
+        };
+        self.tables.tenancies.insert(tenancy.fleet.clone(), tenancy);
+    }
+
+    /// Brings the record of a name in step with the fleet that is being stored.
+    pub(super) fn note_bounds(&mut self, fleet: &Fleet) {
+        let old: Tenancy = self.tenancy_or_new(&fleet.name);
+        let is_bounded: bool = fleet.bounds().is_some();
+        let stored = old.keys.iter().filter(|key| self.secret(&fleet.name, key).is_some());
+        let keys = stored.chain(fleet.models.secrets()).filter(|_| is_bounded).cloned();
+        let new: Tenancy =
+            Tenancy { is_bounded, keys: keys.collect(), billed_as: None, ..old.clone() };
+        if new != old {
+            self.put_tenancy(new);
+        }
+    }
+
+    /// Frees the name of a deleted key for other secrets.
+    pub(super) fn forget_key(&mut self, fleet: &FleetName, name: &SecretName) {
+        if self.tenancy(fleet).is_some_and(|it| it.keys.contains(name))
+            && let Some(tenancy) = self.tables.tenancies.get_mut(fleet)
+        {
+            tenancy.keys.remove(name);
+        }
+    }
+
+    /// Returns whether the state has anything of a name, so that the name is no typing error.
+    pub(crate) fn has_trace_of(&self, fleet: &FleetName) -> bool {
+        self.fleets().contains_key(fleet)
+            || self.tenancy(fleet).is_some()
+            || self.task_counts().contains_key(fleet)
+            || self.fleet_secrets(fleet).next().is_some()
+            || self.grants_for(fleet).next().is_some()
+            || usage_of(self.usage(), fleet).next().is_some()
+            || usage_of(self.monthly_usage(), fleet).next().is_some()
+            || self.homes().any(|home| home.agent.fleet == *fleet)
+            || self.events().values().any(|event| is_about(event, fleet))
+    }
+
+    /// Takes a fleet out of all grants, and out of the callers of all fleets.
+    pub(crate) fn end_access_of(&mut self, fleet: &FleetName, revision: Revision) {
+        for mut grant in self.grants_for(fleet).cloned().collect::<Vec<Grant>>() {
+            grant.fleets.retain(|it| it != fleet);
+            // A grant without fleets would cover the whole cluster.
+            if grant.fleets.is_empty() {
+                self.remove_grant(&grant.name);
+            } else {
+                self.put_grant(grant);
+            }
+        }
+        for name in self.fleets_open_to(fleet).cloned().collect::<Vec<FleetName>>() {
+            let Some(open) = self.tables.fleets.get_mut(&name) else { continue };
+            open.models.callers.retain(|it| it != fleet);
+            if let Some(rollouts) = &mut open.rollouts {
+                rollouts.undo.models.callers.retain(|it| it != fleet);
+            }
+            open.revision = revision;
+        }
+    }
+
+    /// Erases some secrets, HOME locations, events and tasks of a fleet. Returns their number.
+    pub(crate) fn erase_some_of(&mut self, fleet: &FleetName, at: Timestamp) -> usize {
+        let secrets: Vec<SecretName> =
+            self.fleet_secrets(fleet).take(STEP_MAX).map(|it| it.name.clone()).collect();
+        secrets.iter().for_each(|name| self.remove_secret(fleet, name));
+
+        let homes = self.tables.homes.keys().filter(|agent| agent.fleet == *fleet);
+        let homes: Vec<AgentId> = homes.take(STEP_MAX).cloned().collect();
+        for agent in &homes {
+            self.take_home(agent);
+        }
+
+        let events = self.events().values().filter(|event| is_about(event, fleet));
+        let events: Vec<u64> = events.take(STEP_MAX).map(|event| event.serial).collect();
+        for serial in &events {
+            self.tables.events.remove(serial);
+        }
+        self.events_by_kind.retain(|_, serials| {
+            serials.retain(|serial| events.binary_search(serial).is_err());
+            !serials.is_empty()
+        });
+        secrets.len() + homes.len() + events.len() + self.erase_tasks_of(fleet, STEP_MAX, at)
+    }
+
+    /// Moves some usage of a purged fleet to a name of its own. Returns the number of records.
+    pub(crate) fn archive_some_usage(&mut self, tenancy: &mut Tenancy) -> usize {
+        let archive: FleetName = archive_name(tenancy);
+        let mut count: usize = 0;
+        for table in [&mut self.tables.usage, &mut self.tables.monthly_usage] {
+            let moved: Vec<Usage> =
+                usage_of(table, &tenancy.fleet).take(STEP_MAX).cloned().collect();
+            count += moved.len();
+            for mut usage in moved {
+                table.remove(&(usage.day, usage.agent.clone()));
+                usage.agent.fleet = archive.clone();
+                // Between two steps, an old day may have moved into its month under either name.
+                if let Some(known) = table.get(&(usage.day, usage.agent.clone())) {
+                    usage.runs.extend(known.runs.iter().cloned());
+                }
+                table.insert((usage.day, usage.agent.clone()), usage);
+            }
+        }
+        if count > 0 {
+            tenancy.billed_as = Some(archive);
+        }
+        count
+    }
+}

@@ -1,0 +1,108 @@
+//! Conversions of the bounds and the defaults of a fleet between plain values and the public API.
+
+use fleet_core::{
+    Agent, AgentSpec, Fleet, State,
+    model::{AgentDefaults, Bounds, Network, Summed},
+};
+use fleet_types::ResourceLimits;
+use tonic::Status;
+
+use super::{api, models};
+use crate::{error::invalid_field, v1};
+
+/// Lowest bound for memory and disk, in bytes. A lower number lacks its unit.
+const BYTES_MIN: u64 = 1 << 20;
+
+impl From<v1::DefaultLimits> for v1::ResourceLimits {
+    fn from(limits: v1::DefaultLimits) -> Self {
+        let v1::DefaultLimits {
+            memory_bytes,
+            cpu_millis,
+            processes,
+            open_files,
+            home_bytes,
+            log_bytes,
+        } = limits;
+        Self { memory_bytes, cpu_millis, processes, open_files, home_bytes, log_bytes }
+    }
+}
+
+/// Returns the default limits of a fleet as an API message; none if no limit is set.
+pub fn default_limits(limits: ResourceLimits) -> Option<v1::DefaultLimits> {
+    let ResourceLimits { memory_bytes, cpu_millis, processes, open_files, home_bytes, log_bytes } =
+        limits;
+    let shown: v1::DefaultLimits = v1::DefaultLimits {
+        memory_bytes,
+        cpu_millis,
+        processes,
+        open_files,
+        home_bytes,
+        log_bytes,
+    };
+    (limits != ResourceLimits::default()).then_some(shown)
+}
+
+pub(super) fn show(bounds: Bounds) -> v1::FleetBounds {
+    v1::FleetBounds {
+        agents: bounds.agents,
+        memory_bytes: bounds.memory_bytes,
+        cpu_millis: bounds.cpu_millis,
+        disk_bytes: bounds.disk_bytes,
+        priority: bounds.priority,
+        network: models::network(bounds.network),
+        waiting_tasks: bounds.waiting_tasks,
+    }
+}
+
+/// Returns the amounts that count towards the bounds of a fleet; none for a fleet without bounds.
+pub fn used(state: &State, fleet: &Fleet) -> Option<v1::FleetBounds> {
+    let agents = || state.fleet_agents(&fleet.name);
+    fleet.bounds().map(|_| v1::FleetBounds {
+        agents: api::count(agents().count()),
+        memory_bytes: Summed::Memory.peak(agents()),
+        cpu_millis: Summed::Cpu.peak(agents()),
+        disk_bytes: Summed::Disk.peak(agents()),
+        waiting_tasks: state.count_waiting_tasks(&fleet.name),
+        ..v1::FleetBounds::default()
+    })
+}
+
+/// Returns a specification of an agent in a form that keeps its network when it is sent back.
+pub(super) fn spec_of(state: &State, agent: &Agent, spec: &AgentSpec) -> v1::AgentSpec {
+    let mut shown: v1::AgentSpec = api::agent_spec(spec);
+    let has_default = |fleet: &Fleet| fleet.models.default_network() != Network::All;
+    if spec.network == Network::All && state.fleets().get(&agent.id.fleet).is_some_and(has_default)
+    {
+        shown.set_network(v1::agent_spec::Network::All);
+    }
+    shown
+}
+
+pub(super) fn parse(bounds: v1::FleetBounds) -> Result<Bounds, Status> {
+    api::check_priority("fleet.bounds.priority", bounds.priority)?;
+    for (key, bytes) in [("memory_bytes", bounds.memory_bytes), ("disk_bytes", bounds.disk_bytes)] {
+        if (1..BYTES_MIN).contains(&bytes) {
+            let why: String = format!("no agent fits into {bytes} bytes: write a size like 4G");
+            let field: String = format!("fleet.bounds.{key}");
+            return Err(invalid_field("LIMITS_INVALID", &field, &bytes.to_string(), why));
+        }
+    }
+    Ok(Bounds {
+        agents: bounds.agents,
+        memory_bytes: bounds.memory_bytes,
+        cpu_millis: bounds.cpu_millis,
+        disk_bytes: bounds.disk_bytes,
+        priority: bounds.priority,
+        network: models::parse_network("fleet.bounds.network", bounds.network)?,
+        waiting_tasks: bounds.waiting_tasks,
+    })
+}
+
+pub(super) fn parse_defaults(fleet: &v1::Fleet) -> Result<AgentDefaults, Status> {
+    let limits: ResourceLimits = api::limits(fleet.limits.map(Into::into));
+    limits.check().map_err(|wrong| {
+        let field: String = format!("fleet.limits.{}", wrong.what);
+        invalid_field("LIMITS_INVALID", &field, &wrong.value.to_string(), wrong)
+    })?;
+    Ok(AgentDefaults { network: models::parse_network("fleet.network", fleet.network)?, limits })
+}

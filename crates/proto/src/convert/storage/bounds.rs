@@ -1,0 +1,121 @@
+//! Conversions of limits, bounds and purges of fleets to and from their stored form.
+
+use fleet_core::{
+    commands::{ConfirmFleetPurged, ContinuePurge, PurgeFleet},
+    model::{AgentDefaults, Bounds, Tenancy},
+};
+use fleet_types::{Epoch, NodeId, ResourceLimits};
+
+use super::{Result, get_network, get_purge_stage, parse, put_network, put_purge_stage};
+use crate::storage as wire;
+
+pub(super) fn put_limits(limits: ResourceLimits) -> wire::ResourceLimits {
+    let ResourceLimits { memory_bytes, cpu_millis, processes, open_files, home_bytes, log_bytes } =
+        limits;
+    wire::ResourceLimits { memory_bytes, cpu_millis, processes, open_files, home_bytes, log_bytes }
+}
+
+pub(super) fn get_limits(limits: Option<wire::ResourceLimits>) -> ResourceLimits {
+    let wire::ResourceLimits {
+        memory_bytes,
+        cpu_millis,
+        processes,
+        open_files,
+        home_bytes,
+        log_bytes,
+    } = limits.unwrap_or_default();
+    ResourceLimits { memory_bytes, cpu_millis, processes, open_files, home_bytes, log_bytes }
+}
+
+pub(super) fn put_defaults(defaults: AgentDefaults) -> Option<wire::AgentDefaults> {
+    (defaults != AgentDefaults::default()).then(|| wire::AgentDefaults {
+        network: put_network(defaults.network),
+        limits: Some(put_limits(defaults.limits)),
+    })
+}
+
+pub(super) fn get_defaults(defaults: Option<wire::AgentDefaults>) -> Result<AgentDefaults> {
+    let wire::AgentDefaults { network, limits } = defaults.unwrap_or_default();
+    Ok(AgentDefaults { network: get_network(network)?, limits: get_limits(limits) })
+}
+
+pub(super) fn put_bounds(bounds: Bounds) -> wire::Bounds {
+    wire::Bounds {
+        agents: bounds.agents,
+        memory_bytes: bounds.memory_bytes,
+        cpu_millis: bounds.cpu_millis,
+        disk_bytes: bounds.disk_bytes,
+        priority: bounds.priority,
+        network: put_network(bounds.network),
+        waiting_tasks: bounds.waiting_tasks,
+    }
+}
+
+pub(super) fn get_bounds(bounds: wire::Bounds) -> Result<Bounds> {
+    Ok(Bounds {
+        agents: bounds.agents,
+        memory_bytes: bounds.memory_bytes,
+        cpu_millis: bounds.cpu_millis,
+        disk_bytes: bounds.disk_bytes,
+        priority: bounds.priority,
+        network: get_network(bounds.network)?,
+        waiting_tasks: bounds.waiting_tasks,
+    })
+}
+
+pub(super) fn put_tenancy(tenancy: &Tenancy) -> wire::TenancyRecord {
+    wire::TenancyRecord {
+        fleet: tenancy.fleet.to_string(),
+        is_bounded: tenancy.is_bounded,
+        keys: tenancy.keys.iter().map(ToString::to_string).collect(),
+        stage: put_purge_stage(tenancy.stage),
+        purge: tenancy.purge,
+        below_uid: tenancy.below_uid,
+        nodes: tenancy.nodes.iter().map(|node| node.0).collect(),
+        billed_as: tenancy.billed_as.as_ref().map(ToString::to_string).unwrap_or_default(),
+    }
+}
+
+pub(super) fn get_tenancy(tenancy: wire::TenancyRecord) -> Result<Tenancy> {
+    let billed_as: Option<&String> = Some(&tenancy.billed_as).filter(|name| !name.is_empty());
+    Ok(Tenancy {
+        fleet: parse("fleet", &tenancy.fleet)?,
+        is_bounded: tenancy.is_bounded,
+        keys: tenancy.keys.iter().map(|key| parse("secret", key)).collect::<Result<_>>()?,
+        stage: get_purge_stage(tenancy.stage)?,
+        purge: tenancy.purge,
+        below_uid: tenancy.below_uid,
+        nodes: tenancy.nodes.into_iter().map(NodeId).collect(),
+        billed_as: billed_as.map(|name| parse("fleet", name)).transpose()?,
+    })
+}
+
+pub(super) fn put_purge(purge: &PurgeFleet) -> wire::PurgeFleet {
+    wire::PurgeFleet { fleet: purge.fleet.to_string(), agents: purge.agents }
+}
+
+pub(super) fn get_purge(purge: &wire::PurgeFleet) -> Result<PurgeFleet> {
+    Ok(PurgeFleet { fleet: parse("fleet", &purge.fleet)?, agents: purge.agents })
+}
+
+pub(super) fn get_continue(fleet: &str) -> Result<ContinuePurge> {
+    Ok(ContinuePurge { fleet: parse("fleet", fleet)? })
+}
+
+pub(super) fn put_confirm(confirm: &ConfirmFleetPurged) -> wire::ConfirmFleetPurged {
+    wire::ConfirmFleetPurged {
+        node: confirm.node.0,
+        epoch: confirm.epoch.0,
+        fleet: confirm.fleet.to_string(),
+        below_uid: confirm.below_uid,
+    }
+}
+
+pub(super) fn get_confirm(confirm: &wire::ConfirmFleetPurged) -> Result<ConfirmFleetPurged> {
+    Ok(ConfirmFleetPurged {
+        node: NodeId(confirm.node),
+        epoch: Epoch(confirm.epoch),
+        fleet: parse("fleet", &confirm.fleet)?,
+        below_uid: confirm.below_uid,
+    })
+}

@@ -1,0 +1,52 @@
+//! Examples with the bounds, the defaults and the purge of a fleet.
+
+use fleet_core::{
+    Operation as Op, Record,
+    commands::{ConfirmFleetPurged, ContinuePurge, PurgeFleet},
+    model::{AgentDefaults, Bounds, Network, PurgeStage, Tenancy},
+};
+use fleet_types::{Epoch, NodeId};
+
+pub fn record() -> Record {
+    Record::Tenancy(Tenancy {
+        fleet: super::agent().fleet,
+        is_bounded: true,
+        keys: ["openai".parse().unwrap()].into(),
+        stage: PurgeStage::Nodes,
+        purge: 3,
+        below_uid: 4,
+        nodes: [NodeId(5)].into(),
+        billed_as: "shop-purged-3".parse().ok(),
+    })
+}
+
+pub fn operations() -> Vec<Op> {
+    let network = Network::Internet;
+    let bounds = Bounds {
+        agents: 1,
+        memory_bytes: 2,
+        cpu_millis: 3,
+        disk_bytes: 4,
+        priority: -5,
+        network,
+        waiting_tasks: 6,
+    };
+    let defaults = AgentDefaults { network, limits: super::spec().limits };
+    let of_fleets = super::operations().into_iter().filter_map(|mut operation| {
+        match &mut operation {
+            Op::CreateFleet(create) => create.models.bounds = Some(bounds),
+            Op::ChangeFleet(change) => change.models.defaults = defaults,
+            _ => return None,
+        }
+        Some(operation)
+    });
+    let fleet = || super::agent().fleet;
+    let confirm =
+        ConfirmFleetPurged { node: NodeId(5), epoch: Epoch(2), fleet: fleet(), below_uid: 4 };
+    let purges = [
+        Op::PurgeFleet(PurgeFleet { fleet: fleet(), agents: 2 }),
+        Op::ContinuePurge(ContinuePurge { fleet: fleet() }),
+        Op::ConfirmFleetPurged(confirm),
+    ];
+    of_fleets.chain(purges).collect()
+}
