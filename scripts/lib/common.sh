@@ -172,8 +172,8 @@ of OpenClaw: check the name, and choose a version from \`npm view @openclaw/$nam
   mv -T "$unpacked" "$into/node_modules/openclaw/dist/extensions/$name"
 }
 
-# The runtimes with a command-line program. Each has its recipe and its locks in packaging/runtimes.
-command_line_runtimes=(claude-code gemini-cli qwen-code kilo)
+# The runtimes that `--runtime` names on the command line. Each has its recipe and its locks in packaging/runtimes.
+command_line_runtimes=(claude-code codex gemini-cli qwen-code kilo nanobot)
 runtimes_of_tests=${CARGO_TARGET_DIR:-$root/target}/runtimes
 
 # Prints the newest version of a runtime that has a lock.
@@ -205,7 +205,9 @@ resolve_lock() {
 }
 
 # Succeeds if a folder has exactly the packages of the lock from which it was built: equals_lock FOLDER.
-equals_lock() { node "$root/packaging/runtimes/check-lock.cjs" "$1" "$1/package-lock.json"; }
+#
+# A Python environment needs no check, because pip installs every package of a lock or fails.
+equals_lock() { [ -f "$1/pyvenv.cfg" ] || node "$root/packaging/runtimes/check-lock.cjs" "$1" "$1/package-lock.json"; }
 
 # Installs the packages of a lock, and runs none of their code: install_locked NAME FOLDER VERSION LINK PROGRAM.
 #
@@ -268,6 +270,7 @@ install_current() (
     cat "$recipe/build"
     [ ! -d "$recipe/$version" ] || (LC_ALL=C && cat "$recipe/$version"/*)
     [ "$name" != openclaw ] || echo "$version $node_version $npm_version ${openclaw_plugins[*]}"
+    [ "$name" != nanobot ] || (LC_ALL=C && readlink -f /usr/bin/python3 && cat "$recipe"/tuning/*.py)
   } | sha256sum)
   if [ "$(cat "$into/built-from" 2>/dev/null)" = "$inputs" ] && equals_lock "$into"; then exit 0; fi
   ! runs_from "$into" || die "$into does not follow from the current lock, and programs run from there: \
@@ -291,7 +294,7 @@ end them first, for example with scripts/quickstart down"
   echo "$inputs" >"$into/built-from"
 )
 
-# Installs command-line runtimes into the build folder: install_runtimes_of_tests NAME...
+# Installs runtimes into the build folder: install_runtimes_of_tests NAME...
 install_runtimes_of_tests() {
   local name version
   for name in "$@"; do

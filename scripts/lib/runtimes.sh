@@ -45,7 +45,7 @@ read_runtime_options() {
 # The command gets only the variables that say how to reach the registry.
 without_root() {
   local folder=$1 name variables=() drop=()
-  for name in PATH NODE_VERSION NODE_EXTRA_CA_CERTS {http,https,no}_proxy {HTTP,HTTPS,NO}_PROXY; do
+  for name in PATH NODE_VERSION NODE_EXTRA_CA_CERTS PIP_{INDEX_URL,CERT} {http,https,no}_proxy {HTTP,HTTPS,NO}_PROXY; do
     [ -z "${!name:-}" ] || variables+=("$name=${!name}")
   done
   if [ "$(id -u)" = 0 ]; then
@@ -61,11 +61,15 @@ without_root() {
 # The recipe is copied into WORK, because nobody may be unable to read the checkout.
 build_runtime() {
   local work=$1 name=$2
-  need npm npm
   mkdir -p "$work/scripts/lib" "$work/packaging/runtimes"
   cp "$root/scripts/lib/common.sh" "$work/scripts/lib/"
   cp -r "$root/packaging/runtimes/$name" "$work/packaging/runtimes/"
-  echo "registry=$(npm config get registry)" >"$work/.npmrc"
+  if compgen -G "$root/packaging/runtimes/$name/*/requirements.in" >/dev/null; then
+    /usr/bin/python3 -c 'import ensurepip' 2>/dev/null || need python3-venv ensurepip
+  else
+    need npm npm
+    echo "registry=$(npm config get registry)" >"$work/.npmrc"
+  fi
   without_root "$work" "$work/packaging/runtimes/$name/build" "$work/built" "${@:3}" ||
     die "$name $3 was not built; the reason stands above"
   equals_lock "$work/built" || die "the packages of $name $3 differ from its lock: check your npm registry"

@@ -1,0 +1,57 @@
+"""Starts nanobot with the parts of the tuning, which docs/guides/nanobot.md lists.
+
+The build runs this file with the folder of the installation, to list the parts and the channels
+that work there.
+"""
+
+import importlib
+import os
+import sys
+from pathlib import Path
+from typing import Any
+
+from fleet_patch import find
+
+# The module `fleet_PART` applies each part. `lean` comes first, because it makes imports cheaper.
+PARTS: list[str] = ["lean", "offline", "health", "reload", "inbox"]
+FITTING: Path = Path(__file__).with_name("fitting")
+
+
+def apply(part: str) -> None:
+    importlib.import_module(f"fleet_{part}").apply()
+
+
+def run_nanobot() -> None:
+    """Runs nanobot's command line. Only a gateway gets all parts."""
+    is_gateway: bool = sys.argv[1:2] == ["gateway"]
+    wanted: list[str] = os.environ.get("GATEWAY_TUNING", " ".join(PARTS)).replace(",", " ").split()
+    fitting: list[str] = FITTING.read_text().split()
+    parts: list[str] = [it for it in fitting if it in wanted and (is_gateway or it == "offline")]
+    for part in parts:
+        apply(part)
+    report: str | None = os.environ.pop("FLEET_TUNING_REPORT", None)
+    if report and is_gateway:
+        Path(report).write_text(",".join(parts) + "\n")
+    find("nanobot.cli.entry:main")()
+
+
+def describe(installation: Path) -> None:
+    """Lists the parts that fit this version, and the channels whose libraries are installed."""
+    plugins: dict[str, Any] = find("nanobot.channels.registry:discover_plugins")()
+    fitting: list[str] = []
+    for part in PARTS:
+        try:
+            apply(part)
+            plugins["telegram"].load_channel_class()
+            fitting.append(part)
+        except (AttributeError, ImportError) as error:
+            print(f"warning: the part {part} of the tuning does not fit: {error}", file=sys.stderr)
+    FITTING.write_text("\n".join(fitting) + "\n")
+    for name, plugin in plugins.items():
+        libraries: list[str] = list(plugin.dependencies)
+        if not libraries or find("nanobot.optional_features:extra_installed")(name, libraries):
+            (installation / "channels" / name).mkdir(parents=True, exist_ok=True)
+
+
+if __name__ == "__main__":
+    describe(Path(sys.argv[1]))
