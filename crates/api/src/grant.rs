@@ -40,6 +40,7 @@ fn show_role(role: GrantRole) -> i32 {
     match role {
         GrantRole::Viewer => v1::GrantRole::Viewer,
         GrantRole::Caller => v1::GrantRole::Caller,
+        GrantRole::Owner => v1::GrantRole::Owner,
         GrantRole::Operator => v1::GrantRole::Operator,
         GrantRole::Deployer => v1::GrantRole::Deployer,
         GrantRole::Admin => v1::GrantRole::Admin,
@@ -73,6 +74,9 @@ fn parse_fleets(ids: &[String], role: GrantRole) -> Result<Vec<FleetName>, Statu
             ids.len(),
             &format!("name at most {GRANT_FLEETS_MAX} fleets"),
         ));
+    }
+    if role == GrantRole::Owner && ids.is_empty() {
+        return Err(invalid("fleet_ids", "", "the role owner needs a fleet: add --fleet FLEET"));
     }
     if role == GrantRole::Admin && !ids.is_empty() {
         let why =
@@ -113,7 +117,7 @@ fn parse(
         ));
     }
     let role = GrantRole::ALL.into_iter().find(|role| show_role(*role) == request.role);
-    let why = "use viewer, caller, operator, deployer or admin";
+    let why = "use viewer, caller, owner, operator, deployer or admin";
     let role = role.ok_or_else(|| invalid("role", request.role, why))?;
     let grant = Grant {
         name: name
@@ -236,6 +240,7 @@ impl GrantService for Api {
             caller: caller.name(),
             role: show_role(caller.role()),
             leader_rules: fleet_core::RULES,
+            methods: caller.methods(),
             grant,
         }))
     }

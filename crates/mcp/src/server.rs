@@ -90,6 +90,8 @@ impl Tools {
     /// Returns a service that answers requests of HTTP, whose sender must have been checked.
     pub fn into_http(self) -> StreamableHttpService<Self, NeverSessionManager> {
         let config = StreamableHttpServerConfig::default()
+            // The protocol demands that a server refuses requests from pages of other sites.
+            .enforce_origin_validation()
             .with_legacy_session_mode(false)
             .with_json_response(true);
         let config = match self.audience {

@@ -107,7 +107,8 @@ impl Api {
         let mut shown = self.show_task(state, task, &mut Budgets::default());
         shown.after =
             task.terms.after.iter().filter_map(|id| convert::name_of(state, *id)).collect();
-        shown.texts_hidden = !caller.sees_values() && !is_confined(caller);
+        shown.texts_hidden =
+            !caller.sees_values() && !is_confined(caller) && caller.role() != GrantRole::Owner;
         let result = state.task_text(TextKey::Result(task.id));
         shown.result_gone = task.state == TaskState::Succeeded && result.is_none();
         if !shown.texts_hidden {

@@ -40,7 +40,8 @@ const WATCHING: Duration = Duration::from_secs(2);
 const CLEAR: &str = "\x1b[H\x1b[J";
 
 /// Reasons of hints. A hint names a weakness, although agents run and backups are sound.
-const HINTS: [&str; 3] = ["NODE_DEGRADED", "SWAP_UNUSED", "BACKUP_REPAIRED"];
+const HINTS: [&str; 4] =
+    ["NODE_DEGRADED", "SWAP_UNUSED", "FLEETS_NOT_SEPARATED", "BACKUP_REPAIRED"];
 
 fn is_hint(problem: &Problem) -> bool {
     HINTS.contains(&problem.reason.as_str())
@@ -119,7 +120,7 @@ fn problems(status: &ClusterStatus, wide: bool) -> String {
 
 fn table(status: &ClusterStatus, wide: bool) -> String {
     let mut text = format!(
-        "cluster {}  leader {}  term {}  profile {}  age {}\n\n{}\n",
+        "cluster {}  leader {}  term {}  profile {}  age {}\n\n{}\n\n",
         status.cluster_id,
         leader(status),
         status.term,
@@ -128,11 +129,15 @@ fn table(status: &ClusterStatus, wide: bool) -> String {
         node::table(&status.nodes, wide)
             + &idle::memory_table(status.nodes.iter().filter(|it| idle::has_rest(it))),
     );
+    // The status for an owner has no nodes.
+    if status.nodes.is_empty() {
+        text.clear();
+    }
     let states: Vec<String> =
         status.agents_by_state.iter().map(|(state, n)| format!("{n} {}", short(state))).collect();
     let states = if states.is_empty() { String::new() } else { format!(": {}", states.join(", ")) };
     // Writing to a string cannot fail.
-    let _ = writeln!(text, "\nagents: {}{states}", status.agents);
+    let _ = writeln!(text, "agents: {}{states}", status.agents);
     let tasks = task::show::counts(status.task_counts.values());
     if !tasks.is_empty() {
         let _ = writeln!(text, "tasks: {tasks}");

@@ -17,6 +17,7 @@ use fleet_raft::Node;
 use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 
+use super::rights::VISITING;
 use crate::{
     network::{
         forwarding::{Destination, ForwardedCall, Forwarder},
@@ -32,13 +33,19 @@ const PATIENCE: Duration = Duration::from_secs(2);
 /// browser opens dozens of connections for one page.
 const CONNECTIONS_SHARE: Duration = Duration::from_secs(60);
 
+/// Time for which a caller's messages to an agent share one entry, as do readings of its log.
+const VISITS_SHARE: Duration = Duration::from_secs(3_600);
+
+/// The caller, the action and the subjects of calls that share an entry.
+type SharedEntry = (String, String, Vec<String>);
+
 /// The way from one node to the leader.
 pub struct LeaderLink {
     forwarder: Arc<Forwarder>,
     /// Raft and the proposer; none on a worker.
     voter: Option<(Node, Proposer)>,
-    /// Times of the latest entries about connections, by caller and subjects.
-    connected: Mutex<BTreeMap<(String, Vec<String>), Instant>>,
+    /// Times until which recent entries also stand for further calls.
+    shared: Mutex<BTreeMap<SharedEntry, Instant>>,
 }
 
 async fn patiently(call: impl Future<Output = Result<(), Status>>) -> Result<(), Status> {
@@ -48,7 +55,7 @@ async fn patiently(call: impl Future<Output = Result<(), Status>>) -> Result<(),
 impl LeaderLink {
     /// Creates the link of a node; `voter` is none on a worker.
     pub fn new(forwarder: Arc<Forwarder>, voter: Option<(Node, Proposer)>) -> Self {
-        Self { forwarder, voter, connected: Mutex::default() }
+        Self { forwarder, voter, shared: Mutex::default() }
     }
 
     fn voter(&self) -> Result<&(Node, Proposer), Status> {
@@ -80,21 +87,23 @@ impl LeaderLink {
 
     /// Adds an entry to the audit.
     pub(super) async fn record(&self, note: &AuditNote) -> Result<(), Status> {
-        let is_connection = note.action == "OpenConnection";
-        let key = (note.caller.clone(), note.subjects.clone());
-        if is_connection {
-            let mut connected = self.connected.lock().expect("no holder panics");
-            connected.retain(|_, at| at.elapsed() < CONNECTIONS_SHARE);
-            if connected.contains_key(&key) {
-                return Ok(());
-            }
+        let share: Option<Duration> = match note.action.as_str() {
+            "OpenConnection" => Some(CONNECTIONS_SHARE),
+            action => VISITING.contains(&action).then_some(VISITS_SHARE),
+        };
+        let key: SharedEntry = (note.caller.clone(), note.action.clone(), note.subjects.clone());
+        let now: Instant = Instant::now();
+        let shared = || self.shared.lock().expect("no holder panics");
+        if shared().get(&key).is_some_and(|until| now < *until) {
+            return Ok(());
         }
         let AuditNote { caller, action, subjects, fields, .. } = note.clone();
         let request =
             RecordAccessRequest { caller, action, subjects, fields, is_from_voter: false };
         patiently(self.pass_on(request)).await?;
-        if is_connection {
-            self.connected.lock().expect("no holder panics").insert(key, Instant::now());
+        if let Some(share) = share {
+            shared().retain(|_, until| now < *until);
+            shared().insert(key, now + share);
         }
         Ok(())
     }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use fleet_core::{
     State,
     model::{
-        GrantRole::{self, Admin, Caller as Sender, Deployer, Operator, Viewer},
+        GrantRole::{self, Admin, Caller as Sender, Deployer, Operator, Owner, Viewer},
         Provider, fleet_in,
     },
 };
@@ -15,12 +15,12 @@ use tonic::{Code, Status};
 
 use self::Scope::{Cluster, Listed, Named};
 use super::caller::Caller;
-use crate::network::methods::METRICS;
+use crate::network::methods::{Callers, METHODS, METRICS};
 
 /// The roles that may call a method. Admins may call every method.
 type Roles = &'static [GrantRole];
 
-const ANY: Roles = &[Viewer, Sender, Operator, Deployer];
+const ANY: Roles = &[Viewer, Sender, Owner, Operator, Deployer];
 /// Finds agents, which every role needs.
 const FIND: Roles = ANY;
 const READ: Roles = &[Viewer, Operator, Deployer];
@@ -30,6 +30,10 @@ const STEER: Roles = &[Operator, Deployer];
 const SEND_OR_STEER: Roles = &[Sender, Operator, Deployer];
 const OPERATE: Roles = &[Operator];
 const DEPLOY: Roles = &[Deployer];
+const READ_OR_OWN: Roles = &[Viewer, Owner, Operator, Deployer];
+const SEND_OR_OWN: Roles = &[Sender, Owner, Deployer];
+const STEER_OR_OWN: Roles = &[Owner, Operator, Deployer];
+const OWN: Roles = &[Owner, Deployer];
 
 /// The part of the cluster that a method concerns, which matters for a grant that names fleets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,15 +54,18 @@ const RIGHTS: &[(&str, Roles, Scope)] = &[
     ("AccessService/ListTools", DEPLOY, Named),
     ("AccessService/InvokeTool", DEPLOY, Named),
     ("AccessService/ResetConfig", DEPLOY, Named),
-    ("AccessService/SendMessage", SEND, Named),
+    ("AccessService/SendMessage", SEND_OR_OWN, Named),
+    ("AccessService/LinkChannel", OWN, Named),
+    ("AccessService/ListWaitingPersons", OWN, Named),
+    ("AccessService/AdmitPerson", OWN, Named),
     ("AgentService/ListAgents", FIND, Listed),
     ("AgentService/GetAgent", FIND, Named),
     ("AgentService/ExplainAgent", READ, Named),
     ("AgentService/MoveAgent", STEER, Named),
-    ("AgentService/StartAgent", STEER, Named),
-    ("AgentService/StopAgent", STEER, Named),
-    ("AgentService/RestartAgent", STEER, Named),
-    ("AgentService/TailAgentLogs", STEER, Named),
+    ("AgentService/StartAgent", STEER_OR_OWN, Named),
+    ("AgentService/StopAgent", STEER_OR_OWN, Named),
+    ("AgentService/RestartAgent", STEER_OR_OWN, Named),
+    ("AgentService/TailAgentLogs", STEER_OR_OWN, Named),
     ("AgentService/CreateAgent", DEPLOY, Named),
     ("AgentService/BatchCreateAgents", DEPLOY, Named),
     ("AgentService/PlanAgents", DEPLOY, Named),
@@ -78,13 +85,14 @@ const RIGHTS: &[(&str, Roles, Scope)] = &[
     ("ChangeService/UpdateFleet", DEPLOY, Named),
     ("ChangeService/UpdateFleetAndAgents", DEPLOY, Named),
     ("ChangeService/UndoChange", DEPLOY, Named),
-    ("ClusterService/GetClusterStatus", READ, Listed),
+    ("ClusterService/GetClusterStatus", READ_OR_OWN, Listed),
+    ("ClusterService/ListRuntimes", READ, Listed),
     ("ClusterService/PlanRebalance", READ, Cluster),
     ("ClusterService/SetMovePolicy", OPERATE, Cluster),
     ("ClusterService/StartRebalance", OPERATE, Cluster),
-    ("EventService/ListEvents", READ, Listed),
-    ("FleetService/ListFleets", READ, Listed),
-    ("FleetService/GetFleet", READ, Named),
+    ("EventService/ListEvents", READ_OR_OWN, Listed),
+    ("FleetService/ListFleets", READ_OR_OWN, Listed),
+    ("FleetService/GetFleet", READ_OR_OWN, Named),
     ("FleetService/CreateFleet", DEPLOY, Named),
     ("FleetService/GetFiles", DEPLOY, Named),
     ("FleetService/DeleteFleet", DEPLOY, Named),
@@ -109,7 +117,7 @@ const RIGHTS: &[(&str, Roles, Scope)] = &[
     ("NodeService/ConfirmNodeDead", OPERATE, Cluster),
     ("NodeService/HoldNode", OPERATE, Cluster),
     ("NodeService/ReleaseNode", OPERATE, Cluster),
-    ("ScheduleService/ListSchedules", READ, Listed),
+    ("ScheduleService/ListSchedules", READ_OR_OWN, Listed),
     ("ScheduleService/PauseSchedule", STEER, Named),
     ("ScheduleService/RunSchedule", STEER, Named),
     ("ScheduleService/SetSchedule", DEPLOY, Named),
@@ -122,16 +130,18 @@ const RIGHTS: &[(&str, Roles, Scope)] = &[
     ("TaskService/GetTask", ANY, Named),
     ("TaskService/WaitForTask", ANY, Named),
     ("TaskService/SubmitTask", SEND, Named),
-    ("TaskService/GetTaskLog", SEND, Named),
+    ("TaskService/GetTaskLog", SEND_OR_OWN, Named),
     ("TaskService/CancelTask", SEND_OR_STEER, Named),
     ("TaskService/RetryTask", SEND_OR_STEER, Named),
-    ("UsageService/ListUsage", READ, Listed),
+    ("UsageService/ListUsage", READ_OR_OWN, Listed),
     ("WatchService/Watch", READ, Listed),
 ];
 
 /// Methods that open an agent, a HOME or the whole state. The audit gets their entries before they
 /// begin, because they commit no command that could carry an entry.
-const OPENING: [&str; 10] = [
+const OPENING: [&str; 12] = [
+    "LinkChannel",
+    "AdmitPerson",
     "OpenConnection",
     "Exec",
     "InvokeTool",
@@ -144,16 +154,20 @@ const OPENING: [&str; 10] = [
     "CreateBackup",
 ];
 
+/// Methods with which a person chats or reads an agent's output. They work without a leader, so the
+/// audit gets their entries while they run.
+pub(super) const VISITING: [&str; 2] = ["SendMessage", "TailAgentLogs"];
+
 /// Beginnings of the names of the methods that change nothing of the cluster. A task names its
 /// submitter itself, and tasks would push all other entries out of the audit.
-const READING: [&str; 9] =
-    ["Watch", "Get", "List", "Plan", "Explain", "Tail", "Send", "Submit", "Wait"];
+const READING: [&str; 7] = ["Watch", "Get", "List", "Plan", "Explain", "Submit", "Wait"];
 
 /// The time at which the audit gets the entry of a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Audited {
     Never,
     Before,
+    Meanwhile,
     WithItsCommand,
 }
 
@@ -197,6 +211,19 @@ pub(super) fn check_providers(
     }
 }
 
+impl Caller {
+    /// Returns the names of the public methods that the caller may call.
+    pub fn methods(&self) -> Vec<String> {
+        METHODS
+            .iter()
+            .filter(|it| it.callers == Callers::Operators && it.path.starts_with("/fleet.v1."))
+            .map(|method| Rights::of(method.path))
+            .filter(|rights| rights.check_role(self).is_ok())
+            .map(|rights| rights.action.to_owned())
+            .collect()
+    }
+}
+
 impl<'a> Rights<'a> {
     /// Returns the rights for the method with this path, `/package.Service/Method`.
     pub(super) fn of(path: &'a str) -> Self {
@@ -225,6 +252,8 @@ impl<'a> Rights<'a> {
         let (roles, scope) = row.map_or((&[][..], Cluster), |(_, roles, scope)| (*roles, *scope));
         let audited = if OPENING.contains(&action) {
             Audited::Before
+        } else if VISITING.contains(&action) {
+            Audited::Meanwhile
         } else if READING.iter().any(|start| action.starts_with(start)) {
             Audited::Never
         } else {
@@ -284,7 +313,6 @@ impl<'a> Rights<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::network::methods::{Callers, METHODS};
 
     #[test]
     fn every_row_is_a_public_method() {

@@ -24,7 +24,7 @@ use super::{
 };
 use crate::{
     network::methods::{Answerer, Method},
-    proposer::AUDIT,
+    proposer::{AUDIT, BY_ADMIN},
 };
 
 /// Pause between two checks whether the caller of an open stream still has its rights.
@@ -61,15 +61,28 @@ impl Gate {
         if let Some(note) = note.take_if(|_| rights.audited == Audited::Before) {
             self.record(&caller, &note).await?;
         }
+        // Programs with the role caller would push all other entries out of the audit.
+        let is_person: bool = matches!(&caller, Caller::Grant(it) if it.role != GrantRole::Caller);
+        let visit: Option<AuditNote> =
+            note.take_if(|_| is_person && rights.audited == Audited::Meanwhile);
         let note = note.filter(|_| rights.audited == Audited::WithItsCommand);
         // A worker may have passed the call on, but this node is the first to look for the agent.
         request.headers_mut().remove(HOPS_HEADER);
         request.extensions_mut().insert(caller.clone());
-        let serve = move |request| AUDIT.scope(RefCell::new(note), serve(request));
+        let by_admin: bool = caller.role() == GrantRole::Admin;
+        let serve = move |request| {
+            BY_ADMIN.scope(by_admin, AUDIT.scope(RefCell::new(note), serve(request)))
+        };
         let is_for_agent = Method::of(&path).answerer == Answerer::CalledNode;
         if is_for_agent || has_stream(&path) {
             let revoked = self.clone().revoked(caller).boxed();
-            return Ok(revocable::answer(request, serve, revoked).await);
+            let response: Response<Body> = revocable::answer(request, serve, revoked).await;
+            if let Some(visit) = visit
+                && !response.headers().contains_key(Status::GRPC_STATUS)
+            {
+                self.record_meanwhile(visit);
+            }
+            return Ok(response);
         }
         let response = serve(request).await;
         if caller.sees_values() || !is_ours {
@@ -97,6 +110,18 @@ impl Gate {
         }
         let why = format!("{action} needs an entry in the audit, which no leader stores now");
         Err(status(Code::Unavailable, "NO_LEADER", why, &[]))
+    }
+
+    /// Writes an entry of the audit, and does not wait for the leader.
+    fn record_meanwhile(&self, note: AuditNote) {
+        let Some(leader) = self.leader.clone() else { return };
+        tokio::spawn(async move {
+            if let Err(failure) = leader.record(&note).await {
+                let AuditNote { caller, action, subjects, .. } = &note;
+                let why: &str = failure.message();
+                tracing::warn!(caller, action, ?subjects, why, "a call has no entry in the audit");
+            }
+        });
     }
 
     /// Returns the refusal for a caller once the caller has lost its rights.

@@ -6,9 +6,9 @@ use fleet_types::{GrantName, limits::GRANTS_MAX};
 
 use crate::{
     commands::{Apply, Context, Outcome},
-    model::Grant,
+    model::{Grant, GrantRole},
     rejection::Rejection,
-    rules::RULES_OF_GRANTS,
+    rules::{RULES_OF_GRANTS, RULES_OF_OWNERS},
     state::State,
 };
 
@@ -32,7 +32,7 @@ pub struct CreateGrant {
 
 impl Apply for CreateGrant {
     fn min_rules(&self) -> u32 {
-        RULES_OF_GRANTS
+        if self.grant.role == GrantRole::Owner { RULES_OF_OWNERS } else { RULES_OF_GRANTS }
     }
 
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {

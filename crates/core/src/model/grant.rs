@@ -11,6 +11,8 @@ pub enum GrantRole {
     Viewer,
     /// Lists agents, and sends them messages.
     Caller,
+    /// Uses and looks after the agents of some fleets, without commands and definitions.
+    Owner,
     /// Like a viewer, and looks after nodes and running agents.
     Operator,
     /// Does everything with fleets and agents.
@@ -21,14 +23,15 @@ pub enum GrantRole {
 
 impl GrantRole {
     /// All roles.
-    pub const ALL: [Self; 5] =
-        [Self::Viewer, Self::Caller, Self::Operator, Self::Deployer, Self::Admin];
+    pub const ALL: [Self; 6] =
+        [Self::Viewer, Self::Caller, Self::Owner, Self::Operator, Self::Deployer, Self::Admin];
 
     /// Returns the name of the role, as people type it.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Viewer => "viewer",
             Self::Caller => "caller",
+            Self::Owner => "owner",
             Self::Operator => "operator",
             Self::Deployer => "deployer",
             Self::Admin => "admin",

@@ -147,5 +147,14 @@ pub fn operations() -> Vec<Op> {
             lease_ms: 6_000,
         }),
     ];
-    new.into_iter().chain(with_models).chain(of_notifiers).collect()
+    new.into_iter().chain(with_models).chain(of_notifiers).chain([owner()]).collect()
+}
+
+fn owner() -> Op {
+    Op::CreateGrant(CreateGrant { grant: Grant { role: GrantRole::Owner, ..grant() }, ttl_ms: 0 })
+}
+
+#[test]
+fn no_voter_of_an_earlier_release_gets_the_role_owner() {
+    assert_eq!(owner().min_rules(), 10);
 }

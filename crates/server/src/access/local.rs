@@ -5,8 +5,9 @@ use fleet_ingress::KeyHolder;
 use fleet_proto::{
     host::Addressee,
     v1::{
-        ConnectionStart, ExecRequest, ExecResponse, ExecStart, InvokeToolRequest, ListToolsRequest,
-        Member, ResetConfigResponse, SendMessageRequest, SendMessageResponse, Tool,
+        AdmitPersonRequest, ConnectionStart, ExecRequest, ExecResponse, ExecStart,
+        InvokeToolRequest, LinkChannelRequest, LinkChannelResponse, ListToolsRequest, Member,
+        ResetConfigResponse, SendMessageRequest, SendMessageResponse, Tool, WaitingPerson,
     },
 };
 use fleet_types::AgentId;
@@ -59,6 +60,19 @@ pub trait LocalHost: Send + Sync {
         id: &AgentId,
         only_check: bool,
     ) -> Result<ResetConfigResponse, Status>;
+
+    /// Links an account to a channel of an agent, and streams the codes to scan.
+    async fn link_channel(
+        &self,
+        id: &AgentId,
+        request: &LinkChannelRequest,
+    ) -> Result<Answers<LinkChannelResponse>, Status>;
+
+    /// Lists the persons who wait for admission to an agent.
+    async fn list_waiting_persons(&self, id: &AgentId) -> Result<Vec<WaitingPerson>, Status>;
+
+    /// Admits a waiting person.
+    async fn admit_person(&self, id: &AgentId, request: &AdmitPersonRequest) -> Result<(), Status>;
 }
 
 #[tonic::async_trait]
@@ -125,5 +139,21 @@ impl LocalHost for Host {
         only_check: bool,
     ) -> Result<ResetConfigResponse, Status> {
         Host::reset_config(self, id, only_check).await
+    }
+
+    async fn link_channel(
+        &self,
+        id: &AgentId,
+        request: &LinkChannelRequest,
+    ) -> Result<Answers<LinkChannelResponse>, Status> {
+        Host::link_channel(self, id, request).await
+    }
+
+    async fn list_waiting_persons(&self, id: &AgentId) -> Result<Vec<WaitingPerson>, Status> {
+        Host::list_waiting_persons(self, id).await
+    }
+
+    async fn admit_person(&self, id: &AgentId, request: &AdmitPersonRequest) -> Result<(), Status> {
+        Host::admit_person(self, id, request).await
     }
 }

@@ -30,9 +30,11 @@ use fleet_proto::{
     host::route_service_server::RouteServiceServer,
     resource,
     v1::{
-        ExecRequest, ExecResponse, InvokeToolRequest, InvokeToolResponse, ListToolsRequest,
-        ListToolsResponse, OpenConnectionRequest, OpenConnectionResponse, ResetConfigRequest,
-        ResetConfigResponse, SendMessageRequest, SendMessageResponse,
+        AdmitPersonRequest, AdmitPersonResponse, ExecRequest, ExecResponse, InvokeToolRequest,
+        InvokeToolResponse, LinkChannelRequest, LinkChannelResponse, ListToolsRequest,
+        ListToolsResponse, ListWaitingPersonsRequest, ListWaitingPersonsResponse,
+        OpenConnectionRequest, OpenConnectionResponse, ResetConfigRequest, ResetConfigResponse,
+        SendMessageRequest, SendMessageResponse, WaitingPerson,
         access_service_client::AccessServiceClient,
         access_service_server::{AccessService, AccessServiceServer},
         exec_request, open_connection_request,
@@ -188,21 +190,21 @@ impl Agents {
     }
 
     /// Passes on the reply from another node, until the connection breaks or the node is fenced.
-    fn relay_reply(
+    fn relay_reply<T: Send + 'static>(
         &self,
         id: AgentId,
         place: Place,
-        answers: Streaming<SendMessageResponse>,
-    ) -> Answers<SendMessageResponse> {
+        answers: Streaming<T>,
+    ) -> Answers<T> {
         let parts = stream::try_unfold(
             (answers, self.routes.clone(), id, place),
             |(mut answers, routes, id, place)| async move {
-                let next: Result<Option<SendMessageResponse>, Status> = tokio::select! {
+                let next: Result<Option<T>, Status> = tokio::select! {
                     biased;
                     next = answers.message() => next,
                     error = routes.fenced(&id, NodeId(place.node_id)) => Err(error),
                 };
-                let next: Option<SendMessageResponse> = next.map_err(|it| lost(&id, &place, it))?;
+                let next: Option<T> = next.map_err(|it| lost(&id, &place, it))?;
                 Ok(next.map(|part| (part, (answers, routes, id, place))))
             },
         );
@@ -258,14 +260,28 @@ fn request_id(stated: String) -> Result<String, Status> {
     Ok(if stated.is_empty() { fleet_client::request_id() } else { stated })
 }
 
-/// Keeps a message of the role caller out of the sessions and replies of others, and from being
-/// read as a command.
-fn set_apart(message: &mut SendMessageRequest, caller: &str) {
+/// Returns whether an agent could read the text of a caller or of an owner as a command.
+fn may_be_command(text: &str, role: GrantRole) -> bool {
+    // JavaScript also trims a byte order mark, and Python some control characters.
+    let is_trimmed = |c: char| c.is_whitespace() || c.is_control() || c == '\u{feff}';
+    let text: &str = text.trim_start_matches(is_trimmed);
+    match role {
+        // Programs send JSON and markup, which must arrive unchanged.
+        GrantRole::Caller => text.starts_with(['/', '!']),
+        _ => text.starts_with(|first: char| !first.is_alphanumeric()),
+    }
+}
+
+/// Keeps a message of the role caller or owner out of the sessions and replies of others, and from
+/// being read as a command.
+fn set_apart(message: &mut SendMessageRequest, caller: &str, role: GrantRole) {
     let session = if message.session.is_empty() { "main" } else { &message.session };
     message.session = format!("grant.{caller}.{session}");
     message.request_id =
         const_hex::encode(Sha256::digest(format!("{caller} {}", message.request_id)));
-    if message.text.trim_start().starts_with(['/', '!']) {
+    message.no_commands = true;
+    // Nodes of earlier releases ignore `no_commands`.
+    if may_be_command(&message.text, role) {
         message.text = format!("Message from {caller}:\n{}", message.text);
     }
 }
@@ -372,9 +388,10 @@ impl AccessService for Agents {
     ) -> Result<Response<Self::SendMessageStream>, Status> {
         let (headers, extensions, mut message) = request.into_parts();
         message.request_id = request_id(message.request_id)?;
-        if let Some(caller) = extensions.get::<Caller>().filter(|it| it.role() == GrantRole::Caller)
+        if let Some(caller) = extensions.get::<Caller>()
+            && matches!(caller.role(), GrantRole::Caller | GrantRole::Owner)
         {
-            set_apart(&mut message, &caller.name());
+            set_apart(&mut message, &caller.name(), caller.role());
         }
         let message = &message;
         let send = |id: AgentId, answering| {
@@ -460,5 +477,62 @@ impl AccessService for Agents {
             let subject: String = resource::shortened(&request.name);
             status(Code::Aborted, "REPLY_LOST", error.message(), &[("subject", &subject)])
         })
+    }
+
+    type LinkChannelStream = Answers<LinkChannelResponse>;
+
+    async fn link_channel(
+        &self,
+        request: Request<LinkChannelRequest>,
+    ) -> Result<Response<Self::LinkChannelStream>, Status> {
+        let asked: &LinkChannelRequest = request.get_ref();
+        let link = |id: AgentId, answering: Answering| {
+            let begun = async move {
+                let Answering::There(mut client, place) = answering else {
+                    return self.host.link_channel(&id, asked).await;
+                };
+                let answers: Response<Streaming<LinkChannelResponse>> =
+                    client.link_channel(forwarded(asked.clone())).await.map_err(repeatable)?;
+                Ok(self.relay_reply(id, place, answers.into_inner()))
+            };
+            begun.boxed()
+        };
+        Ok(Response::new(self.reach(&asked.name, request.metadata(), link).await?))
+    }
+
+    async fn list_waiting_persons(
+        &self,
+        request: Request<ListWaitingPersonsRequest>,
+    ) -> Result<Response<ListWaitingPersonsResponse>, Status> {
+        let asked: &ListWaitingPersonsRequest = request.get_ref();
+        let list = |id: AgentId, answering: Answering| {
+            let listed = async move {
+                let Answering::There(mut client, _) = answering else {
+                    let persons: Vec<WaitingPerson> = self.host.list_waiting_persons(&id).await?;
+                    return Ok(Response::new(ListWaitingPersonsResponse { persons }));
+                };
+                client.list_waiting_persons(forwarded(asked.clone())).await.map_err(repeatable)
+            };
+            listed.boxed()
+        };
+        self.reach(&asked.name, request.metadata(), list).await
+    }
+
+    async fn admit_person(
+        &self,
+        request: Request<AdmitPersonRequest>,
+    ) -> Result<Response<AdmitPersonResponse>, Status> {
+        let asked: &AdmitPersonRequest = request.get_ref();
+        let admit = |id: AgentId, answering: Answering| {
+            let admitted = async move {
+                let Answering::There(mut client, _) = answering else {
+                    self.host.admit_person(&id, asked).await?;
+                    return Ok(Response::new(AdmitPersonResponse {}));
+                };
+                client.admit_person(forwarded(asked.clone())).await.map_err(repeatable)
+            };
+            admitted.boxed()
+        };
+        self.reach(&asked.name, request.metadata(), admit).await
     }
 }

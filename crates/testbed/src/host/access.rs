@@ -12,9 +12,10 @@ use fleet_ingress::KeyHolder;
 use fleet_proto::{
     host::{Addressee, Assignment},
     v1::{
-        AgentSpec, ConnectionOpened, ConnectionStart, ExecResponse, ExecStart, InvokeToolRequest,
-        ListToolsRequest, Member, ResetConfigResponse, SendMessageRequest, SendMessageResponse,
-        Tool, send_message_response::Part,
+        AdmitPersonRequest, AgentSpec, ConnectionOpened, ConnectionStart, ExecResponse, ExecStart,
+        InvokeToolRequest, LinkChannelRequest, LinkChannelResponse, ListToolsRequest, Member,
+        QrCode, ResetConfigResponse, SendMessageRequest, SendMessageResponse, Tool, WaitingPerson,
+        link_channel_response, send_message_response::Part,
     },
 };
 use fleet_server::{Command, LocalHost};
@@ -192,5 +193,28 @@ impl LocalHost for ScriptedHost {
 
     async fn reset_config(&self, id: &AgentId, _: bool) -> Result<ResetConfigResponse, Status> {
         self.assigned(id).ok_or_else(|| moved(id)).and(Err(unsupported(id, "keeps no keys")))
+    }
+
+    /// Shows one empty code, which nobody scans.
+    async fn link_channel(
+        &self,
+        id: &AgentId,
+        _: &LinkChannelRequest,
+    ) -> Result<Answers<LinkChannelResponse>, Status> {
+        self.connected().await;
+        self.reach(id)?;
+        let code: LinkChannelResponse = LinkChannelResponse {
+            part: Some(link_channel_response::Part::Code(QrCode::default())),
+        };
+        Ok(stream::iter([Ok(code)]).chain(stream::pending()).boxed())
+    }
+
+    async fn list_waiting_persons(&self, id: &AgentId) -> Result<Vec<WaitingPerson>, Status> {
+        self.reach(id).map(|_| Vec::new())
+    }
+
+    async fn admit_person(&self, id: &AgentId, _: &AdmitPersonRequest) -> Result<(), Status> {
+        self.reach(id)?;
+        Err(refused(Code::FailedPrecondition, "AGENT_REFUSED", id, "refused: nobody waits"))
     }
 }

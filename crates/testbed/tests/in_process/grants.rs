@@ -99,6 +99,7 @@ fn every_method_allows_the_roles_of_the_manual() {
             grants.push((role, false, token(role, role, &[]).await));
             grants.push((role, true, token(&format!("{role}-of-one"), role, &["own"]).await));
         }
+        grants.push(("owner", true, token("owner", "owner", &["own"]).await));
         let revoked = token("gone", "admin", &[]).await;
         bed.revoke("gone").await;
         let strangers = [

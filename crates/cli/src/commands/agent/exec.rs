@@ -52,17 +52,6 @@ pub struct Exec {
     command: Vec<String>,
 }
 
-/// Arguments of `agent login`.
-#[derive(Args)]
-pub struct Login {
-    /// Name of the agent, like shop/support
-    #[arg(value_name = "FLEET/AGENT")]
-    agent: String,
-    /// Name of the channel, like whatsapp, or whatsapp/sales for a further account
-    #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
-    channel: String,
-}
-
 /// The user's terminal, which passes every key to the command. Dropping this value restores the
 /// terminal.
 struct Terminal {
@@ -142,7 +131,7 @@ pub async fn run(client: &Client, args: Exec) -> Result<ExitCode> {
 }
 
 /// Runs the command with which an agent's runtime links an account, and returns its exit code.
-pub async fn login(client: &Client, Login { agent, channel }: Login) -> Result<ExitCode> {
+pub async fn login(client: &Client, agent: String, channel: String) -> Result<ExitCode> {
     let args = Exec { agent, interactive: true, no_stdin: false, tty: false, command: Vec::new() };
     run_or_log_in(client, args, channel).await
 }
