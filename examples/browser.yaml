@@ -1,6 +1,7 @@
 # Three agents of one customer that share one Chromium, because they live in one gateway.
 #
-# Needs Chromium on every node (`apt install chromium`), and the key of the model's provider:
+# Needs Chromium on every node: `apt install chromium` on Debian. Agents cannot run Ubuntu's snap, so install Google's
+# package google-chrome-stable there, and name /usr/bin/google-chrome below. Also needs the key of the model's provider:
 #   fleet-cluster secret set acme/model < model-key.txt
 #
 # The agents share the browser's tabs, cookies and logins. Never put agents of two customers into one gateway.

@@ -160,6 +160,8 @@ ATTEMPTS = {
     "a file outside HOME": lambda: write(f"{outside}/planted"),
     "a file of the system": lambda: write("/usr/local/bin/planted"),
     "another's port": lambda: listen(base + count),
+    "another's port by UDP": lambda: socket.socket(type=socket.SOCK_DGRAM).bind(("", base + count)),
+    "a port of the node": lambda: listen(8080),
     "another's port by multipath TCP": lambda: listen_as(socket.AF_INET, 262, base + count),
     "another's port by SMC": lambda: listen_as(43, 0, base + count),
     "SMC by another name": lambda: listen_as(socket.AF_INET, 256, base + count),

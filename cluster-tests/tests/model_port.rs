@@ -89,6 +89,8 @@ fn the_group_of_an_agent_cannot_bind_the_free_port() {
     let mut cluster = Cluster::formed(1, CALM);
     cluster.ok(&["fleet", "create", "f"]);
     cluster.create_sleeper("f/a");
+    let said = crate::models::shell(&cluster, "f/a", "echo $(id -u) $PORT_BASE").out;
+    let (uid, own_port) = said.trim().split_once(' ').unwrap();
     cluster.end(1, "KILL");
     // A guard of an earlier release must not inherit the listener.
     cluster.signal_guards(1, "HUP");
@@ -98,11 +100,14 @@ fn the_group_of_an_agent_cannot_bind_the_free_port() {
     // The shell has no Landlock rules, like an agent on Linux 6.1.
     let procs = cluster.agent_group(1, "f.a").join("cgroup.procs");
     let bind = |family: &str, port: u16| {
-        let program = format!("from socket import *; socket({family}).bind(('', {port}))");
+        let program = format!(
+            "from socket import *; import os; os.setuid({uid}); socket({family}).bind(('', {port}))"
+        );
         cluster.shell(1, &format!("echo $$ >{} && python3 -Sc \"{program}\"", procs.display())).err
     };
     for family in ["AF_INET", "AF_INET6"] {
-        assert_eq!(bind(family, 7404), "");
+        assert_eq!(bind(family, own_port.parse().unwrap()), "");
+        assert!(bind(family, 7400).contains("PermissionError"));
         assert!(bind(family, 7403).contains("PermissionError"));
     }
 }

@@ -102,6 +102,13 @@ pub fn upgrade_node_by_node(mut cluster: Cluster, commit: &str, old_version: &st
         assert_eq!(processes(&cluster, &agents), before, "after the upgrade of n{host}");
     }
 
+    assert!(cluster.cli(&["status"]).out.contains("FLEETS_NOT_SEPARATED"));
+    cluster.ok(&["access", "separate-fleets"]);
+    let bind = "/usr/bin/python3 -Sc \"from socket import *; \
+                socket(type=SOCK_DGRAM).bind(('', 7400))\" || echo refused";
+    until(30, "the separation", || (shell(&cluster, &agents[0], bind) == "refused").then_some(()));
+    assert_eq!(processes(&cluster, &agents), before, "after the separation of fleets");
+
     // The old `fleet-init` still runs, and starts the agents with their new secret.
     assert_eq!(cluster.cli_with(&["secret", "set", "f/key"], "second").code, 0);
     for (pid, _) in processes(&cluster, &agents) {

@@ -7,24 +7,17 @@
 //!
 //! The program has 9 instructions, which are written down here, so the build needs no eBPF
 //! compiler.
-#![allow(unsafe_code, reason = "no library loads a program that is not in a file of its own")]
 
 use std::{
     io,
-    os::fd::{AsRawFd, FromRawFd, OwnedFd, RawFd},
+    os::fd::{OwnedFd, RawFd},
 };
 
 use crate::{
     Group,
-    bpf::{Hook, Instruction, bpf, instruction, number},
+    bpf::{EGRESS, Instruction, Map, instruction},
 };
 
-/// Constants from `linux/bpf.h`: commands and map types.
-const MAP_CREATE: libc::c_int = 0;
-const MAP_UPDATE: libc::c_int = 2;
-const MAP_ARRAY: u32 = 2;
-/// Checks each packet that a socket of the group sends.
-const EGRESS: Hook = Hook { kind: 8, attached: 1 };
 /// Number of the kernel function that returns `CLOCK_BOOTTIME` in nanoseconds (Linux 5.8).
 const KTIME_GET_BOOT_NS: i32 = 125;
 /// Marks the constant of an instruction as the address of a map's value.
@@ -48,30 +41,11 @@ const fn program(map: RawFd) -> [Instruction; INSTRUCTIONS as usize] {
     ]
 }
 
-/// Arguments of the commands. Each struct has the first fields of the kernel's `bpf_attr` union;
-/// the kernel takes the missing fields as zero.
-#[repr(C)]
-struct MapCreate {
-    kind: u32,
-    key_bytes: u32,
-    value_bytes: u32,
-    entries: u32,
-}
-
-#[repr(C)]
-struct MapUpdate {
-    map: u32,
-    padding: u32,
-    key: u64,
-    value: u64,
-    flags: u64,
-}
-
 /// Deadline up to which the processes of the covered control groups may send, dead ones included.
 /// The kernel enforces the deadline even when this process is gone.
 #[derive(Debug)]
 pub struct EgressLease {
-    deadline: OwnedFd,
+    deadline: Map<u64>,
     program: OwnedFd,
 }
 
@@ -81,10 +55,8 @@ impl EgressLease {
     /// # Errors
     /// When this kernel does not support such programs.
     pub fn new(deadline_ms: u64) -> io::Result<Self> {
-        let map = MapCreate { kind: MAP_ARRAY, key_bytes: 4, value_bytes: 8, entries: 1 };
-        // SAFETY: the struct has the kernel's layout, and nobody else owns the new descriptor.
-        let deadline = unsafe { OwnedFd::from_raw_fd(bpf(MAP_CREATE, &map)?) };
-        let program = EGRESS.load(*b"fleet_lease\0\0\0\0\0", &program(deadline.as_raw_fd()))?;
+        let deadline: Map<u64> = Map::single()?;
+        let program = EGRESS.load(*b"fleet_lease\0\0\0\0\0", &program(deadline.fd()))?;
         let lease = Self { deadline, program };
         lease.extend(deadline_ms)?;
         Ok(lease)
@@ -111,16 +83,6 @@ impl EgressLease {
     /// # Errors
     /// When the kernel refuses the update. No case is known.
     pub fn extend(&self, deadline_ms: u64) -> io::Result<()> {
-        let (first, deadline_ns) = (0_u32, deadline_ms.saturating_mul(1_000_000));
-        let update = MapUpdate {
-            map: number(&self.deadline),
-            padding: 0,
-            key: std::ptr::from_ref(&first) as u64,
-            value: std::ptr::from_ref(&deadline_ns) as u64,
-            flags: 0,
-        };
-        // SAFETY: the struct has the kernel's layout, and key and value have the sizes that the map
-        // was created with.
-        unsafe { bpf(MAP_UPDATE, &update) }.map(drop)
+        self.deadline.set(0, &deadline_ms.saturating_mul(1_000_000))
     }
 }

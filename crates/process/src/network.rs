@@ -17,15 +17,13 @@ use std::{
 
 use crate::{
     Group,
-    bpf::{Hook, Instruction, instruction},
+    bpf::{Hook, Instruction, answer, instruction},
 };
 
 /// The hooks for `connect` and `sendmsg` of IPv4.
 const HOOKS_V4: [Hook; 2] = [Hook { kind: 18, attached: 10 }, Hook { kind: 18, attached: 14 }];
 /// The same for IPv6.
 const HOOKS_V6: [Hook; 2] = [Hook { kind: 18, attached: 11 }, Hook { kind: 18, attached: 15 }];
-/// The hooks for `bind` of IPv4 and IPv6.
-const BIND_HOOKS: [Hook; 2] = [Hook { kind: 18, attached: 8 }, Hook { kind: 18, attached: 9 }];
 /// The hook for new sockets.
 const NEW_SOCKET: Hook = Hook { kind: 9, attached: 2 };
 const NAME: [u8; 16] = *b"fleet_network\0\0\0";
@@ -124,11 +122,6 @@ impl AddressRule {
     }
 }
 
-/// Returns instructions that end the program with a decision.
-fn answer(is_allowed: bool) -> [Instruction; 2] {
-    [instruction(0xb7, 0, 0, 0, is_allowed.into()), instruction(0x95, 0, 0, 0, 0)]
-}
-
 /// Returns a program that follows the first rule that covers a call, and refuses all other calls.
 fn program<'a>(
     rules: impl Iterator<Item = &'a AddressRule>,
@@ -165,20 +158,6 @@ pub fn limit_network(group: &Group, rules: &[AddressRule]) -> io::Result<()> {
         hook.attach(&hook.load(NAME, program)?, group)?;
     }
     Ok(())
-}
-
-/// Forbids the processes of a group and of its children to bind `port`, in place of an earlier
-/// port. Landlock can do so only from Linux 6.7 on.
-///
-/// # Errors
-/// When this kernel does not support such programs.
-pub fn refuse_binding(group: &Group, port: u16) -> io::Result<()> {
-    let rules: [AddressRule; 2] = [
-        AddressRule::refuse(Ipv6Addr::UNSPECIFIED, 0).ports(port..=port),
-        AddressRule::allow(Ipv6Addr::UNSPECIFIED, 0),
-    ];
-    let program: Vec<Instruction> = program(rules.iter(), &[]);
-    BIND_HOOKS.into_iter().try_for_each(|hook| hook.attach(&hook.load(NAME, &program)?, group))
 }
 
 /// Removes the limits of [`limit_network`] from a group.

@@ -73,7 +73,7 @@ fn table<T>(read: ProcResult<Vec<T>>) -> io::Result<Vec<T>> {
 
 /// Returns all UDP sockets except those of agents.
 ///
-/// No agent can be prevented from binding UDP ports, so an agent that binds all of them must not
+/// Without the separation of fleets, an agent can bind all UDP ports. Such an agent must not
 /// keep others from starting.
 fn datagrams() -> io::Result<impl Iterator<Item = UdpNetEntry>> {
     let agents: Vec<_> = agent_uids().collect();

@@ -27,6 +27,8 @@ pub struct Cluster {
     pub revision: Revision,
     /// Time from which on the certificates of operators are refused; none while they work.
     pub certificates_ended: Option<Timestamp>,
+    /// True if nodes keep the listeners of each fleet from the agents of other fleets.
+    pub separates_fleets: bool,
 }
 
 /// The last recovery after the loss of a majority.

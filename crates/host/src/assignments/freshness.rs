@@ -32,6 +32,9 @@ pub enum AssignError {
     /// The assignment could not be written to disk.
     #[error("cannot write the assignments to disk")]
     Ledger(#[from] io::Error),
+    /// The kernel has refused the rules for the ports of an agent.
+    #[error("cannot update the port filter")]
+    PortFilter(#[source] io::Error),
     /// A control group could not be created.
     #[error(transparent)]
     Group(#[from] GroupError),

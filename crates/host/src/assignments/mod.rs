@@ -45,6 +45,11 @@ pub struct Assignments {
 }
 
 impl Assignments {
+    /// Returns the assignments of all agents that may run, including those that leave.
+    pub(crate) fn all(&self) -> impl Iterator<Item = &Assignment> {
+        self.agents.values().chain(self.leaving.values()).map(Arc::as_ref)
+    }
+
     /// Returns what a message changes, as a message for [`Assignments::apply`].
     ///
     /// The result puts every agent whose assignment differs from the known one, and removes every
@@ -119,12 +124,7 @@ impl Assignments {
             epoch: self.epoch,
             number: self.number,
             complete: true,
-            put: self
-                .agents
-                .values()
-                .chain(self.leaving.values())
-                .map(|it| (**it).clone())
-                .collect(),
+            put: self.all().cloned().collect(),
             remove: self.leaving.keys().map(agent_key).collect(),
             ..AssignRequest::default()
         }

@@ -10,7 +10,7 @@ use fleet_definition::Runtimes;
 use fleet_host::{
     ClassContext, Host, HostOptions, disk::DiskProbe, guard::Guard, memory::MemorySettings,
 };
-use fleet_process::{Launcher, refuse_binding};
+use fleet_process::Launcher;
 use fleet_proto::convert::api::HOMES;
 use fleet_types::AgentClass;
 
@@ -41,12 +41,8 @@ impl Daemon {
     }
 
     /// Opens the control group, the limiter and the launcher for the agents of a guard's class.
-    fn class_context(&self, groups: &AgentGroups, guard: &Guard) -> Result<ClassContext> {
+    fn class_context(groups: &AgentGroups, guard: &Guard) -> Result<ClassContext> {
         let (group, limiter) = groups.open(guard.class())?;
-        // The port is free for a moment if no guard holds it while the daemon restarts.
-        if let Err(error) = refuse_binding(&group, self.entry_port()?) {
-            tracing::warn!(%error, "this kernel cannot forbid agents to bind the port for models");
-        }
         Ok(ClassContext {
             group,
             limiter,
@@ -72,7 +68,7 @@ impl Daemon {
         groups: &AgentGroups,
         guards: &[Guard],
     ) -> Result<Host> {
-        let classes = guards.iter().map(|guard| self.class_context(groups, guard));
+        let classes = guards.iter().map(|guard| Self::class_context(groups, guard));
         let classes: Vec<ClassContext> = classes.collect::<Result<_>>()?;
         let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
         let starts_at_once =

@@ -6,6 +6,7 @@
 //! - `ports.rs` checks the ports to and from other nodes, before and after joining.
 //! - `readiness.rs` asks the daemon of this machine.
 
+mod browser;
 mod machine;
 mod ports;
 mod readiness;
