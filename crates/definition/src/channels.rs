@@ -1,19 +1,28 @@
 //! Describes the channels of a runtime: the connections through which customers reach an agent.
 
-use std::{collections::BTreeMap, fs};
+use std::{collections::BTreeMap, fs, time::Instant};
 
-use fleet_proto::v1::{ChannelStatus, channel_status::State};
+use fleet_proto::{
+    host::Assignment,
+    v1::{ChannelStatus, channel_status::State},
+};
 use fleet_text::amount;
 use fleet_types::limits::QUOTE_CHARS_MAX;
 use serde::Deserialize;
 use serde_json::Value;
 
 use crate::{
-    config_merge::paths_at, conversation::contains, definition::VersionSource, template::Variables,
+    channel_log::{LogRule, LoggedStates},
+    config_merge::paths_at,
+    conversation::contains,
+    definition::ProbeKind,
+    launch_plan::overlay,
+    masking::masked,
+    template::Variables,
 };
 
 /// Most channels of one agent that the host reports.
-const CHANNELS_MAX: usize = 32;
+pub const CHANNELS_MAX: usize = 32;
 /// Most plugins of one version that the host reports.
 const PLUGINS_MAX: usize = 500;
 /// Longest name of a channel with its account, in characters.
@@ -32,12 +41,14 @@ pub struct Channels {
     pub other_keys: Vec<String>,
     /// Values of a stated channel that is switched off.
     pub off: Option<Value>,
+    /// Values without which a stated channel is switched off.
+    on: Option<Value>,
     /// Folder on the node that has an entry for each installed channel; empty if there is none.
     #[serde(default)]
     pub installed: String,
     /// File in each such entry whose list at the pointer names the entry's channels. Without this,
     /// the name of each entry is a channel.
-    pub listed_in: Option<VersionSource>,
+    pub listed_in: Option<ChannelList>,
     /// Dotted keys with which an owner says that the agent brings `{channel}` along itself.
     #[serde(default)]
     pub brought_by: Vec<String>,
@@ -49,10 +60,15 @@ pub struct Channels {
     pub login: Vec<String>,
     /// Dotted key of the accounts in the last answer to the readiness probe. The first `*` is the
     /// name of the channel, and the second that of the account.
+    #[serde(default)]
     pub reported: String,
     /// Rules for the state of an account. The first rule that fits decides, and an account without
     /// such a rule is connecting.
+    #[serde(default)]
     pub states: Vec<Rule>,
+    /// Rules for lines of the log, for stated channels that the probe does not report.
+    #[serde(default)]
+    pub log: Vec<LogRule>,
     /// Values of accounts that the chat service calls, so that they keep no connection.
     #[serde(default)]
     called: Vec<Value>,
@@ -60,11 +76,27 @@ pub struct Channels {
     #[serde(default)]
     called_channels: Vec<String>,
     /// Time for which a channel must stay connected after a change, in seconds.
-    #[serde(deserialize_with = "amount::seconds")]
+    #[serde(default = "settle_s", deserialize_with = "amount::seconds")]
     pub settle_s: u64,
     /// Longest time that a channel may take to connect, in seconds.
-    #[serde(deserialize_with = "amount::seconds")]
+    #[serde(default = "connect_s", deserialize_with = "amount::seconds")]
     pub connect_s: u64,
+}
+
+const fn settle_s() -> u64 {
+    5
+}
+
+const fn connect_s() -> u64 {
+    120
+}
+
+/// Place of a list of channels in a JSON file.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct ChannelList {
+    file: String,
+    pointer: String,
 }
 
 /// Gives the accounts that fit a state.
@@ -85,12 +117,26 @@ pub struct Rule {
 
 #[derive(Clone, Copy, Debug, Deserialize)]
 #[serde(rename_all = "snake_case")]
-enum RuleState {
+pub(crate) enum RuleState {
     Connected,
     Connecting,
     NotLinked,
     Failing,
     Off,
+    NotWatched,
+}
+
+impl From<RuleState> for State {
+    fn from(state: RuleState) -> Self {
+        match state {
+            RuleState::Connected => Self::Connected,
+            RuleState::Connecting => Self::Connecting,
+            RuleState::NotLinked => Self::NotLinked,
+            RuleState::Failing => Self::Failing,
+            RuleState::Off => Self::Off,
+            RuleState::NotWatched => Self::NotWatched,
+        }
+    }
 }
 
 impl Rule {
@@ -100,15 +146,8 @@ impl Rule {
             Some(key) => account.get(key)?.as_str().filter(|why| !why.is_empty())?,
             None => "",
         };
-        let state = match self.state {
-            RuleState::Connected => State::Connected,
-            RuleState::Connecting => State::Connecting,
-            RuleState::NotLinked => State::NotLinked,
-            RuleState::Failing => State::Failing,
-            RuleState::Off => State::Off,
-        };
         let fits: bool = contains(account, &self.when) && why.contains(&self.containing);
-        fits.then_some((state, self.message.as_deref().unwrap_or(why)))
+        fits.then_some((self.state.into(), self.message.as_deref().unwrap_or(why)))
     }
 }
 
@@ -128,9 +167,30 @@ fn is_misspelling(written: &str, name: &str) -> bool {
 }
 
 impl Channels {
+    /// Refuses keys that do not fit together, or do not fit the kind of the readiness probe.
+    pub(crate) fn check(&self, probe: ProbeKind) -> Result<(), String> {
+        let has_answer: bool = matches!(probe, ProbeKind::Http | ProbeKind::WebSocket);
+        let is_blank = |it: &LogRule| it.line.is_empty() || it.line.iter().any(String::is_empty);
+        let mistake: &str = if probe == ProbeKind::None {
+            "channels needs a probe"
+        } else if !self.reported.is_empty() && !has_answer {
+            "channels.reported needs a probe of kind \"http\" or \"websocket\""
+        } else if self.reported.is_empty() && !self.states.is_empty() {
+            "channels.states needs channels.reported"
+        } else if self.log.iter().any(is_blank) {
+            "channels.log: line needs texts that are not empty"
+        } else {
+            return Ok(());
+        };
+        Err(mistake.into())
+    }
+
     /// Returns the names of the channels that a configuration states and does not switch off.
     pub fn stated_in<'a>(&self, config: &'a Value) -> Vec<&'a str> {
-        let is_on = |value: &Value| !self.off.as_ref().is_some_and(|off| contains(value, off));
+        let is_on = |value: &Value| {
+            !self.off.as_ref().is_some_and(|off| contains(value, off))
+                && self.on.as_ref().is_none_or(|on| contains(value, on))
+        };
         let found = paths_at(config, &self.stated).into_iter().filter(|(_, value)| is_on(value));
         let names = found.filter_map(|(path, _)| path.last().copied());
         names.filter(|name| !self.other_keys.iter().any(|other| other == name)).collect()
@@ -159,7 +219,7 @@ impl Channels {
 
     /// Returns the channels that one entry of the folder `installed` brings. This blocks.
     fn channels_in(&self, entry: &fs::DirEntry) -> Option<Vec<String>> {
-        let Some(VersionSource { file, pointer }) = &self.listed_in else {
+        let Some(ChannelList { file, pointer }) = &self.listed_in else {
             return Some(vec![entry.file_name().into_string().ok()?]);
         };
         let about: Value = serde_json::from_slice(&fs::read(entry.path().join(file)).ok()?).ok()?;
@@ -177,9 +237,21 @@ impl Channels {
 
     /// Returns the name of a channel in an `answer` to the readiness probe that needs its agent
     /// running, because the agent keeps the connection.
-    pub fn first_dialing(&self, answer: &Value) -> Option<String> {
+    ///
+    /// A channel in `states` that the answer lacks counts too, unless its service calls the agent.
+    pub fn first_dialing(&self, answer: &Value, states: &[ChannelStatus]) -> Option<String> {
+        let reported = paths_at(answer, &self.reported);
+        let may_dial = |it: &&ChannelStatus| -> bool {
+            let channel: &str = it.name.split('/').next().unwrap_or_default();
+            matches!(it.state(), State::Connected | State::NotWatched)
+                && !self.called_channels.contains(&it.name)
+                && !reported.iter().any(|(path, _)| path.contains(&channel))
+        };
+        if let Some(channel) = states.iter().find(may_dial) {
+            return Some(channel.name.clone());
+        }
         let place = self.reported.split('.').position(|key| key == "*")?;
-        paths_at(answer, &self.reported).into_iter().find_map(|(path, account)| {
+        reported.into_iter().find_map(|(path, account)| {
             let name = *path.get(place)?;
             let state = self.states.iter().find_map(|rule| rule.judge(account));
             let is_quiet = matches!(state, Some((State::Off | State::NotLinked, _)))
@@ -189,14 +261,41 @@ impl Channels {
         })
     }
 
-    /// Returns the states of the channels in an `answer` to the readiness probe, and of the channels
-    /// that `config` states and the answer lacks.
-    pub fn states(&self, answer: &Value, config: &Value) -> Vec<ChannelStatus> {
+    /// Returns the state of a stated channel that the probe does not report, and its reason.
+    fn unreported(&self, name: &str, logged: &LoggedStates) -> (State, String) {
+        let awaits_line: bool = self.log.iter().any(|rule| rule.connects(name));
+        match logged.of(name, Instant::now()) {
+            Some(found) => found.clone(),
+            None if awaits_line && logged.adopted_at.is_some() => {
+                (State::NotWatched, "the daemon has restarted since the last line about it".into())
+            }
+            None if awaits_line => (State::Connecting, String::new()),
+            None if self.reported.is_empty() => (State::NotWatched, String::new()),
+            None => {
+                let advice: String = self.advice_for(name);
+                let why: String = format!("the agent has not loaded the channel; {advice}");
+                (State::Connecting, why.trim_end_matches("; ").into())
+            }
+        }
+    }
+
+    /// Returns the states of the channels in an `answer` to the readiness probe, and of the stated
+    /// channels that the answer lacks. The reasons contain no secrets.
+    pub fn states(
+        &self,
+        answer: &Value,
+        logged: &LoggedStates,
+        assignment: &Assignment,
+    ) -> Vec<ChannelStatus> {
+        let config: Value = overlay(assignment);
         let mut found = BTreeMap::new();
-        let mut missing = self.stated_in(config);
+        let mut missing = self.stated_in(&config);
         for (path, account) in paths_at(answer, &self.reported) {
             let names = self.reported.split('.').zip(path).filter(|(key, _)| *key == "*");
             let names: Vec<&str> = names.map(|(_, name)| name).collect();
+            if names.first().is_some_and(|name| self.other_keys.iter().any(|it| it == name)) {
+                continue;
+            }
             missing.retain(|stated| names.first() != Some(stated));
             let name = match names[..] {
                 [channel, DEFAULT_ACCOUNT] => channel.to_owned(),
@@ -206,14 +305,11 @@ impl Channels {
             let (state, why) = judged.unwrap_or((State::Connecting, ""));
             found.insert(name, (state, why.to_owned()));
         }
-        for name in missing {
-            let why = format!("the agent has not loaded the channel; {}", self.advice_for(name));
-            found.insert(name.to_owned(), (State::Connecting, why));
-        }
+        found.extend(missing.into_iter().map(|it| (it.to_owned(), self.unreported(it, logged))));
         let status = |(name, (state, why)): (String, (State, String))| ChannelStatus {
             name: one_line(&name, NAME_CHARS_MAX),
             state: state.into(),
-            message: one_line(&why, QUOTE_CHARS_MAX),
+            message: one_line(&masked(&why, assignment), QUOTE_CHARS_MAX),
         };
         found.into_iter().take(CHANNELS_MAX).map(status).collect()
     }
@@ -254,7 +350,10 @@ mod tests {
         let channels = runtimes.get(&"openclaw".parse().unwrap()).unwrap().channels.as_ref();
         let account = json!({"lastError": "gateway restart-loop breaker tripped: 3 unclean"});
         let answer = json!({"payload": {"channels": {"line": {"accounts": {"default": account}}}}});
-        let found = channels.unwrap().states(&answer, &json!({})).remove(0);
+        let found = channels
+            .unwrap()
+            .states(&answer, &LoggedStates::default(), &Assignment::default())
+            .remove(0);
         assert_eq!(found.state(), State::Failing);
         assert!(found.message.contains("agent logs"), "{}", found.message);
     }
@@ -273,7 +372,10 @@ mod tests {
             "whatsapp": {"accounts": {"default": {"configured": true, "linked": false}}},
         }}});
         let stated = json!({"defaults": {}, "line": {}, "sms": {"enabled": false}, "telegram": {}});
-        let found = channels.unwrap().states(&answer, &json!({"channels": stated}));
+        let mut assignment = Assignment::default();
+        assignment.spec.get_or_insert_default().config_json =
+            json!({"channels": stated}).to_string();
+        let found = channels.unwrap().states(&answer, &LoggedStates::default(), &assignment);
         let states: Vec<_> = found.iter().map(|it| (it.name.as_str(), it.state())).collect();
         let expected = [
             ("line", State::Connecting),

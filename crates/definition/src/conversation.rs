@@ -1,18 +1,50 @@
 //! Describes the conversations between the host and agents of a runtime.
 
+use std::collections::BTreeMap;
+
 pub use fleet_runner::Part;
 pub use fleet_runner::contains;
 use serde::Deserialize;
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 
-use crate::{definition::Step, template::Variables};
+use crate::{
+    definition::{Definition, Step},
+    template::Variables,
+};
 
-/// Conversations with agents over a WebSocket.
+/// Protocol of a conversation.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Transport {
+    /// JSON messages over a WebSocket.
+    #[default]
+    WebSocket,
+    /// A POST request with JSON. The response is JSON, JSON lines or server-sent events.
+    Http,
+    /// HTTP, with a chat completion as the default for `message`.
+    OpenAi,
+}
+
+/// Conversations with agents.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Conversation {
     /// URL of the agent.
     pub url: String,
+    /// Protocol at that URL.
+    #[serde(default)]
+    pub kind: Transport,
+    /// Headers of each HTTP request, or of the WebSocket's handshake.
+    #[serde(default)]
+    pub headers: BTreeMap<String, String>,
+    /// `openai`: name of the model in the request.
+    #[serde(default)]
+    model: String,
+    /// True if the agent ends its work on a message when the connection closes.
+    #[serde(default)]
+    pub closing_cancels: bool,
+    /// True if the agent acts only once on messages with the same `{request}`.
+    repeatable: Option<bool>,
     /// Messages to send and to expect before every exchange.
     #[serde(default)]
     pub login: Vec<Step>,
@@ -31,6 +63,82 @@ pub struct Conversation {
     pub invoke_tool: Option<Exchange>,
 }
 
+impl Conversation {
+    /// Returns the template for the URL of an exchange.
+    pub fn url_of<'a>(&'a self, exchange: &'a Exchange) -> &'a str {
+        exchange.url.as_ref().unwrap_or(&self.url)
+    }
+
+    /// Returns whether the host may send a message again that the agent may have got.
+    pub fn is_repeatable(&self) -> bool {
+        let names_request = |message: &Exchange| -> bool {
+            let all: Value = json!([message.send, self.url_of(message), self.headers]);
+            all.to_string().contains("{request}")
+        };
+        self.repeatable.unwrap_or_else(|| self.message.as_ref().is_some_and(names_request))
+    }
+
+    /// Returns `text`, below the line `heading` if the agent would take the text for a command.
+    pub fn without_command(&self, heading: &str, text: &str) -> String {
+        let is_command: bool =
+            text.trim_start().starts_with(|first: char| self.commands_begin_with.contains(first));
+        if is_command { format!("{heading}\n{text}") } else { text.into() }
+    }
+}
+
+fn chat_completion(model: &str) -> Exchange {
+    let exchange: Value = json!({
+        "send": {
+            "model": model, "stream": true, "messages": [{"role": "user", "content": "{text}"}],
+        },
+        "delta": {"when": {}, "value": "/choices/0/delta/content"},
+        "reply": {"when": {}, "value": "/choices/0/message/content"},
+        "end": "[DONE]",
+        "failed": [
+            {"when": {"error": {}}, "value": "/error/message"},
+            {"when": {"choices": {"0": {"finish_reason": "error"}}}, "value": "/error"},
+        ],
+        "passing": ["HTTP status 429", "HTTP status 503"],
+    });
+    serde_json::from_value(exchange).expect("this is an exchange")
+}
+
+/// Adds the defaults to the conversation of a definition, and refuses keys that do not fit together.
+pub(crate) fn complete(definition: &mut Definition) -> Result<(), String> {
+    let Some(conversation) = &mut definition.conversation else { return Ok(()) };
+    let Conversation { kind, model, login, message, cancel, list_tools, invoke_tool, .. } =
+        conversation;
+    if *kind == Transport::OpenAi && message.is_none() {
+        *message = Some(chat_completion(model));
+    } else if !model.is_empty() {
+        return Err("conversation.model needs kind = \"openai\" without `message`".into());
+    }
+    if let Some(message) = message {
+        message.needs_text = !message.may_be_empty;
+    }
+    for (key, exchange) in [
+        ("conversation.message", message),
+        ("conversation.cancel", cancel),
+        ("conversation.list_tools", list_tools),
+        ("conversation.invoke_tool", invoke_tool),
+        ("idle.next_job", &mut definition.idle.next_job),
+        ("idle.suspend", &mut definition.idle.suspend),
+        ("idle.resume", &mut definition.idle.resume),
+    ] {
+        let Some(it) = exchange else { continue };
+        if it.reply.is_none() && (it.end.is_none() || it.needs_text && it.delta.is_none()) {
+            return Err(format!("{key} needs reply, or delta and end"));
+        }
+        if it.reply_begins.is_some() && it.end.is_none() {
+            return Err(format!("{key}.reply_begins needs end"));
+        }
+        if *kind != Transport::WebSocket && (it.busy.is_some() || !login.is_empty()) {
+            return Err(format!("conversation.login and {key}.busy need kind = \"websocket\""));
+        }
+    }
+    Ok(())
+}
+
 fn usual_command_characters() -> String {
     "/!".into()
 }
@@ -43,8 +151,20 @@ pub struct Exchange {
     pub send: Value,
     /// Finds the next part of the answer, for agents that stream their answers.
     pub delta: Option<Part>,
-    /// Finds the complete answer, which ends the exchange.
-    pub reply: Part,
+    /// Finds the complete answer, which ends an exchange without `end`.
+    pub reply: Option<Part>,
+    /// Values of the last message. The answer is then the last `reply`, or the deltas after it.
+    pub end: Option<Value>,
+    /// Values of a message after which the earlier texts no longer belong to the answer.
+    pub reply_begins: Option<Value>,
+    /// True if a message may succeed without any text.
+    #[serde(default)]
+    pub(crate) may_be_empty: bool,
+    /// True if an answer without text is a failure.
+    #[serde(skip)]
+    pub(crate) needs_text: bool,
+    /// URL in place of the conversation's URL.
+    pub(crate) url: Option<String>,
     /// Finds the reason why there is no answer, which ends the exchange, too.
     #[serde(default)]
     pub failed: Vec<Part>,
@@ -63,18 +183,24 @@ pub struct Exchange {
 impl Exchange {
     /// Returns the exchange with values in place of the variables.
     pub fn filled(&self, variables: &Variables) -> Result<Self, String> {
-        let part = |part: &Part| {
-            let when = variables.fill_json(&part.when)?;
-            Ok::<_, String>(Part { when, value: part.value.clone() })
+        let list = |values: &[Value]| -> Result<Vec<Value>, String> {
+            values.iter().map(|it| variables.fill_json(it)).collect()
+        };
+        let optional = |value: &Option<Value>| list(value.as_slice()).map(|mut it| it.pop());
+        let part = |part: &Part| -> Result<Part, String> {
+            let when: Value = variables.fill_json(&part.when)?;
+            Ok(Part { when, unless: list(&part.unless)?, value: part.value.clone() })
         };
         Ok(Self {
             send: without_empty(&self.send, variables.fill_json(&self.send)?),
             delta: self.delta.as_ref().map(part).transpose()?,
-            reply: part(&self.reply)?,
+            reply: self.reply.as_ref().map(part).transpose()?,
+            end: optional(&self.end)?,
+            reply_begins: optional(&self.reply_begins)?,
             failed: self.failed.iter().map(part).collect::<Result<_, _>>()?,
-            busy: self.busy.as_ref().map(|busy| variables.fill_json(busy)).transpose()?,
-            passing: self.passing.clone(),
-            acted: self.acted.iter().map(|it| variables.fill_json(it)).collect::<Result<_, _>>()?,
+            busy: optional(&self.busy)?,
+            acted: list(&self.acted)?,
+            ..self.clone()
         })
     }
 }
@@ -87,8 +213,9 @@ impl Exchange {
 
     /// Returns whether a message shows that the agent has begun to act on the request.
     pub fn has_acted(&self, message: &Value) -> bool {
-        let delta = self.delta.iter().map(|delta| &delta.when);
-        delta.chain(&self.acted).any(|wanted| contains(message, wanted))
+        let early = self.reply.iter().filter(|_| self.end.is_some());
+        let texts = self.delta.iter().chain(early).map(|part| &part.when);
+        texts.chain(&self.acted).any(|wanted| contains(message, wanted))
     }
 }
 
@@ -110,13 +237,15 @@ fn without_empty(template: &Value, filled: Value) -> Value {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
 
     #[test]
     fn parts_are_found_in_lists() {
-        let part = Part { when: json!({"id": "2"}), value: "/groups/*/tools/*/name".into() };
+        let part = Part {
+            when: json!({"id": "2"}),
+            unless: Vec::new(),
+            value: "/groups/*/tools/*/name".into(),
+        };
         let message = json!({"id": "2", "groups": [{"tools": [{"name": "a"}, {}]}, {}, {"tools": [{"name": "b"}]}]});
         assert_eq!(part.find(&message), Some(vec![&json!("a"), &json!("b")]));
         assert_eq!(part.find(&json!({"id": "3"})), None);

@@ -22,10 +22,21 @@ const PROBE_INTERVAL_MIN_MS: u64 = 10;
 /// Longest time that an agent may take to read its secrets again, in milliseconds.
 const RELOAD_MS: u64 = 30_000;
 
+/// The file from which a definition stems.
+#[derive(Clone, Debug)]
+pub(crate) struct SourceFile {
+    pub(crate) path: PathBuf,
+    /// Digest of the keys and values, on which comments and layout have no effect.
+    pub(crate) digest: String,
+}
+
 /// Definition of one runtime.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Definition {
+    /// None for a built-in definition.
+    #[serde(skip)]
+    pub(crate) file: Option<SourceFile>,
     /// Name of the runtime.
     pub name: String,
     /// Description for people.
@@ -37,6 +48,9 @@ pub struct Definition {
     /// one must be in the block.
     #[serde(default = "one")]
     pub ports_min: u16,
+    /// Ports that no other agent may reach, as pairs of a first and a last number within the block.
+    #[serde(default)]
+    pub private_ports: Vec<[u16; 2]>,
     /// Program and arguments. If this is empty, the agent's spec must contain them.
     pub command: Vec<String>,
     /// Text for `{script}` in the command. Braces in it have no meaning.
@@ -50,7 +64,7 @@ pub struct Definition {
     #[serde(default)]
     pub forbids: BTreeMap<String, String>,
     /// Where the version of the runtime is stored.
-    pub version: Option<VersionSource>,
+    pub version: Option<super::version_source::VersionSource>,
     /// Environment variables, which an agent's spec may override.
     #[serde(default)]
     pub environment: BTreeMap<String, String>,
@@ -89,6 +103,10 @@ pub struct Definition {
     pub conversation: Option<Conversation>,
     /// Connections through which customers reach the agent.
     pub channels: Option<Channels>,
+    /// Exchanges that link an account by a QR code.
+    pub link: Option<crate::owners::Link>,
+    /// Exchanges that list and admit waiting persons.
+    pub persons: Option<crate::owners::Persons>,
     /// Texts in the log that reveal another live copy of the agent's session.
     #[serde(default)]
     pub double_run: Vec<String>,
@@ -126,6 +144,11 @@ pub struct Definition {
 }
 
 impl Definition {
+    /// Returns whether no other agent may reach the port with this number within the block.
+    pub fn is_private(&self, number: u16) -> bool {
+        self.private_ports.iter().any(|[first, last]| (*first..=*last).contains(&number))
+    }
+
     /// Returns the conversation that makes a running agent read its secrets again, as a probe.
     pub(crate) fn reload(&self) -> Option<Probe> {
         let steps = self.secrets.reload.clone()?;
@@ -239,23 +262,15 @@ impl LimitsTable {
     }
 }
 
-/// Where a JSON file contains the version.
-#[derive(Clone, Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct VersionSource {
-    /// Path of the file.
-    pub file: String,
-    /// JSON pointer to the version.
-    pub pointer: String,
-}
-
-/// JSON configuration file. The agent's config overrides the defaults, and reserved values override
-/// both.
+/// Configuration file. The agent's config overrides the defaults, and reserved values override both.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ConfigFile {
     /// Path in HOME.
     pub path: PathBuf,
+    /// Format of the file.
+    #[serde(default)]
+    pub format: super::config_format::ConfigFormat,
     /// Values that an agent's config may override.
     #[serde(default = "nothing")]
     pub defaults: Value,
@@ -395,6 +410,9 @@ pub struct Probe {
     /// `http`: text that the body must contain; empty for any body.
     #[serde(default)]
     pub body: String,
+    /// `http`, `websocket`: headers of the request.
+    #[serde(default)]
+    pub headers: BTreeMap<String, String>,
     /// `websocket`: URL of the agent.
     #[serde(default)]
     pub url: String,
@@ -415,12 +433,9 @@ pub struct Probe {
 impl Probe {
     /// Returns the probe with one agent's values in place of the variables.
     pub fn filled(&self, variables: &Variables) -> Result<Self, String> {
-        let step = |step: &Step| match step {
-            Step::Send(value) => variables.fill_json(value).map(Step::Send),
-            Step::Expect(_) => Ok(step.clone()),
-        };
-        let steps = self.steps.iter().map(step).collect::<Result<_, _>>()?;
-        Ok(Self { url: variables.fill(&self.url)?, steps, ..self.clone() })
+        let steps: Vec<Step> = Step::filled(&self.steps, variables)?;
+        let headers: BTreeMap<String, String> = variables.fill_headers(&self.headers)?;
+        Ok(Self { url: variables.fill(&self.url)?, headers, steps, ..self.clone() })
     }
 }
 
@@ -456,6 +471,19 @@ pub enum Step {
     Send(Value),
     /// Wait for a message that contains at least these values. Other messages are ignored.
     Expect(Value),
+    /// Give up if such a message comes in place of any expected message. The value is the reason.
+    Failed(fleet_runner::Part),
+}
+
+impl Step {
+    /// Returns the steps with values in place of the variables.
+    pub fn filled(steps: &[Self], variables: &Variables) -> Result<Vec<Self>, String> {
+        let fill = |step: &Self| match step {
+            Self::Send(value) => variables.fill_json(value).map(Self::Send),
+            Self::Expect(_) | Self::Failed(_) => Ok(step.clone()),
+        };
+        steps.iter().map(fill).collect()
+    }
 }
 
 /// Timeouts and restart rules, as a definition states them.

@@ -302,7 +302,14 @@ impl NodeContext {
         let is_locked = Directives::of(&overlay).is_ok_and(|it| it.locked);
         let shared_file = config.and_then(|config| {
             let (home, path, table) = (home.clone(), config.path.clone(), config.own.clone()?);
-            Some(SharedFile { home, uid: assignment.uid, path, table, is_locked })
+            Some(SharedFile {
+                home,
+                uid: assignment.uid,
+                path,
+                format: config.format,
+                table,
+                is_locked,
+            })
         });
         let plan = Plan {
             deferred: config.map(|config| config.deferred.clone()).unwrap_or_default(),
@@ -392,13 +399,11 @@ impl NodeContext {
             self.settings(id, assignment, Some(installed))?;
         let (home, limits) = (&plan.home, &plan.limits);
         let variables = variables.with("script", &definition.script);
-        let template =
-            if definition.command.is_empty() { &spec.command } else { &definition.command };
         let fill = |text: &String| variables.fill(text).map_err(fatal);
         let mut command = if definition.command.is_empty() {
-            template.clone()
+            spec.command.clone()
         } else {
-            template.iter().map(fill).collect::<Result<_, _>>()?
+            definition.filled_command(assignment, &variables, self.entry_port).map_err(fatal)?
         };
         let own_variables: BTreeMap<String, String> = spec.environment;
         let mut environment =
@@ -545,12 +550,14 @@ fn config_files(
         let server = variables.fill_json(&config.delegation).map_err(fatal)?;
         config_merge::merge(&mut stated, &server);
     }
+    config.format.fit(&mut stated);
     match &plan.shared_file {
         Some(file) => file
             .rewrite(config, &stated, block, is_refused)
             .map_err(|e| home_failed(&plan.home, &e)),
         None => {
-            let file = LaunchFile { path: config.path.clone(), content: format!("{stated:#}\n") };
+            let content: String = config.format.write(&stated).map_err(fatal)?;
+            let file = LaunchFile { path: config.path.clone(), content };
             Ok(Rewrite { files: vec![file], ..Rewrite::default() })
         }
     }
@@ -658,6 +665,9 @@ pub fn disown(homes: &Path) -> io::Result<()> {
     }
     Ok(())
 }
+
+#[cfg(test)]
+mod two_nodes;
 
 #[cfg(test)]
 mod tests {

@@ -11,25 +11,38 @@
 //! Four files concern the configuration. `config_ports.rs` puts the agent's ports into it,
 //! `own_settings.rs` keeps the keys that the agent wrote, `directives.rs` reads the keys that are
 //! meant for the cluster, and `channels.rs` finds chat services and their states.
+//!
+//! `owners.rs` says how the host links accounts and admits persons.
+//!
+//! `conversation.rs` describes requests to an agent, and `reply.rs` reads the answers.
+//! `expansion.rs` checks all texts of a definition before any agent needs them.
 #![forbid(unsafe_code)]
 
+pub mod channel_log;
 pub mod channels;
+pub mod config_format;
 pub mod config_merge;
 pub(crate) mod config_ports;
 pub mod conversation;
 pub mod definition;
 pub mod directives;
+mod expansion;
 pub mod idle;
 pub mod import;
 pub mod launch_plan;
+mod masking;
 pub mod models;
+pub mod outline;
 pub mod own_place;
 pub mod own_settings;
+pub mod owners;
 mod references;
 pub mod registry;
+pub mod reply;
 mod runner;
 pub mod template;
 pub mod tuning;
+pub mod version_source;
 pub mod versions;
 
 pub use registry::Runtimes;

@@ -20,13 +20,14 @@ use std::{
 };
 
 use fleet_process::{FileStamp, HomeFolder, LaunchFile};
-use fleet_text::{Text, json};
+use fleet_text::Text;
 use fleet_types::{PortBlock, limits::QUOTE_CHARS_MAX};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
 use crate::{
     channels::one_line,
+    config_format::ConfigFormat,
     config_merge::{differences, get, merge, paths_at, set, without},
     definition::ConfigFile,
 };
@@ -121,6 +122,7 @@ pub struct SharedFile {
     pub(crate) uid: u32,
     /// Path below HOME.
     pub(crate) path: PathBuf,
+    pub(crate) format: ConfigFormat,
     pub(crate) table: OwnTable,
     /// True if the host keeps no own keys.
     pub(crate) is_locked: bool,
@@ -197,19 +199,12 @@ impl SharedFile {
         let text = folder.read(&name, FILE_BYTES_MAX).map_err(|error| error.to_string())?;
         let Some(text) = text else { return Ok(None) };
         let text = text.trim_start_matches('\u{feff}').replace("\r\n", "\n");
-        let value = match serde_json::from_str::<Value>(&text) {
-            Ok(value) => value,
-            // The message of the parser may quote a secret, so name only the line.
-            Err(error) => match json::document(&Text { name, text }, json::Dialect::Json5) {
-                Ok(document) => document.root.into_json(),
-                Err(_) => return Err(format!("it is no JSON from line {} on", error.line())),
-            },
-        };
+        let value: Value = self.format.read(&Text { name, text })?;
         if !value.is_object() {
             return Err("it has no keys with values".into());
         }
         // The host writes the file with indentation, and must be able to read the file again.
-        if format!("{value:#}").len() as u64 > FILE_BYTES_MAX {
+        if self.format.write(&value)?.len() as u64 > FILE_BYTES_MAX {
             return Err(format!("it has more than {FILE_BYTES_MAX} bytes with indentation"));
         }
         Ok(Some(value))
@@ -348,10 +343,11 @@ impl SharedFile {
                 let _ = folder.remove(&self.name(ending));
             }
         }
+        let content: String = self.format.write(&content).map_err(io::Error::other)?;
         // The note comes last. Otherwise, after a crash in between, keys that the cluster no longer
         // states would pass as the agent's own.
         rewrite.files = vec![
-            LaunchFile { path: self.path.clone(), content: format!("{content:#}\n") },
+            LaunchFile { path: self.path.clone(), content },
             LaunchFile {
                 path: self.path.with_file_name(self.name(NOTE)),
                 content: json!(next).to_string(),
@@ -437,6 +433,7 @@ mod tests {
                 home: home.path().into(),
                 uid: fs::metadata(home.path()).unwrap().uid(),
                 path: "c.json".into(),
+                format: ConfigFormat::Json,
                 table: config.own.clone().unwrap(),
                 is_locked: false,
             };

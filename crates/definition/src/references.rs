@@ -3,6 +3,7 @@
 //! A misspelt reference does not look like a reference any more, and the agent would fail only when
 //! it needs the value. The check therefore also refuses objects that are nearly references.
 
+use fleet_proto::v1::SecretReferences;
 use fleet_types::SecretName;
 use serde::Deserialize;
 use serde_json::{Map, Value};
@@ -24,9 +25,28 @@ pub struct Reference {
     /// the configuration declares such stores.
     #[serde(default)]
     other_stores: Map<String, Value>,
+    /// Top-level keys below which references can stand; empty for all keys.
+    #[serde(default)]
+    parts: Vec<String>,
+    /// Names of the keys there whose values are secret.
+    #[serde(default)]
+    keys: Vec<String>,
 }
 
 impl Reference {
+    /// Returns the reference to the secret `name`.
+    fn to(&self, name: &str) -> Value {
+        let mut reference: Map<String, Value> = self.when.clone();
+        reference.insert(self.name_key().into(), format!("{}{name}", self.prefix).into());
+        reference.into()
+    }
+
+    /// Returns the table for clients.
+    pub(crate) fn outline(&self) -> SecretReferences {
+        let template_json: String = self.to("{name}").to_string();
+        SecretReferences { template_json, parts: self.parts.clone(), keys: self.keys.clone() }
+    }
+
     fn name_key(&self) -> &str {
         self.value.trim_start_matches('/')
     }
@@ -57,13 +77,8 @@ impl Reference {
             let name = written.map(|it| it.trim_start_matches(&self.prefix));
             // Any other text may be the secret's value.
             let name = name.filter(|name| secrets.iter().any(|it| it.as_str() == *name));
-            let mut right = self.when.clone();
-            let name = format!("{}{}", self.prefix, name.unwrap_or("NAME"));
-            right.insert(self.name_key().into(), name.into());
-            return Some(format!(
-                "is no valid reference to a secret: write {}",
-                Value::from(right)
-            ));
+            let right: Value = self.to(name.unwrap_or("NAME"));
+            return Some(format!("is no valid reference to a secret: write {right}"));
         };
         let known: Vec<&str> = secrets.iter().map(SecretName::as_str).collect();
         (!known.contains(&name)).then(|| {

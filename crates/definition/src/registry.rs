@@ -15,13 +15,14 @@ use fleet_types::{
 use serde_json::Value;
 
 use crate::{
+    config_format::ConfigFormat,
     config_merge,
-    definition::{Definition, PortKey, Probe, ProbeKind},
+    definition::{Definition, PortKey, Probe, ProbeKind, SourceFile},
     directives::{self, Directives},
     runner,
 };
 
-const BUILT_IN: [&str; 7] = [
+const BUILT_IN: [&str; 9] = [
     include_str!("../runtimes/exec.toml"),
     include_str!("../runtimes/openclaw.toml"),
     include_str!("../runtimes/command.toml"),
@@ -29,6 +30,8 @@ const BUILT_IN: [&str; 7] = [
     include_str!("../runtimes/gemini-cli.toml"),
     include_str!("../runtimes/qwen-code.toml"),
     include_str!("../runtimes/kilo.toml"),
+    include_str!("../runtimes/codex.toml"),
+    include_str!("../runtimes/nanobot.toml"),
 ];
 
 /// Reason why a runtime definition cannot be used.
@@ -66,6 +69,8 @@ fn parse(text: &Text) -> Result<(RuntimeName, Definition), RuntimeError> {
     let value = |why: String| RuntimeError::Value { origin: text.name.clone(), why };
     let mut definition: Definition = toml::document(text)?.decode()?;
     runner::complete(&mut definition).map_err(value)?;
+    crate::conversation::complete(&mut definition).map_err(value)?;
+    definition.version.iter().try_for_each(|source| source.check()).map_err(value)?;
     crate::tuning::complete(&mut definition).map_err(value)?;
     let name =
         definition.name.parse().map_err(|e: fleet_types::InvalidName| value(e.to_string()))?;
@@ -73,6 +78,11 @@ fn parse(text: &Text) -> Result<(RuntimeName, Definition), RuntimeError> {
         let why =
             format!("ports = {} is not a power of two up to {PORT_BLOCK_MAX}", definition.ports);
         return Err(value(why));
+    }
+    let is_invalid = |[first, last]: &&[u16; 2]| first > last || *last >= PORT_BLOCK_MAX;
+    if let Some(pair) = definition.private_ports.iter().find(is_invalid) {
+        let rule: String = format!("write a first and a last number below {PORT_BLOCK_MAX}");
+        return Err(value(format!("private_ports has {pair:?}: {rule}")));
     }
     if definition.ports < definition.ports_min {
         let (ports, least) = (definition.ports, definition.ports_min);
@@ -91,8 +101,10 @@ fn parse(text: &Text) -> Result<(RuntimeName, Definition), RuntimeError> {
     if reload.count() > 0 && definition.probe.kind != ProbeKind::WebSocket {
         return Err(value("secrets.reload needs a probe of kind \"websocket\"".into()));
     }
-    if definition.channels.is_some() && definition.probe.kind != ProbeKind::WebSocket {
-        return Err(value("channels needs a probe of kind \"websocket\"".into()));
+    definition.channels.iter().try_for_each(|it| it.check(definition.probe.kind)).map_err(value)?;
+    let is_json: bool = definition.config.iter().all(|it| it.format == ConfigFormat::Json);
+    if definition.import.is_some() && !is_json {
+        return Err(value("import needs config.format = \"json\"".into()));
     }
     let conversation = definition.conversation.as_ref();
     if conversation.is_some_and(|it| it.invoke_tool.is_some() && it.list_tools.is_none()) {
@@ -121,7 +133,11 @@ impl Runtimes {
         }
         for directory in directories {
             for path in files(directory)? {
-                let (name, definition) = parse(&Text::read(&path, TEXT_BYTES_MAX)?)?;
+                let text: Text = Text::read(&path, TEXT_BYTES_MAX)?;
+                let (name, mut definition) = parse(&text)?;
+                let content: String = toml::document(&text)?.root.into_json().to_string();
+                let digest: String = fleet_proto::convert::files::digest([content.as_bytes()]);
+                definition.file = Some(SourceFile { path, digest });
                 definitions.insert(name, definition);
             }
         }
@@ -183,6 +199,7 @@ impl Runtimes {
             if let Some(key) = config_merge::first_conflict(overlay, &config.reserved) {
                 return Err(format!("{key} is set by fleet-cluster and cannot be overridden"));
             }
+            config.format.check(overlay)?;
             let stated: Directives = Directives::of(overlay)?;
             crate::models::ModelTable::check(definition.model(), stated.model)?;
             let has_test: bool = stated.test.is_some();

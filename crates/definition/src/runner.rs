@@ -25,7 +25,11 @@ pub(super) fn usual_path() -> String {
 }
 
 fn login() -> Value {
-    json!([{"send": {"type": "login", "token": "{token}"}}, {"expect": {"type": "welcome"}}])
+    json!([
+        {"send": {"type": "login", "token": "{token}"}},
+        {"expect": {"type": "welcome"}},
+        {"failed": {"when": {"type": "failed"}, "value": "/error/message"}},
+    ])
 }
 
 /// Returns the readiness probe of a runner.

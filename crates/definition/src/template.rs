@@ -3,6 +3,29 @@
 use std::collections::BTreeMap;
 
 use serde_json::Value;
+use sha2::{Digest, Sha256};
+
+/// Explains how a variable gets a value.
+fn no_value(name: &str) -> String {
+    let advice: &str = match name {
+        _ if crate::models::IN_COMMAND.contains(&name) => {
+            "only `command` and [config.model] have it, for an agent with --model"
+        }
+        _ if name.starts_with("model_") => "only [config.model] has such variables",
+        "text" | "session" | "session_uuid" | "request" => "only some exchanges have it",
+        _ => "set it in [runtime_variables] of the configuration",
+    };
+    format!("{{{name}}} has no value; {advice}")
+}
+
+/// Derives a UUID from a name. The UUID has the form of version 4, which all programs accept.
+fn uuid(name: &str) -> String {
+    let mut bytes = Sha256::digest(name);
+    bytes[6] = (bytes[6] & 0x0f) | 0x40;
+    bytes[8] = (bytes[8] & 0x3f) | 0x80;
+    let hex: String = format!("{bytes:x}");
+    [0..8, 8..12, 12..16, 16..20, 20..32].map(|part| &hex[part]).join("-")
+}
 
 /// Values for the names in a template.
 #[derive(Clone, Debug, Default)]
@@ -23,6 +46,33 @@ impl Variables {
     pub fn with(mut self, name: &str, value: impl Into<String>) -> Self {
         self.values.insert(name.to_owned(), value.into());
         self
+    }
+
+    /// Adds `{session}`, and `{session_uuid}` for programs that refuse some characters of names.
+    #[must_use]
+    pub fn with_session(self, name: &str) -> Self {
+        let uuid: String = if name.is_empty() { String::new() } else { uuid(name) };
+        self.with("session", name).with("session_uuid", uuid)
+    }
+
+    /// Replaces every `{name}` in HTTP headers, and leaves out empty headers.
+    ///
+    /// # Errors
+    /// If a name has no value, or HTTP does not allow a header.
+    pub fn fill_headers(
+        &self,
+        headers: &BTreeMap<String, String>,
+    ) -> Result<BTreeMap<String, String>, String> {
+        let mut filled: BTreeMap<String, String> = BTreeMap::new();
+        for (name, value) in headers {
+            let value: String = self.fill(value)?;
+            let is_name: bool = name.chars().all(|c| c.is_ascii_alphanumeric() || "-_".contains(c));
+            if name.is_empty() || !is_name || value.contains(char::is_control) {
+                return Err(format!("{name:?} is no valid header: write one word, and one line"));
+            }
+            filled.extend((!value.is_empty()).then(|| (name.clone(), value)));
+        }
+        Ok(filled)
     }
 
     /// Adds a number. A JSON string that consists only of this name becomes a JSON number.
@@ -50,11 +100,7 @@ impl Variables {
         while let Some((before, after)) = rest.split_once('{') {
             let (name, after) =
                 after.split_once('}').ok_or_else(|| format!("{text:?} has a '{{' without '}}'"))?;
-            let value = self.values.get(name).ok_or_else(|| {
-                format!(
-                    "{{{name}}} has no value; set it in [runtime_variables] of the configuration"
-                )
-            })?;
+            let value = self.values.get(name).ok_or_else(|| no_value(name))?;
             filled.push_str(before);
             filled.push_str(value);
             rest = after;

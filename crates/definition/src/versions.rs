@@ -14,7 +14,6 @@ use fleet_home::VERSION_FILE;
 use fleet_process::LaunchFile;
 use fleet_proto::host::InstalledChannels;
 use fleet_types::{ExactVersion, RuntimeName};
-use serde_json::Value;
 
 use crate::{Runtimes, definition::Definition, runner, template::Variables};
 
@@ -197,12 +196,7 @@ fn check(
             return Err(format!("{path} exists: {}", variables.fill(mend)?));
         }
     }
-    let Some(source) = &definition.version else { return Ok(name.into()) };
-    let path = variables.fill(&source.file)?;
-    let text = fs::read_to_string(&path).map_err(|e| format!("{path}: {e}"))?;
-    let json: Value = serde_json::from_str(&text).map_err(|e| format!("{path}: {e}"))?;
-    let version = json.pointer(&source.pointer).and_then(Value::as_str);
-    version.map(str::to_owned).ok_or_else(|| format!("{path} has no {}", source.pointer))
+    definition.version.as_ref().map_or_else(|| Ok(name.into()), |source| source.read(&variables))
 }
 
 #[cfg(test)]

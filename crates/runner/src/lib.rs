@@ -36,11 +36,15 @@ pub struct Turn {
 }
 
 /// Finds values in the messages of an agent or of its program.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Part {
     /// Values that a message contains at least; all other messages are ignored.
     pub when: Value,
+    /// Values of messages that are ignored in spite of `when`. An empty table stands for any value.
+    // The runner of an earlier release does not know the key.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unless: Vec<Value>,
     /// Path of the wanted values, such as `/payload/items/*/text`. `*` stands for every item of a
     /// list.
     pub value: String,
@@ -49,14 +53,27 @@ pub struct Part {
 impl Part {
     /// Returns the wanted values of a message; none if the message is another one.
     pub fn find<'m>(&self, message: &'m Value) -> Option<Vec<&'m Value>> {
-        contains(message, &self.when).then(|| {
+        let is_excepted: bool = self.unless.iter().any(|values| has(message, values));
+        (contains(message, &self.when) && !is_excepted).then(|| {
             let names = self.value.split('/').skip(1);
             names.fold(vec![message], |found, name| match name {
                 "*" => found.into_iter().filter_map(Value::as_array).flatten().collect(),
-                _ => found.into_iter().filter_map(|value| value.get(name)).collect(),
+                _ => found.into_iter().filter_map(|value| child(value, name)).collect(),
             })
         })
     }
+}
+
+/// Returns the value of a key, or the item of a list whose index is `name`.
+fn child<'v>(value: &'v Value, name: &str) -> Option<&'v Value> {
+    value.get(name).or_else(|| value.get(name.parse::<usize>().ok()?))
+}
+
+/// Works like [`contains`], but an empty table in `wanted` matches every value except null.
+fn has(message: &Value, wanted: &Value) -> bool {
+    let Value::Object(wanted) = wanted else { return message == wanted };
+    !message.is_null()
+        && wanted.iter().all(|(key, value)| child(message, key).is_some_and(|it| has(it, value)))
 }
 
 /// Returns whether `message` contains at least the values of `wanted`.
@@ -65,6 +82,9 @@ pub fn contains(message: &Value, wanted: &Value) -> bool {
         (Value::Object(message), Value::Object(wanted)) => wanted
             .iter()
             .all(|(key, value)| message.get(key).is_some_and(|found| contains(found, value))),
+        (Value::Array(_), Value::Object(wanted)) if !wanted.is_empty() => wanted
+            .iter()
+            .all(|(index, value)| child(message, index).is_some_and(|it| contains(it, value))),
         (found, wanted) => found == wanted,
     }
 }

@@ -112,7 +112,9 @@ impl<'a> Output<'a> {
         if turn.reply_begins.as_ref().is_some_and(|begins| contains(&line, begins)) {
             self.reply = Some(String::new());
         }
-        if let Some(piece) = turn.reply.as_ref().and_then(|part| found(part, &line)) {
+        // A pointer that finds nothing must not pass for an empty reply.
+        let finds = |part: &&Part| -> bool { part.find(&line).is_some_and(|it| !it.is_empty()) };
+        if let Some(piece) = turn.reply.as_ref().filter(finds).and_then(|part| found(part, &line)) {
             self.reply.get_or_insert_default().push_str(&piece);
         }
         let session = turn.session.as_ref().and_then(|part| found(part, &line));

@@ -18,6 +18,7 @@ mod scalar;
 mod source;
 pub mod toml;
 pub mod yaml;
+pub mod yaml_writer;
 
 pub use config::config;
 pub use decode::from_json;

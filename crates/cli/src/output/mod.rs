@@ -3,7 +3,7 @@
 pub mod escape;
 pub mod file;
 pub mod masked;
-pub mod yaml;
+pub use fleet_text::yaml_writer as yaml;
 
 use std::collections::BTreeMap;
 

@@ -19,6 +19,10 @@ use crate::{definition::Definition, launch_plan::NodeContext, template::Variable
 /// Beginning of the key with which an agent calls the entry of its node.
 pub const KEY_PREFIX: &str = "fk.";
 
+/// Variables about the model that a command may use. The key is not among them, because all users
+/// of a machine can read command lines.
+pub(crate) const IN_COMMAND: [&str; 4] = ["model", "model_url", "model_api", "model_maker"];
+
 /// Returns the key with which an agent calls the entry of its node.
 ///
 /// The key differs from the agent's token, because the token controls the whole gateway and must
@@ -48,6 +52,29 @@ pub(crate) fn environment(assignment: &Assignment, entry_port: u16) -> Vec<(&'st
 }
 
 impl Definition {
+    /// Returns the runtime's command for an agent, with the agent's model.
+    pub(crate) fn filled_command(
+        &self,
+        assignment: &Assignment,
+        variables: &Variables,
+        entry_port: u16,
+    ) -> Result<Vec<String>, String> {
+        let fill = |variables: &Variables| -> Result<Vec<String>, String> {
+            self.command.iter().map(|word| variables.fill(word)).collect()
+        };
+        // A node may have variables of its own with these names.
+        fill(variables).or_else(|why| {
+            let (url, name): (String, String) = model(assignment, entry_port).ok_or(why)?;
+            let format: &str = fleet_proto::convert::models::api_name(assignment.model_api());
+            let (api, maker): (&str, &str) = match self.model() {
+                Some(table) => (table.api(format, &url)?, table.maker(format)),
+                None => (format, format),
+            };
+            let values = IN_COMMAND.into_iter().zip([name.as_str(), &url, api, maker]);
+            fill(&values.fold(variables.clone(), |all, (name, value)| all.with(name, value)))
+        })
+    }
+
     /// Returns the table for agents that name a model.
     pub fn model(&self) -> Option<&ModelTable> {
         self.config.as_ref()?.model.as_ref()

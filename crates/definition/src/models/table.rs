@@ -116,6 +116,11 @@ fn fill(variables: &Variables, template: &Value) -> Result<Value, String> {
 }
 
 impl ModelTable {
+    /// Returns the formats of the routes that the runtime can use.
+    pub(crate) fn formats(&self) -> Vec<String> {
+        self.apis.keys().cloned().collect()
+    }
+
     /// Refuses a stated property for which the runtime with this table has no setting.
     pub(crate) fn check(table: Option<&Self>, stated: Properties) -> Result<(), String> {
         let offered: &[String] = table.map_or(&[], |it| &it.properties);
@@ -125,7 +130,32 @@ impl ModelTable {
         }
     }
 
-    fn api(&self, format: &str, url: &str) -> Result<&String, String> {
+    /// Expands the texts of all cases with a sample model of each format. This blocks.
+    pub(crate) fn expand(&self, variables: &Variables) -> Result<(), String> {
+        let mut sample: Assignment = Assignment::default();
+        sample.spec.get_or_insert_default().model = "route/model".into();
+        for format in self.apis.keys() {
+            let is_known: bool = (1..).take(MAKERS.len()).any(|number: i32| {
+                sample.model_api = number;
+                api_name(sample.model_api()) == format
+            });
+            if !is_known {
+                return Err(format!("apis: {format:?} is not openai, anthropic or gemini"));
+            }
+            if let Some(mut settings) = self.settings(variables, &sample, 1)? {
+                settings.cases = self.cases.iter().collect();
+                settings.write(&mut Map::new().into())?;
+                settings.environment()?;
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn maker<'a>(&'a self, format: &'a str) -> &'a str {
+        self.makers.get(format).map_or(format, String::as_str)
+    }
+
+    pub(super) fn api(&self, format: &str, url: &str) -> Result<&String, String> {
         self.apis.get(format).ok_or_else(|| match format {
             "" => format!("model: its fleet has no route for {url}: add the route to `models`"),
             _ => format!(
@@ -165,7 +195,7 @@ impl ModelTable {
         let variables: Variables = properties
             .add_to(variables.clone())
             .with("model_api", self.api(format, &url)?)
-            .with("model_maker", self.makers.get(format).map_or(format, String::as_str))
+            .with("model_maker", self.maker(format))
             .with("model_url", url)
             .with("model_url_reference", "${FLEET_MODEL_URL}")
             .with("model_key", entry_key(assignment))

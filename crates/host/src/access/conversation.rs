@@ -179,14 +179,18 @@ impl Host {
         message: SendMessageRequest,
     ) -> Result<Answers<SendMessageResponse>, Status> {
         check_message(&message)?;
-        let SendMessageRequest { name: _, text, session, to, request_id } = message;
+        let SendMessageRequest { name: _, text, session, to, request_id, no_commands } = message;
         let session = if session.is_empty() { "main".into() } else { session };
+        let target: Target = self.reach(id).await?;
+        let text: String = match &self.definition(&target)?.0.conversation {
+            Some(conversation) if no_commands => conversation.without_command("Message:", &text),
+            _ => text,
+        };
         let add = |variables: Variables| {
-            let variables = variables.with("text", text).with("session", session);
+            let variables = variables.with("text", text).with_session(&session);
             let variables = variables.with("to", to).with("request", request_id);
             variables.with_json("log", false.into())
         };
-        let target = self.reach(id).await?;
         let ready = self.converse(target, Kind::Message, add).await?;
         let (answers, receiver) = mpsc::channel(PARTS_WAITING);
         tokio::spawn(async move {
@@ -265,7 +269,7 @@ impl Host {
         })?;
         let add = |variables: Variables| {
             let variables = variables.with("tool", tool).with_json("arguments", arguments);
-            variables.with("session", session).with("to", to).with("request", request_id)
+            variables.with_session(&session).with("to", to).with("request", request_id)
         };
         let ready = self.converse(self.reach(id).await?, Kind::InvokeTool, add).await?;
         let found = ready.run(|_| async {}).await?;

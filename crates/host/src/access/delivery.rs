@@ -2,18 +2,19 @@
 //!
 //! A lost connection says nothing about the work, so the host asks again under the same request id.
 //! An attempt ends only with an answer, with the agent's process, or with a confirmed stop.
+//! An agent that would do the work twice is not asked again. The host stops its work instead.
 
 use std::{
     sync::atomic::{AtomicBool, AtomicU32, Ordering},
     time::Duration,
 };
 
-use fleet_definition::template::Variables;
+use fleet_definition::{conversation::Conversation, template::Variables};
 use fleet_proto::{
     host::{RunAttemptRequest, RunAttemptResponse, run_attempt_response::End},
     v1::agent::State,
 };
-use fleet_types::{AgentId, TaskId, limits::TASK_TEXT_BYTES_MAX};
+use fleet_types::{AgentId, RuntimeName, TaskId, limits::TASK_TEXT_BYTES_MAX};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
@@ -35,7 +36,9 @@ const REFUSALS_MAX: u32 = 100;
 /// Time by which the agent's own limit exceeds that of the attempt, so that the leader acts first.
 const MARGIN_SECONDS: u64 = 30;
 /// First line of a prompt that the runtime would otherwise take for a command.
-const HARMLESS_START: &str = "Task:\n";
+const HARMLESS_START: &str = "Task:";
+/// Time in which the host learns that a connection has broken because the process has ended.
+const EXIT_NOTICE: Duration = Duration::from_secs(1);
 
 /// One attempt.
 pub(super) struct Delivery {
@@ -128,7 +131,7 @@ impl Delivery {
             "" => format!("task-{}.once", TaskId(self.request.task)),
             named => named.to_owned(),
         };
-        variables.with("session", session).with("to", "")
+        variables.with_session(&session).with("to", "")
     }
 
     fn request_id(&self) -> String {
@@ -153,12 +156,9 @@ impl Delivery {
             // A restarted gateway resumes an interrupted turn by itself, beside the next attempt.
             let _ = timeout(STOP_MAX, self.cancel("")).await;
         }
-        let is_command = |first: char| conversation.commands_begin_with.contains(first);
-        let text = &self.request.text;
-        let start = if text.trim_start().starts_with(is_command) { HARMLESS_START } else { "" };
         let variables = self
             .addressed(variables)
-            .with("text", format!("{start}{text}"))
+            .with("text", conversation.without_command(HARMLESS_START, &self.request.text))
             .with("request", self.request_id())
             .with_json("log", true.into())
             .with_json("seconds_max", (self.request.seconds_max + MARGIN_SECONDS).into());
@@ -173,8 +173,27 @@ impl Delivery {
         Ok(answer?.iter().map(as_text).collect::<Vec<_>>().join("\n\n"))
     }
 
+    fn conversation(&self) -> Option<&Conversation> {
+        let runtime: RuntimeName =
+            self.host.assigned(&self.id)?.spec.as_ref()?.runtime.parse().ok()?;
+        self.host.runtimes().get(&runtime)?.conversation.as_ref()
+    }
+
+    /// Ends an attempt whose reply the host cannot ask for again.
+    async fn abandon(&self) -> (End, String) {
+        if timeout(EXIT_NOTICE, self.await_exit()).await.is_ok() || self.is_ending() {
+            self.await_exit().await;
+            return (End::ProcessGone, String::new());
+        }
+        self.halt().await;
+        (End::Failed, "the connection to the agent ended before its reply was complete".into())
+    }
+
     async fn deliver(&self) -> (End, String) {
         while self.lives() {
+            if self.may_have_acted() && self.conversation().is_some_and(|it| !it.is_repeatable()) {
+                return self.abandon().await;
+            }
             match self.ask().await {
                 Ok(reply) => return (End::Replied, reply),
                 Err(Unanswered::Refused(_)) if self.is_ending() => self.await_exit().await,
@@ -207,6 +226,9 @@ impl Delivery {
     async fn halt(&self) -> End {
         if !self.may_have_acted() {
             return End::Undelivered;
+        }
+        if self.conversation().is_some_and(|it| it.closing_cancels) {
+            return End::Stopped;
         }
         let request_id = self.request_id();
         let confirmed = async {

@@ -11,11 +11,13 @@
 use std::{
     collections::BTreeSet,
     path::{Path, PathBuf},
+    sync::{Arc, Mutex},
     time::Duration,
 };
 
 use fleet_definition::{
-    channels::{Channels, one_line},
+    channel_log::LoggedStates,
+    channels::{CHANNELS_MAX, Channels, one_line},
     conversation::Conversation,
     definition::Probe,
     directives::{Directives, TestMessage},
@@ -28,7 +30,7 @@ use fleet_proto::{
     v1::{ChannelStatus, channel_status::State as ChannelState},
 };
 use fleet_supervision::{Event, State};
-use fleet_types::{PortBlock, limits::QUOTE_CHARS_MAX};
+use fleet_types::limits::QUOTE_CHARS_MAX;
 use serde_json::Value;
 use tokio::time::Instant;
 
@@ -57,6 +59,8 @@ const TEST_SECONDS_MAX: u64 = 3_600;
 pub(super) struct Customers {
     /// The channels, each with the time since which the channel is connected, or is not.
     channels: Vec<(ChannelStatus, Instant)>,
+    /// States from the log of the present process, which the checks of a trial read too.
+    logged: Arc<Mutex<LoggedStates>>,
     /// None until the host has read the record, and for an agent that has nothing to prove.
     record: Option<Box<Record>>,
     trial: Option<Box<Trial>>,
@@ -113,22 +117,29 @@ fn test_of(config: &Value) -> Option<TestMessage> {
 async fn await_channels(
     table: &Channels,
     wanted: &BTreeSet<String>,
-    config: &Value,
-    (readiness, block): (&Probe, PortBlock),
+    assignment: &Assignment,
+    readiness: &Probe,
+    logged: &Mutex<LoggedStates>,
 ) -> Result<(), String> {
     let settle = Duration::from_secs(table.settle_s);
     let end = Instant::now() + Duration::from_secs(table.connect_s);
     let (mut up_since, mut failing_since) = (None, None);
     loop {
         // The supervision of the agent deals with probes that fail.
-        if let Ok(answer) = probe::ask(readiness, block).await {
+        if let Ok(answer) = probe::ask(readiness, block(assignment)).await {
             let now = Instant::now();
             // A channel that the agent has not loaded appears without its accounts.
             let is_wanted = |name: &str| {
                 wanted.iter().any(|it| it == name || it.starts_with(&format!("{name}/")))
             };
-            let mut down = table.states(&answer, config);
-            down.retain(|it| !matches!(it.state(), ChannelState::Connected | ChannelState::Off));
+            let mut down =
+                table.states(&answer, &logged.lock().expect("no holder panics"), assignment);
+            down.retain(|it| {
+                !matches!(
+                    it.state(),
+                    ChannelState::Connected | ChannelState::NotWatched | ChannelState::Off
+                )
+            });
             down.retain(|it| is_wanted(&it.name));
             let failing = down.iter().find(|it| it.state() != ChannelState::Connecting);
             failing_since = failing.map(|_| failing_since.unwrap_or(now));
@@ -162,7 +173,7 @@ async fn send_test(
 ) -> Result<(), String> {
     let Some(exchange) = &conversation.message else { return Ok(()) };
     let variables = variables.with("text", &test.message).with("to", &test.to);
-    let variables = variables.with("session", TEST_SESSION).with_json("log", false.into());
+    let variables = variables.with_session(TEST_SESSION).with_json("log", false.into());
     let variables = variables.with_number("seconds_max", TEST_SECONDS_MAX);
     let reply = loop {
         let variables = variables.clone().with("request", format!("{:x}", rand::random::<u128>()));
@@ -208,9 +219,15 @@ impl Customers {
         self.trial.as_ref().is_some_and(|trial| trial.failure.is_none())
     }
 
+    /// Notes that an earlier daemon has started the process, whose first lines may be gone.
+    pub(super) fn adopt(&self) {
+        self.logged.lock().expect("no holder panics").adopted_at = Some(std::time::Instant::now());
+    }
+
     /// Forgets the findings about a process that has ended.
     pub(super) fn end_process(&mut self) {
         self.channels.clear();
+        *self.logged.lock().expect("no holder panics") = LoggedStates::default();
         self.trial.take_if(|trial| trial.failure.is_some());
     }
 
@@ -275,7 +292,9 @@ impl Customers {
             let channels = self.channels.iter().filter(move |(it, _)| it.state() == state);
             channels.map(|(it, _)| it.name.clone()).collect::<BTreeSet<String>>()
         };
-        let (up, connecting) = (with(ChannelState::Connected), with(ChannelState::Connecting));
+        // A runtime may reveal only the failures of a channel, and a change must not cause those.
+        let up: BTreeSet<String> = &with(ChannelState::Connected) | &with(ChannelState::NotWatched);
+        let connecting: BTreeSet<String> = with(ChannelState::Connecting);
         let connected = &mut record.served.connected;
         // A channel that the agent has not loaded yet appears without its accounts.
         let is_coming = |name: &str| {
@@ -291,6 +310,22 @@ impl Customers {
 }
 
 impl Task {
+    /// Returns the channels of the agent's runtime if the log reveals their states.
+    pub(super) fn logged_channels(&self) -> Option<&Channels> {
+        let table: &Channels =
+            self.node.context.definition(&self.assignment).ok()?.channels.as_ref()?;
+        (!table.log.is_empty()).then_some(table)
+    }
+
+    /// Finds states of channels in new lines of the log. The next probe reports these states.
+    pub(super) fn read_channel_lines(&self, lines: &str) {
+        let Some(table) = self.logged_channels() else { return };
+        let mut logged = self.customers.logged.lock().expect("no holder panics");
+        for channel in table.stated_in(&overlay(&self.assignment)).iter().take(CHANNELS_MAX) {
+            logged.read(&table.log, channel, lines, std::time::Instant::now());
+        }
+    }
+
     /// Stores the states of the channels in the answer to a readiness probe, and returns the event
     /// for the probe.
     pub(super) fn probed(&mut self, answer: Result<Value, String>) -> Event {
@@ -303,10 +338,15 @@ impl Task {
         let Some(table) = definition.and_then(|it| it.channels.as_ref()) else {
             return Event::ProbeOk;
         };
-        self.idling.dialing_channel = table.first_dialing(&answer);
+        let logged: &Mutex<LoggedStates> = &self.customers.logged;
+        let states: Vec<ChannelStatus> =
+            table.states(&answer, &logged.lock().expect("no holder panics"), &self.assignment);
+        self.idling.dialing_channel = table.first_dialing(&answer, &states);
         let earlier = std::mem::take(&mut self.customers.channels);
-        for mut channel in table.states(&answer, &overlay(&self.assignment)) {
-            let is_up = |it: &ChannelStatus| it.state() == ChannelState::Connected;
+        for mut channel in states {
+            let is_up = |it: &ChannelStatus| {
+                matches!(it.state(), ChannelState::Connected | ChannelState::NotWatched)
+            };
             let is_same =
                 |it: &ChannelStatus| it.name == channel.name && is_up(it) == is_up(&channel);
             let since = earlier.iter().find(|(it, _)| is_same(it));
@@ -412,12 +452,12 @@ impl Task {
     ) -> impl Future<Output = Result<(), String>> + use<> {
         let (node, id, assignment) = (self.node.clone(), self.id.clone(), self.assignment.clone());
         let plan = self.plan.clone().filter(|_| !connected.is_empty());
+        let logged: Arc<Mutex<LoggedStates>> = self.customers.logged.clone();
         async move {
             let definition = node.context.definition(&assignment).map_err(|it| it.why)?;
             let config = overlay(&assignment);
             if let Some((table, plan)) = definition.channels.as_ref().zip(plan) {
-                await_channels(table, &connected, &config, (&plan.probe, block(&assignment)))
-                    .await?;
+                await_channels(table, &connected, &assignment, &plan.probe, &logged).await?;
             }
             let test = test_of(&config).filter(|_| !assignment.skips_test);
             let Some((test, conversation)) = test.zip(definition.conversation.as_ref()) else {

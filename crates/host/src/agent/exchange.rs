@@ -1,26 +1,36 @@
 //! Carries out one exchange with an agent: a login, a request and its answer.
 
-use std::{future::Future, time::Duration};
+use std::{collections::BTreeMap, future::Future, time::Duration};
 
+pub(crate) use fleet_definition::reply::as_text;
 use fleet_definition::{
-    conversation::{Conversation, Exchange},
+    channels::one_line,
+    conversation::{Conversation, Exchange, Transport},
     definition::Step,
+    reply::{Progress, Reply},
     template::Variables,
 };
+use fleet_types::limits::QUOTE_CHARS_MAX;
 use futures::SinkExt;
 use serde_json::Value;
 use tokio_tungstenite::tungstenite::Message;
 
-use crate::agent::probe::{Socket, open, receive};
+use crate::agent::{
+    http::{Answer, Connection},
+    probe::{Socket, open, receive},
+};
 
 /// Longest time in which an agent must have accepted a login.
 const LOGIN_MAX: Duration = Duration::from_secs(20);
 /// Longest message of an agent, in bytes.
 const ANSWER_BYTES_MAX: usize = 32 << 20;
+/// Longest part of an HTTP error that is read, in bytes.
+const ERROR_BYTES_MAX: usize = 64 << 10;
 /// Pause before an agent that still works on a request is asked for the reply again.
 const BUSY_PAUSE: Duration = Duration::from_secs(1);
 
 /// Reason why a request has no reply, with the words of the agent or of the connection.
+#[derive(Debug, PartialEq)]
 pub(crate) enum Unanswered {
     /// The connection ended, and the agent may have acted.
     Lost(String),
@@ -30,15 +40,24 @@ pub(crate) enum Unanswered {
     Refused(String),
 }
 
-/// An exchange with an agent that has accepted the login.
-pub(crate) struct LoggedIn {
-    socket: Socket,
-    exchange: Exchange,
+/// An open connection to an agent.
+enum Link {
+    WebSocket(Box<Socket>),
+    Http(Box<Connection>),
 }
 
-/// Returns a text as it is, and any other value as JSON.
-pub(crate) fn as_text(value: &Value) -> String {
-    value.as_str().map_or_else(|| value.to_string(), str::to_owned)
+/// An exchange with an agent that has accepted the login.
+pub(crate) struct LoggedIn {
+    link: Link,
+    exchange: Box<Exchange>,
+}
+
+/// An exchange whose request is on its way.
+struct Running<'a, D> {
+    exchange: &'a Exchange,
+    reply: Reply<'a>,
+    has_acted: bool,
+    on_delta: D,
 }
 
 impl LoggedIn {
@@ -51,57 +70,162 @@ impl LoggedIn {
         exchange: &Exchange,
         variables: &Variables,
     ) -> Result<Self, String> {
-        let fill = |step: &Step| match step {
-            Step::Send(value) => variables.fill_json(value).map(Step::Send),
-            Step::Expect(_) => Ok(step.clone()),
+        let login: Vec<Step> = Step::filled(&conversation.login, variables)?;
+        let url: String = variables.fill(conversation.url_of(exchange))?;
+        let headers: BTreeMap<String, String> = variables.fill_headers(&conversation.headers)?;
+        let exchange: Box<Exchange> = exchange.filled(variables)?.into();
+        let opening = async {
+            let link: Link = if conversation.kind == Transport::WebSocket {
+                Link::WebSocket(open(&url, &headers, &login, ANSWER_BYTES_MAX).await?.0.into())
+            } else {
+                Link::Http(Connection::open(&url, &headers).await?.into())
+            };
+            Ok(Self { link, exchange })
         };
-        let login = conversation.login.iter().map(fill).collect::<Result<Vec<_>, _>>()?;
-        let url = variables.fill(&conversation.url)?;
-        let exchange = exchange.filled(variables)?;
-        let opened = tokio::time::timeout(LOGIN_MAX, open(&url, &login, ANSWER_BYTES_MAX)).await;
-        let (socket, _) = opened.unwrap_or_else(|_| Err("no answer to the login".into()))?;
-        Ok(Self { socket, exchange })
+        let late = |_| Err("no answer to the login".to_owned());
+        tokio::time::timeout(LOGIN_MAX, opening).await.unwrap_or_else(late)
     }
 
     /// Sends the request, and returns the values of the reply.
     pub(crate) async fn run<F: Future<Output = ()>>(
         self,
-        mut on_delta: impl FnMut(String) -> F,
+        on_delta: impl FnMut(String) -> F,
     ) -> Result<Vec<Value>, Unanswered> {
-        let Self { mut socket, exchange } = self;
-        let lost =
-            |error: tokio_tungstenite::tungstenite::Error| Unanswered::Lost(error.to_string());
-        let request = Message::text(exchange.send.to_string());
-        socket.send(request.clone()).await.map_err(lost)?;
-        let mut has_acted = false;
-        loop {
-            let message = receive(&mut socket).await.map_err(Unanswered::Lost)?;
-            has_acted |= exchange.has_acted(&message);
-            if exchange.is_busy(&message) {
-                has_acted = true;
-                tokio::time::sleep(BUSY_PAUSE).await;
-                socket.send(request.clone()).await.map_err(lost)?;
-                continue;
-            }
-            if let Some(found) = exchange.reply.find(&message) {
-                let found = found.into_iter().cloned().collect();
-                // The reply is complete, so a failure to close does not matter.
-                let _ = socket.close(None).await;
-                return Ok(found);
-            }
-            if let Some(why) = exchange.failed.iter().find_map(|failed| failed.find(&message)) {
-                let why = why.into_iter().map(as_text).collect::<Vec<_>>().join(" ");
-                let passes = !has_acted && exchange.passing.iter().any(|text| why.contains(text));
-                return Err(if passes {
-                    Unanswered::NotNow(why)
-                } else {
-                    Unanswered::Refused(why)
-                });
-            }
-            let delta = exchange.delta.as_ref().and_then(|delta| delta.find(&message));
-            for part in delta.into_iter().flatten() {
-                on_delta(as_text(part)).await;
+        let exchange: &Exchange = &self.exchange;
+        let running = Running { exchange, reply: Reply::to(exchange), has_acted: false, on_delta };
+        match self.link {
+            Link::WebSocket(mut socket) => running.over_websocket(&mut socket).await,
+            Link::Http(connection) => running.over_http(*connection).await,
+        }
+    }
+}
+
+impl<F: Future<Output = ()>, D: FnMut(String) -> F> Running<'_, D> {
+    fn refusal(&self, why: String) -> Unanswered {
+        let passes: bool = self.exchange.passing.iter().any(|text| why.contains(text));
+        if passes && !self.has_acted { Unanswered::NotNow(why) } else { Unanswered::Refused(why) }
+    }
+
+    /// Takes a message of the agent, and returns the reply once the reply is complete.
+    async fn take(
+        &mut self,
+        message: Value,
+        is_last: bool,
+    ) -> Result<Option<Vec<Value>>, Unanswered> {
+        self.has_acted |= self.exchange.has_acted(&message);
+        let progress: Progress = match self.reply.take(&message) {
+            Progress::Deltas(_) if is_last => self.reply.finish(),
+            progress => progress,
+        };
+        match progress {
+            Progress::Replied(values) => Ok(Some(values)),
+            Progress::Failed(why) => Err(self.refusal(why)),
+            Progress::Deltas(deltas) => {
+                for delta in deltas {
+                    (self.on_delta)(delta).await;
+                }
+                Ok(None)
             }
         }
+    }
+
+    async fn over_websocket(mut self, socket: &mut Socket) -> Result<Vec<Value>, Unanswered> {
+        let lost =
+            |error: tokio_tungstenite::tungstenite::Error| Unanswered::Lost(error.to_string());
+        let request: Message = Message::text(self.exchange.send.to_string());
+        socket.send(request.clone()).await.map_err(lost)?;
+        loop {
+            let message: Value = receive(socket).await.map_err(Unanswered::Lost)?;
+            if self.exchange.is_busy(&message) {
+                self.has_acted = true;
+                tokio::time::sleep(BUSY_PAUSE).await;
+                socket.send(request.clone()).await.map_err(lost)?;
+            } else if let Some(reply) = self.take(message, false).await? {
+                // The reply is complete, so a failure to close does not matter.
+                let _ = Socket::close(socket, None).await;
+                return Ok(reply);
+            }
+        }
+    }
+
+    async fn over_http(mut self, connection: Connection) -> Result<Vec<Value>, Unanswered> {
+        let mut answer: Answer =
+            connection.send(Some(&self.exchange.send)).await.map_err(Unanswered::Lost)?;
+        if !answer.status().is_success() {
+            let status: u16 = answer.status().as_u16();
+            let body: String = answer.beginning(ERROR_BYTES_MAX).await;
+            let json: Value = serde_json::from_str(&body).unwrap_or_default();
+            let named: Option<&Value> =
+                self.exchange.failed.iter().find_map(|it| it.find(&json)?.pop());
+            let why: String = one_line(&named.map_or(body, as_text), QUOTE_CHARS_MAX);
+            return Err(self.refusal(format!("HTTP status {status}: {why}")));
+        }
+        let is_whole: bool = !answer.is_stream();
+        while let Some(message) =
+            answer.message(ANSWER_BYTES_MAX).await.map_err(Unanswered::Lost)?
+        {
+            if let Some(reply) = self.take(message, is_whole).await? {
+                return Ok(reply);
+            }
+        }
+        Err(Unanswered::Lost("http: the stream ended early".into()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+    use super::{Unanswered::*, *};
+
+    const DEFINITION: &str = "name = 'r'\ndescription = ''\nports = 1\ncommand = []\n\
+        probe.kind = 'tcp'\n[conversation]\nkind = 'openai'\nurl = 'http://127.0.0.1:{port}/chat'\n\
+        headers.X-Session = '{session_uuid}'";
+
+    /// Sends a message to a server that answers with one chunk for each byte of `body`.
+    async fn ask(status: u16, kind: &str, body: &str) -> Result<Vec<Value>, Unanswered> {
+        let folder = tempfile::tempdir().unwrap();
+        std::fs::write(folder.path().join("r.toml"), DEFINITION).unwrap();
+        let all = fleet_definition::Runtimes::load(&[folder.path().into()], &[].into()).unwrap();
+        let talk = all.get(&"r".parse().unwrap()).unwrap().conversation.as_ref().unwrap();
+        assert!(!talk.is_repeatable());
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let port = listener.local_addr().unwrap().port().to_string();
+        let variables = Variables::default().with("port", port).with("text", "{hi}");
+        let variables = variables.with_session("main");
+        let logged_in = LoggedIn::new(talk, talk.message.as_ref().unwrap(), &variables).await;
+        let (mut stream, _) = listener.accept().await.unwrap();
+        let head = format!("HTTP/1.1 {status} X\r\nContent-Type: {kind}\r\n");
+        let mut sent = format!("{head}Transfer-Encoding: chunked\r\n\r\n").into_bytes();
+        sent.extend(body.bytes().flat_map(|byte| [b'1', b'\r', b'\n', byte, b'\r', b'\n']));
+        stream.write_all(&[&sent[..], b"0\r\n\r\n"].concat()).await.unwrap();
+        let reply = logged_in.unwrap().run(|_| async {}).await;
+        let mut request = String::new();
+        stream.read_to_string(&mut request).await.unwrap();
+        assert!(request.starts_with("POST /chat ") && request.contains("\"{hi}\""), "{request}");
+        // Agents store their sessions under this name, so no release may change it.
+        assert!(request.contains("X-Session: 0d6e4079-e367-43eb-937c-00722f5891d2"), "{request}");
+        reply
+    }
+
+    #[tokio::test]
+    async fn only_a_complete_answer_over_http_is_a_reply() {
+        let delta =
+            ": ping\r\n\r\ndata: {\"choices\":\r\ndata:[{\"delta\":{\"content\":\"ü\"}}]}\n\n";
+        let events =
+            async |rest: &str| ask(200, "text/event-stream", &[delta, rest].concat()).await;
+        assert_eq!(events(&format!("{delta}data: [DONE]")).await, Ok(vec!["üü".into()]));
+        assert!(matches!(events("").await, Err(Lost(_))));
+        let error = r#"{"error": {"message": "no"}}"#;
+        assert_eq!(events(&format!("data: {error}")).await, Err(Refused("no".into())));
+        let ended = r#"data: {"choices": [{"finish_reason": "error"}]}"#;
+        assert!(matches!(events(ended).await, Err(Refused(_))));
+        let whole = r#"{"choices": [{"message": {"content": "a"}}]}"#;
+        assert_eq!(ask(200, "application/json", whole).await, Ok(vec!["a".into()]));
+        let lines = format!("{whole}\n[DONE]\n");
+        assert_eq!(ask(200, "application/x-ndjson", &lines).await, Ok(vec!["a".into()]));
+        assert!(matches!(ask(200, "text/html", "<p>").await, Err(Refused(_))));
+        assert_eq!(ask(401, "", error).await, Err(Refused("HTTP status 401: no".into())));
+        assert_eq!(ask(429, "", "later").await, Err(NotNow("HTTP status 429: later".into())));
     }
 }

@@ -65,22 +65,37 @@ impl Task {
     /// Searches new text for lines that reveal another live copy of the agent's session, a stuck
     /// agent, or the agent's answer to a new configuration.
     pub(super) fn search_log(&mut self) {
-        let Some(plan) = self.plan.clone() else { return };
-        if plan.double_run.is_empty() && plan.stuck.is_empty() && !self.awaits_words(&plan) {
-            self.log_watch.skip();
-            return;
+        if let Some(why) = self.read_log() {
+            tracing::warn!(agent = %self.id, why, "the agent says that it is stuck");
+            self.handle(Event::Stuck { why });
         }
-        let Some(new) = self.log_watch.new_lines(&self.log) else { return };
+    }
+
+    /// Reads the last lines of an ended process, so that they give the next process's channels no
+    /// state.
+    pub(super) fn read_last_lines(&mut self) {
+        if self.logged_channels().is_some() {
+            self.read_log();
+        }
+    }
+
+    /// Takes the new lines, and returns the words with which the agent says that it is stuck.
+    fn read_log(&mut self) -> Option<String> {
+        let plan = self.plan.clone()?;
+        let is_awaited: bool = self.awaits_words(&plan) || self.logged_channels().is_some();
+        if plan.double_run.is_empty() && plan.stuck.is_empty() && !is_awaited {
+            self.log_watch.skip();
+            return None;
+        }
+        let new: String = self.log_watch.new_lines(&self.log)?;
         self.hear(&plan, &new);
+        self.read_channel_lines(&new);
         if let Some(line) = line_with(&new, &plan.double_run).map(quote) {
             let (generation, node) = (self.assignment.generation, &self.node.context.node_name);
             tracing::error!(agent = %self.id, generation, %node, line, "another copy is live");
             self.double_run = line;
         }
-        if let Some(why) = line_with_all(&new, &plan.stuck).map(words_in) {
-            tracing::warn!(agent = %self.id, why, "the agent says that it is stuck");
-            self.handle(Event::Stuck { why });
-        }
+        line_with_all(&new, &plan.stuck).map(words_in)
     }
 }
 

@@ -1,6 +1,6 @@
 //! Runs the probes that a runtime defines.
 
-use std::{io, time::Duration};
+use std::{collections::BTreeMap, io, time::Duration};
 
 use fleet_definition::{
     conversation::contains,
@@ -9,17 +9,16 @@ use fleet_definition::{
 use fleet_types::{PortBlock, limits};
 use futures::{SinkExt, StreamExt};
 use serde_json::Value;
-use tokio::{
-    io::{AsyncReadExt, AsyncWriteExt},
-    net::TcpStream,
-};
+use tokio::net::TcpStream;
 use tokio_tungstenite::{
     MaybeTlsStream, WebSocketStream, connect_async_with_config,
-    tungstenite::{self, Message, protocol::WebSocketConfig},
+    tungstenite::{self, Message, client::IntoClientRequest, protocol::WebSocketConfig},
 };
 
+use crate::agent::http::{Answer, Connection, header_map};
+
 /// Longest HTTP response that is read, in bytes.
-const ANSWER_BYTES_MAX: u64 = 64 * 1024;
+const ANSWER_BYTES_MAX: usize = 64 * 1024;
 /// Longest WebSocket message that a probe accepts, in bytes. The daemon holds it in its own memory,
 /// to which the agent's limits do not apply.
 const MESSAGE_BYTES_MAX: usize = 1 << 20;
@@ -32,8 +31,8 @@ pub(crate) async fn run(probe: &Probe, block: PortBlock) -> Result<(), String> {
     ask(probe, block).await.map(drop)
 }
 
-/// Probes an agent once, and returns the last expected message of a WebSocket; null for other
-/// probes.
+/// Probes an agent once, and returns the last expected message of a WebSocket or the JSON body of
+/// an HTTP response; null otherwise.
 ///
 /// # Errors
 /// If the agent is not ready; the text says why.
@@ -44,9 +43,9 @@ pub(crate) async fn ask(probe: &Probe, block: PortBlock) -> Result<Value, String
         match probe.kind {
             ProbeKind::None => Ok(Value::Null),
             ProbeKind::Tcp => connect(port).await.map(|_| Value::Null),
-            ProbeKind::Http => http(port, &probe.path, &probe.body).await.map(|()| Value::Null),
-            // This future takes 4 KiB. The box frees them between two probes.
-            ProbeKind::WebSocket => Box::pin(websocket(&probe.url, &probe.steps)).await,
+            // These futures take some KiB. The boxes free them between two probes.
+            ProbeKind::Http => Box::pin(http(port, probe)).await,
+            ProbeKind::WebSocket => Box::pin(websocket(probe)).await,
         }
     };
     match tokio::time::timeout(limit, probing).await {
@@ -68,20 +67,19 @@ async fn connect(port: u16) -> Result<TcpStream, String> {
     TcpStream::connect(("127.0.0.1", port)).await.map_err(|error| no_connection(port, &error))
 }
 
-async fn http(port: u16, path: &str, body: &str) -> Result<(), String> {
-    let mut stream = connect(port).await?;
-    let failed = |e: std::io::Error| format!("port {port}: {e}");
-    let request = format!("GET {path} HTTP/1.1\r\nHost: 127.0.0.1\r\nConnection: close\r\n\r\n");
-    stream.write_all(request.as_bytes()).await.map_err(failed)?;
-    let mut answer = Vec::new();
-    stream.take(ANSWER_BYTES_MAX).read_to_end(&mut answer).await.map_err(failed)?;
-    let answer = String::from_utf8_lossy(&answer);
-    let (head, content) = answer.split_once("\r\n\r\n").unwrap_or((&answer, ""));
-    let status = head.split(' ').nth(1).unwrap_or("nothing");
-    if status != "200" {
-        return Err(format!("GET {path} answered {status}"));
+async fn http(port: u16, probe: &Probe) -> Result<Value, String> {
+    let Probe { path, body, headers, .. } = probe;
+    // An agent's owner may write the path, which must not reach into the host part of the URL.
+    let url: String = format!("http://127.0.0.1:{port}/{}", path.strip_prefix('/').unwrap_or(path));
+    let answer: Answer = Connection::open(&url, headers).await?.send(None).await?;
+    if answer.status() != 200 {
+        return Err(format!("GET {path} answered {}", answer.status().as_u16()));
     }
-    if content.contains(body) { Ok(()) } else { Err(format!("GET {path}: body lacks {body:?}")) }
+    let content: String = answer.beginning(ANSWER_BYTES_MAX).await;
+    if !content.contains(body) {
+        return Err(format!("GET {path}: body lacks {body:?}"));
+    }
+    Ok(serde_json::from_str(&content).unwrap_or_default())
 }
 
 /// Returns the port of a WebSocket's URL; 80 when the URL has none.
@@ -90,8 +88,9 @@ fn port_of(url: &str) -> u16 {
     uri.and_then(|uri| uri.port_u16()).unwrap_or(80)
 }
 
-async fn websocket(url: &str, steps: &[Step]) -> Result<Value, String> {
-    let (mut socket, answer) = open(url, steps, MESSAGE_BYTES_MAX).await?;
+async fn websocket(probe: &Probe) -> Result<Value, String> {
+    let (mut socket, answer) =
+        open(&probe.url, &probe.headers, &probe.steps, MESSAGE_BYTES_MAX).await?;
     // The probe has succeeded already, so a failure to close does not matter.
     let _ = socket.close(None).await;
     Ok(answer)
@@ -107,12 +106,16 @@ pub(crate) type Socket = WebSocketStream<MaybeTlsStream<TcpStream>>;
 /// If the agent does not answer as expected; the text says why.
 pub(crate) async fn open(
     url: &str,
+    headers: &BTreeMap<String, String>,
     steps: &[Step],
     bytes_max: usize,
 ) -> Result<(Socket, Value), String> {
     let most = Some(bytes_max);
     let config = WebSocketConfig::default().max_message_size(most).max_frame_size(most);
-    let connected = connect_async_with_config(url, Some(config), false).await;
+    let mut request: hyper::Request<()> =
+        url.into_client_request().map_err(|error| format!("websocket: {error}"))?;
+    request.headers_mut().extend(header_map(headers)?);
+    let connected = connect_async_with_config(request, Some(config), false).await;
     let (mut socket, _) = connected.map_err(|error| match error {
         tungstenite::Error::Io(error) => no_connection(port_of(url), &error),
         error => format!("websocket: {error}"),
@@ -130,11 +133,16 @@ pub(crate) async fn open(
                     last = json;
                     break;
                 }
-                if json.get("ok") == Some(&Value::Bool(false)) {
-                    let why = json.pointer("/error/message").and_then(Value::as_str);
+                let refusal: Option<Vec<&Value>> = steps.iter().find_map(|step| match step {
+                    Step::Failed(failed) => failed.find(&json),
+                    _ => None,
+                });
+                if let Some(found) = refusal {
+                    let why: Option<&str> = found.into_iter().find_map(Value::as_str);
                     return Err(format!("refused: {}", why.unwrap_or("no reason given")));
                 }
             },
+            Step::Failed(_) => {}
         }
     }
     Ok((socket, last))
@@ -164,10 +172,9 @@ pub(crate) async fn receive(socket: &mut Socket) -> Result<Value, String> {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
-
     use fleet_definition::template::Variables;
     use serde_json::json;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
     use super::*;
 
@@ -187,13 +194,15 @@ mod tests {
             for answer in ["200 OK", "200 OK", "503 Busy"] {
                 let (mut stream, _) = listener.accept().await.unwrap();
                 let _ = stream.read(&mut [0; 1024]).await;
-                let text = format!("HTTP/1.1 {answer}\r\n\r\nalive");
+                let body = "3\r\n\"al\r\n4\r\nive\"\r\n0\r\n\r\n";
+                let text = format!("HTTP/1.1 {answer}\r\nTransfer-Encoding: chunked\r\n\r\n{body}");
                 stream.write_all(text.as_bytes()).await.unwrap();
             }
         });
-        assert_eq!(http(port, "/", "alive").await, Ok(()));
-        assert!(http(port, "/", "ready").await.unwrap_err().contains("lacks"));
-        assert!(http(port, "/", "").await.unwrap_err().contains("503"));
+        let probe = |body| fleet_text::from_json(&json!({"kind": "http", "body": body})).unwrap();
+        assert_eq!(http(port, &probe("alive")).await, Ok("alive".into()));
+        assert!(http(port, &probe("ready")).await.unwrap_err().contains("lacks"));
+        assert!(http(port, &probe("")).await.unwrap_err().contains("503"));
     }
 
     #[tokio::test]
@@ -208,7 +217,8 @@ mod tests {
         let said = format!("nothing listens on port {port}");
         assert_eq!(run(&probe, block).await, Err(said.clone()));
         let url = format!("ws://127.0.0.1:{port}/");
-        assert_eq!(websocket(&url, &[]).await, Err(said), "a gateway that starts is not ready yet");
+        let probe = Probe { url, ..probe };
+        assert_eq!(websocket(&probe).await, Err(said), "a gateway that starts is not ready yet");
     }
 
     /// Starts a gateway that speaks OpenClaw's protocol, accepts one token and reports `health`.

@@ -1,6 +1,6 @@
 //! Follows the installed versions of runtimes, which people add while the host runs.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use fleet_definition::Runtimes;
 use fleet_proto::{
@@ -23,6 +23,8 @@ pub struct Software {
     pub channels: Vec<InstalledChannels>,
     /// The tuning of each version.
     pub tuning: Vec<InstalledTuning>,
+    /// The digest of each runtime definition.
+    pub definitions: BTreeMap<String, String>,
 }
 
 /// Returns the runtimes of this node with their versions and channels. This blocks.
@@ -37,6 +39,7 @@ pub(super) fn find(runtimes: &Runtimes) -> Software {
         runtimes: available.into_iter().map(installed).collect(),
         channels,
         tuning: runtimes.installed_tuning(),
+        definitions: runtimes.digests(),
     }
 }
 

@@ -66,6 +66,8 @@ impl Delivery {
             // A request with its own history must not see the conversation of another request.
             session: prompt.session.clone().unwrap_or_else(|| format!("once.{}", request_id())),
             to: String::new(),
+            // The users of a client must give the agent no commands, whichever role the grant has.
+            no_commands: true,
             request_id: request_id(),
         };
         Ok(Self {

@@ -127,7 +127,7 @@ impl Prompt {
             }
             text = format!("{history}[user]\n{text}");
         }
-        // The users of a client must give the agent no commands, whichever role the grant has.
+        // Nodes of earlier releases ignore `no_commands`.
         if text.trim_start().starts_with(['/', '!']) {
             text = format!("Message:\n{text}");
         }

@@ -28,6 +28,8 @@ pub struct Observed {
     channels: Mutex<BTreeMap<NodeId, Vec<InstalledChannels>>>,
     /// The tuning that is installed on each node.
     tuning: Mutex<BTreeMap<NodeId, Vec<InstalledTuning>>>,
+    /// The digests of the runtime definitions of each node, by runtime.
+    definitions: Mutex<BTreeMap<NodeId, BTreeMap<String, String>>>,
     /// The nodes that do not answer the leader's calls, with the time of the first failure and the
     /// last reason.
     unreachable: Mutex<BTreeMap<NodeId, (Instant, String)>>,
@@ -139,6 +141,16 @@ impl Observed {
         let long =
             unreachable.iter().filter(|(_, (since, _))| since.elapsed() >= UNREACHABLE_AFTER);
         long.map(|(node, (_, why))| (*node, why.clone())).collect()
+    }
+
+    /// Notes the digests of a node's runtime definitions.
+    pub(crate) fn note_definitions(&self, node: NodeId, digests: BTreeMap<String, String>) {
+        self.definitions.lock().expect("no holder panics").insert(node, digests);
+    }
+
+    /// Returns the digests of the runtime definitions of each node that has reported.
+    pub fn definitions(&self) -> BTreeMap<NodeId, BTreeMap<String, String>> {
+        self.definitions.lock().expect("no holder panics").clone()
     }
 
     /// Notes the tuning that is installed on a node.

@@ -6,7 +6,6 @@
 
 use std::fmt::Write as _;
 
-use anyhow::Result;
 use fleet_types::letters::steers_terminal;
 use serde::Serialize;
 use serde_yaml_ng::{Mapping, Number, Value};
@@ -21,7 +20,7 @@ const KEY_BYTES_MAX: usize = 1_000;
 ///
 /// # Errors
 /// When the value cannot be represented, such as a map whose keys are maps.
-pub fn to_string(value: &impl Serialize) -> Result<String> {
+pub fn to_string(value: &impl Serialize) -> Result<String, serde_yaml_ng::Error> {
     let mut out = String::new();
     match serde_yaml_ng::to_value(value)? {
         Value::Mapping(map) if !map.is_empty() => mapping(&mut out, &map, 0),

@@ -1,0 +1,145 @@
+//! Finds the reply to a request in the messages of an agent.
+
+use std::mem;
+
+use serde_json::Value;
+
+use crate::conversation::{Exchange, Part, contains};
+
+/// Longest reply that consists of deltas, in bytes.
+const DELTA_BYTES_MAX: usize = 3 << 20;
+
+/// Returns a text as it is, and any other value as JSON.
+pub fn as_text(value: &Value) -> String {
+    value.as_str().map_or_else(|| value.to_string(), str::to_owned)
+}
+
+/// Effect of one message on an exchange.
+#[derive(Debug, PartialEq)]
+pub enum Progress {
+    /// The exchange goes on. The list has the new pieces of the reply.
+    Deltas(Vec<String>),
+    /// The reply is complete, and has these values.
+    Replied(Vec<Value>),
+    /// There is no reply, for this reason.
+    Failed(String),
+}
+
+/// The reply so far.
+pub struct Reply<'a> {
+    exchange: &'a Exchange,
+    /// Values of the last message that `reply` has matched.
+    whole: Vec<Value>,
+    /// The deltas since that message.
+    deltas: String,
+}
+
+impl<'a> Reply<'a> {
+    /// Begins an exchange whose variables are filled in.
+    pub fn to(exchange: &'a Exchange) -> Self {
+        Self { exchange, whole: Vec::new(), deltas: String::new() }
+    }
+
+    /// Takes the next message of the agent.
+    pub fn take(&mut self, message: &Value) -> Progress {
+        let Exchange { reply, delta, failed, reply_begins, end, needs_text, .. } = self.exchange;
+        let is = |values: &Option<Value>| values.as_ref().is_some_and(|it| contains(message, it));
+        let find = |part: &Option<Part>| -> Option<Vec<Value>> {
+            let found = part.as_ref()?.find(message)?.into_iter();
+            Some(found.filter(|it| !(*needs_text && it.is_null())).cloned().collect())
+        };
+        let whole: Option<Vec<Value>> = find(reply);
+        let is_last: bool = if end.is_some() { is(end) } else { whole.is_some() };
+        let has_values: bool = whole.as_ref().is_some_and(|it| !it.is_empty());
+        if end.is_none() && is_last && (has_values || !needs_text) {
+            return Progress::Replied(whole.unwrap_or_default());
+        }
+        if let Some(why) = failed.iter().find_map(|failed| failed.find(message)) {
+            let why: String = why.into_iter().map(as_text).collect::<Vec<String>>().join(" ");
+            return Progress::Failed(if why.is_empty() { "no reason given".into() } else { why });
+        }
+        if let Some(Part { value, .. }) = reply.as_ref().filter(|_| end.is_none() && is_last) {
+            return Progress::Failed(format!(
+                "its reply has nothing at {value}: correct `reply` in the runtime's definition, or \
+                 use `end` for a reply that consists of deltas"
+            ));
+        }
+        if is(reply_begins) {
+            *self = Self::to(self.exchange);
+        }
+        let deltas: Vec<String> = find(delta).iter().flatten().map(as_text).collect();
+        if let Some(whole) = whole.filter(|values| values.iter().any(|it| it != "")) {
+            (self.whole, self.deltas) = (whole, String::new());
+        } else if end.is_some() {
+            self.deltas.extend(deltas.iter().map(String::as_str));
+        }
+        if self.deltas.len() > DELTA_BYTES_MAX {
+            let mib: usize = DELTA_BYTES_MAX >> 20;
+            return Progress::Failed(format!("its reply is longer than {mib} MiB"));
+        }
+        if is_last { self.finish() } else { Progress::Deltas(deltas) }
+    }
+
+    /// Ends the exchange, because the agent has sent its last message.
+    pub fn finish(&mut self) -> Progress {
+        if self.exchange.end.is_none() {
+            return Progress::Failed("its answer does not fit `reply` of its runtime".into());
+        }
+        if !self.deltas.trim().is_empty() {
+            self.whole = vec![mem::take(&mut self.deltas).into()];
+        }
+        if self.exchange.needs_text && self.whole.iter().all(|it| as_text(it).trim().is_empty()) {
+            return Progress::Failed("it ended the turn without a reply; see `agent logs`".into());
+        }
+        Progress::Replied(mem::take(&mut self.whole))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    /// Returns the reply or the failure after the `messages`.
+    fn result(exchange: &Value, messages: Value) -> String {
+        let exchange = Exchange { needs_text: true, ..fleet_text::from_json(exchange).unwrap() };
+        let mut reply = Reply::to(&exchange);
+        let ended = messages.as_array().unwrap().iter().find_map(|it| match reply.take(it) {
+            Progress::Deltas(_) => None,
+            Progress::Replied(values) => Some(values.iter().map(as_text).collect()),
+            Progress::Failed(why) => Some(format!("failed: {why}")),
+        });
+        ended.unwrap()
+    }
+
+    #[test]
+    fn the_reply_is_the_last_text_before_the_end() {
+        let exchange = json!({
+            "send": {}, "end": {"is": "end"}, "reply_begins": {"is": "tool"},
+            "delta": {"when": {}, "value": "/delta"},
+            "reply": {"when": {}, "unless": [{"kind": {}}], "value": "/text"},
+            "failed": [{"when": {"ok": false}, "value": "/why"}],
+        });
+        let (end, a, b) = (json!({"is": "end"}), json!({"delta": "a"}), json!({"delta": "b"}));
+        let note = json!({"text": "working", "kind": "progress"});
+        let long = json!({"delta": "x".repeat(DELTA_BYTES_MAX)});
+        for (messages, expected) in [
+            (json!([{"text": "early"}, a, {"delta": null}, b, {"text": ""}, end]), "ab"),
+            (json!([a, {"is": "tool"}, b, end]), "b"),
+            (json!([a, {"text": "whole", "kind": null}, note, end]), "whole"),
+            (json!([a, {"is": "end", "ok": false, "why": "400"}]), "failed: 400"),
+            (json!([note, end]), "failed: it ended the turn without a reply; see `agent logs`"),
+            (json!([a, long]), "failed: its reply is longer than 3 MiB"),
+        ] {
+            assert_eq!(result(&exchange, messages), expected);
+        }
+    }
+
+    #[test]
+    fn a_pointer_that_finds_nothing_is_no_success() {
+        let exchange = json!({"send": {}, "reply": {"when": {}, "value": "/texts/0"}});
+        assert!(result(&exchange, json!([{}])).contains("nothing at /texts/0"));
+        assert_eq!(result(&exchange, json!([{"texts": [""]}])), "");
+    }
+}
