@@ -205,3 +205,73 @@ fn an_agent_that_hears_of_another_copy_is_reported_with_both_placements() {
     let status = cluster.cli(&["status"]).out;
     assert!(status.contains("generation 2 on n2, previously generation 1 on n1"), "{status}");
 }
+
+const HTTP_GATEWAY: &str = r##"
+name = "custom"
+description = ""
+ports = 1
+command = ["python3", "-c", "{script}", "{model_url}"]
+probe = { kind = "http", headers.Authorization = "{token}", interval_ms = 200 }
+config = { path = "config.yaml", format = "yaml", own = {} }
+[channels]
+stated = "bots.*"
+reported = "bots.*"
+states = [{ when = {}, why = "error", state = "failing" }, { when = {}, state = "not_watched" }]
+log = [
+  { line = ["{channel} is up"], state = "connected" },
+  { line = ["{channel} is down"], state = "failing" },
+]
+[conversation]
+kind = "openai"
+url = "http://127.0.0.1:{port}/"
+headers = { Authorization = "{token}", X-Session = "{session_uuid}" }
+closing_cancels = true
+commands_begin_with = "#"
+"##;
+
+#[test]
+fn a_gateway_with_http_and_yaml_needs_only_a_file_and_the_doctor_tries_that_file() {
+    let mut cluster = host("", "");
+    let file = cluster.folder(1, RUNTIMES).join("custom.toml");
+    let script = include_str!("../agents/http_gateway.py");
+    let definition = format!("script = '''{script}'''{HTTP_GATEWAY}");
+    fs::write(&file, &definition).unwrap();
+    cluster.add_hosts(2);
+    let other = cluster.folder(2, "etc").join(RUNTIMES);
+    fs::create_dir(&other).unwrap();
+    fs::write(other.join("custom.toml"), definition.replace("ms = 200", "ms = 300")).unwrap();
+    let cluster = cluster.form(2, CALM);
+    cluster.ok(&["node", "cordon", "n2"]);
+    cluster.ok(&["fleet", "create", "f", "--route", "m:api=openai,url=http://127.0.0.1:9"]);
+    let config = r#"{"bots": {"chat": {"token": "12:wrong"}, "mail": {}}}"#;
+    cluster.ok(&["agent", "create", "f/a", "--runtime=custom", "--model=m/x", "--config", config]);
+    let shows = |command: &[&str], text: &str| {
+        until(20, text, || cluster.cli(command).out.contains(text).then_some(()));
+    };
+    shows(&["agent", "get", "f/a"], "chat failing: bad token ***; mail connected; sms not watched");
+    shows(&["status"], "nodes define the runtime custom differently");
+
+    let yaml = cluster.folder(1, "fleets").join("f/a/config.yaml");
+    fs::write(&yaml, fs::read_to_string(&yaml).unwrap() + "agent: {turns: 7}\n").unwrap();
+    cluster.ok(&["agent", "restart", "f/a"]);
+    assert!(fs::read_to_string(&yaml).unwrap().contains("agent:\n  turns: 7"));
+
+    let lost = cluster.cli(&["task", "submit", "f/a", "#hang up", "--attempts=1", "--wait"]);
+    assert!(lost.code == 1 && lost.err.contains("before its reply was complete"), "{lost:?}");
+    assert_eq!(cluster.ok(&["agent", "logs", "f/a"]).matches(r"Task:\n#hang up").count(), 1);
+    shows(&["agent", "get", "f/a"], "mail failing: mail is down");
+
+    let pid = cluster.agent("f/a")["pid"].clone();
+    let tried = |text: &str| {
+        fs::write(&file, text).unwrap();
+        cluster.on(1, &["doctor", "--runtime", file.to_str().unwrap()], "")
+    };
+    let good = tried(&definition);
+    assert!(good.code == 0 && good.out.matches("ok  ").count() == 6, "{good:?}");
+    let bad = tried(&definition.replace("{session_uuid}", "{session}"));
+    assert!(bad.code == 6 && bad.out.contains("blocks   turns"), "{bad:?}");
+    assert!(tried(&definition.replace("http://", "ws://")).out.contains("blocks   file"));
+    assert!(cluster.on(1, &["run", "--check-config"], "").err.contains("begin with http://"));
+    assert_eq!(cluster.agent("f/a")["pid"], pid, "a trial leaves the real node alone");
+    assert!(!cluster.folder(1, "fleets").join("trial").exists());
+}

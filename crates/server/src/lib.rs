@@ -29,6 +29,10 @@ mod membership;
 
 pub use access::{Command, LocalHost};
 pub use daemon::{
-    Ended, advertise, check::check, embedded::Embedded, host_services::HostServices, restore, run,
-    setup,
+    Ended, advertise,
+    check::{check, check_runtime},
+    embedded::Embedded,
+    host_services::HostServices,
+    restore, run, setup,
 };
+pub use fleet_process::Group;

@@ -1,15 +1,16 @@
 //! Finds secrets that a configuration has in plain text, and moves them into the cluster's secrets.
 //!
-//! OpenClaw takes a reference instead of the value in the keys that this file knows.
+//! A runtime's definition names the keys that take a reference instead of the value.
 
-use anyhow::{Result, bail, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 use clap::Parser;
 use fleet_client::Client;
 use fleet_proto::v1::{
-    Agent, AgentSpec, Fleet, SetSecretRequest, UpdateFleetAndAgentsRequest,
-    change_service_client::ChangeServiceClient, secret_service_client::SecretServiceClient,
+    Agent, AgentSpec, Fleet, Runtime, SecretReferences, SetSecretRequest,
+    UpdateFleetAndAgentsRequest, change_service_client::ChangeServiceClient,
+    secret_service_client::SecretServiceClient,
 };
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 
 use crate::{
     args::Global,
@@ -20,36 +21,12 @@ use crate::{
             follow::{Follow, Followed, until_done},
             forget_ignored_environment,
         },
+        runtimes,
         secret::{display, parse, voters},
     },
-    lookup::{get_agent, get_fleet, list_secrets},
+    lookup::{get_agent, get_fleet, list_agents, list_secrets},
 };
 
-/// Parts of an OpenClaw configuration in which references can stand for values.
-const PARTS: [&str; 9] =
-    ["agents", "channels", "cron", "memory", "models", "plugins", "talk", "tools", "tts"];
-/// Names of the keys there whose values are secret.
-const KEYS: [&str; 19] = [
-    "accessToken",
-    "apiKey",
-    "apiPassword",
-    "appPassword",
-    "appSecret",
-    "appToken",
-    "authToken",
-    "botSecret",
-    "botToken",
-    "clientSecret",
-    "encryptKey",
-    "password",
-    "privateKey",
-    "signingSecret",
-    "token",
-    "userToken",
-    "verificationToken",
-    "webhookSecret",
-    "webhookToken",
-];
 /// Length of the shortest value that counts as a secret, in bytes. A shorter one, such as `none`,
 /// stands for no secret.
 const VALUE_BYTES_MIN: usize = 8;
@@ -71,18 +48,31 @@ pub struct MoveSecret {
     follow: Follow,
 }
 
+/// Returns the form of references that the runtimes of all `agents` take; none if they have no
+/// common form. Without agents, the first runtime decides.
+fn common_form<'a>(runtimes: &'a [Runtime], agents: &[&Agent]) -> Option<&'a SecretReferences> {
+    let is_used = |runtime: &&Runtime| -> bool {
+        agents.iter().any(|it| it.spec.as_ref().is_some_and(|it| it.runtime == runtime.name))
+    };
+    let mut used = runtimes.iter().filter(is_used);
+    let first: &Runtime = if agents.is_empty() { runtimes.first()? } else { used.next()? };
+    let form: &SecretReferences = first.secret_references.as_ref()?;
+    let is_same = |other: &SecretReferences| other.template_json == form.template_json;
+    used.all(|it| it.secret_references.as_ref().is_some_and(is_same)).then_some(form)
+}
+
 /// Adds the dotted keys below `path` that have a secret in plain text.
-fn search(path: &str, value: &Value, found: &mut Vec<String>) {
+fn search(path: &str, value: &Value, keys: &[String], found: &mut Vec<String>) {
     match value {
         Value::Object(entries) => {
             for (key, value) in entries {
-                search(&format!("{path}.{key}"), value, found);
+                search(&format!("{path}.{key}"), value, keys, found);
             }
         }
         Value::String(text) => {
             let name = path.rsplit('.').next().unwrap_or_default();
             let is_plain = text.len() >= VALUE_BYTES_MIN && !text.starts_with("${");
-            if is_plain && KEYS.contains(&name) {
+            if is_plain && keys.iter().any(|key| key == name) {
                 found.push(path.to_owned());
             }
         }
@@ -90,12 +80,14 @@ fn search(path: &str, value: &Value, found: &mut Vec<String>) {
     }
 }
 
-/// Returns the dotted keys of an OpenClaw configuration that have a secret in plain text.
-fn plain_keys(config_json: &str) -> Vec<String> {
+/// Returns the dotted keys of a configuration that have a secret in plain text.
+fn plain_keys(config_json: &str, form: Option<&SecretReferences>) -> Vec<String> {
+    let Some(SecretReferences { parts, keys, .. }) = form else { return Vec::new() };
     let config: Map<String, Value> = serde_json::from_str(config_json).unwrap_or_default();
     let mut found = Vec::new();
-    for (part, value) in config.iter().filter(|(part, _)| PARTS.contains(&part.as_str())) {
-        search(part, value, &mut found);
+    for (part, value) in config.iter().filter(|(part, _)| parts.is_empty() || parts.contains(part))
+    {
+        search(part, value, keys, &mut found);
     }
     found
 }
@@ -110,6 +102,7 @@ fn proposed_name(key: &str) -> String {
 /// Names the secrets that a fleet and its agents have in plain text, with the command that moves
 /// each of them.
 pub fn name_plain<'a>(
+    runtimes: &[Runtime],
     fleet: &str,
     config: &str,
     agents: impl Iterator<Item = (&'a str, &'a Agent)>,
@@ -121,10 +114,13 @@ pub fn name_plain<'a>(
              `fleet-cluster secret move {fleet}/{name} {key}{agent}`"
         );
     };
-    plain_keys(config).iter().for_each(|key| line(key, ""));
-    for (id, agent) in agents {
+    let (ids, agents): (Vec<&str>, Vec<&Agent>) = agents.unzip();
+    plain_keys(config, common_form(runtimes, &agents)).iter().for_each(|key| line(key, ""));
+    for (id, agent) in ids.into_iter().zip(agents) {
         let config = agent.spec.as_ref().map_or("", |spec| &spec.config_json);
-        plain_keys(config).iter().for_each(|key| line(key, &format!(" --agent {id}")));
+        plain_keys(config, common_form(runtimes, &[agent]))
+            .iter()
+            .for_each(|key| line(key, &format!(" --agent {id}")));
     }
 }
 
@@ -137,10 +133,9 @@ fn replace(config: &mut Value, key: &str, new: Value) -> Option<String> {
 }
 
 /// Returns the configuration with a reference in place of the value at `key`, and the value.
-fn with_reference(config_json: &str, key: &str, name: &str) -> Result<(String, String)> {
+fn with_reference(config_json: &str, key: &str, reference: &Value) -> Result<(String, String)> {
     let mut config: Value = serde_json::from_str(config_json).unwrap_or_default();
-    let reference = json!({"source": "file", "provider": "fleet", "id": format!("/{name}")});
-    let Some(value) = replace(&mut config, key, reference) else {
+    let Some(value) = replace(&mut config, key, reference.clone()) else {
         bail!("the configuration has no text at {key}");
     };
     ensure!(!value.is_empty(), "the value at {key} is empty");
@@ -148,20 +143,29 @@ fn with_reference(config_json: &str, key: &str, name: &str) -> Result<(String, S
 }
 
 /// Returns the agent as a request has it, with the reference in its own configuration.
-async fn changed_agent(
-    client: &Client,
-    name: &str,
+fn changed_agent(
+    mut agent: Agent,
     key: &str,
     secret: &str,
+    reference: &Value,
 ) -> Result<(Agent, String)> {
-    let mut agent = get_agent(client, name).await?.agent.unwrap_or_default();
     forget_ignored_environment(&mut agent);
     let spec = agent.spec.unwrap_or_default();
-    let (config_json, value) = with_reference(&spec.config_json, key, secret)?;
+    let (config_json, value) = with_reference(&spec.config_json, key, reference)?;
     // Only this agent had the value, so its neighbours do not get the secret.
     let secrets = [spec.secrets, vec![secret.to_owned()]].concat();
     let spec = Some(AgentSpec { config_json, secrets, ..spec });
     Ok((Agent { name: agent.name, etag: agent.etag, spec, ..Agent::default() }, value))
+}
+
+/// Returns the reference to the secret `name` that all `agents` understand.
+fn reference_for(runtimes: &[Runtime], agents: &[Agent], name: &str) -> Result<Value> {
+    let agents: Vec<&Agent> = agents.iter().collect();
+    let form: &SecretReferences = common_form(runtimes, &agents).context(
+        "the runtimes of these agents have no common form for references to secrets: store the \
+         value with `secret set`, and give it to each agent with --secret-env",
+    )?;
+    Ok(form.template_json.replace("{name}", name).parse()?)
 }
 
 /// Moves the value of a key from a configuration into a new secret.
@@ -174,14 +178,21 @@ pub async fn run(global: &Global, client: &Client, args: MoveSecret) -> Result<(
         bail!("secret {secret} exists already: choose another name");
     }
     let mut fleet: Fleet = get_fleet(client, fleet_id).await?.fleet.unwrap_or_default();
-    let (agents, value) = match &agent {
+    let mut readers: Vec<Agent> = match &agent {
         Some(agent) => {
-            let agent = format!("fleets/{fleet_id}/agents/{agent}");
-            let (agent, value) = changed_agent(client, &agent, &key, name).await?;
+            let agent: String = format!("fleets/{fleet_id}/agents/{agent}");
+            vec![get_agent(client, &agent).await?.agent.unwrap_or_default()]
+        }
+        None => list_agents(client, Some(fleet_id)).await?.agents,
+    };
+    let reference: Value = reference_for(&runtimes::list(client).await?, &readers, name)?;
+    let (agents, value) = match agent.and(readers.pop()) {
+        Some(agent) => {
+            let (agent, value) = changed_agent(agent, &key, name, &reference)?;
             (vec![agent], value)
         }
         None => {
-            let (config, value) = with_reference(&fleet.config_json, &key, name)?;
+            let (config, value) = with_reference(&fleet.config_json, &key, &reference)?;
             fleet.config_json = config;
             fleet.secrets.push(name.to_owned());
             (Vec::new(), value)
@@ -201,7 +212,7 @@ pub async fn run(global: &Global, client: &Client, args: MoveSecret) -> Result<(
     effect::lines(&answer.effects).iter().for_each(|line| eprintln!("{line}"));
     println!(
         "{key} refers to secret {secret} now. Add {name} to `secrets` in your manifest, and write the reference there:\n  \
-         {{source: file, provider: fleet, id: /{name}}}\n\
+         {reference}\n\
          The old value stays in logs, snapshots and \
          HOMEs: replace it at its provider, and store the new one with `fleet-cluster secret set \
          {secret}`"
@@ -224,6 +235,10 @@ mod tests {
         "hooks": {"token": "takes no reference"}
     }"#;
 
+    fn plain_keys(config: &str) -> Vec<String> {
+        super::plain_keys(config, common_form(&[runtimes::default_runtime().unwrap()], &[]))
+    }
+
     #[test]
     fn plain_values_are_found_where_references_can_stand() {
         let keys = ["channels.telegram.botToken", "models.providers.mine.apiKey"];
@@ -235,14 +250,23 @@ mod tests {
     #[test]
     fn a_reference_takes_the_place_of_a_value() {
         let key = "models.providers.mine.apiKey";
-        let (config, value) = with_reference(CONFIG, key, "openai").unwrap();
+        let other = Runtime { name: "other".into(), ..Runtime::default() };
+        let all = [runtimes::default_runtime().unwrap(), other];
+        let agents = all.clone().map(|it| Agent {
+            spec: Some(AgentSpec { runtime: it.name, ..AgentSpec::default() }),
+            ..Agent::default()
+        });
+        assert!(reference_for(&all, &agents, "openai").is_err(), "one agent would lose its key");
+        let reference = reference_for(&all, &agents[..1], "openai").unwrap();
+        let (config, value) = with_reference(CONFIG, key, &reference).unwrap();
         assert_eq!(value, "sk-12345678");
         assert!(
             !config.contains("sk-12345678") && config.contains(r#""id":"/openai""#),
             "{config}"
         );
         assert_eq!(plain_keys(&config), ["channels.telegram.botToken"]);
-        let missing = with_reference(CONFIG, "models.providers.gone.apiKey", "x").unwrap_err();
+        let missing =
+            with_reference(CONFIG, "models.providers.gone.apiKey", &reference).unwrap_err();
         assert!(missing.to_string().contains("no text at models.providers.gone.apiKey"));
     }
 }

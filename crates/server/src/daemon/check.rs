@@ -4,7 +4,7 @@ use std::path::Path;
 
 use anyhow::{Context, Result, bail, ensure};
 use fleet_control::data_dir::{DataDir, DataDirError};
-use fleet_definition::Runtimes;
+use fleet_definition::{Runtimes, definition::Definition};
 use fleet_process::Group;
 use fleet_runtime::Config;
 use fleet_types::AgentClass;
@@ -19,8 +19,25 @@ pub fn check(config: &Config) -> Result<()> {
     check_surroundings(config)
 }
 
+/// Checks that this machine can run the runtime `name`, and describes the runtime.
+///
+/// # Errors
+/// If a definition is not valid, or the runtime is unknown or not installed.
+pub fn check_runtime(config: &Config, name: &str) -> Result<fleet_proto::v1::Runtime> {
+    let runtimes: Runtimes = Runtimes::load(&config.runtime_dirs, &config.runtime_variables)?;
+    runtimes.check_texts()?;
+    let definition: &Definition = runtimes.get(&name.parse()?).with_context(|| {
+        let known: Vec<&str> = runtimes.names().map(|it| it.as_str()).collect();
+        format!("there is no file or runtime {name:?}; the runtimes are {}", known.join(", "))
+    })?;
+    let (installed, reasons) = runtimes.installed(definition);
+    ensure!(!installed.is_empty(), "runtime {name} cannot run here: {}", reasons.join("; "));
+    Ok(definition.outline())
+}
+
 /// Checks the settings against files that a machine may get only after it has joined.
 pub(crate) fn check_surroundings(config: &Config) -> Result<()> {
+    Runtimes::load(&config.runtime_dirs, &config.runtime_variables)?.check_texts()?;
     let usual = Config::default();
     check_data(&config.data_dir, &usual.data_dir)?;
     if DataDir::new(&config.data_dir).load().is_ok() {

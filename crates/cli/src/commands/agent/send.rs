@@ -131,7 +131,7 @@ pub async fn send(global: &Global, client: &Client, args: Send) -> Result<()> {
         _ => read_text()?,
     };
     let (session, to, request_id) = (args.session.clone(), args.to.clone(), request_id());
-    let request = SendMessageRequest { name, text, session, to, request_id };
+    let request = SendMessageRequest { name, text, session, to, request_id, no_commands: false };
     let (mut next, mut answers) = begin(client, &request, &args).await?;
     // A script gets the final text only, because an agent may revise what it wrote first.
     let is_for_people = matches!(global.output, Format::Table | Format::Wide);

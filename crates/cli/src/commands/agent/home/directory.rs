@@ -7,11 +7,9 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, ensure};
+use fleet_proto::v1::Runtime;
 use tar::{Builder, Header};
 use walkdir::{DirEntry, WalkDir};
-
-/// Name of OpenClaw's directory in a HOME. A directory of this name keeps it in the archive.
-const OPENCLAW: &str = ".openclaw";
 
 /// A directory whose files become a HOME.
 #[derive(Debug)]
@@ -29,15 +27,21 @@ impl Directory {
     /// Checks that the directory can be read and has files.
     pub fn open(typed: &Path) -> Result<Self> {
         let path = typed.canonicalize().with_context(|| format!("reading {}", typed.display()))?;
-        let is_openclaw = [typed, &path].iter().any(|path| path.ends_with(OPENCLAW));
-        let name = if is_openclaw { PathBuf::from(OPENCLAW) } else { PathBuf::new() };
-        let directory = Self { path, name };
+        let directory = Self { path, name: PathBuf::new() };
         let mut has_files = false;
         for entry in directory.entries() {
             has_files |= entry?.file_type().is_file();
         }
         ensure!(has_files, "{} has no files", typed.display());
         Ok(directory)
+    }
+
+    /// Keeps the directory's name in the archive if a runtime has its state under that hidden name.
+    pub fn keep_name(&mut self, typed: &Path, runtimes: &[Runtime]) {
+        let mut names = runtimes.iter().map(|runtime| runtime.state_directory.as_str());
+        let is_own =
+            |it: &&str| it.starts_with('.') && (typed.ends_with(it) || self.path.ends_with(it));
+        self.name = names.find(is_own).unwrap_or_default().into();
     }
 
     /// Returns all entries without those that have just vanished.
@@ -110,7 +114,9 @@ mod tests {
     /// Returns the entries of an archive, with the content of files and the targets of links.
     fn packed(path: &Path) -> BTreeMap<String, String> {
         let mut archive = Vec::new();
-        Directory::open(path).unwrap().pack(&mut archive).unwrap();
+        let mut directory = Directory::open(path).unwrap();
+        directory.keep_name(path, &[crate::commands::runtimes::default_runtime().unwrap()]);
+        directory.pack(&mut archive).unwrap();
         let mut archive = tar::Archive::new(archive.as_slice());
         let entries = archive.entries().unwrap().map(|entry| {
             let mut entry = entry.unwrap();

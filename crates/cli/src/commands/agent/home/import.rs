@@ -144,7 +144,10 @@ pub async fn upload(
 /// Replaces the HOME of an agent by a tar archive or a directory.
 pub async fn run(client: &Client, agent: &str, from: &Path, wait: Wait) -> Result<()> {
     let (_, name) = parse_agent(agent)?;
-    let source = Source::open(from)?;
+    let mut source: Source = Source::open(from)?;
+    if let Source::Directory(directory) = &mut source {
+        directory.keep_name(from, &crate::commands::runtimes::list(client).await?);
+    }
     let import = async {
         let imported = upload(client, name, |to| source.pack(to)).await?;
         let new = format!("a new HOME with {} files and directories", imported.entries);

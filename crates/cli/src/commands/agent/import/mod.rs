@@ -35,7 +35,7 @@ use super::{
 use crate::{
     args::{Global, Wait},
     client::{call, request_id, wait_for},
-    commands::{change::Mask, plain_secret::name_plain},
+    commands::{change::Mask, plain_secret::name_plain, runtimes},
     exit::{REFUSED, Refused},
     lookup::{find_fleet, get_agent, parse_agent},
     output::{masked, print_json, some_of},
@@ -175,8 +175,9 @@ pub async fn run(global: &Global, client: &Client, args: Import) -> Result<()> {
     let shown = masked::yaml(&spec.config_json);
     let desired_state = DesiredState::Stopped.into();
     let new = Agent { spec: Some(spec), desired_state, ..Agent::default() };
+    let runtimes: Vec<fleet_proto::v1::Runtime> = runtimes::list(client).await?;
     create(client, &id, new.clone(), args.allow_overcommit, dry_run).await?;
-    name_plain(id.fleet.as_str(), "", [(id.agent.as_str(), &new)].into_iter());
+    name_plain(&runtimes, id.fleet.as_str(), "", [(id.agent.as_str(), &new)].into_iter());
     let key_files = source.key_files();
     if !key_files.is_empty() {
         eprintln!("plain keys stay in the HOME and in its copies: {}", some_of(&key_files));

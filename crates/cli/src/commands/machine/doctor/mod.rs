@@ -1,8 +1,10 @@
 //! The command `doctor`, and the same checks for `init` and `join`.
 //!
 //! The checks are in `fleet_server::doctor`. `bundle.rs` writes the file for a bug report.
+//! `runtime/` tries a runtime.
 
 mod bundle;
+mod runtime;
 
 use std::{
     net::{IpAddr, Ipv4Addr},
@@ -47,6 +49,13 @@ pub struct Doctor {
     /// Also write an archive for a bug report, without secrets [default: fleet-doctor-TIME.tar.gz]
     #[arg(long, value_name = "FILE", num_args = 0..=1)]
     pub bundle: Option<Option<PathBuf>>,
+    /// Try a runtime file, or the runtime of this name, instead of checking the machine
+    ///
+    /// Tries a start, two turns, a failing model, a task and a cancel. The agent runs on a
+    /// temporary node without a network, with a stand-in for the model.
+    #[arg(long, value_name = "FILE")]
+    #[arg(conflicts_with_all = ["addresses", "advertise", "listen", "bundle"])]
+    pub runtime: Option<String>,
     /// The daemon's configuration file
     #[arg(long, default_value = CONFIG, value_name = "FILE")]
     pub config: PathBuf,
@@ -72,16 +81,20 @@ fn to_json(found: &[Finding]) -> Value {
     json!({ "ok": blocking(found) == 0, "findings": findings.collect::<Vec<_>>() })
 }
 
-fn table(found: &[Finding]) -> String {
+fn lines(found: &[Finding]) -> String {
     let lines = found.iter().map(|Finding { check, verdict, message, action }| {
         let action = if action.is_empty() { String::new() } else { format!("{:19}{action}\n", "") };
         format!("{:9}{check:10}{message}\n{action}", word(*verdict))
     });
+    lines.collect()
+}
+
+fn table(found: &[Finding]) -> String {
     let result = match blocking(found) {
         0 => "nothing blocks this machine".to_owned(),
         count => format!("this machine is blocked by {}", number_of(count, "finding")),
     };
-    format!("{}\n{result}", lines.collect::<String>())
+    format!("{}\n{result}", lines(found))
 }
 
 /// Prints the faults that `init` or `join` has found, and fails if one of them blocks.
@@ -160,6 +173,9 @@ pub async fn run(global: &Global, args: Doctor) -> Result<ExitCode> {
     }
     let mut found = Vec::new();
     let config = Config::load(&args.config, args.config != Path::new(CONFIG));
+    if let Some(source) = &args.runtime {
+        return runtime::run(global, source, config?).await;
+    }
     let config = config.unwrap_or_else(|error| {
         let action = "correct the file; the other checks assume the default settings";
         found.push(Finding::blocks("settings", error.to_string(), action));
