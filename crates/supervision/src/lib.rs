@@ -30,6 +30,8 @@
 //!
 //! Leases, probes, clocks and random numbers are not part of this crate. The adapter refuses to
 //! launch an agent without a lease, and passes the time and the jitter with each event.
+//!
+//! The table in [`rest`] decides when ready agents doze, sleep and wake.
 #![cfg_attr(not(test), no_std)]
 #![forbid(unsafe_code)]
 
@@ -37,6 +39,7 @@ extern crate alloc;
 
 mod life;
 mod policy;
+pub mod rest;
 
 pub use life::{Action, Event, Exit, Fault, HINDERED, Life, Past, State};
 pub use policy::Policy;
