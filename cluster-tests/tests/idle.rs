@@ -2,6 +2,7 @@
 
 use std::{
     fs,
+    os::unix::fs::PermissionsExt,
     path::PathBuf,
     process::{Child, Command, Stdio},
 };
@@ -223,6 +224,14 @@ fn charge(cluster: &Cluster, name: &str) -> [u64; 2] {
         .map(|it| load[it].as_str().map_or(0, |it| it.parse().unwrap()) >> 20)
 }
 
+/// Reads a file of an agent's group for memory, by its names in version 1 and version 2.
+fn memory_setting(cluster: &Cluster, name: &str, one: &str, two: &str) -> String {
+    let group = group(cluster, name);
+    let below = group.strip_prefix(cluster_tests::cgroup_root()).unwrap();
+    let files = [PathBuf::from("/sys/fs/cgroup/memory").join(below).join(one), group.join(two)];
+    files.iter().find_map(|file| fs::read_to_string(file).ok()).unwrap().trim().into()
+}
+
 fn await_problem(cluster: &Cluster, reason: &str) {
     until(30, reason, || cluster.cli(&["status"]).out.contains(reason).then_some(()));
 }
@@ -230,6 +239,9 @@ fn await_problem(cluster: &Cluster, reason: &str) {
 #[test]
 fn memory_goes_to_swap_only_as_far_as_it_is_wanted_and_allowed() {
     let _swap = SwapFile::on(2_048);
+    // The HOMEs of a test are in memory, so their files are no cache.
+    let disk = tempfile::tempdir_in("/var/tmp").unwrap();
+    fs::set_permissions(&disk, fs::Permissions::from_mode(0o777)).unwrap();
     let mut cluster = forming(1, CALM, "swap = 'encrypted'\nmemory_bytes = '600M'");
     let config = cluster.folder(1, "etc").join("config.toml");
     create(&cluster, "f/stays", 150, &[]);
@@ -246,9 +258,14 @@ fn memory_goes_to_swap_only_as_far_as_it_is_wanted_and_allowed() {
             .then_some(())
     });
     assert_eq!(charge(&cluster, "f/dozes")[1], 0, "unencrypted swap was used");
+    let is_closed = |cluster: &Cluster, name: &str| {
+        memory_setting(cluster, name, "memory.swappiness", "memory.swap.max") == "0"
+    };
+    assert!(is_closed(&cluster, "f/dozes") && is_closed(&cluster, "f/stays"));
 
-    fs::write(&config, fs::read_to_string(&config).unwrap().replace("'encrypted'", "'any'"))
-        .unwrap();
+    let settings = fs::read_to_string(&config).unwrap().replace("'encrypted'", "'any'");
+    let writable = format!("writable_paths = [{:?}, ", disk.path());
+    fs::write(&config, settings.replace("writable_paths = [", &writable)).unwrap();
     cluster.end(1, "TERM");
     cluster.start(1);
     let available = || {
@@ -260,6 +277,17 @@ fn memory_goes_to_swap_only_as_far_as_it_is_wanted_and_allowed() {
     assert!(memory > 120 && swap > 100, "{memory} MiB stay, and {swap} MiB went");
     assert_eq!(charge(&cluster, "f/stays")[1], 0);
     assert_eq!(answer(post(&cluster, "f/dozes", 1)), "got 1");
+    assert!(!is_closed(&cluster, "f/dozes"));
+
+    let requests = ["--idle", "doze", "--request-memory", "16M", "--request-resting-memory", "8M"];
+    cluster.ok(&["agent", "delete", "f/dozes"]);
+    create(&cluster, "f/files", 0, &requests);
+    let limit = memory_setting(&cluster, "f/files", "memory.memsw.limit_in_bytes", "memory.max");
+    assert_eq!(limit, (2_u64 << 30).to_string());
+    let write = format!("head -c 80M /dev/zero >{}/file", disk.path().display());
+    cluster.ok(&["agent", "exec", "-n", "f/files", "--", "sh", "-c", &write]);
+    until(20, "the cached file", || (charge(&cluster, "f/files")[0] > 80).then_some(()));
+    assert!(!cluster.cli(&["status"]).out.contains("agent f/files has"), "a cache is no leak");
 }
 
 #[test]

@@ -170,6 +170,8 @@ fn a_command_has_exactly_the_rights_of_its_agent() {
             rights(&process)
         });
         for (property, value) in &agent {
+            // The kernel kills a command before its agent.
+            let value = if property == "oom_score_adj" { "1000\n" } else { value };
             assert_eq!(&command[property], value, "{property} of {id}");
         }
         let expected =

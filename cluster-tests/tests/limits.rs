@@ -41,6 +41,28 @@ fn an_agent_over_its_memory_limit_is_killed_with_a_reason() {
 }
 
 #[test]
+fn a_greedy_tool_or_command_ends_alone_although_its_agent_is_larger() {
+    let cluster = cluster();
+    let hog = "x = []\nwhile True: x.append(b'x' * (1 << 20))";
+    let gateway = "import subprocess, sys, time\nheld = b'x' * (70 << 20)\n\
+                   wait = 'until grep -q 1000 /proc/$$/oom_score_adj; do sleep 0.1; done'\n\
+                   tool = ['sh', '-c', wait + '; exec /usr/bin/python3 -c \"$0\"', sys.argv[1]]\n\
+                   print('tool', subprocess.call(tool), flush=True)\ntime.sleep(1000)";
+    create(&cluster, &["--memory", "120M"], &["/usr/bin/python3", "-c", gateway, hog]);
+    cluster.wait_ready("f/a", 1, 20);
+    let exec =
+        |command: &[&str]| cluster.cli(&[&["agent", "exec", "-n", "f/a", "--"], command].concat());
+    until(20, "the end of the tool", || {
+        cluster.ok(&["agent", "logs", "f/a"]).contains("tool -9").then_some(())
+    });
+    assert_eq!(exec(&["/usr/bin/python3", "-c", hog]).code, 137);
+    // OpenClaw marks its tools in this way.
+    let said = exec(&["sh", "-c", "echo 1000 >/proc/self/oom_score_adj"]);
+    assert_eq!(said.code, 0, "{said:?}");
+    assert_eq!(cluster.agent("f/a")["starts"], 1);
+}
+
+#[test]
 fn a_fork_bomb_stops_at_the_process_limit() {
     let cluster = cluster();
     let bomb = "import os, time\nmade = 0\ntry:\n  while True:\n    os.fork() or time.sleep(1000)\n    \

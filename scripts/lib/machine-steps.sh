@@ -258,7 +258,7 @@ step_swap() {
   await 120 "f/hoard keeps its memory" says 'uses +[0-9.]+[KM] of memory and [5-9][0-9.]+M in swap' \
     cli agent get f/hoard
   group=$(on "$guest" "find /sys/fs/cgroup -name f.hoard")
-  [ "$(on "$guest" cat "$group/memory.swap.max")" = $((200 << 20)) ] || die "the swap of f/hoard has no limit"
+  [ "$(on "$guest" cat "$group/memory.swap.max")" = $((400 << 20)) ] || die "the swap of f/hoard has no limit"
   ! says 'in swap' cli agent get f/firm 2>/dev/null || die "an agent that stays has lost memory"
   on "$guest" "grep -q -a markermarker /dev/mapper/fleet-swap && ! grep -q -a markermarker /var/lib/fleet-swap" ||
     die "the disk has the agent's memory in plain text, or the swap lacks it"
@@ -285,6 +285,20 @@ step_swap() {
     on "$guest" "cp /root/good.toml $settings && fleet-cluster-swap off && [ ! -e /var/lib/fleet-swap ]"
   done
   await_cluster
+}
+
+# The units of the page work as the guide says, and the page runs without root.
+step_page() {
+  need_cluster
+  on 1 'set -e
+    fleet-cluster access grant page --role viewer --fleet no-fleet --for forever --save /etc/fleet-cluster/page.json
+    echo URL=https://bots.example.com >/etc/fleet-cluster/page.env
+    systemctl enable --now fleet-cluster-page.socket
+    token=$(fleet-cluster access grant maria --role owner --fleet f --token)
+    exec 3<>/dev/tcp/127.0.0.1/7480
+    printf "GET /data/fleet/fleets/f HTTP/1.0\r\nHost: bots.example.com\r\nCookie: __Host-fleet=$token\r\n\r\n" >&3
+    timeout 60 grep -q fleets/f/agents/ <&3
+    [ $(ps -o uid= -p $(systemctl show --value -p MainPID fleet-cluster-page)) != 0 ]'
 }
 
 # An upgrade from package to package stops at a mistake in the settings, and works after the correction.

@@ -2,13 +2,20 @@
 
 use fleet_proto::{host::Assignment, v1::agent_spec::Idle};
 use fleet_text::amount;
-use fleet_types::Resources;
-use serde::Deserialize;
+use fleet_types::{Resources, limits::FREEZE_SECONDS_MAX};
+use serde::{Deserialize, Deserializer, de::Error};
 
 use crate::{
     conversation::Exchange,
     definition::{Definition, RequestsTable},
 };
+
+/// Shortest and longest freeze of a waiting dozer, in milliseconds.
+const FREEZE_MS_MIN: u64 = 1_000;
+const FREEZE_MS_MAX: u64 = FREEZE_SECONDS_MAX * 1_000;
+
+/// Most memory that a runtime may state for a wake, in bytes.
+const WAKE_BYTES_MAX: u64 = 1 << 40;
 
 /// Treatment of an agent that has nothing to do.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
@@ -45,6 +52,12 @@ pub struct IdleTable {
     /// Memory that the node leaves to a dozing agent, in bytes.
     #[serde(deserialize_with = "amount::size")]
     pub floor_bytes: u64,
+    /// Memory that an agent reads back from swap for an answer, in bytes.
+    #[serde(deserialize_with = "wake_size")]
+    pub wake_bytes: u64,
+    /// Longest freeze of a dozer that waits on a crowded node, in milliseconds; 0 for no freezes.
+    #[serde(deserialize_with = "freeze_length")]
+    pub freeze_ms: u64,
     /// Resting memory and processor time that a node reserves for a dozing agent.
     dozing: RequestsTable,
     /// The same for a sleeping agent.
@@ -58,12 +71,30 @@ pub struct IdleTable {
     pub resume: Option<Exchange>,
 }
 
+fn wake_size<'de, D: Deserializer<'de>>(from: D) -> Result<u64, D::Error> {
+    match amount::size(from)? {
+        bytes @ 0..=WAKE_BYTES_MAX => Ok(bytes),
+        bytes => Err(Error::custom(format!("{bytes} bytes are too many: use at most 1T"))),
+    }
+}
+
+fn freeze_length<'de, D: Deserializer<'de>>(from: D) -> Result<u64, D::Error> {
+    match u64::deserialize(from)? {
+        ms @ (0 | FREEZE_MS_MIN..=FREEZE_MS_MAX) => Ok(ms),
+        ms => Err(Error::custom(format!(
+            "{ms} is out of range: use {FREEZE_MS_MIN} to {FREEZE_MS_MAX}, or 0 for no freezes"
+        ))),
+    }
+}
+
 impl Default for IdleTable {
     fn default() -> Self {
         Self {
             default: IdleMode::Stay,
             arguments: Vec::new(),
             floor_bytes: 16 << 20,
+            wake_bytes: 512 << 20,
+            freeze_ms: FREEZE_MS_MAX,
             dozing: RequestsTable::default(),
             sleeping: RequestsTable::default(),
             next_job: None,

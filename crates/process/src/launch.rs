@@ -318,7 +318,9 @@ fn become_agent(
         // This write fails on a full disk, which is not the agent's fault.
         let _ = writeln!(io::stderr(), "degraded: {lacking}");
     }
-    let environment = spec.environment.iter().map(|(key, value)| format!("{key}={value}"));
+    let environment: BTreeMap<String, String> =
+        crate::short_tmpdir::shorten(spec.environment.clone(), &spec.home)?;
+    let environment = environment.iter().map(|(key, value)| format!("{key}={value}"));
     let (command, environment) = (strings(spec.command.clone())?, strings(environment)?);
     let program = command.first().ok_or_else(|| io::Error::other("no program to run"))?;
     execve(program.as_c_str(), &command, &environment)
@@ -341,6 +343,10 @@ pub(crate) fn confine(
     if !spec.lease.allows(&held.map_err(Failure::of_node)?, now_ms) {
         let why = "the guard does not hold the lease it was to start under";
         return Err(Failure::of_node(io::Error::other(why)));
+    }
+    if matches!(namespaces, Namespaces::OfAgent(_)) {
+        fs::write("/proc/self/oom_score_adj", crate::memory_watch::FIRST_VICTIM)
+            .map_err(context("offering the command to the out-of-memory killer"))?;
     }
     for group in &spec.groups {
         // `0` means the writing thread, and this process has only one. Moving a thread is quick,

@@ -164,7 +164,6 @@ impl Limiter {
                 }
                 ("memory", true) => {
                     write(&directory.join("memory.max"), value)?;
-                    write(&directory.join("memory.oom.group"), 1)?;
                     only_if_there(&directory.join("memory.swap.max"), 0)?;
                 }
                 ("memory", false) if value == 0 && is_new => {}
@@ -306,14 +305,12 @@ mod tests {
         assert_eq!(limiter.lacking(), None);
         let limits = ResourceLimits { memory_bytes: 1 << 20, cpu_millis: 1_500, ..<_>::default() };
         assert!(limiter.set("f.a", &limits).unwrap().is_empty(), "there are no other groups");
-        for (file, holds) in [
-            ("memory.max", "1048576"),
-            ("memory.swap.max", "0"),
-            ("memory.oom.group", "1"),
-            ("cpu.max", "150000 100000"),
-        ] {
+        for (file, holds) in
+            [("memory.max", "1048576"), ("memory.swap.max", "0"), ("cpu.max", "150000 100000")]
+        {
             assert_eq!(fs::read_to_string(group.join(file)).unwrap(), holds, "{file}");
         }
+        assert!(!group.join("memory.oom.group").exists(), "a tool would take its agent along");
         let weight = root.path().join("fleet/strict/cpu.weight");
         limiter.weigh(7).unwrap();
         assert!(!weight.exists(), "a kernel without the file");

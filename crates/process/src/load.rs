@@ -33,7 +33,7 @@ impl Group {
         // An agent that an earlier release started may have no group for its memory.
         let resident = || Charge {
             memory_bytes: pids.lines().filter_map(resident_bytes).sum(),
-            swap_bytes: 0,
+            ..Charge::default()
         };
         let charge = memory.and_then(MemoryGroup::charge).unwrap_or_else(resident);
         Some(Load { charge, cpu_time_us: self.cpu_time_us()? })

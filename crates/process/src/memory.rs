@@ -2,15 +2,31 @@
 
 use std::{fs, io, path::PathBuf};
 
-use crate::limits::{only_if_there, write};
+use crate::{
+    SwapState,
+    limits::{only_if_there, write},
+    swappiness,
+};
+
+/// Version 1 shows a missing limit as a number above this many bytes.
+const UNLIMITED_BYTES: u64 = 1 << 62;
 
 /// The memory that the kernel charges to a control group, in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Charge {
     /// Resident pages, cached files and the kernel's own tables.
     pub memory_bytes: u64,
-    /// Pages in swap.
+    /// Pages that are only in swap.
     pub swap_bytes: u64,
+    /// Part of `memory_bytes` that the kernel can drop. Files in a tmpfs are no cache.
+    pub cached_bytes: u64,
+}
+
+impl Charge {
+    /// Returns the memory without cached files, in bytes.
+    pub fn uncached_bytes(&self) -> u64 {
+        self.memory_bytes.saturating_sub(self.cached_bytes)
+    }
 }
 
 /// A control group of the memory controller, of version 1 or 2. The group need not exist.
@@ -35,14 +51,28 @@ impl MemoryGroup {
 
     /// Measures the group; none if the group is missing.
     pub fn charge(&self) -> Option<Charge> {
-        if self.is_version_two {
-            let swap_bytes = self.read("memory.swap.current").unwrap_or(0);
-            return Some(Charge { memory_bytes: self.read("memory.current")?, swap_bytes });
-        }
-        let counts = fs::read_to_string(self.directory.join("memory.stat")).ok()?;
-        let swap = counts.lines().find_map(|line| line.strip_prefix("swap ")?.parse().ok());
-        let memory_bytes = self.read("memory.usage_in_bytes")?;
-        Some(Charge { memory_bytes, swap_bytes: swap.unwrap_or(0) })
+        let counts: String = fs::read_to_string(self.directory.join("memory.stat")).ok()?;
+        let sum = |names: &[&str]| -> u64 {
+            let pairs = counts.lines().filter_map(|line| line.split_once(' '));
+            pairs.filter(|it| names.contains(&it.0)).filter_map(|it| it.1.parse::<u64>().ok()).sum()
+        };
+        let (file, swap_bytes): (&str, u64) = if self.is_version_two {
+            // Version 2 charges a page that was read back to memory and to swap.
+            let slots: u64 = self.read("memory.swap.current").unwrap_or(0);
+            ("memory.current", slots.saturating_sub(sum(&["swapcached"])))
+        } else {
+            ("memory.usage_in_bytes", sum(&["swap"]))
+        };
+        let cached_bytes: u64 = sum(&["active_file", "inactive_file", "slab_reclaimable", "zswap"]);
+        Some(Charge { memory_bytes: self.read(file)?, swap_bytes, cached_bytes })
+    }
+
+    /// Returns the group's memory limit, in bytes; none without a limit.
+    pub(crate) fn limit_bytes(&self) -> Option<u64> {
+        // A trim lowers the last of these files for a moment.
+        let files: [&str; 3] =
+            ["memory.max", "memory.memsw.limit_in_bytes", "memory.limit_in_bytes"];
+        files.iter().find_map(|file| self.read(file)).filter(|bytes| *bytes < UNLIMITED_BYTES)
     }
 
     /// Returns how many pages the group's processes have read from a disk; none if it is missing.
@@ -62,12 +92,20 @@ impl MemoryGroup {
         only_if_there(&with_swap, &value)
     }
 
-    /// Lets the group have up to `bytes` in swap. Version 1 has no such limit.
+    /// Lets the group have up to `bytes` in swap, or any amount, unless the node refuses its swap.
+    ///
+    /// Version 1 knows only none or any, and still swaps when the whole machine runs out of memory.
     ///
     /// # Errors
     /// When the kernel refuses the value.
-    pub fn limit_swap(&self, bytes: u64) -> io::Result<()> {
-        only_if_there(&self.directory.join("memory.swap.max"), bytes)
+    pub fn limit_swap(&self, swap: SwapState, bytes: Option<u64>) -> io::Result<()> {
+        let bytes: Option<u64> = if swap == SwapState::Refused { Some(0) } else { bytes };
+        if self.is_version_two {
+            let value: String = bytes.map_or("max".into(), |bytes| bytes.to_string());
+            return only_if_there(&self.directory.join("memory.swap.max"), value);
+        }
+        let value: u32 = if bytes == Some(0) { 0 } else { swappiness() };
+        only_if_there(&self.directory.join("memory.swappiness"), value)
     }
 
     /// Makes the kernel free about `bytes` of the group's least used pages, and returns how many
@@ -94,13 +132,18 @@ impl MemoryGroup {
         Ok(before.saturating_sub(charged()?))
     }
 
-    /// Restores the limit that [`MemoryGroup::reclaim`] lowers for a moment.
-    ///
-    /// A new daemon calls this, because the previous one may have died in that moment.
+    /// Takes the group over from an earlier daemon, which may have died during a trim.
     ///
     /// # Errors
-    /// When the kernel refuses the limit.
-    pub fn end_reclaim(&self) -> io::Result<()> {
+    /// When the kernel refuses a value.
+    pub fn adopt(&self) -> io::Result<()> {
+        // Earlier releases let the kernel kill all processes of the group together.
+        only_if_there(&self.directory.join("memory.oom.group"), 0)?;
+        if self.can_reclaim() { self.end_reclaim() } else { Ok(()) }
+    }
+
+    /// Restores the limit that [`MemoryGroup::reclaim`] lowers for a moment.
+    fn end_reclaim(&self) -> io::Result<()> {
         if self.is_version_two {
             return only_if_there(&self.directory.join("memory.high"), "max");
         }

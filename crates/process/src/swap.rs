@@ -37,6 +37,24 @@ impl MachineMemory {
     }
 }
 
+/// Returns `vm.swappiness`. With 0, the kernel reclaims only cached files from a control group.
+pub fn swappiness() -> u32 {
+    const KERNEL_DEFAULT: u32 = 60;
+    let text: String = fs::read_to_string("/proc/sys/vm/swappiness").unwrap_or_default();
+    text.trim().parse().unwrap_or(KERNEL_DEFAULT)
+}
+
+/// The use that a node makes of the machine's swap.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SwapState {
+    /// The node moves the memory of idle agents to swap.
+    Usable,
+    /// The node cannot move memory, and leaves any swap to the kernel.
+    Useless,
+    /// No memory of an agent may reach the swap.
+    Refused,
+}
+
 /// The swap areas on the machine's disks. Compressed memory (zram) does not count.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SwapAreas {

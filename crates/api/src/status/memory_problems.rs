@@ -3,7 +3,7 @@
 use fleet_control::leader::Observed;
 use fleet_core::{Agent, Node, State, model::Idle};
 use fleet_proto::{
-    node_report::{NOT_ENCRYPTED, placeable},
+    node_report::{NO_SWAPPINESS, NOT_ENCRYPTED, RAISE_SWAPPINESS},
     v1::{NodeMemory, Problem},
 };
 use fleet_types::{limits::RESTING_REQUESTS_MAX, units::rounded_size as size};
@@ -20,7 +20,8 @@ const SWAP_FULL_PERCENT: u64 = 85;
 fn of_counted_swap(state: &State, node: &Node, memory: &NodeMemory, name: &str) -> Option<Problem> {
     let counted_bytes = node.report.as_ref()?.swap_bytes;
     let why = &memory.no_swap_reason;
-    if placeable(memory.swap_bytes) < counted_bytes {
+    // Nodes of earlier releases count half of their swap.
+    if memory.swap_bytes / 2 < counted_bytes {
         let now = if why.is_empty() {
             format!("it has only {}", size(memory.swap_bytes))
         } else {
@@ -28,11 +29,12 @@ fn of_counted_swap(state: &State, node: &Node, memory: &NodeMemory, name: &str) 
         };
         let message = format!("{name} was given agents for swap that it has lost: {now}");
         let action = "turn its swap on again; or `fleet-cluster node drain` the node, and restart its daemon";
+        let action: &str = if why == NO_SWAPPINESS { RAISE_SWAPPINESS } else { action };
         return Some(problem("SWAP_LOST", message, action));
     }
     let mut agents = state.placed_on(node.id).filter_map(|id| state.agent(id));
     // Without any swap, only an owner who has asked for rest misses something.
-    let has_swap = why.is_empty() || why.contains(NOT_ENCRYPTED);
+    let has_swap = why.is_empty() || why.contains(NOT_ENCRYPTED) || why == NO_SWAPPINESS;
     let should_rest = |agent: &Agent| {
         matches!(agent.spec.idle, Some(Idle::Doze | Idle::Sleep))
             || has_swap && agent.spec.wants.requests.resting_memory_bytes > 0
@@ -45,6 +47,7 @@ fn of_counted_swap(state: &State, node: &Node, memory: &NodeMemory, name: &str) 
             "placement does not count its swap yet",
             "restart its daemon: `systemctl restart fleet-cluster`",
         ),
+        NO_SWAPPINESS => (NO_SWAPPINESS, RAISE_SWAPPINESS),
         why => (
             why,
             "give it encrypted swap with `fleet-cluster-swap on SIZE`, or see the setting `swap`",
@@ -95,6 +98,14 @@ fn of_node(
             "add swap, or `fleet-cluster agent move` agents to other nodes",
         )
     });
+    let is_tight: bool = !is_full && memory.swap_used_bytes > memory.swap_bytes / 2;
+    let tight: Option<Problem> = (is_tight && memory.agents_dozing + memory.agents_asleep > 0).then(|| {
+        let message: String = format!(
+            "{name} uses more than half of its {} of swap, so Linux writes unchanged pages again",
+            size(memory.swap_bytes)
+        );
+        problem("SWAP_TIGHT", message, "add swap, which halves the writes for an answer")
+    });
     let spent = memory.swap_budget_spent.then(|| {
         let message = format!(
             "{name} has written {} to swap in the last day, and is ahead of its budget of {} a day",
@@ -103,7 +114,9 @@ fn of_node(
         let action = "give the node fewer agents or more memory; or raise `swap_bytes_per_day` if its disk can bear that";
         problem("SWAP_BUDGET_SPENT", message, action)
     });
-    [low, crowded, full, spent, of_counted_swap(state, node, memory, &name)].into_iter().flatten()
+    [low, crowded, full, tight, spent, of_counted_swap(state, node, memory, &name)]
+        .into_iter()
+        .flatten()
 }
 
 /// Returns the problems of all nodes that report their memory.
@@ -120,7 +133,7 @@ pub(crate) fn of_agent(observed: &Observed, agent: &Agent) -> Option<Problem> {
     let requests = Some(agent.spec.wants.requests)
         .filter(|it| it.resting_memory_bytes > 0 && it.memory_bytes > 0)?;
     let load = observed.loads.of(agent)?;
-    let used_bytes = load.memory_bytes + load.swap_bytes;
+    let used_bytes = load.memory_bytes.saturating_sub(load.cached_bytes) + load.swap_bytes;
     (used_bytes > RESTING_REQUESTS_MAX * requests.memory_bytes).then(|| {
         let message = format!(
             "agent {} has {} MiB in memory and swap, and requests {} MiB",

@@ -1,106 +1,66 @@
-//! Notices that an agent has nothing to do, and lets it doze, sleep and wake.
+//! Suspends, freezes, thaws and resumes an agent as the table of rest says.
 //!
-//! Rest is a property of a ready agent, so the supervision table knows nothing of it. While the
-//! agent sleeps, the task sends no probes and no new settings, and wakes the agent for the latter.
+//! While the agent sleeps, the task sends no probes and no new settings, and wakes the agent for
+//! the latter.
 
 use std::{sync::Arc, time::Duration};
 
-use fleet_definition::{idle::IdleMode, tuning::Treatment};
-use fleet_process::Child;
+use fleet_definition::{
+    idle::{IdleMode, IdleTable},
+    tuning::Treatment,
+};
+use fleet_process::{Charge, MemoryGroup};
 use fleet_proto::v1::channel_status::State as ChannelState;
-use fleet_supervision::State;
+use fleet_supervision::{
+    State,
+    rest::{Event, Profile, State as RestState},
+};
 use tokio::time::Instant;
 
 use crate::{
     agent::{
         Pending, Task,
-        process::waited_for_processor,
         sleep::{Sleep, Talk},
     },
-    node::{
-        rest::{Paging, Phase, Rest, WAKE_BYTES_MAX},
-        start_queue::{Permit, Starter},
-    },
+    node::rest::Rest,
 };
-
-/// Longest pause between two measurements of an agent's processor time.
-const SAMPLE_PAUSE_MAX: Duration = Duration::from_secs(10);
-
-/// Pause between these measurements while a woken agent holds its turn.
-const TURN_SAMPLE_PAUSE: Duration = Duration::from_secs(3);
-
-/// Share of a core from which on an agent counts as working, in percent.
-const WORKING_PERCENT: u32 = 10;
-
-/// The same for a dozing agent, which needs time to read back the pages of its timers.
-const ROUSED_PERCENT: u32 = 30;
-
-/// The times that an agent has spent until one moment.
-#[derive(Clone, Copy)]
-struct Sample {
-    at: Instant,
-    /// Time on a processor.
-    used: Duration,
-    /// Time in the queue for a processor.
-    waited: Duration,
-}
-
-impl Sample {
-    /// Returns the share of a core that the agent has asked for since `earlier`, in percent.
-    ///
-    /// Half of the waits count, because a working agent gets little time on a busy node. They at
-    /// most double the agent's time, because the timers of an idle agent wait there, too. Otherwise
-    /// no agent would rest on a busy node, and their probes would keep the node busy.
-    fn percent_since(self, earlier: Self) -> Option<u32> {
-        let used = self.used.saturating_sub(earlier.used);
-        let demand = used + used.min(self.waited.saturating_sub(earlier.waited) / 2);
-        let passed = self.at - earlier.at;
-        u32::try_from((demand.as_micros() * 100).checked_div(passed.as_micros())?).ok()
-    }
-}
 
 /// State of an agent's rest that only its task needs.
 pub(super) struct Idling {
     pub(super) rest: Arc<Rest>,
-    /// The next measurement, or the present step of falling asleep or waking.
+    /// The wait for the table, or the present step of falling asleep or waking.
     pub(super) work: Pending<Step>,
-    /// The last measurement.
-    sampled: Option<Sample>,
-    /// The woken agent's place among the agents that may wake at the same time.
-    turn: Option<Box<Permit>>,
-    /// Time of the last attempt to sleep that the agent refused.
-    refused_at: Option<Instant>,
     /// Name of a channel whose connection a sleep would break.
     pub(super) dialing_channel: Option<String>,
 }
 
 /// Result of a piece of work.
 pub(super) enum Step {
-    /// The next measurement is due.
-    Sample,
+    /// The agent has left this state, or another attempt to sleep is due.
+    Waited(RestState),
     /// The agent has agreed to sleep, or has said why it does not.
     Suspended(Result<Sleep, String>),
-    /// Something needs the sleeping agent, and its turn has come. A crowded node gives the turn
-    /// without a permit.
-    Due(Sleep, Option<Box<Permit>>),
+    /// The sleeping agent has its permit.
+    Permitted(Sleep),
     /// The agent can take calls again.
     Resumed,
 }
 
 impl Idling {
     pub(super) fn new(rest: Arc<Rest>) -> Self {
-        Self {
-            rest,
-            work: None,
-            sampled: None,
-            turn: None,
-            refused_at: None,
-            dialing_channel: None,
-        }
+        Self { rest, work: None, dialing_channel: None }
     }
 
     fn begin(&mut self, work: impl Future<Output = Step> + Send + 'static) {
         self.work = Some(Box::pin(work));
+    }
+}
+
+impl Drop for Idling {
+    /// Frees the agent's permit and its callers, because a visit may outlive the task.
+    fn drop(&mut self) {
+        self.rest.on(&[Event::Down]);
+        self.rest.process().watch = None;
     }
 }
 
@@ -118,48 +78,56 @@ impl Task {
         !self.has_latest_settings() || self.customers.is_on_trial()
     }
 
-    /// Starts the next measurement, and wakes an agent that has to take new settings.
-    pub(super) fn idle_next(&mut self) {
-        let is_up = matches!(self.life.state(), State::Ready | State::Unready);
+    /// Returns the agent's facts for the table; none if the agent must not rest now.
+    fn profile(&self) -> Option<Profile> {
+        let is_up: bool = matches!(self.life.state(), State::Ready | State::Unready);
         if !is_up || self.idle_mode() == IdleMode::Stay {
-            self.end_rest();
-            return;
+            return None;
         }
-        let rest = self.idling.rest.clone();
-        if !rest.phase().takes_calls() && self.is_changing() {
+        let idle: &IdleTable = &self.node.context.definition(&self.assignment).ok()?.idle;
+        Some(Profile {
+            priority: self.assignment.spec.as_ref().map_or(0, |spec| spec.priority),
+            floor_bytes: idle.floor_bytes,
+            wake_bytes: idle.wake_bytes,
+            freeze_ms: self.part_missing_for(Treatment::Freeze).map_or(idle.freeze_ms, |_| 0),
+        })
+    }
+
+    /// Tells the table whether the agent may rest, and waits for the table's next decision. Wakes
+    /// an agent that has to take new settings.
+    pub(super) fn follow_rest(&mut self) {
+        let Some(profile) = self.profile() else { return self.end_rest() };
+        let rest: Arc<Rest> = self.idling.rest.clone();
+        rest.on(&[Event::Up(profile)]);
+        let state: RestState = rest.state();
+        if !state.takes_calls() && self.is_changing() {
             drop(rest.visit());
         }
-        if rest.now().floor_bytes.is_none() {
-            let definition = self.node.context.definition(&self.assignment);
-            let floor_bytes = definition.ok().map(|it| it.idle.floor_bytes);
-            rest.change(|it| (it.floor_bytes, it.busy_at) = (floor_bytes, Instant::now()));
-        }
         if self.idling.work.is_none() {
-            let most =
-                if self.idling.turn.is_some() { TURN_SAMPLE_PAUSE } else { SAMPLE_PAUSE_MAX };
-            let pause = most.min(self.node.idle_after / 4);
+            let tries_sleep: bool =
+                state == RestState::Dozing && self.idle_mode() == IdleMode::Sleep;
+            let pause: Duration = Duration::from_millis(self.node.rests.rules.window_ms());
             self.idling.begin(async move {
-                tokio::time::sleep(pause).await;
-                Step::Sample
+                tokio::select! {
+                    () = rest.until(|now| now != state) => {}
+                    () = tokio::time::sleep(pause), if tries_sleep => {}
+                }
+                Step::Waited(state)
             });
         }
     }
 
     /// Lets the agent's processes run with all their memory, because they start or end.
     pub(super) fn end_rest(&mut self) {
-        let rest = self.idling.rest.clone();
-        if rest.phase() == Phase::Awake
-            && self.idling.work.is_none()
-            && self.idling.sampled.is_none()
-        {
+        let state: RestState = self.idling.rest.state();
+        if state == RestState::Off {
             return;
         }
-        if !rest.phase().takes_calls() {
+        if !state.takes_calls() {
             self.thaw();
         }
-        rest.enter(Phase::Awake);
-        rest.change(|it| (it.floor_bytes, it.obstacle) = (None, String::new()));
-        self.idling = Idling::new(rest);
+        self.idling.rest.on(&[Event::Down]);
+        (self.idling.work, self.idling.dialing_channel) = (None, None);
     }
 
     fn thaw(&self) {
@@ -170,73 +138,46 @@ impl Task {
 
     /// Continues the sleep in which an earlier daemon has left the adopted agent.
     pub(super) fn adopt_rest(&mut self) {
-        let memory = self.idling.rest.memory.as_ref().filter(|it| it.can_reclaim());
-        if let Some(Err(error)) = memory.map(fleet_process::MemoryGroup::end_reclaim) {
-            tracing::warn!(agent = %self.id, %error, "the agent may have a lowered memory limit");
-        }
         let Some(note) = self.group.sleep_note() else { return };
-        let is_ready = self.life.state() == State::Ready && self.idle_mode() == IdleMode::Sleep;
-        match serde_json::from_slice(&note) {
-            Ok(sleep) if is_ready => self.await_need(sleep),
-            _ => self.thaw(),
-        }
+        let profile: Option<Profile> =
+            self.profile().filter(|_| self.idle_mode() == IdleMode::Sleep);
+        let (Some(profile), Ok(sleep)) = (profile, serde_json::from_slice(&note)) else {
+            return self.thaw();
+        };
+        let rest: &Rest = &self.idling.rest;
+        let Charge { memory_bytes, swap_bytes, .. } =
+            rest.memory.as_ref().and_then(MemoryGroup::charge).unwrap_or_default();
+        rest.on(&[Event::Up(profile), Event::Charged { memory_bytes, swap_bytes }, Event::Slept]);
+        self.await_permit(sleep);
     }
 
     /// Takes the next step after a piece of work has ended.
     pub(super) fn idled(&mut self, step: Step) {
-        let rest = self.idling.rest.clone();
         match step {
-            Step::Sample => self.sample(),
+            Step::Waited(before) => {
+                if before == RestState::Held {
+                    // The time for which the node has kept the agent from answering does not count.
+                    self.answered_at = Instant::now();
+                }
+                match self.idling.rest.state() {
+                    RestState::Awake if self.has_rare_probes => self.readiness_probe = None,
+                    RestState::Dozing if self.idle_mode() == IdleMode::Sleep => self.fall_asleep(),
+                    _ => {}
+                }
+            }
             Step::Suspended(Ok(sleep)) => self.freeze(sleep),
             Step::Suspended(Err(why)) => {
-                self.idling.refused_at = Some(Instant::now());
-                rest.change(|it| {
-                    it.phase = if it.is_wanted { Phase::Awake } else { Phase::Dozing };
-                    it.obstacle = why;
-                });
+                self.idling.rest.process().obstacle = why;
+                self.idling.rest.on(&[Event::Refused]);
             }
-            Step::Due(sleep, turn) => {
-                self.idling.turn = turn;
+            Step::Permitted(sleep) => {
                 self.thaw();
-                self.resume(sleep);
+                self.resume(sleep, Step::Resumed);
             }
             Step::Resumed => {
-                self.idling.sampled = None;
                 self.answered_at = Instant::now();
-                rest.change(|it| it.busy_at = Instant::now());
-                rest.enter(Phase::Awake);
+                self.idling.rest.on(&[Event::Resumed]);
             }
-        }
-    }
-
-    /// Returns the share of a core that the agent has asked for since the last call, in percent;
-    /// none at the first call.
-    fn demand_percent(&mut self) -> Option<u32> {
-        let waited = waited_for_processor(self.child.as_ref().map(Child::pid)?).unwrap_or_default();
-        let used = Duration::from_micros(self.group.cpu_time_us()?);
-        let sample = Sample { at: Instant::now(), used, waited };
-        sample.percent_since(self.idling.sampled.replace(sample)?)
-    }
-
-    /// Decides from the agent's processor time whether the agent works, dozes or may sleep.
-    fn sample(&mut self) {
-        let Some(percent) = self.demand_percent() else { return };
-        let rest = self.idling.rest.clone();
-        let least = if rest.phase() == Phase::Dozing { ROUSED_PERCENT } else { WORKING_PERCENT };
-        if percent < ROUSED_PERCENT && rest.now().paging != Paging::Held {
-            self.idling.turn = None;
-        }
-        if percent >= least {
-            rest.change(|it| it.busy_at = Instant::now());
-        }
-        let now = rest.now();
-        let is_idle = now.visits == 0 && now.busy_at.elapsed() >= self.node.idle_after;
-        rest.enter(if is_idle { Phase::Dozing } else { Phase::Awake });
-        if !is_idle && self.has_rare_probes {
-            self.readiness_probe = None;
-        }
-        if is_idle && self.idle_mode() == IdleMode::Sleep {
-            self.fall_asleep();
         }
     }
 
@@ -260,75 +201,48 @@ impl Task {
     }
 
     fn fall_asleep(&mut self) {
-        let rest = self.idling.rest.clone();
         if let Some(obstacle) = self.sleep_obstacle() {
-            rest.change(|it| it.obstacle = obstacle);
+            self.idling.rest.process().obstacle = obstacle;
             return;
         }
-        let may_ask =
-            self.idling.refused_at.is_none_or(|at| at.elapsed() >= self.node.idle_after / 2);
-        if may_ask && rest.close() {
+        self.idling.rest.on(&[Event::MaySleep]);
+        if self.idling.rest.state() == RestState::FallingAsleep {
             self.stop_probing();
-            let talk = self.talk();
+            let talk: Talk = self.talk();
             self.idling.begin(async move { Step::Suspended(talk.suspend().await) });
         }
     }
 
     fn freeze(&mut self, sleep: Sleep) {
-        let note = serde_json::to_vec(&sleep).unwrap_or_default();
-        let frozen = self.group.sleep(&note, &self.node.thawer);
-        let obstacle = frozen.as_ref().err().map(|error| format!("it cannot be frozen: {error}"));
-        self.idling.rest.change(|it| it.obstacle = obstacle.unwrap_or_default());
-        if frozen.is_ok() { self.await_need(sleep) } else { self.resume(sleep) }
+        let note: Vec<u8> = serde_json::to_vec(&sleep).unwrap_or_default();
+        if let Err(error) = self.group.sleep(&note, &self.node.thawer) {
+            return self
+                .resume(sleep, Step::Suspended(Err(format!("it cannot be frozen: {error}"))));
+        }
+        self.idling.rest.process().obstacle.clear();
+        self.idling.rest.on(&[Event::Slept]);
+        self.await_permit(sleep);
     }
 
-    /// Waits until something needs the frozen agent, and then for the agent's turn.
-    fn await_need(&mut self, sleep: Sleep) {
-        let rest = self.idling.rest.clone();
-        let wakes = self.node.wake_queue.clone();
-        let priority = self.assignment.spec.as_ref().map_or(0, |spec| spec.priority);
-        let group = self.group.clone();
-        let cpu_time = move || group.cpu_time_us().map(Duration::from_micros);
-        rest.enter(Phase::Asleep);
+    /// Waits until a call or a job needs the frozen agent, and then for the agent's permit.
+    fn await_permit(&mut self, sleep: Sleep) {
+        let rest: Arc<Rest> = self.idling.rest.clone();
         self.idling.begin(async move {
             tokio::select! {
-                () = rest.until(|it| it.is_wanted) => {}
-                () = sleep.until_job() => rest.change(|it| it.is_wanted = true),
+                () = rest.until(|state| state != RestState::Asleep) => {}
+                () = sleep.until_job() => drop(rest.visit()),
             }
-            let swapped = rest.memory.as_ref().and_then(fleet_process::MemoryGroup::charge);
-            let memory_bytes = swapped.map_or(0, |it| it.swap_bytes.min(WAKE_BYTES_MAX));
-            // Without a uid, agents of one priority wake in the order of their requests.
-            let ticket = wakes.join(Starter { priority, memory_bytes, ..Starter::default() });
-            tokio::select! {
-                permit = ticket.measured_turn(cpu_time) => Step::Due(sleep, Some(Box::new(permit))),
-                () = rest.until(|it| it.paging == Paging::Reading) => Step::Due(sleep, None),
-            }
+            rest.until(|state| state == RestState::Waking).await;
+            Step::Permitted(sleep)
         });
     }
 
-    fn resume(&mut self, sleep: Sleep) {
-        let talk = self.talk();
-        self.idling.rest.enter(Phase::Waking);
+    /// Asks the agent to resume, and then takes the step `next`.
+    fn resume(&mut self, sleep: Sleep, next: Step) {
+        let talk: Talk = self.talk();
         self.idling.begin(async move {
             talk.resume(&sleep).await;
-            Step::Resumed
+            next
         });
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_busy_node_still_tells_idle_agents_from_working_agents() {
-        let start = Sample { at: Instant::now(), used: Duration::ZERO, waited: Duration::ZERO };
-        let after_ten_seconds = |used_ms, waited_ms| {
-            let [used, waited] = [used_ms, waited_ms].map(Duration::from_millis);
-            let at = start.at + Duration::from_secs(10);
-            Sample { at, used, waited }.percent_since(start).unwrap()
-        };
-        assert!(after_ten_seconds(250, 4_000) < WORKING_PERCENT);
-        assert!(after_ten_seconds(600, 9_000) >= WORKING_PERCENT);
     }
 }

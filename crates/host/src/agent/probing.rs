@@ -7,14 +7,17 @@ use fleet_definition::{
     idle::IdleMode,
     launch_plan::block,
 };
-use fleet_supervision::{Event, State};
+use fleet_supervision::{
+    Event, State,
+    rest::{Event as RestEvent, State as RestState},
+};
 use serde_json::Value;
 
 use crate::{
-    agent::{Task, customers::CHANNEL_POLL, probe, process::waited_for_processor},
+    agent::{Task, customers::CHANNEL_POLL, probe},
     node::{
         home_usage::{self, HomeSize},
-        rest::{Paging, Phase},
+        rest::waited_for_processor,
     },
 };
 
@@ -52,10 +55,6 @@ impl Task {
             self.stop_probing();
             return;
         };
-        if self.idling.rest.now().paging == Paging::Held {
-            // The time for which the node has kept the agent from answering does not count.
-            self.answered_at = tokio::time::Instant::now();
-        }
         let starting = self.life.state() == State::Starting;
         let probe = &plan.probe;
         // Agents without a probe count as ready, so that one probe is enough.
@@ -71,13 +70,14 @@ impl Task {
             let pace = if self.customers.is_connecting() { pace.min(soon) } else { pace };
             let first = starting && !self.was_probed;
             self.was_probed = true;
-            self.readiness_probe = Some(self.probe(probe, if first { 0 } else { pace }));
+            self.readiness_probe =
+                Some(self.probe(probe, if first { 0 } else { pace }, self.has_rare_probes));
         }
         if let Some(liveness) = &plan.liveness
             && !starting
             && self.liveness_probe.is_none()
         {
-            self.liveness_probe = Some(self.probe(liveness, liveness.interval_ms));
+            self.liveness_probe = Some(self.probe(liveness, liveness.interval_ms, false));
         }
     }
 
@@ -85,7 +85,7 @@ impl Task {
     fn dozes_in_swap(&self) -> bool {
         let rest = &self.idling.rest;
         let charge = || rest.memory.as_ref()?.charge();
-        rest.phase() == Phase::Dozing
+        rest.state() == RestState::Dozing
             && self.life.state() == State::Ready
             && charge().is_some_and(|charge| charge.swap_bytes > 0)
     }
@@ -94,7 +94,12 @@ impl Task {
     ///
     /// Many agents that may rest can work at the same moment. Such an agent is not at fault for a
     /// probe during which it waited for a processor or for swap.
-    fn probe(&self, probe: &Probe, pause_ms: u64) -> Pin<Box<dyn Future<Output = Probed> + Send>> {
+    fn probe(
+        &self,
+        probe: &Probe,
+        pause_ms: u64,
+        is_rare: bool,
+    ) -> Pin<Box<dyn Future<Output = Probed> + Send>> {
         let (probe, block) = (probe.clone(), block(&self.assignment));
         let may_rest = self.plan.as_ref().is_some_and(|plan| plan.idle != IdleMode::Stay);
         let is_excused = may_rest
@@ -105,7 +110,10 @@ impl Task {
         Box::pin(async move {
             tokio::time::sleep(Duration::from_millis(pause_ms)).await;
             // A probe would only add to the work of an agent that waits for its turn.
-            rest.until(|it| it.paging != Paging::Held).await;
+            rest.until(|state| state != RestState::Held).await;
+            if is_rare {
+                rest.on(&[RestEvent::Probed]);
+            }
             let before = pid.and_then(delays);
             let answer = probe::ask(&probe, block).await;
             let after = pid.filter(|_| answer.is_err()).and_then(delays);
@@ -113,8 +121,8 @@ impl Task {
                 after.0 > before.0 + Duration::from_millis(probe.timeout_ms / 2)
                     || after.1 > before.1 + PAGES_READ_MIN
             });
-            let paging = rest.now().paging;
-            let was_held = paging == Paging::Held || paging == Paging::Reading && is_excused;
+            let state: RestState = rest.state();
+            let was_held = state == RestState::Held || state == RestState::Working && is_excused;
             let is_blameless = was_delayed || was_held && answer.is_err();
             (!is_blameless).then_some(answer)
         })

@@ -3,12 +3,15 @@
 use std::{process::ExitStatus, sync::Arc, time::Duration};
 
 use fleet_definition::launch_plan::{Plan, Refusal, block};
-use fleet_process::{Child, LAUNCH_HINDERED, read_from, signal_or_code};
+use fleet_process::{Child, LAUNCH_HINDERED, MemoryWatch, read_from, signal_or_code};
 use fleet_runtime::clock::boot_ms;
 use fleet_supervision::{Event, Exit, State};
 use tokio::time::Instant;
 
-use crate::agent::{Task, YOUNG_MAX, start::Launched, start_key::StartKey, update::Given};
+use crate::{
+    agent::{Task, YOUNG_MAX, start::Launched, start_key::StartKey, update::Given},
+    node::rest::waited_for_processor,
+};
 
 /// Number of SIGKILL.
 const KILL: i32 = 9;
@@ -35,7 +38,9 @@ impl Task {
         }
         tracing::info!(agent = %self.id, pid = self.child.as_ref().map_or(0, Child::pid), "adopted");
         self.load_served(&self.assignment.clone());
+        self.customers.adopt();
         self.handle(Event::Adopted);
+        self.adopt_memory();
         self.adopt_rest();
         if !self.assignment.run {
             self.handle(Event::Unwant);
@@ -82,6 +87,7 @@ impl Task {
                 (self.child, self.launched_at) = (Some(child), Instant::now());
                 self.was_probed = false;
                 self.take_plan(plan);
+                self.watch_memory();
                 self.starts += u32::from(!self.is_repair);
                 self.double_run.clear();
                 self.ports_taken.clear();
@@ -101,7 +107,9 @@ impl Task {
     /// exit; the event follows later then.
     pub(super) fn exited(&mut self, exit: ExitStatus) -> Option<Event> {
         let mut child = self.child.take();
+        let watch: Option<Arc<MemoryWatch>> = self.idling.rest.process().watch.take();
         (self.updating, self.update) = (None, None);
+        self.read_last_lines();
         self.customers.end_process();
         self.edits.end_process();
         self.tuned = super::tuning::Tuned::default();
@@ -117,7 +125,9 @@ impl Task {
             return None;
         }
         let kills = self.class.limiter.memory_kills(&self.class.group_name(&self.id));
-        if kills > self.memory_kills {
+        let was_killed: bool =
+            kills > self.memory_kills || watch.as_ref().is_some_and(|it| it.has_killed());
+        if was_killed {
             // Files in the old `/tmp` count towards the memory limit of the next process until they
             // are released.
             self.old_mounts = None;
@@ -129,8 +139,8 @@ impl Task {
         }
         Some(Event::Exited(match exit {
             // The kernel may kill only a child process. A shell reports this with its exit code.
-            Ok(KILL) | Err(KILLED_BELOW) if kills > self.memory_kills => {
-                let limited = self.plan.as_ref().is_some_and(|plan| plan.limits.memory_bytes > 0);
+            Ok(KILL) | Err(KILLED_BELOW) if was_killed => {
+                let limited = watch.is_some_and(|watch| watch.is_limited());
                 if limited { Exit::MemoryLimit } else { Exit::OutOfMemory }
             }
             Ok(signal) => Exit::Signal(signal),
@@ -193,12 +203,6 @@ impl Task {
         (by_node && (last.is_empty() && is_young || last.contains("fleet-launch: ")))
             || blocked.into_iter().any(|text| said.contains(text))
     }
-}
-
-/// Returns how long the main thread of a process could have run but had no processor.
-pub(super) fn waited_for_processor(pid: u32) -> Option<Duration> {
-    let times = std::fs::read_to_string(format!("/proc/{pid}/schedstat")).ok()?;
-    times.split(' ').nth(1)?.parse().ok().map(Duration::from_nanos)
 }
 
 /// Waits for the exit of the process. Waits forever if there is none.

@@ -109,7 +109,6 @@ impl Task {
         if !is_up || has_begun || self.child.is_none() {
             return;
         }
-        self.allow_freezes();
         self.tuned.is_outdated = false;
         if self.tuning().is_none() && self.model().is_empty() {
             self.tuned.parts = Some(Box::default());
@@ -128,12 +127,6 @@ impl Task {
     /// Stores the parts of the process.
     pub(super) fn take_tuning(&mut self, parts: Box<Parts>) {
         self.tuned.parts = Some(parts);
-        self.allow_freezes();
-    }
-
-    fn allow_freezes(&self) {
-        let may_freeze: bool = self.part_missing_for(Treatment::Freeze).is_none();
-        self.idling.rest.change(|it| it.may_freeze = may_freeze);
     }
 
     /// Returns the name of a part that a treatment needs, and that the process has not reported.

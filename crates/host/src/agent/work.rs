@@ -6,11 +6,12 @@ use fleet_proto::{
     host::{Assignment, ReadWorkResponse},
     v1::agent::State,
 };
+use fleet_supervision::rest::View;
 use fleet_types::AgentId;
 
 use crate::{
     agent::{context::NodeState, sleep::Talk},
-    node::rest::{Rest, Resting, Visit},
+    node::rest::{Rest, Visit},
 };
 
 /// Pause between two counts of the open calls, in milliseconds.
@@ -33,11 +34,11 @@ pub(crate) async fn find(
 ) -> Option<ReadWorkResponse> {
     node.observed.of(&id).filter(|seen| seen.state() == State::Ready)?;
     let rest: Arc<Rest> = node.rests.of(&id)?;
-    let resting: Resting = rest.now();
-    if resting.visits > 0 {
-        return Some(open_calls(resting.visits));
+    let resting: View = rest.view();
+    if resting.calls > 0 {
+        return Some(open_calls(resting.calls));
     }
-    if !resting.phase.takes_calls() {
+    if !resting.state.takes_calls() {
         return None;
     }
     // The visit keeps the agent's task from suspending the agent at the same time.

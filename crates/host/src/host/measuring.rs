@@ -5,12 +5,12 @@ use fleet_proto::{
     host::{Assignment, MeasuredAgent, ReadLoadResponse, ReadWorkResponse},
     v1::agent_load::Rest,
 };
+use fleet_supervision::rest::{State, View};
 use fleet_types::AgentId;
 
 use crate::{
     agent::work,
     host::{Host, class_of},
-    node::rest::{Paging, Phase},
 };
 
 impl Host {
@@ -23,23 +23,25 @@ impl Host {
         let rest = self.shared.rests.of(id)?;
         let group = self.agent_group(class_of(assignment), id);
         let Load { charge, cpu_time_us } = group.load(rest.memory.as_ref())?;
-        let resting = rest.now();
-        let rest = match resting.phase {
-            Phase::Awake | Phase::Waking => Rest::Unspecified,
-            // On a crowded node, a working agent gets too little time to leave its doze.
-            Phase::Dozing if resting.paging != Paging::Quiet => Rest::Unspecified,
-            Phase::Dozing | Phase::FallingAsleep => Rest::Dozing,
-            Phase::Asleep => Rest::Asleep,
+        let View { state, state_ms, .. } = rest.view();
+        let obstacle: String = rest.process().obstacle.clone();
+        let rest = match state {
+            State::Off | State::Awake | State::Waking | State::Held | State::Working => {
+                Rest::Unspecified
+            }
+            State::Dozing | State::FallingAsleep => Rest::Dozing,
+            State::Asleep | State::Called => Rest::Asleep,
         };
         Some(MeasuredAgent {
             agent: id.to_string(),
             memory_bytes: charge.memory_bytes,
             swap_bytes: charge.swap_bytes,
+            cached_bytes: charge.cached_bytes,
             cpu_time_us,
             rest: rest.into(),
-            rest_seconds: resting.since.elapsed().as_secs(),
-            waiting_seconds: resting.waits_since.map_or(0, |at| at.elapsed().as_secs() + 1),
-            sleep_obstacle: if rest == Rest::Dozing { resting.obstacle } else { String::new() },
+            rest_seconds: state_ms / 1_000,
+            waiting_seconds: if state.waits() { state_ms / 1_000 + 1 } else { 0 },
+            sleep_obstacle: if rest == Rest::Dozing { obstacle } else { String::new() },
         })
     }
 

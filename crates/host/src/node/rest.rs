@@ -1,224 +1,245 @@
-//! The rest of each agent: whether it dozes or sleeps, and who needs it awake.
+//! Drives the table of rest (`fleet_supervision::rest`), which all agents of the node share.
 //!
-//! The agent's task alone changes the [`Phase`]. Every call for the agent holds a [`Visit`], which
-//! keeps the agent from falling asleep, and waits until the agent is awake.
+//! Every call for an agent holds a [`Visit`], which wakes the agent and keeps it awake. One task
+//! gives the table the agents' counters, and freezes the dozers that wait for a permit.
 
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex, Weak},
+    sync::{Arc, Mutex, MutexGuard, Weak},
+    time::Duration,
 };
 
-use fleet_process::{Freezer, MemoryGroup};
+use fleet_process::{Freezer, MemoryGroup, MemoryWatch, ReadAhead, SwapState};
+use fleet_runtime::clock::boot_ms;
+use fleet_supervision::rest::{self, Action, Event, Key, Rules, State, Table, Trim, Usage, View};
 use fleet_types::AgentId;
-use tokio::{sync::watch, time::Instant};
+use tokio::sync::watch;
 
-/// Most memory that a wake is expected to read back, in bytes.
-pub(crate) const WAKE_BYTES_MAX: u64 = 512 << 20;
+use crate::node::memory::Memory;
 
-/// State of rest of an agent.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Phase {
-    /// The agent works, has worked a moment ago, or has no process.
-    Awake,
-    /// The agent runs and has nothing to do.
-    Dozing,
-    /// The host asks the agent to begin no new work.
-    FallingAsleep,
-    /// The agent is frozen.
-    Asleep,
-    /// The agent runs again, and the host asks it to resume.
-    Waking,
+/// The table, with the receivers of its actions.
+struct Driven {
+    table: Table,
+    agents: BTreeMap<Key, (watch::Sender<State>, Arc<ReadAhead>)>,
 }
 
-impl Phase {
-    /// Returns whether the agent can take calls.
-    pub(crate) fn takes_calls(self) -> bool {
-        matches!(self, Self::Awake | Self::Dozing)
+impl Driven {
+    fn carry_out(&self, actions: Vec<Action>) {
+        for action in actions {
+            match action {
+                Action::Publish(key) => {
+                    self.agents[&key].0.send_replace(self.table.view(key, boot_ms()).state);
+                }
+                Action::ReadAhead(key) => {
+                    let pages: Arc<ReadAhead> = self.agents[&key].1.clone();
+                    tokio::task::spawn_blocking(move || pages.read());
+                }
+            }
+        }
     }
 }
 
-/// State of an agent among the agents that come back from swap.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Paging {
-    /// The agent reads little from swap.
-    Quiet,
-    /// The agent has a turn, in which it reads its memory back and works.
-    Reading,
-    /// The agent sleeps on or is frozen for most of the time, until others have done their work.
-    Held,
-}
-
-/// Everything that the node knows about the rest of an agent.
-#[derive(Clone, Debug)]
-pub(crate) struct Resting {
-    pub(crate) phase: Phase,
-    /// Beginning of the phase.
-    pub(crate) since: Instant,
-    /// Time at which the agent last worked, or a visit began or ended.
-    pub(crate) busy_at: Instant,
-    /// Number of open visits.
-    pub(crate) visits: usize,
-    /// True if somebody has needed the agent since it began to fall asleep.
-    pub(crate) is_wanted: bool,
-    /// Reason why an agent that should sleep only dozes; empty if there is none.
-    pub(crate) obstacle: String,
-    /// Memory that the node leaves to the dozing agent, in bytes; none while the agent must keep
-    /// all its memory.
-    pub(crate) floor_bytes: Option<u64>,
-    /// False if the agent would lose messages in the freezes of a crowded node.
-    pub(crate) may_freeze: bool,
-    pub(crate) paging: Paging,
-    /// Time since which the agent has work, and waits for its turn or for its wake.
-    pub(crate) waits_since: Option<Instant>,
+/// The rests of all agents that have a task.
+pub(crate) struct Rests {
+    pub(crate) rules: Rules,
+    /// Read the clock only with this lock, so that the table's time never runs backwards.
+    driven: Mutex<Driven>,
+    by_id: Mutex<BTreeMap<AgentId, Weak<Rest>>>,
 }
 
 /// The rest of one agent, which its task shares with the node.
 pub(crate) struct Rest {
+    pub(crate) key: Key,
     /// The group to which the kernel charges the agent's memory; none without the controller.
     pub(crate) memory: Option<MemoryGroup>,
-    /// Holds the agent while it waits for memory.
-    pub(crate) freezer: Option<Freezer>,
-    state: watch::Sender<Resting>,
+    pub(crate) pages: Arc<ReadAhead>,
+    freezer: Freezer,
+    state: watch::Receiver<State>,
+    process: Mutex<Process>,
+    rests: Arc<Rests>,
+}
+
+/// The facts that an agent's task has about the running process.
+#[derive(Default)]
+pub(crate) struct Process {
+    /// Id of the main process; 0 if there is none.
+    pub(crate) pid: u32,
+    /// Reason why an agent that should sleep only dozes; empty if there is none.
+    pub(crate) obstacle: String,
+    pub(crate) watch: Option<Arc<MemoryWatch>>,
 }
 
 /// A call that needs an agent awake, until this value is dropped.
 pub(crate) struct Visit(Arc<Rest>);
 
+/// Returns how long the main thread of a process could have run but had no processor.
+pub(crate) fn waited_for_processor(pid: u32) -> Option<Duration> {
+    let times: String = std::fs::read_to_string(format!("/proc/{pid}/schedstat")).ok()?;
+    times.split(' ').nth(1)?.parse().ok().map(Duration::from_nanos)
+}
+
 impl Rest {
-    /// Returns the present state.
-    pub(crate) fn now(&self) -> Resting {
-        self.state.borrow().clone()
+    pub(crate) fn state(&self) -> State {
+        *self.state.borrow()
     }
 
-    /// Returns the present phase.
-    pub(crate) fn phase(&self) -> Phase {
-        self.state.borrow().phase
+    pub(crate) fn view(&self) -> View {
+        self.rests.driven().table.view(self.key, boot_ms())
     }
 
-    /// Changes the state.
-    pub(crate) fn change(&self, change: impl FnOnce(&mut Resting)) {
-        self.state.send_modify(|it| {
-            change(it);
-            let waits = it.paging == Paging::Held || it.phase == Phase::Asleep && it.is_wanted;
-            it.waits_since = waits.then(|| it.waits_since.unwrap_or_else(Instant::now));
-        });
+    pub(crate) fn process(&self) -> MutexGuard<'_, Process> {
+        self.process.lock().expect("no holder panics")
     }
 
-    /// Begins a phase, unless the agent is in it.
-    pub(crate) fn enter(&self, phase: Phase) {
-        if self.phase() != phase {
-            self.change(|it| (it.phase, it.since) = (phase, Instant::now()));
+    /// Passes events to the table, with no other event between them.
+    pub(crate) fn on(&self, events: &[Event]) {
+        let driven: &mut Driven = &mut self.rests.driven();
+        for event in events {
+            let actions: Vec<Action> = driven.table.on(self.key, *event, boot_ms());
+            driven.carry_out(actions);
         }
-    }
-
-    /// Begins [`Phase::FallingAsleep`] if the agent still dozes without a visit. Returns whether it
-    /// did.
-    pub(crate) fn close(&self) -> bool {
-        self.state.send_if_modified(|it| {
-            let is_free = it.phase == Phase::Dozing && it.visits == 0 && it.paging == Paging::Quiet;
-            if is_free {
-                (it.phase, it.is_wanted) = (Phase::FallingAsleep, false);
-            }
-            is_free
-        })
     }
 
     /// Begins a visit, which wakes the agent.
     pub(crate) fn visit(self: &Arc<Self>) -> Visit {
-        self.change(|it| {
-            it.visits += 1;
-            it.is_wanted = true;
-            it.busy_at = Instant::now();
-            if it.phase == Phase::Dozing {
-                (it.phase, it.since) = (Phase::Awake, it.busy_at);
-            }
-        });
+        self.on(&[Event::CallBegan]);
         Visit(self.clone())
     }
 
     /// Waits until the state fulfils a condition.
-    pub(crate) async fn until(&self, condition: impl FnMut(&Resting) -> bool) {
-        // The wait fails only without a sender, and this value holds the sender.
-        let _ = self.state.subscribe().wait_for(condition).await;
+    pub(crate) async fn until(&self, condition: impl Fn(State) -> bool) {
+        // The wait fails only without a sender, and the sender lives as long as this value.
+        let _ = self.state.clone().wait_for(|state| condition(*state)).await;
+    }
+
+    /// Reads the agent's counters; none if its control group is gone.
+    fn usage(&self) -> Option<Usage> {
+        let pid: u32 = self.process().pid;
+        let waited: Duration = waited_for_processor(pid).unwrap_or_default();
+        Some(Usage {
+            used_us: self.freezer.group().cpu_time_us()?,
+            waited_us: u64::try_from(waited.as_micros()).ok()?,
+            pages_read: self.memory.as_ref().and_then(MemoryGroup::pages_read).unwrap_or(0),
+        })
+    }
+}
+
+impl Drop for Rest {
+    fn drop(&mut self) {
+        let driven: &mut Driven = &mut self.rests.driven();
+        driven.table.remove(self.key);
+        driven.agents.remove(&self.key);
     }
 }
 
 impl Visit {
     /// Waits until the agent can take the call.
     pub(crate) async fn admitted(&self) {
-        self.0.until(|it| it.phase.takes_calls()).await;
+        self.0.until(State::takes_calls).await;
     }
 }
 
 impl Drop for Visit {
     fn drop(&mut self) {
-        self.0.change(|it| (it.visits, it.busy_at) = (it.visits - 1, Instant::now()));
+        self.0.on(&[Event::CallEnded]);
     }
 }
 
-/// The rests of all agents that have a task.
-#[derive(Default)]
-pub(crate) struct Rests(Mutex<BTreeMap<AgentId, Weak<Rest>>>);
-
 impl Rests {
-    /// Adds an agent that is awake. The agent leaves the table with the returned value.
+    /// Creates the table of a node whose agents doze after `idle_after` without work.
+    pub(crate) fn new(idle_after: Duration, cores: usize) -> Self {
+        let rules: Rules = Rules::new(idle_after.as_millis().try_into().unwrap_or(u64::MAX), cores);
+        let driven: Driven = Driven { table: Table::new(rules), agents: BTreeMap::new() };
+        Self { rules, driven: Mutex::new(driven), by_id: Mutex::default() }
+    }
+
+    fn driven(&self) -> MutexGuard<'_, Driven> {
+        self.driven.lock().expect("no holder panics")
+    }
+
+    fn by_id(&self) -> MutexGuard<'_, BTreeMap<AgentId, Weak<Rest>>> {
+        self.by_id.lock().expect("no holder panics")
+    }
+
+    /// Adds an agent that does not rest yet. The agent leaves the table with the returned value.
     pub(crate) fn add(
-        &self,
+        self: &Arc<Self>,
         id: &AgentId,
         memory: Option<MemoryGroup>,
-        freezer: Option<Freezer>,
+        freezer: Freezer,
     ) -> Arc<Rest> {
-        let now = Instant::now();
-        let state = watch::Sender::new(Resting {
-            phase: Phase::Awake,
-            since: now,
-            busy_at: now,
-            visits: 0,
-            is_wanted: false,
-            obstacle: String::new(),
-            floor_bytes: None,
-            may_freeze: true,
-            paging: Paging::Quiet,
-            waits_since: None,
+        let sender: watch::Sender<State> = watch::Sender::new(State::Off);
+        let key: Key = self.driven().table.add(boot_ms());
+        let rest: Arc<Rest> = Arc::new(Rest {
+            key,
+            memory,
+            pages: Arc::new(ReadAhead::new(freezer.group().clone())),
+            freezer,
+            state: sender.subscribe(),
+            process: Mutex::default(),
+            rests: self.clone(),
         });
-        let rest = Arc::new(Rest { memory, freezer, state });
-        self.0.lock().expect("no holder panics").insert(id.clone(), Arc::downgrade(&rest));
+        self.driven().agents.insert(key, (sender, rest.pages.clone()));
+        self.by_id().insert(id.clone(), Arc::downgrade(&rest));
         rest
     }
 
     /// Returns the rest of an agent.
     pub(crate) fn of(&self, id: &AgentId) -> Option<Arc<Rest>> {
-        self.0.lock().expect("no holder panics").get(id)?.upgrade()
+        self.by_id().get(id)?.upgrade()
     }
 
     /// Returns the rests of all agents.
     pub(crate) fn all(&self) -> Vec<Arc<Rest>> {
-        let mut all = self.0.lock().expect("no holder panics");
+        let all: &mut BTreeMap<AgentId, Weak<Rest>> = &mut self.by_id();
         all.retain(|_, rest| rest.strong_count() > 0);
         all.values().filter_map(Weak::upgrade).collect()
     }
-}
 
-#[cfg(test)]
-mod tests {
-    use futures::FutureExt;
+    /// Gives the table a measurement of the node, and returns the next agent to trim.
+    pub(crate) fn next_trim(&self, memory: rest::Memory) -> Option<Trim> {
+        let table: &mut Table = &mut self.driven().table;
+        table.set_memory(memory);
+        table.next_trim(boot_ms())
+    }
 
-    use super::*;
+    /// Lets the table's time pass, and keeps the agents within their memory limits. Never returns.
+    pub(crate) async fn run(self: Arc<Self>, memory: Arc<Memory>) {
+        let pause: Duration = Duration::from_millis(rest::TICK_MS.min(self.rules.window_ms()));
+        let mut was_crowded: bool = false;
+        loop {
+            tokio::time::sleep(pause).await;
+            let rests: Arc<Self> = self.clone();
+            let swap: SwapState = memory.swap_state();
+            let is_crowded: bool =
+                tokio::task::spawn_blocking(move || rests.tick(swap)).await.unwrap_or_default();
+            if is_crowded && !was_crowded {
+                tracing::info!("many agents come back from rest; they take turns");
+            }
+            was_crowded = is_crowded;
+        }
+    }
 
-    #[test]
-    fn a_visit_either_prevents_the_sleep_or_waits_for_its_end() {
-        let rest = Rests::default().add(&"f/a".parse().unwrap(), None, None);
-        rest.enter(Phase::Dozing);
-        let early = rest.visit();
-        assert!(early.admitted().now_or_never().is_some());
-        rest.enter(Phase::Dozing);
-        assert!(!rest.close());
-
-        drop(early);
-        assert!(rest.close() && !rest.now().is_wanted);
-        let late = rest.visit();
-        assert!(late.admitted().now_or_never().is_none());
-        drop(late);
-        assert!(rest.now().is_wanted, "a caller that gives up has still woken the agent");
+    /// Measures, freezes and thaws the agents. Returns whether an agent waits. This blocks.
+    fn tick(&self, swap: SwapState) -> bool {
+        let all: Vec<Arc<Rest>> = self.all();
+        let measured = all.iter().filter(|rest| rest.view().needs_usage);
+        let usages: BTreeMap<Key, Usage> =
+            measured.filter_map(|rest| Some((rest.key, rest.usage()?))).collect();
+        {
+            let driven: &mut Driven = &mut self.driven();
+            let actions: Vec<Action> = driven.table.tick(&usages, boot_ms());
+            driven.carry_out(actions);
+        }
+        for rest in &all {
+            if !rest.view().is_frozen {
+                rest.freezer.thaw();
+            } else if let Err(error) = rest.freezer.hold() {
+                tracing::debug!(%error, "cannot freeze an agent until its permit");
+            }
+        }
+        let watches = all.iter().filter_map(|rest| rest.process().watch.clone());
+        watches.for_each(|watch| watch.check(swap));
+        all.iter().any(|rest| rest.state().waits())
     }
 }

@@ -5,7 +5,7 @@
 //!
 //! Choice: agents queue for a limited number of slots. A short start takes half a slot, any other
 //! start a whole one. The queue counts in half slots, so that it needs no fractions.
-//! An agent also waits while the node lacks the memory for its start. Wakes have their own queue.
+//! An agent also waits while the node lacks the memory for its start.
 
 use std::{
     cmp::Reverse,
@@ -168,11 +168,6 @@ impl StartQueue {
         Self { slots, file, state: Mutex::new(state) }
     }
 
-    /// Returns the number of slots.
-    pub(crate) fn slots(&self) -> usize {
-        self.slots
-    }
-
     /// Locks the state of the queue.
     fn state(&self) -> MutexGuard<'_, QueueState> {
         self.state.lock().expect("no holder panics")
@@ -276,7 +271,7 @@ impl Ticket {
         self.place
     }
 
-    /// Waits until the agent may start or wake. `cpu_time` returns a counter of the agent's
+    /// Waits until the agent may start. `cpu_time` returns a counter of the agent's
     /// processor time.
     pub(crate) async fn measured_turn(
         mut self,

@@ -6,9 +6,14 @@ use fleet_api::remedy;
 use fleet_control::{auth::pki::VALID, network::ports::in_words};
 use fleet_definition::Runtimes;
 use fleet_guard::{Delegation, Status};
-use fleet_process::{Group, disk_room, disk_use, is_in_memory, lacking, missing_controllers};
-use fleet_proto::convert::api::{HOMES, timestamp};
-use fleet_runtime::{Config, clock};
+use fleet_process::{
+    Group, SwapAreas, disk_room, disk_use, is_in_memory, lacking, missing_controllers, swappiness,
+};
+use fleet_proto::{
+    convert::api::{HOMES, timestamp},
+    node_report::{NO_SWAPPINESS, RAISE_SWAPPINESS},
+};
+use fleet_runtime::{Config, SwapUse, clock};
 use fleet_types::AgentClass;
 
 use super::{Finding, or_ok};
@@ -31,8 +36,10 @@ pub(super) const SET_CLOCK: &str =
 pub async fn examine_machine(config: &Config) -> Vec<Finding> {
     let mut found = vec![settings(config), programs()];
     found.extend(runtimes(config));
+    found.extend(super::browser::snap(Path::new("/")));
     found.extend(kernel());
     found.push(control_groups(config));
+    found.extend(swap(config));
     found.extend(guards(&config.guard_dir));
     found.push(disk("the node's data", &config.data_dir));
     found.push(disk("HOMEs", Path::new(HOMES)));
@@ -112,6 +119,12 @@ fn control_groups(config: &Config) -> Finding {
     let delegation = Delegation::read(&config.guard_dir).filter(|it| it.replaces == config.cgroup);
     let group = delegation.map_or_else(|| root.path().join(&config.cgroup), |it| it.group);
     Finding::ok(CHECK, format!("limit memory and processor time, below {}", group.display()))
+}
+
+fn swap(config: &Config) -> Option<Finding> {
+    let is_wanted: bool = !matches!(config.swap, SwapUse::Off) && SwapAreas::read().bytes > 0;
+    let message: String = format!("the node cannot move idle agents to swap: {NO_SWAPPINESS}");
+    (is_wanted && swappiness() == 0).then(|| Finding::warning("swap", message, RAISE_SWAPPINESS))
 }
 
 /// Reads the status files of the guards. A connection would make a guard drop its daemon.

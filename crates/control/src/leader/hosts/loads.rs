@@ -58,6 +58,7 @@ impl Loads {
                     cpu_millis,
                     cpu_time_ms,
                     swap_bytes: measured.swap_bytes,
+                    cached_bytes: measured.cached_bytes,
                     rest: measured.rest,
                     rest_seconds: measured.rest_seconds,
                     waiting_seconds: measured.waiting_seconds,
