@@ -1,4 +1,4 @@
-"""A model in three formats that calls the tool which the last order of its user names.
+"""A model in four formats that calls the tool which the last order of its user names.
 
 Orders are `[[shell COMMAND]]`, `[[list agents]]`, `[[ask AGENT COMMAND]]` and `[[fail now]]`. The answer has the
 tool's result, and every word like `patch-42` that the conversation has shown to the model.
@@ -12,7 +12,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 ORDER = re.compile(r"\[\[(shell|list|ask|fail) (.*?)\]\]")
 WORD = re.compile(r"\b[a-z]+-42\b")
-TOOLS = {"shell": "[Bb]ash|run_shell_command|exec", "list": ".*fleet.*list_agents", "ask": ".*fleet.*_ask"}
+TOOLS = {"shell": "[Bb]ash|run_shell_command|exec|exec_command", "list": ".*fleet.*list_agents", "ask": ".*fleet.*[_/]ask"}
 
 
 def strings(value):
@@ -23,23 +23,26 @@ def strings(value):
 
 def is_result(message):
     text = json.dumps(message)
-    return message["role"] == "tool" or '"tool_result"' in text or '"functionResponse"' in text
+    if message.get("type") == "function_call_output":
+        return True
+    return message.get("role") == "tool" or '"tool_result"' in text or '"functionResponse"' in text
 
 
 def tool_names(request):
     tools = [it for tool in request.get("tools", []) for it in tool.get("functionDeclarations", [tool])]
-    return [tool.get("function", tool).get("name", "") for tool in tools]
+    in_namespaces = [f"{tool['name']}/{it['name']}" for tool in tools for it in tool.get("tools", [])]
+    return [tool.get("function", tool).get("name", "") for tool in tools] + in_namespaces
 
 
 def decide(request):
     """Returns a text, the name and the arguments of a call, or None for a failure."""
     order, result, words = None, None, set()
-    for message in request.get("messages") or request.get("contents"):
+    for message in request.get("messages") or request.get("contents") or request["input"]:
         text = strings(message)
         words.update(WORD.findall(text))
         if is_result(message):
             result = text
-        elif message["role"] == "user" and ORDER.search(text):
+        elif message.get("role") == "user" and ORDER.search(text):
             order, result = ORDER.findall(text)[-1], None
     kind, rest = order or ("", "")
     if kind == "fail":
@@ -56,6 +59,8 @@ def decide(request):
         "ask": {"agent": agent, "text": f"[[shell {command}]]"},
     }
     name = next((name for name in names if re.fullmatch(TOOLS[kind], name)), None)
+    if name in ("exec", "exec_command") and kind == "shell":
+        return name, {"command" if name == "exec" else "cmd": rest}
     return (name, arguments[kind]) if name else f"no such tool among {names}"
 
 
@@ -97,6 +102,21 @@ def openai(answer):
     ]
 
 
+def responses(answer):
+    if isinstance(answer, str):
+        item = {"type": "message", "role": "assistant", "content": [{"type": "output_text", "text": answer}]}
+    else:
+        namespace, _, name = answer[0].rpartition("/")
+        item = {"type": "function_call", "call_id": uuid.uuid4().hex, "namespace": namespace or None, "name": name}
+        item["arguments"] = json.dumps(answer[1])
+    usage = {"input_tokens": 9, "output_tokens": 1, "total_tokens": 10}
+    return [
+        {"type": "response.created", "response": {"id": "1"}},
+        {"type": "response.output_item.done", "item": item},
+        {"type": "response.completed", "response": {"id": "1", "usage": usage}},
+    ]
+
+
 def event(piece):
     name = f"event: {piece['type']}\n" if "type" in piece else ""
     return f"{name}data: {json.dumps(piece)}\n\n"
@@ -123,7 +143,8 @@ class Model(BaseHTTPRequestHandler):
             error = {"type": "invalid_request_error", "code": 400, "message": "the model declines"}
             self.answer(400, "application/json", json.dumps({"type": "error", "error": error}))
             return
-        shape = anthropic if "/messages" in self.path else openai if "/chat/" in self.path else gemini
+        shapes = {"/messages": anthropic, "/chat/": openai, "/responses": responses}
+        shape = next((shape for part, shape in shapes.items() if part in self.path), gemini)
         events = "".join(map(event, shape(answer)))
         self.answer(200, "text/event-stream", events + ("data: [DONE]\n\n" if shape is openai else ""))
 

@@ -16,6 +16,8 @@ import { request as post } from "node:https";
 import { text as readText } from "node:stream/consumers";
 import { setTimeout as sleep } from "node:timers/promises";
 
+import { readParameters } from "./bot-parameters.mjs";
+
 const [host, port, certificate, ...nodes] = process.argv.slice(2);
 const ca = readFileSync(certificate);
 const PATIENCE_MS = 240_000;
@@ -100,7 +102,9 @@ function call(bot, method, parameters) {
     case "getMe":
       return { ...BOT, id: bot.id };
     case "setWebhook":
-      bot.webhook = parameters;
+    case "deleteWebhook":
+      bot.webhook = { url: "", ...parameters };
+      if (parameters.drop_pending_updates) bot.updates = [];
       return true;
     case "getWebhookInfo":
       return { url: bot.webhook.url, has_custom_certificate: false, pending_update_count: 0 };
@@ -115,7 +119,9 @@ function call(bot, method, parameters) {
 }
 
 // Returns the status and the body of the answer to a request.
-async function answer(url, body) {
+async function answer(request) {
+  const { url } = request;
+  const body = url.startsWith("/bot") ? "" : await readText(request).catch(() => "");
   if (url === "/customer") return [200, await ask(botOf(String(BOT.id)), body, Infinity)];
   if (url.startsWith("/customer/")) return [200, await ask(botOf(url.split("/")[2]), body, 1)];
   if (url === "/dials") return [200, String(dials)];
@@ -125,15 +131,16 @@ async function answer(url, body) {
   }
   const [, token = "", method] = /^\/bot([^/]+)\/(\w+)/.exec(url) ?? [];
   const refusal = (code, description) => [code, JSON.stringify({ ok: false, error_code: code, description })];
-  console.log(new Date().toISOString(), method, method === "sendMessage" ? body : "");
+  const parameters = await readParameters(request).catch(() => undefined);
+  console.log(new Date().toISOString(), method, method === "sendMessage" ? JSON.stringify(parameters) : "");
   if (isDown) return refusal(502, "Bad Gateway");
   if (!token.endsWith("good")) return refusal(401, "Unauthorized");
-  const parameters = body.startsWith("{") ? JSON.parse(body) : {};
+  if (!parameters) return refusal(400, "Bad Request");
   return [200, JSON.stringify({ ok: true, result: await call(botOf(token.split(":")[0]), method, parameters) })];
 }
 
 const server = createServer(async (request, response) => {
-  const [status, body] = await answer(request.url, await readText(request).catch(() => ""));
+  const [status, body] = await answer(request);
   response.writeHead(status, { "content-type": "application/json" }).end(body);
 });
 server.on("upgrade", (_request, socket) => {

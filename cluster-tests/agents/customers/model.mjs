@@ -4,12 +4,9 @@
 import { setTimeout as sleep } from "node:timers/promises";
 
 import { TROUBLES } from "./troubles.mjs";
-import { report } from "./wire.mjs";
+import { report, settings } from "./wire.mjs";
 
 /** @typedef {{role: string, content: string | {text?: string}[] | null}} Entry */
-
-/** Length of a turn, which is long enough for a fault to hit the turn. */
-const THINKING_MS = 3000;
 
 /**
  * Returns the different numbers that a pattern finds in the entries of one role.
@@ -28,7 +25,9 @@ function reply(entries) {
   // A recall answers no earlier message, so that a dropped turn stays unanswered.
   if (recall) return [`A${recall}`, ...asked.map((number) => `R${number}`)].join(" ");
   const answered = numbers(entries, "assistant", /\bA(\d+)\b/g);
-  const open = asked.filter((number) => !answered.includes(number));
+  // A gateway that has stored an answer, but may not have sent the answer, asks again.
+  const repeated = numbers(entries.slice(-1), "user", /^Q(\d+) C\d/g);
+  const open = asked.filter((number) => !answered.includes(number) || repeated.includes(number));
   return open.map((number) => `A${number}`).join(" ") || "NO_REPLY";
 }
 
@@ -43,7 +42,7 @@ export async function complete(_path, { messages, model, stream }, response) {
     response.end(JSON.stringify({ id: "reply", object: "chat.completion", model, choices, usage }));
     return;
   }
-  await sleep(THINKING_MS);
+  await sleep(settings.thinkingMs);
   const chunks = [
     { choices: [{ index: 0, delta: { role: "assistant", content } }] },
     { choices: [{ index: 0, delta: {}, finish_reason: "stop" }], usage },

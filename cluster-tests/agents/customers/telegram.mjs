@@ -9,7 +9,7 @@ import { acknowledge, inOrder, post, report } from "./wire.mjs";
 /**
  * @typedef {import("./wire.mjs").Message} Message
  * @typedef {{number: number, update: {update_id: number}, delivered?: number}} Pending
- * @typedef {{channel: string, lastUpdate: number, pending: Set<Pending>,
+ * @typedef {{channel: string, lastUpdate: number, pending: Set<Pending>, isRevoked?: boolean,
  *   webhook?: {url: string, secret_token?: string}, endPoll?: (cause: string) => void}} Bot
  * @typedef {{ok: boolean, result?: unknown, error_code?: number, description?: string}} Result
  */
@@ -86,7 +86,7 @@ function giveUp(bot, pending) {
 export function sendUpdate(message) {
   const bot = botOf(message.channel);
   const pending = enqueue(bot, message);
-  if (message.channel === "polling") bot.endPoll?.("update");
+  if (message.channel.startsWith("polling")) bot.endPoll?.("update");
   else inOrder(message, () => push(bot, pending, WEBHOOK_PAUSES_S, WEBHOOK_TIMEOUT_MS));
 }
 
@@ -97,6 +97,15 @@ export function sendUpdate(message) {
 export function sendOnce(message) {
   const bot = botOf(message.channel);
   return push(bot, enqueue(bot, message), [0], SINGLE_ATTEMPT_TIMEOUT_MS);
+}
+
+/**
+ * Refuses the token of a bot from now on.
+ * @type {(channel: string) => void}
+ */
+export function revoke(channel) {
+  botOf(channel).isRevoked = true;
+  botOf(channel).endPoll?.("revoked");
 }
 
 /** @type {(bot: Bot, parameters: Record<string, number>) => Promise<Result>} */
@@ -124,6 +133,7 @@ async function getUpdates(bot, { offset = 0, limit = 100, timeout = 0 }) {
 function call(bot, method, parameters) {
   const { channel } = bot;
   const customer = Number(parameters.chat_id);
+  if (bot.isRevoked) return { ok: false, error_code: 401, description: "Unauthorized" };
   switch (method) {
     case "getUpdates":
       return getUpdates(bot, parameters);
@@ -150,7 +160,7 @@ function call(bot, method, parameters) {
 
 /** @type {import("./wire.mjs").Handler} */
 export async function answerBot(path, parameters, response) {
-  const [, channel, method] = /^\/bot\d+:(\w+)\/(\w+)/.exec(path);
+  const [, channel, method] = /^\/bot\d+:(\w+)\/(\w+)/.exec(decodeURIComponent(path));
   const result = await call(botOf(channel), method, parameters);
   response.writeHead(result.error_code ?? 200, { "content-type": "application/json" });
   response.end(JSON.stringify(result));

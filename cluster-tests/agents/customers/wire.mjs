@@ -1,12 +1,16 @@
 // Connects the stand-ins with the cluster and with the judge.
 import { once } from "node:events";
+import { readFileSync } from "node:fs";
 import { createServer } from "node:http";
 import { request } from "node:https";
 import { text as readText } from "node:stream/consumers";
-import { createSecureContext } from "node:tls";
+import { createSecureContext, TLSSocket } from "node:tls";
+
+import { readParameters } from "../../../scripts/lib/bot-parameters.mjs";
 
 /**
- * @typedef {{nodes: string[], certificate: string, token: string}} Settings
+ * @typedef {{nodes: string[], certificate: string, token: string, thinkingMs: number}} Settings
+ *   By default, the model thinks long enough for a fault to hit the turn.
  * @typedef {{channel: string, customer: number, number: number, text: string}} Message
  * @typedef {{status: number, headers: object, body: string, began: number}} Response
  *   The status is 0 without a complete response, and the body then names the error.
@@ -22,7 +26,7 @@ const CONNECT_TIMEOUT_MS = 1000;
 const KEEPALIVE_MS = 5000;
 
 /** @type {Settings} */
-export const settings = { nodes: [], certificate: "", token: "" };
+export const settings = { nodes: [], certificate: "", token: "", thinkingMs: 3000 };
 /** @type {Map<string, Promise<void>>} */
 const queues = new Map();
 /** @type {import("node:tls").SecureContext | undefined} */
@@ -60,15 +64,15 @@ export function inOrder({ channel, customer }, deliver) {
 }
 
 /**
- * Answers requests that have JSON bodies.
+ * Answers requests that have JSON or forms.
  * @param {number} port
  * @param {Handler} handle
- * @returns {Promise<void>}
+ * @returns {Promise<import("node:http").Server>}
  */
 export async function serve(port, handle) {
   const server = createServer(async (incoming, response) => {
     try {
-      await handle(incoming.url, JSON.parse((await readText(incoming)) || "{}"), response);
+      await handle(incoming.url, await readParameters(incoming), response);
     } catch (error) {
       report("bad request", { port, error: String(error) });
       response.destroy();
@@ -77,6 +81,21 @@ export async function serve(port, handle) {
   // A bot keeps its connection between two polls.
   server.keepAliveTimeout = 75_000;
   await once(server.listen(port, OWN_ADDRESS), "listening");
+  return server;
+}
+
+/**
+ * Lets a server also be a proxy, whose tunnels all end at the server itself.
+ * @param {import("node:http").Server} server
+ * @param {string} identity file with the key and the certificate that clients expect in the tunnel
+ * @returns {void}
+ */
+export function endTunnels(server, identity) {
+  server.on("connect", (_request, socket) => {
+    const pem = readFileSync(identity);
+    socket.on("error", () => socket.destroy()).write("HTTP/1.1 200 OK\r\n\r\n");
+    server.emit("connection", new TLSSocket(socket, { isServer: true, key: pem, cert: pem }));
+  });
 }
 
 /**

@@ -1,8 +1,9 @@
 // The world outside the cluster in `cargo xtask chaos --customers`: Telegram, model providers,
 // the customers of the HTTP entry, and a sender of webhooks that never repeats.
 //
-// Input and output are JSON lines. The first line of the input has the `Settings`, and each further
-// line is a `Message` to send, or `{"isFailing"}` for the first provider. The judge counts these
+// Input and output are JSON lines. A line of the input is a `Message` to send, `{"isFailing"}` for
+// the first provider, `{"revoke"}` with the channel of a bot, or some `Settings`. The argument is a
+// file with Telegram's key and certificate, for bots that need a proxy. The judge counts these
 // reports, and only logs the others:
 //
 //   {"kind": "acknowledged", "number", "ms"}           the sender has forgotten the message
@@ -13,8 +14,8 @@ import { createInterface } from "node:readline";
 import { setTimeout as sleep } from "node:timers/promises";
 
 import { complete, completeOrFail, setFailing } from "./model.mjs";
-import { answerBot, sendOnce, sendUpdate } from "./telegram.mjs";
-import { acknowledge, inOrder, post, report, serve, settings } from "./wire.mjs";
+import { answerBot, revoke, sendOnce, sendUpdate } from "./telegram.mjs";
+import { acknowledge, endTunnels, inOrder, post, report, serve, settings } from "./wire.mjs";
 
 /** @typedef {import("./wire.mjs").Message} Message */
 
@@ -69,14 +70,16 @@ const SENDERS = {
   stored: sendOnce,
 };
 
-await serve(TELEGRAM_PORT, answerBot);
+endTunnels(await serve(TELEGRAM_PORT, answerBot), process.argv[2]);
 await serve(MODEL_PORT, completeOrFail);
 await serve(SPARE_MODEL_PORT, complete);
 report("listening", {});
 for await (const line of createInterface({ input: process.stdin })) {
   const order = JSON.parse(line);
-  if (order.nodes) Object.assign(settings, order);
+  // A number after the channel names one of several bots.
+  if (order.channel) SENDERS[order.channel.replace(/\d+$/, "")](order);
   else if ("isFailing" in order) setFailing(order.isFailing);
-  else SENDERS[order.channel](order);
+  else if (order.revoke) revoke(order.revoke);
+  else Object.assign(settings, order);
 }
 process.exit(0);

@@ -9,9 +9,10 @@ use cluster_tests::{Cluster, host_of, until};
 use super::moving_in::Installation;
 use crate::models::{KEY, URL, bring, shell};
 
-const RUNTIMES: [&str; 4] = ["claude-code", "gemini-cli", "qwen-code", "kilo"];
+const RUNTIMES: [&str; 6] = ["claude-code", "codex", "gemini-cli", "qwen-code", "kilo", "nanobot"];
 /// Succeeds if the settings of a program name the MCP server.
-const HAS_SERVER: &str = "grep -qs $FLEET_URL/mcp .*/settings.json .config/kilo/kilo.json";
+const HAS_SERVER: &str =
+    "grep -qs $FLEET_URL/mcp .*/settings.json .*/config.* .config/kilo/kilo.json";
 
 /// A cluster with the programs, and the model of `agents/tool_model.py` beside the hosts.
 struct Workshop {
@@ -104,9 +105,15 @@ fn works(runtime: &str, api: &str) {
     let said = submit(&format!("/clear [[shell {}]]", printing("task")));
     assert!(said.out.contains("seen: task-42;"), "{said:?}");
     let said = submit("[[fail now]]");
+    // nanobot keeps the provider's words to its log, and has no runner that notices a lost session.
+    if runtime == "nanobot" {
+        assert!(said.code != 0 && said.err.contains("provider"), "{said:?}");
+        return;
+    }
     assert!(said.code != 0 && said.err.contains("the model declines"), "{said:?}");
 
-    let forget = "rm -rf .claude/projects .gemini/tmp .qwen/projects .local/share/kilo";
+    let forget =
+        "rm -rf .claude/projects .gemini/tmp .qwen/projects .local/share/kilo .codex/sessions";
     assert_eq!(shell(cluster, "f/a", forget).code, 0);
     assert_has(&send("hello"), &["The session main was lost", "seen: ;"]);
 }
@@ -114,6 +121,21 @@ fn works(runtime: &str, api: &str) {
 #[test]
 fn claude_code_works() {
     works("claude-code", "anthropic");
+}
+
+#[test]
+fn codex_works() {
+    works("codex", "openai");
+}
+
+#[test]
+fn nanobot_works_with_openai() {
+    works("nanobot", "openai");
+}
+
+#[test]
+fn nanobot_works_with_anthropic() {
+    works("nanobot", "anthropic");
 }
 
 #[test]

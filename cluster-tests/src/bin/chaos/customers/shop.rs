@@ -2,11 +2,11 @@
 //!
 //! A further runtime needs a variant of [`Runtime`] and a manifest in `agents/customers`.
 
-use std::{env, fs, path::PathBuf, process::Command, sync::Arc, time::Duration};
+use std::{fs, path::PathBuf, sync::Arc, time::Duration};
 
 use anyhow::{Context, Result, ensure};
 use clap::ValueEnum;
-use cluster_tests::{Cluster, Said, read_checkout};
+use cluster_tests::{Cluster, Said, nanobots, read_checkout};
 use rcgen::{CertifiedKey, KeyPair};
 use serde_json::{Value, json};
 
@@ -18,6 +18,8 @@ pub enum Runtime {
     Cheap,
     /// Real gateways, from the installation that FLEET_OPENCLAW names
     Openclaw,
+    /// Real nanobots, from the folder of installations that FLEET_RUNTIMES names
+    Nanobot,
 }
 
 /// The properties of a runtime on which a run depends.
@@ -56,6 +58,11 @@ impl Runtime {
                 usual_wait: Duration::from_secs(20),
                 healing: Duration::from_secs(900),
             },
+            Self::Nanobot => Traits {
+                manifest: "nanobot.yaml",
+                healing: Duration::from_secs(240),
+                ..Self::Openclaw.traits()
+            },
         }
     }
 
@@ -67,15 +74,9 @@ impl Runtime {
                 fs::write(cluster.shared().join("bot.py"), program)?;
                 Ok(String::new())
             }
+            Self::Nanobot => nanobots::install(cluster),
             Self::Openclaw => {
-                let source: String = env::var("FLEET_OPENCLAW")
-                    .context("set FLEET_OPENCLAW to the folder with node and node_modules")?;
-                let folder: PathBuf = cluster.shared().join("openclaw");
-                fs::create_dir(&folder)?;
-                // The cluster unmounts everything in its folder when it is dropped.
-                let mut mount: Command = Command::new("mount");
-                mount.args(["-o", "bind,ro", &source]).arg(&folder);
-                ensure!(mount.status()?.success(), "FLEET_OPENCLAW: cannot mount {source}");
+                let folder: PathBuf = nanobots::mount(cluster, "FLEET_OPENCLAW")?;
                 let node: PathBuf = folder.join("node");
                 let package: PathBuf = folder.join("node_modules/openclaw");
                 Ok(format!("[runtime_variables]\nnode = {node:?}\nopenclaw = {package:?}\n"))

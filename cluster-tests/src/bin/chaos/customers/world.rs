@@ -4,15 +4,15 @@
 
 use std::{
     io::{BufRead, BufReader, Write},
-    process::{Child, ChildStdin, ChildStdout, Stdio},
+    process::{Child, ChildStdin, ChildStdout},
     sync::{Arc, Mutex, MutexGuard, Weak},
     thread,
     time::{Duration, Instant},
 };
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use clap::ValueEnum;
-use cluster_tests::{Cluster, checkout};
+use cluster_tests::{Cluster, nanobots::start_world};
 use fleet_proto::v1::{ClusterStatus, Problem, problem::Severity};
 use serde_json::{Value, json};
 
@@ -44,18 +44,9 @@ fn concerns(problem: &Problem, channel: Channel) -> bool {
 impl World {
     /// Starts the stand-ins, and waits until they listen.
     pub fn start(cluster: &Cluster, settings: &Value) -> Result<Arc<Self>> {
-        let mut child: Child = cluster
-            .command_at_switch("node")
-            .arg(checkout("cluster-tests/agents/customers/world.mjs"))
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .spawn()
-            .context("the stand-ins need Node.js: install the package nodejs")?;
-        let mut orders: ChildStdin = child.stdin.take().context("no input")?;
-        let mut reports: BufReader<ChildStdout> =
-            BufReader::new(child.stdout.take().context("no output")?);
+        let (mut child, mut orders, reports): (Child, ChildStdin, BufReader<ChildStdout>) =
+            start_world(cluster)?;
         writeln!(orders, "{settings}")?;
-        ensure!(reports.read_line(&mut String::new())? > 0, "the stand-ins have not started");
         let world: Arc<Self> = Arc::new(Self {
             began: Instant::now(),
             record: Mutex::default(),

@@ -1,0 +1,54 @@
+# The nanobots of `cargo xtask chaos --customers`. Each agent has the name of its channel, and so
+# has the secret with its bot's token. nanobot knows only Telegram's real name, so the stand-in is
+# its proxy.
+fleets:
+  shop:
+    secrets: [signature, polling, webhook, stored]
+    agents:
+      chat: { runtime: nanobot, model: main/judge }
+      polling:
+        runtime: nanobot
+        model: main/judge
+        environment: &environment { SSL_CERT_FILE: $SHARED/roots.pem }
+        secret_environment: { BOT_TOKEN: polling }
+        config:
+          channels:
+            telegram:
+              enabled: true
+              proxy: http://10.87.0.254:8087
+              token: ${BOT_TOKEN}
+              allowFrom: ["*"]
+              streaming: false
+      webhook:
+        runtime: nanobot
+        model: main/judge
+        environment: *environment
+        secret_environment: { BOT_TOKEN: webhook, SIGNATURE: signature }
+        config:
+          channels:
+            telegram:
+              enabled: true
+              proxy: http://10.87.0.254:8087
+              token: ${BOT_TOKEN}
+              allowFrom: ["*"]
+              streaming: false
+              mode: webhook
+              webhookUrl: https://10.87.0.1:8443/a/shop/webhook/telegram
+              webhookSecretToken: ${SIGNATURE}
+      stored:
+        runtime: nanobot
+        model: main/judge
+        stored_paths: [/telegram]
+        environment: *environment
+        secret_environment: { BOT_TOKEN: stored, SIGNATURE: signature }
+        config:
+          channels:
+            telegram:
+              enabled: true
+              proxy: http://10.87.0.254:8087
+              token: ${BOT_TOKEN}
+              allowFrom: ["*"]
+              streaming: false
+              mode: webhook
+              webhookUrl: https://10.87.0.1:8443/a/shop/stored/telegram
+              webhookSecretToken: ${SIGNATURE}

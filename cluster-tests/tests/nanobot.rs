@@ -1,0 +1,41 @@
+//! A real nanobot, from the installation that `scripts/test` makes in `FLEET_RUNTIMES`.
+
+use anyhow::Result;
+use cluster_tests::{
+    nanobots::{Nanobots, agent},
+    until,
+};
+use serde_json::json;
+
+#[test]
+fn a_turn_survives_its_node_and_a_revoked_token_is_named() -> Result<()> {
+    let mut bots = Nanobots::start()?;
+    let name = agent(0);
+    bots.grow(1)?;
+    bots.ask(&[0])?;
+    assert_eq!(bots.cluster.ok(&["agent", "send", &name, "Q70 C1"]).trim(), "A70");
+    let task = bots.cluster.ok(&["task", "submit", &name, "--wait", "Q71 C1 recall"]);
+    assert_eq!(task.trim(), "A71 R71");
+
+    // Telegram forgets the message while the model still thinks.
+    bots.order(&json!({"thinkingMs": 600_000}))?;
+    let number = bots.send(0)?;
+    bots.await_report(|it| it["kind"] == "acknowledged" && it["number"] == number)?;
+    bots.kill(bots.node_of(0));
+    bots.order(&json!({"thinkingMs": 0}))?;
+    bots.await_answers()?;
+    let recalled = bots.cluster.ok(&["agent", "send", &name, "Q72 C1 recall"]);
+    assert_eq!(recalled.trim(), "A72 R70 R72");
+    until(30, "an empty inbox", || {
+        let find = ["agent", "exec", "-n", &name, "--", "find", ".nanobot/inbox", "-type", "f"];
+        bots.cluster.ok(&find).is_empty().then_some(())
+    });
+
+    bots.order(&json!({"revoke": "polling0"}))?;
+    let status = until(90, "the failing channel", || {
+        Some(bots.cluster.cli(&["status"]).out).filter(|it| it.contains("Unauthorized"))
+    });
+    let log = bots.cluster.ok(&["agent", "logs", &name, "--lines", "2000"]);
+    assert!(!format!("{status}{log}").contains("1000:polling0"), "{status}{log}");
+    Ok(())
+}
