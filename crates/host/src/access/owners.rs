@@ -105,7 +105,7 @@ impl Dialog {
         }
     }
 
-    /// Waits for a copy of the HOME, so that the loss of this node does not undo a reported success.
+    /// Waits for a copy of the HOME, so that the loss of this node undoes no reported success.
     async fn await_copy(&self) -> Result<(), Status> {
         let Target { id, assignment, .. } = &self.target;
         if CopyBarrier::new(&self.host, id, assignment).pass().await == Outcome::Lost {

@@ -47,7 +47,7 @@ fn predicted(filter: u8, left: u8, above: u8, corner: u8) -> Option<u8> {
     }
 }
 
-/// Returns the rows of an image, with true for each dark pixel. The first sample of a pixel decides.
+/// Returns the rows of an image, with true for each pixel whose first sample is dark.
 fn dark_pixels(png: &[u8]) -> Option<Vec<Vec<bool>>> {
     let (header, chunks): (&[u8; 17], &[u8]) = png.strip_prefix(START)?.split_first_chunk()?;
     let width: usize = number(header).filter(|it| *it <= SIDE_MAX)?;

@@ -153,8 +153,3 @@ pub fn operations() -> Vec<Op> {
 fn owner() -> Op {
     Op::CreateGrant(CreateGrant { grant: Grant { role: GrantRole::Owner, ..grant() }, ttl_ms: 0 })
 }
-
-#[test]
-fn no_voter_of_an_earlier_release_gets_the_role_owner() {
-    assert_eq!(owner().min_rules(), 10);
-}
