@@ -1,8 +1,9 @@
 // The screen of one agent.
 
-import { cluster, read } from "./cluster.js";
+import { cluster } from "./cluster.js";
 import { command, count, duration, element, facts, refill, section, since, size } from "./dom.js";
 import { eventList, lookOf, nodeLink, problemList, square, takeoverChart } from "./parts.js";
+import { read } from "./server.js";
 
 function channels({ channels }) {
   const describe = ({ name, state, message }) => {
@@ -43,7 +44,9 @@ function restOf({ load, sleepObstacle }) {
 function factsOf(details) {
   const { agent, runtime, model, usage } = details;
   const { load } = agent;
+  const [, fleet] = agent.name.split("/");
   return facts([
+    ["Fleet", element("a", { href: `#fleets/${fleet}` }, fleet)],
     ["Runtime", `${runtime} ${agent.runningVersion}`.trim() + `, ${details.class}`],
     ["Channels", channels(agent)],
     ["Rest", restOf(agent)],

@@ -1,9 +1,9 @@
 // Follows the stream of the cluster's changes, and holds the picture that all screens show.
 
+import { Refusal, session, stream } from "./server.js";
+
 const HAPPENINGS_MAX = 50;
 const RETRY_MS = 500;
-// The leader sends a line every second, and the server of the page gives up after three.
-const SILENCE_MAX_MS = 15000;
 
 export const cluster = {
   status: null,
@@ -17,29 +17,6 @@ export const cluster = {
   heard: 0,
   failure: "",
 };
-
-export class Refusal extends Error {
-  constructor(status, message) {
-    super(message);
-    this.status = status;
-  }
-}
-
-async function request(path, options = {}, ticket = localStorage.getItem("session")) {
-  const headers = ticket ? { authorization: `Bearer ${ticket}` } : {};
-  const answer = await fetch(path, { ...options, headers });
-  if (!answer.ok) throw new Refusal(answer.status, await answer.text());
-  return answer;
-}
-
-export async function logIn(code) {
-  const { session } = await (await request("login", { method: "POST" }, code)).json();
-  if (session) localStorage.setItem("session", session);
-}
-
-export async function read(kind, name) {
-  return (await request(`data/${kind}/${name}`)).json();
-}
 
 // Returns "shop/support" for "fleets/shop/agents/support".
 export function agentName(resource) {
@@ -76,28 +53,13 @@ function apply(responses) {
   return changed;
 }
 
-async function* responses(token) {
-  const abort = new AbortController();
-  let timer = setTimeout(() => abort.abort(), 2 * SILENCE_MAX_MS);
-  const answer = await request(`data/changes/${token}`, { signal: abort.signal });
-  const reader = answer.body.pipeThrough(new TextDecoderStream()).getReader();
-  let rest = "";
-  for (let part = await reader.read(); !part.done; part = await reader.read()) {
-    clearTimeout(timer);
-    timer = setTimeout(() => abort.abort(), SILENCE_MAX_MS);
-    const lines = (rest + part.value).split("\n");
-    rest = lines.pop();
-    yield* lines.map((line) => JSON.parse(line));
-  }
-}
-
 // Calls `show` after each change and each failure. Returns when the browser must log in.
 export async function follow(show) {
   let token = "";
   for (;;) {
     let moment = [];
     try {
-      for await (const response of responses(token)) {
+      for await (const response of stream(`data/changes/${token}`, session.signal)) {
         moment.push(response);
         if (!response.resumeToken) continue;
         token = response.resumeToken;
@@ -106,7 +68,7 @@ export async function follow(show) {
       }
       cluster.failure ||= "The page keeps trying. To see why, run: fleet-cluster status";
     } catch (error) {
-      if (error.status === 401) return;
+      if (session.signal.aborted) return;
       cluster.failure = error instanceof Refusal ? error.message : "The command fleet-cluster web does not answer.";
     }
     show([]);

@@ -78,3 +78,33 @@ export function facts(pairs) {
 export function section(title, ...children) {
   return element("section", element("h2", title), ...children);
 }
+
+/** @type {(text: string, work: () => unknown, isMain?: boolean) => HTMLElement} The button ignores clicks during its work. */
+export function button(text, work, isMain = false) {
+  const made = element(isMain ? "button.action.main" : "button.action", { type: "button" }, text);
+  made.addEventListener("click", async () => {
+    if (made.hasAttribute("aria-disabled")) return;
+    made.setAttribute("aria-disabled", "true");
+    try {
+      await work();
+    } finally {
+      made.removeAttribute("aria-disabled");
+    }
+  });
+  return made;
+}
+
+/** @type {(title: string, content: HTMLElement, ...buttons: HTMLElement[]) => HTMLDialogElement} */
+export function openDialog(title, content, ...buttons) {
+  const dialog = element("dialog", { "aria-label": title }, element("h2", title), content, element("div.actions", buttons));
+  dialog.addEventListener("close", () => dialog.remove());
+  document.body.append(dialog);
+  dialog.showModal();
+  return dialog;
+}
+
+/** @type {(question: string, effect: string, consent: string) => Promise<boolean>} */
+export function askFirst(question, effect, consent) {
+  const dialog = openDialog(question, element("p", effect), button("Cancel", () => dialog.close()), button(consent, () => dialog.close("yes"), true));
+  return new Promise((resume) => dialog.addEventListener("close", () => resume(dialog.returnValue === "yes")));
+}

@@ -1,20 +1,42 @@
 // Logs the browser in, chooses the screen by the address, and shows whether the picture is live.
 
 import { agentScreen } from "./agent.js";
-import { cluster, follow, logIn, nodeOf } from "./cluster.js";
+import { cluster, follow, nodeOf } from "./cluster.js";
 import { clock, command, element, refill, showAges } from "./dom.js";
+import { fleetScreen, fleetsScreen } from "./fleet.js";
+import { memberScreen } from "./member.js";
 import { nodeScreen } from "./node.js";
 import { nowScreen, problemsScreen, searchScreen, verdict } from "./now.js";
+import { explain, logIn, logOut, pause, read, session, visitor } from "./server.js";
 import { explainSilences, showSilence } from "./silence.js";
 
 // Pause between two readings of what the stream lacks, such as a log.
 const POLL_MS = 3000;
+// Pause between two renewals of the session.
+const RENEW_MS = 3600000;
+const LINK = /^#(login|grant)\/(.*)/;
 const IS_PUBLIC = location.protocol === "https:";
 
 const main = document.querySelector("main");
 const search = document.querySelector("#search");
 const outage = document.querySelector("#outage");
+const fleets = document.querySelector("#all-fleets");
+const leave = document.querySelector("#leave");
 let current = null;
+let isLoggedIn = false;
+/** @type {AbortController} Aborts when the visitor leaves the current screen. */
+let left = new AbortController();
+
+/** @type {(place: string) => import("./fleet.js").View | null} Returns null for a screen of the cluster. */
+function fleetScreenOf(place) {
+  if (/^fleets\/[a-z0-9-]+\/agents\/[a-z0-9-]+$/.test(place)) return memberScreen(place, left.signal);
+  if (/^fleets\/[a-z0-9-]+$/.test(place)) return fleetScreen(place);
+  if (place === "fleets") return fleetsScreen();
+  if (visitor.seesCluster) return null;
+  const [, fleet, agent] = place.match(/^agents\/([a-z0-9-]+)\/([a-z0-9-]+)$/) ?? [];
+  if (agent) return memberScreen(`fleets/${fleet}/agents/${agent}`, left.signal);
+  return visitor.fleets.length === 1 ? fleetScreen(`fleets/${visitor.fleets[0]}`) : fleetsScreen();
+}
 
 function screenOf(place) {
   if (/^agents\/[a-z0-9-]+\/[a-z0-9-]+$/.test(place)) return agentScreen(place.slice("agents/".length));
@@ -27,18 +49,33 @@ function screenOf(place) {
 
 async function keepPolling(view) {
   while (view === current && view.poll) {
-    // The stream reports a lost connection, and the next reading repairs the rest.
-    if (!document.hidden) await view.poll().catch(() => {});
+    // On a screen of the cluster, the stream reports a lost connection.
+    if (!document.hidden) await view.poll().catch((error) => view.fail?.(explain(error)));
     showAges(cluster.now);
-    await new Promise((resume) => setTimeout(resume, POLL_MS));
+    await new Promise((resume) => {
+      setTimeout(resume, POLL_MS);
+      if (view === current) document.onvisibilitychange = resume;
+    });
   }
 }
 
+/** @type {() => void} Ends the streams and the dialog of the current screen. */
+function leaveScreen() {
+  current = null;
+  left.abort();
+  left = new AbortController();
+  document.querySelector("dialog")?.close();
+}
+
 function navigate() {
-  if (location.hash.startsWith("#login/")) return location.reload();
-  if (!cluster.status) return;
-  current = screenOf(location.hash.slice(1));
-  current.update(null);
+  if (LINK.test(location.hash)) return location.reload();
+  if (!isLoggedIn) return;
+  leaveScreen();
+  const place = location.hash.slice(1);
+  current = fleetScreenOf(place) ?? (cluster.status && screenOf(place));
+  if (!current) return;
+  if (current.title) document.title = `${current.title} · fleet-cluster`;
+  current.update?.(null);
   main.replaceChildren(current.screen);
   showAges(cluster.now);
   scrollTo(0, 0);
@@ -52,18 +89,19 @@ function show(changed) {
   refill(outage, `${silence} ${failure}`);
   document.body.classList.toggle("stale", Boolean(failure));
   refill(document.querySelector("#connection"), !failure && `live from ${nodeOf(status.leader)?.displayName}`);
-  document.title = `${failure ? "No answer" : verdict()} · fleet-cluster`;
+  document.title = `${failure ? "No answer" : current?.title ?? verdict()} · fleet-cluster`;
   showSilence();
   if (!current) return navigate();
-  current.update(changed);
+  current.update?.(changed);
   showAges(cluster.now);
 }
 
 function showLogin(heading, ...content) {
-  current = null;
+  leaveScreen();
+  isLoggedIn = false;
   cluster.status = null;
-  search.hidden = true;
-  outage.hidden = true;
+  document.title = "fleet-cluster";
+  for (const part of [search, outage, fleets, leave]) part.hidden = true;
   document.body.classList.remove("stale");
   refill(document.querySelector("#connection"));
   main.replaceChildren(element("div.login", element("h1", heading), ...content));
@@ -71,21 +109,73 @@ function showLogin(heading, ...content) {
 
 function askForLink(why) {
   const way = IS_PUBLIC ? `fleet-cluster web link --url ${location.origin}` : "fleet-cluster web";
-  showLogin("Log in with a link", element("p.lead", `${why} This command makes a new link:`), command(way));
+  const advice = IS_PUBLIC
+    ? [element("p.lead", "Open your link again, or ask its sender for a new link."), element("details", element("summary.dim", "For operators"), command(way))]
+    : [element("p.lead", "This command makes a new link:"), command(way)];
+  showLogin("Log in with a link", element("p.lead", why), advice);
 }
 
-// Spends the code in the address. A public link needs a click, because previews of chats open links.
-async function spendCode(code) {
-  if (IS_PUBLIC) {
-    const button = element("button.enter", { type: "button" }, "Log in this browser");
-    showLogin("fleet-cluster", element("p.lead", "This link works once. The page only looks."), button);
-    await new Promise((resume) => button.addEventListener("click", resume));
+/**
+ * Logs in with the link in the address, and returns the reason of a refusal.
+ * A public link needs a click, because previews of chats open links, and other sites can, too.
+ * @type {(kind: string, code: string) => Promise<string>}
+ */
+async function useLink(kind, code) {
+  const isOfGrant = kind === "grant";
+  const words = isOfGrant ? "This link is your key, so keep it to yourself." : "This link works once. The page only looks.";
+  let failure = null;
+  do {
+    if (IS_PUBLIC || isOfGrant || failure) {
+      const button = element("button.enter", { type: "button" }, "Log in this browser");
+      const name = code.match(/^FG1\.\w+\.([a-z0-9-]{1,40})\./)?.[1];
+      showLogin(name ? `Welcome, ${name}` : "fleet-cluster", element("p.lead", words), button, failure && element("p.bad", explain(failure)));
+      await new Promise((resume) => button.addEventListener("click", resume));
+    }
+    failure = await logIn(code).catch((error) => error);
+  } while (failure && failure.status !== 401);
+  history.replaceState(null, "", `#${isOfGrant ? "" : sessionStorage.getItem("place") ?? ""}`);
+  // An earlier session may belong to another grant, so a refused link must not lead there.
+  if (failure && isOfGrant) session.abort(failure.message);
+  return failure?.message ?? "";
+}
+
+/** @type {() => Promise<void>} Waits until the visitor's rights are known, or the session has ended. */
+async function identify() {
+  let isWaiting = true;
+  const explainWait = async () => {
+    const sentences = await read("silence").catch(() => []);
+    const lines = [...sentences, "The service does not answer right now. This page keeps trying."];
+    if (isWaiting) showLogin("The state is unknown", lines.map((line) => element("p", line.replaceAll("`", ""))));
+  };
+  const timer = setTimeout(explainWait, POLL_MS);
+  while (!isLoggedIn && !session.signal.aborted) {
+    try {
+      Object.assign(visitor, await read("visitor"));
+      isLoggedIn = true;
+    } catch {
+      if (!session.signal.aborted) await pause(POLL_MS);
+    }
   }
-  history.replaceState(null, "", `#${sessionStorage.getItem("place") ?? ""}`);
-  await logIn(code);
+  isWaiting = false;
+  clearTimeout(timer);
+}
+
+/** @type {() => Promise<void>} Shows the screens until the session ends. */
+async function showScreens() {
+  search.hidden = !visitor.seesCluster;
+  fleets.hidden = !visitor.seesCluster;
+  leave.hidden = !IS_PUBLIC;
+  refill(leave, visitor.seesCluster ? "Log out" : `Log out ${visitor.name}`);
+  // The screen reports a lost connection, and the next renewal is early enough.
+  const renewal = setInterval(() => read("visitor").catch(() => {}), RENEW_MS);
+  navigate();
+  if (visitor.seesCluster) await explainSilences(follow(show));
+  else await new Promise((resume) => session.signal.addEventListener("abort", resume));
+  clearInterval(renewal);
 }
 
 function onKey(event) {
+  if (search.hidden || event.target.closest(".field, dialog")) return;
   if (event.key === "Escape") {
     search.blur();
     location.hash = "";
@@ -110,12 +200,12 @@ addEventListener("hashchange", navigate);
 addEventListener("keydown", onKey);
 addEventListener("click", onClick);
 search.addEventListener("input", () => location.replace(`#find/${encodeURIComponent(search.value)}`));
+leave.addEventListener("click", () => logOut().catch(() => refill(leave, "Not logged out. Try again")));
 
-let why = "This browser is not logged in.";
-if (location.hash.startsWith("#login/")) {
-  await spendCode(location.hash.slice("#login/".length)).catch((error) => (why = error.message));
-}
-search.hidden = false;
-await explainSilences(follow(show));
+const link = location.hash.match(LINK);
+const refusal = link && await useLink(link[1], link[2]);
+await identify();
+const wasLoggedIn = isLoggedIn;
+if (isLoggedIn) await showScreens();
 sessionStorage.setItem("place", location.hash.slice(1));
-askForLink(why);
+askForLink(!wasLoggedIn && refusal || session.signal.reason);

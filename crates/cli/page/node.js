@@ -1,8 +1,9 @@
 // The screen of one node.
 
-import { agentName, cluster, nodeOf, read } from "./cluster.js";
+import { agentName, cluster, nodeOf } from "./cluster.js";
 import { command, count, element, facts, refill, section, size } from "./dom.js";
 import { agentLink, agentList, eventList, nodeState, problemList } from "./parts.js";
+import { read } from "./server.js";
 
 // Most agents that are named because they would find no node.
 const STUCK_MAX = 5;

@@ -1,7 +1,8 @@
 // The screen for a time in which no leader answers. The last picture would show stopped agents as ready.
 
-import { cluster, read } from "./cluster.js";
+import { cluster } from "./cluster.js";
 import { command, element, refill } from "./dom.js";
+import { read } from "./server.js";
 
 const POLL_MS = 500;
 // Time for which the last picture stays, so that a change of the leader does not blank the page.

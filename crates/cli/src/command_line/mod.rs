@@ -138,7 +138,7 @@ pub enum Command {
     /// Show the cluster as it changes, in a browser
     ///
     /// The command serves the page until you end it, with the rights of your context. The page only
-    /// looks, and changes nothing.
+    /// looks, unless you pass --actions or a browser logs in with the link of its own grant.
     Web(Web),
     /// Give an assistant tools for the cluster, by MCP on standard input and output
     ///

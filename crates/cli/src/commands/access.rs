@@ -13,8 +13,8 @@ use clap::{Parser, Subcommand, ValueEnum};
 use fleet_client::{Client, Context};
 use fleet_proto::v1::{
     self, CreateGrantRequest, EndCertificatesRequest, GetCallerRequest, GrantRole,
-    ListGrantsRequest, ListGrantsResponse, RevokeGrantRequest,
-    grant_service_client::GrantServiceClient,
+    ListGrantsRequest, ListGrantsResponse, RevokeGrantRequest, SeparateFleetsRequest,
+    cluster_service_client::ClusterServiceClient, grant_service_client::GrantServiceClient,
 };
 use fleet_runtime::clock;
 use tempfile::NamedTempFile;
@@ -22,6 +22,7 @@ use tempfile::NamedTempFile;
 use crate::{
     args::{Global, seconds},
     client::{call, chosen_context, client_with, request_id},
+    commands::web,
     lookup::{list_fleets, list_nodes},
     output::{self, age, columns, file, last, passed, print},
 };
@@ -60,6 +61,15 @@ enum Command {
     /// `audit --by certificate` shows whether certificates are still in use. Run this command with
     /// a grant, or with --own-keys.
     EndCertificates,
+    /// Keep the listeners of each fleet from the agents of other fleets, as new clusters do
+    ///
+    /// Agents can then bind only their own ports, too. No agent restarts, and open connections
+    /// stay. `agent update --open-port` opens a port to other fleets.
+    SeparateFleets {
+        /// End the separation
+        #[arg(long)]
+        off: bool,
+    },
     /// Show your own name and rights
     Whoami,
     /// Print the certificate of the cluster's CA, with which other programs recognise the nodes
@@ -83,6 +93,11 @@ struct Grant {
     /// Print only the token, for a program that calls the API
     #[arg(long)]
     token: bool,
+    /// Print only a link to the page at this address, like `https://bots.example.com`
+    ///
+    /// The link gives any browser the rights of the grant, until the grant ends.
+    #[arg(long, value_parser = web::public_address, conflicts_with = "token", value_name = "URL")]
+    page: Option<http::Uri>,
     /// Write into this new file, which only you can read, and not to standard output
     #[arg(long, value_name = "FILE")]
     save: Option<PathBuf>,
@@ -94,6 +109,8 @@ enum Role {
     Viewer,
     /// Lists agents, and sends them messages
     Caller,
+    /// Chats, links channels, admits persons, restarts, and reads logs and usage; needs --fleet
+    Owner,
     /// Like a viewer, and reads logs, moves and restarts agents, and looks after nodes
     Operator,
     /// Does everything with fleets and agents
@@ -131,7 +148,7 @@ fn expiry(grant: &v1::Grant) -> String {
 
 /// Returns the context of a new grant without its token. Only voters are its endpoints, because the
 /// node that gets a call sees the token.
-async fn context_for_grant(client: &Client, own: Context) -> Result<Context> {
+pub async fn context_for_grant(client: &Client, own: Context) -> Result<Context> {
     let nodes = list_nodes(client).await?.nodes;
     let (voters, workers): (Vec<_>, Vec<_>) =
         nodes.into_iter().partition(|it| it.role() == v1::Role::Voter);
@@ -172,6 +189,7 @@ fn request(args: &Grant) -> CreateGrantRequest {
     let role = match args.role {
         Role::Viewer => GrantRole::Viewer,
         Role::Caller => GrantRole::Caller,
+        Role::Owner => GrantRole::Owner,
         Role::Operator => GrantRole::Operator,
         Role::Deployer => GrantRole::Deployer,
         Role::Admin => GrantRole::Admin,
@@ -194,9 +212,10 @@ async fn grant(client: &Client, own: Context, args: Grant) -> Result<()> {
     let known = if args.fleets.is_empty() { Vec::new() } else { list_fleets(client).await?.fleets };
     let request = request(&args);
     let answer = call!(client, GrantServiceClient::create_grant, request).await?;
-    let text = match args.token {
-        true => answer.token,
-        false => serde_json::to_string_pretty(&Context { token: answer.token, ..context })?,
+    let text = match &args.page {
+        Some(url) => web::grant_link(url, &answer.token),
+        None if args.token => answer.token,
+        None => serde_json::to_string_pretty(&Context { token: answer.token, ..context })?,
     };
     let name = &args.name;
     let written = match new.zip(args.save.as_deref()) {
@@ -256,6 +275,17 @@ async fn whoami(global: &Global, client: &Client) -> Result<()> {
     print(global.output, "GetCallerResponse", &answer, |_| output::sheet(&facts))
 }
 
+async fn separate_fleets(client: &Client, off: bool) -> Result<()> {
+    let request: SeparateFleetsRequest = SeparateFleetsRequest { off, request_id: request_id() };
+    call!(client, ClusterServiceClient::separate_fleets, request).await?;
+    if off {
+        eprintln!("agents may reach the listeners of other fleets again");
+    } else {
+        eprintln!("the nodes separate fleets within seconds; `status` names nodes that cannot");
+    }
+    Ok(())
+}
+
 /// Carries out an `access` command.
 pub async fn run(global: &Global, args: Access) -> Result<ExitCode> {
     let context = chosen_context(global, args.own_keys)?;
@@ -286,6 +316,7 @@ pub async fn run(global: &Global, args: Access) -> Result<ExitCode> {
             );
             answer.warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));
         }
+        Command::SeparateFleets { off } => separate_fleets(&client, off).await?,
         Command::Authority => print!("{}", context.ca_pem),
         Command::Whoami => whoami(global, &client).await?,
     }

@@ -1,4 +1,4 @@
-//! Gets the data of the page from the cluster. Every call here only reads.
+//! Gets the data for the screens of the whole cluster. Every call here only reads.
 
 use fleet_client::Client;
 use fleet_proto::{
@@ -9,11 +9,12 @@ use fleet_proto::{
         usage_service_client::UsageServiceClient,
     },
 };
-use futures::{Stream, stream};
+use futures::{StreamExt, stream};
 use prost_types::Timestamp;
 use serde_json::{Value, json};
 use tonic::Status;
 
+use super::answers::Parts;
 use crate::{
     client::call,
     commands::{agent::logs::read_last_lines, silence::KnownNodes},
@@ -26,7 +27,7 @@ use crate::{
 const EVENTS: i32 = 30;
 
 /// Number of lines of a log.
-const LOG_LINES: u32 = 200;
+pub(super) const LOG_LINES: u32 = 200;
 
 /// Number of days of usage.
 const USAGE_DAYS: u32 = 7;
@@ -51,11 +52,11 @@ fn row(agent: &AgentSummary) -> Value {
     ])
 }
 
-fn line(mut response: WatchResponse) -> String {
+fn line(mut response: WatchResponse) -> Value {
     let rows: Vec<Value> = std::mem::take(&mut response.agents).iter().map(row).collect();
     let mut json = to_json("fleet.v1.WatchResponse", &response);
     json["agents"] = rows.into();
-    format!("{json}\n")
+    json
 }
 
 /// Returns the changes after a token, with one line of JSON for each response. The stream ends when
@@ -64,13 +65,14 @@ pub(super) async fn changes(
     client: &Client,
     nodes: KnownNodes,
     token: &str,
-) -> Result<impl Stream<Item = String> + use<>, Status> {
+) -> Result<Parts, Status> {
     let opened = watch::open(client, token).await?;
     Ok(stream::unfold((opened, nodes), |(mut opened, nodes)| async {
         let response = watch::next(&mut opened).await.ok()?;
         nodes.note(&response);
-        Some((line(response), (opened, nodes)))
-    }))
+        Some((Ok(line(response)), (opened, nodes)))
+    })
+    .boxed())
 }
 
 async fn events(client: &Client, filter: ListEventsRequest) -> Result<Value, Status> {

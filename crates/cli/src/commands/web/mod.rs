@@ -1,13 +1,21 @@
 //! The command `web`, which serves the page in `crates/cli/page` and calls the cluster for it.
 //!
-//! - `site.rs` answers browsers, with the data that `data.rs` gets.
-//! - `tickets.rs` issues the codes of links and the sessions.
+//! - `site.rs` checks the requests of browsers, and `answers.rs` builds the answers.
+//! - `tickets.rs` issues the read-only links and their sessions.
+//! - `visitors.rs` connects to the cluster with the token of each browser's own grant.
+//! - `session.rs` decides who gets the data of `fleets.rs` and of `data.rs`.
+//! - `actions.rs` makes the calls that change something.
 //! - `certificate.rs` reads the certificate for other machines.
 
+mod actions;
+mod answers;
 mod certificate;
 mod data;
+mod fleets;
+mod session;
 mod site;
 mod tickets;
+mod visitors;
 
 use std::{
     convert::Infallible, io::stdin, net::SocketAddr, os::fd::AsFd, path::PathBuf,
@@ -31,10 +39,11 @@ use tokio_rustls::TlsAcceptor;
 use self::{
     site::Site,
     tickets::{CODE_MS, Rights, Tickets},
+    visitors::Visitors,
 };
 use crate::{
     args::Global,
-    client::{client, context_path},
+    client::{chosen_context, client, context_path},
     commands::agent::connect::browse,
     commands::silence::KnownNodes,
     watch,
@@ -43,7 +52,10 @@ use crate::{
 /// Most open connections of browsers.
 const CONNECTIONS_MAX: usize = 512;
 
-/// Longest time for the handshake of TLS, and until the next request of a connection.
+/// Most open streams of all browsers, so that connections remain for other requests.
+const STREAMS_MAX: usize = 384;
+
+/// Longest time for the handshake of TLS, for a body, and until the next request of a connection.
 const REQUEST_MAX: Duration = Duration::from_secs(10);
 
 /// Longest time for which the command waits for the cluster before it serves the page.
@@ -62,9 +74,13 @@ pub struct Web {
     /// Print the link, and start no browser
     #[arg(long)]
     no_browser: bool,
+    /// Let the browser chat, link channels, admit people, and start, stop or restart agents
+    #[arg(long, conflicts_with = "url")]
+    actions: bool,
     /// Serve phones and other machines at this address, like `https://fleet.example.com`
     ///
-    /// Browsers then log in with `web link`. Without --certificate, a proxy in front must do TLS.
+    /// Browsers then log in with `access grant --page` or `web link`. Without --certificate, a
+    /// proxy in front must do TLS.
     #[arg(long, value_parser = public_address)]
     url: Option<Uri>,
     /// File with the chain of a certificate for --url that browsers trust
@@ -73,7 +89,7 @@ pub struct Web {
     /// File with the key of the certificate
     #[arg(long, requires = "certificate", value_name = "FILE")]
     key: Option<PathBuf>,
-    /// Take the listening socket from standard input, where the quickstart puts it.
+    /// Take the listening socket from standard input, where systemd or the quickstart puts it.
     #[arg(long, hide = true)]
     socket_on_stdin: bool,
     #[command(subcommand)]
@@ -85,7 +101,8 @@ enum Command {
     /// Print a link and a QR code that log in one browser, within ten minutes
     ///
     /// Use the context and the --url with which the page is served. The browser stays logged in
-    /// until it has not looked for 30 days, or until that context's grant ends.
+    /// until it has not looked for 30 days, or until that context's grant ends. The link is
+    /// read-only; `access grant --page` makes a link that allows actions.
     Link {
         /// Address of the page, like `https://fleet.example.com`
         #[arg(long, value_parser = public_address)]
@@ -96,7 +113,8 @@ enum Command {
     },
 }
 
-fn public_address(text: &str) -> Result<Uri, &'static str> {
+/// Parses the address at which other machines reach the page.
+pub fn public_address(text: &str) -> Result<Uri, &'static str> {
     let is_site =
         |uri: &Uri| uri.scheme_str() == Some("https") && uri.path() == "/" && uri.query().is_none();
     let uri = text.to_lowercase().parse().ok().filter(is_site);
@@ -107,6 +125,13 @@ fn public_address(text: &str) -> Result<Uri, &'static str> {
 fn host_of(url: &Uri) -> String {
     let authority = url.authority().map_or("", |it| it.as_str());
     authority.strip_suffix(":443").unwrap_or(authority).into()
+}
+
+/// Returns the link with which browsers get the rights of a grant.
+///
+/// The token follows the `#`, so that it stays out of the logs of proxies.
+pub fn grant_link(url: &Uri, token: &str) -> String {
+    format!("https://{}/#grant/{token}", host_of(url))
 }
 
 fn public_tickets(global: &Global, url: &Uri) -> Result<Tickets> {
@@ -149,6 +174,11 @@ impl Web {
     async fn bind(&self) -> Result<TcpListener> {
         if self.socket_on_stdin {
             let socket = std::net::TcpListener::from(stdin().as_fd().try_clone_to_owned()?);
+            let address: SocketAddr = socket.local_addr()?;
+            ensure!(
+                address.ip().is_loopback() || self.certificate.is_some(),
+                "the socket {address} is open to other machines: add --certificate and --key"
+            );
             socket.set_nonblocking(true)?;
             return Ok(TcpListener::from_std(socket)?);
         }
@@ -208,27 +238,28 @@ pub async fn run(global: &Global, args: Web) -> Result<ExitCode> {
     let address = listener.local_addr()?;
     let client = client(global)?;
     let nodes: KnownNodes = KnownNodes::of(global)?;
+    let visitors: Visitors = Visitors::new(client.clone(), chosen_context(global, false)?);
     // A refused context would show nothing. A cluster that is down is a reason to show the page.
     match timeout(FIRST_ANSWER_MAX, watch::open(&client, "")).await {
         Err(_) => eprintln!("warning: no leader has answered yet"),
         Ok(Err(status)) if status.code() == tonic::Code::Unavailable => {
             eprintln!("warning: {}", status.message())
         }
-        Ok(opened) => watch::next(&mut opened?).await.iter().for_each(|first| nodes.note(first)),
+        // A caller cannot watch the cluster, and still has the screens of its fleets.
+        Ok(Err(status)) if status.code() == tonic::Code::PermissionDenied => {}
+        Ok(opened) => {
+            watch::next(&mut opened?).await.iter().for_each(|first| nodes.note(first));
+            // Learn the rights before an outage. After a failure, the first request asks again.
+            let _ = timeout(FIRST_ANSWER_MAX, visitors.own.identify()).await;
+        }
     }
-    let site = match &args.url {
+    let (tickets, hosts): (Tickets, Vec<String>) = match &args.url {
         Some(url) => {
             let host = host_of(url);
             eprintln!(
                 "serving https://{host} on {address}. To log in: fleet-cluster web link --url https://{host}"
             );
-            Site {
-                client,
-                nodes,
-                tickets: public_tickets(global, url)?,
-                hosts: vec![host],
-                is_public: true,
-            }
+            (public_tickets(global, url)?, vec![host])
         }
         None => {
             let tickets = Tickets::temporary();
@@ -239,9 +270,17 @@ pub async fn run(global: &Global, args: Web) -> Result<ExitCode> {
             if !args.no_browser {
                 browse(&link);
             }
-            let hosts = vec![address.to_string(), format!("localhost:{}", address.port())];
-            Site { client, nodes, tickets, hosts, is_public: false }
+            (tickets, vec![address.to_string(), format!("localhost:{}", address.port())])
         }
+    };
+    let site: Site = Site {
+        visitors,
+        nodes,
+        tickets,
+        hosts,
+        is_public: args.url.is_some(),
+        tickets_act: args.actions,
+        streams: Arc::new(Semaphore::new(STREAMS_MAX)),
     };
     args.serve(listener, site, tls).await
 }

@@ -3,39 +3,64 @@
 //! Agents can connect to loopback, so every request for data needs a session there, too. On
 //! loopback the session travels in a header, because a browser would send a cookie to every port.
 
-use std::convert::Infallible;
+use std::sync::Arc;
 
-use fleet_client::Client;
-use futures::StreamExt;
-use http::{HeaderValue, Method, Request, Response, StatusCode, header, request::Parts};
-use http_body_util::{BodyExt, StreamBody, combinators::UnsyncBoxBody};
-use hyper::body::{Bytes, Frame};
-use serde_json::{Value, json};
-use tonic::{Code, Status};
+use http::{HeaderValue, Method, Request, StatusCode, header, request::Parts};
+use http_body_util::BodyExt;
+use hyper::body::{Bytes, Incoming};
+use serde_json::json;
+use tokio::{
+    sync::{OwnedSemaphorePermit, Semaphore},
+    time::timeout,
+};
+use tonic::Status;
 
 use super::{
-    data,
-    tickets::{Rights, SESSION_MS, Tickets},
+    REQUEST_MAX,
+    actions::{self, Action},
+    answers::{Answer, Content, answer, failure, json_answer, refusal, streamed},
+    session::{Proof, Session},
+    tickets::{SESSION_MS, Tickets},
+    visitors::{Visitors, permit},
 };
 use crate::commands::silence::KnownNodes;
 
-type Answer = Response<UnsyncBoxBody<Bytes, Infallible>>;
-
 const COOKIE: &str = "__Host-fleet";
 
+/// Largest body of an action, in bytes.
+const BODY_BYTES_MAX: usize = 128 << 10;
+
+/// Longest path of a request, in bytes.
+const PATH_BYTES_MAX: usize = 512;
+
+macro_rules! script {
+    ($name:literal) => {
+        (concat!("/", $name), "text/javascript", include_str!(concat!("../../../page/", $name)))
+    };
+}
+
 /// The files of the page, each with its path and its type.
-const FILES: [(&str, &str, &str); 11] = [
+const FILES: &[(&str, &str, &str)] = &[
     ("/", "text/html; charset=utf-8", include_str!("../../../page/index.html")),
     ("/page.css", "text/css", include_str!("../../../page/page.css")),
+    ("/fleet.css", "text/css", include_str!("../../../page/fleet.css")),
     ("/icon.svg", "image/svg+xml", include_str!("../../../page/icon.svg")),
-    ("/main.js", "text/javascript", include_str!("../../../page/main.js")),
-    ("/dom.js", "text/javascript", include_str!("../../../page/dom.js")),
-    ("/cluster.js", "text/javascript", include_str!("../../../page/cluster.js")),
-    ("/parts.js", "text/javascript", include_str!("../../../page/parts.js")),
-    ("/now.js", "text/javascript", include_str!("../../../page/now.js")),
-    ("/agent.js", "text/javascript", include_str!("../../../page/agent.js")),
-    ("/silence.js", "text/javascript", include_str!("../../../page/silence.js")),
-    ("/node.js", "text/javascript", include_str!("../../../page/node.js")),
+    script!("agent.js"),
+    script!("channels.js"),
+    script!("chat.js"),
+    script!("cluster.js"),
+    script!("dom.js"),
+    script!("fleet.js"),
+    script!("health.js"),
+    script!("main.js"),
+    script!("member.js"),
+    script!("node.js"),
+    script!("now.js"),
+    script!("parts.js"),
+    script!("server.js"),
+    script!("silence.js"),
+    script!("tasks.js"),
+    script!("usage.js"),
 ];
 
 /// Headers of every answer.
@@ -54,57 +79,86 @@ const HEADERS: [(&str, &str); 5] = [
 
 /// The server of the page.
 pub(super) struct Site {
-    pub(super) client: Client,
+    pub(super) visitors: Visitors,
     pub(super) nodes: KnownNodes,
     pub(super) tickets: Tickets,
     /// The values of `Host` that are answered, so that no other site can point its name here.
     pub(super) hosts: Vec<String>,
     /// True if the page has an address for other machines.
     pub(super) is_public: bool,
+    /// True if tickets allow actions, which only a page on loopback can offer.
+    pub(super) tickets_act: bool,
+    /// Permits for the streams of all visitors.
+    pub(super) streams: Arc<Semaphore>,
 }
 
-fn answer(status: StatusCode, kind: &'static str, text: String) -> Answer {
-    let mut answer = Response::new(text.boxed_unsync());
-    *answer.status_mut() = status;
-    answer.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(kind));
-    answer
-}
-
-fn json_answer(value: &Value) -> Answer {
-    answer(StatusCode::OK, "application/json", value.to_string())
-}
-
-fn refusal(status: StatusCode, why: &str) -> Answer {
-    answer(status, "text/plain; charset=utf-8", why.into())
-}
-
-fn of_status(status: Status) -> Answer {
-    let code = match status.code() {
-        Code::NotFound | Code::InvalidArgument => StatusCode::NOT_FOUND,
-        Code::PermissionDenied | Code::Unauthenticated => StatusCode::FORBIDDEN,
-        _ => StatusCode::SERVICE_UNAVAILABLE,
-    };
-    refusal(code, status.message())
-}
-
-fn text_of(head: &Parts, name: header::HeaderName) -> &str {
+fn text_of(head: &Parts, name: impl header::AsHeaderName) -> &str {
     head.headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default()
 }
 
+fn bearer(head: &Parts) -> Option<&str> {
+    text_of(head, header::AUTHORIZATION).strip_prefix("Bearer ")
+}
+
+async fn read_action(mut body: Incoming) -> Result<Action, Status> {
+    let mut bytes: Vec<u8> = Vec::new();
+    while let Some(frame) = body.frame().await {
+        let part: Bytes = frame
+            .map_err(|_| Status::invalid_argument("The request is incomplete."))?
+            .into_data()
+            .unwrap_or_default();
+        bytes.extend(part);
+        if bytes.len() > BODY_BYTES_MAX {
+            let why: String = format!("The request has more than {BODY_BYTES_MAX} bytes.");
+            return Err(Status::invalid_argument(why));
+        }
+    }
+    serde_json::from_slice(&bytes).map_err(|error| {
+        Status::invalid_argument(format!("The request is no action: {:.200}", error.to_string()))
+    })
+}
+
 impl Site {
-    fn rights(&self, head: &Parts) -> Option<Rights> {
-        let mut cookies = text_of(head, header::COOKIE).split(';');
-        let session = match self.is_public {
-            true => cookies.find_map(|it| it.trim().strip_prefix(COOKIE)?.strip_prefix('=')),
-            false => text_of(head, header::AUTHORIZATION).strip_prefix("Bearer "),
+    fn proof(&self, head: &Parts) -> Option<Proof> {
+        let text: &str = match self.is_public {
+            true => text_of(head, header::COOKIE)
+                .split(';')
+                .find_map(|it| it.trim().strip_prefix(COOKIE)?.strip_prefix('='))?,
+            false => bearer(head)?,
         };
-        self.tickets.rights(session?)
+        text.parse().map(Proof::Token).ok().or_else(|| self.tickets.rights(text).map(Proof::Ticket))
     }
 
-    /// Gives the browser a new cookie, so that a session lasts while it is used.
-    fn with_cookie(&self, mut answer: Answer, rights: Rights) -> Answer {
-        let session = self.tickets.session(rights);
-        let seconds = SESSION_MS / 1_000;
+    async fn session(&self, proof: &Proof) -> Result<Session, Status> {
+        Ok(match proof {
+            Proof::Ticket(rights) => Session {
+                visitor: self.visitors.own.clone(),
+                is_local: !self.is_public,
+                reads_logs: rights.reads_logs,
+                acts: self.tickets_act,
+            },
+            Proof::Token(token) => Session {
+                visitor: self.visitors.of(token).await?,
+                is_local: false,
+                reads_logs: true,
+                acts: true,
+            },
+        })
+    }
+
+    /// Returns the text that a browser shows with its further requests.
+    fn renew(&self, proof: &Proof) -> String {
+        match proof {
+            Proof::Ticket(rights) => self.tickets.session(*rights),
+            Proof::Token(token) => token.reveal(),
+        }
+    }
+
+    /// Gives the browser a new cookie, so that a session lasts while it is used. Without a proof,
+    /// deletes the cookie.
+    fn with_cookie(&self, mut answer: Answer, proof: Option<&Proof>) -> Answer {
+        let (session, seconds): (String, u64) =
+            proof.map(|it| (self.renew(it), SESSION_MS / 1_000)).unwrap_or_default();
         let cookie = format!(
             "{COOKIE}={session}; Max-Age={seconds}; Path=/; Secure; HttpOnly; SameSite=Strict"
         );
@@ -113,65 +167,106 @@ impl Site {
         answer
     }
 
-    fn log_in(&self, head: &Parts) -> Answer {
-        let code = text_of(head, header::AUTHORIZATION).strip_prefix("Bearer ");
-        let Some(rights) = code.and_then(|code| self.tickets.spend(code)) else {
-            return refusal(StatusCode::UNAUTHORIZED, "This link was used already, or is too old.");
+    async fn log_in(&self, head: &Parts) -> Result<Answer, Status> {
+        let code: &str = bearer(head).unwrap_or_default();
+        let proof: Proof = if let Ok(token) = code.parse() {
+            self.visitors.of(&token).await?;
+            Proof::Token(token)
+        } else if let Some(rights) = self.tickets.spend(code) {
+            Proof::Ticket(rights)
+        } else {
+            let why: &str = "This link was used already, is too old, or is incomplete.";
+            return Ok(refusal(StatusCode::UNAUTHORIZED, why));
         };
-        let session = (!self.is_public).then(|| self.tickets.session(rights));
-        self.with_cookie(json_answer(&json!({"session": session})), rights)
+        let session = (!self.is_public).then(|| self.renew(&proof));
+        Ok(self.with_cookie(json_answer(&json!({"session": session})), Some(&proof)))
     }
 
-    async fn data(&self, path: &str, rights: Rights) -> Result<Answer, Status> {
-        let (kind, name) = path.split_once('/').unwrap_or((path, ""));
-        let value = match kind {
-            "changes" => {
-                let lines = data::changes(&self.client, self.nodes.clone(), name).await?;
-                let body = StreamBody::new(lines.map(|line| Ok(Frame::data(line.into()))));
-                let head = answer(StatusCode::OK, "application/x-ndjson", String::new());
-                return Ok(head.map(|_| BodyExt::boxed_unsync(body)));
-            }
-            "silence" => self.nodes.explain_if_leaderless(&self.client).await.into(),
-            "agent" => data::agent(&self.client, name).await?,
-            "node" => data::node(&self.client, name).await?,
-            "log" if rights.reads_logs => data::log(&self.client, name).await?,
-            "log" => {
-                return Err(Status::permission_denied(
-                    "Logs need a link that was made with --logs.",
-                ));
-            }
-            _ => return Err(Status::not_found("there is no such data")),
+    /// Returns true if another site may have caused a request.
+    ///
+    /// `SameSite` is not enough, because it trusts other ports and the neighbours in a domain. A
+    /// login may lack `Origin`, because no other site can set the header with the code.
+    fn is_foreign(&self, head: &Parts) -> bool {
+        let scheme: &str = if self.is_public { "https" } else { "http" };
+        let own: String = format!("{scheme}://{}", text_of(head, header::HOST));
+        let has_other_origin: bool = match text_of(head, header::ORIGIN) {
+            "" => head.method == Method::POST && head.uri.path() != "/login",
+            origin => !origin.eq_ignore_ascii_case(&own),
         };
-        Ok(json_answer(&value))
+        has_other_origin || !matches!(text_of(head, "sec-fetch-site"), "" | "none" | "same-origin")
     }
 
-    async fn route(&self, head: &Parts) -> Answer {
+    async fn carry_out(
+        &self,
+        session: &Session,
+        path: &str,
+        body: Incoming,
+    ) -> Result<Answer, Status> {
+        let request: OwnedSemaphorePermit = permit(&session.visitor.requests)?;
+        let content: Content = match path.strip_prefix("/act/") {
+            Some(_) if !session.acts => {
+                return Err(Status::permission_denied("This link only looks."));
+            }
+            Some(agent) => {
+                let action: Action = timeout(REQUEST_MAX, read_action(body))
+                    .await
+                    .map_err(|_| Status::invalid_argument("The request arrived too slowly."))??;
+                Box::pin(actions::run(&session.visitor.client, agent.into(), action)).await?
+            }
+            None => Box::pin(session.read(&self.nodes, path.trim_start_matches("/data/"))).await?,
+        };
+        Ok(match content {
+            Content::Whole(value) => json_answer(&value),
+            Content::Streamed(parts) => {
+                let permits: [OwnedSemaphorePermit; 3] =
+                    [request, permit(&session.visitor.streams)?, permit(&self.streams)?];
+                streamed(parts, session.sees_nodes(), permits)
+            }
+        })
+    }
+
+    /// Answers a request that needs a session.
+    async fn serve(&self, head: &Parts, body: Incoming) -> Result<Answer, Status> {
+        let Some(proof) = self.proof(head) else {
+            return Ok(refusal(StatusCode::UNAUTHORIZED, "This browser is not logged in."));
+        };
+        let session: Session = self.session(&proof).await?;
+        let path: &str = head.uri.path();
+        Ok(match self.carry_out(&session, path, body).await {
+            Err(status) => failure(&status, session.sees_nodes()),
+            // Only this rare request renews the cookie, so that no late answer undoes a logout.
+            Ok(answer) if path == "/data/visitor/" => self.with_cookie(answer, Some(&proof)),
+            Ok(answer) => answer,
+        })
+    }
+
+    async fn route(&self, head: &Parts, body: Incoming) -> Result<Answer, Status> {
         let path = head.uri.path();
         if !self.hosts.iter().any(|it| it.eq_ignore_ascii_case(text_of(head, header::HOST))) {
-            return refusal(StatusCode::FORBIDDEN, "The page has another address.");
+            return Ok(refusal(StatusCode::FORBIDDEN, "The page has another address."));
         }
-        if head.method == Method::POST && path == "/login" {
-            return self.log_in(head);
-        }
-        if head.method != Method::GET {
-            return refusal(StatusCode::METHOD_NOT_ALLOWED, "The page only looks.");
-        }
-        if let Some((_, kind, text)) = FILES.iter().find(|(known, ..)| *known == path) {
-            return answer(StatusCode::OK, kind, (*text).into());
-        }
-        match (path.strip_prefix("/data/"), self.rights(head)) {
-            (None, _) => refusal(StatusCode::NOT_FOUND, "There is no such page."),
-            (_, None) => refusal(StatusCode::UNAUTHORIZED, "This browser is not logged in."),
-            (Some(rest), Some(rights)) => {
-                self.with_cookie(self.data(rest, rights).await.unwrap_or_else(of_status), rights)
+        Ok(match (head.method.as_str(), FILES.iter().find(|(known, ..)| *known == path)) {
+            ("GET", Some((_, kind, text))) => answer(StatusCode::OK, kind, (*text).into()),
+            _ if path.len() > PATH_BYTES_MAX => {
+                refusal(StatusCode::URI_TOO_LONG, "The path is too long.")
             }
-        }
+            _ if self.is_foreign(head) => {
+                refusal(StatusCode::FORBIDDEN, "Only the page itself may ask.")
+            }
+            ("POST", _) if path == "/login" => self.log_in(head).await?,
+            ("POST", _) if path == "/logout" => self.with_cookie(json_answer(&json!({})), None),
+            ("POST", _) if path.starts_with("/act/") => self.serve(head, body).await?,
+            ("GET", _) if path.starts_with("/data/") => self.serve(head, body).await?,
+            ("GET", _) => refusal(StatusCode::NOT_FOUND, "There is no such page."),
+            _ => refusal(StatusCode::METHOD_NOT_ALLOWED, "This path has no such method."),
+        })
     }
 
     /// Answers a request.
-    pub(super) async fn answer<B>(&self, request: Request<B>) -> Answer {
-        let (head, _) = request.into_parts();
-        let mut answer = self.route(&head).await;
+    pub(super) async fn answer(&self, request: Request<Incoming>) -> Answer {
+        let (head, body): (Parts, Incoming) = request.into_parts();
+        let mut answer: Answer =
+            self.route(&head, body).await.unwrap_or_else(|status| failure(&status, false));
         for (name, value) in HEADERS {
             answer.headers_mut().insert(name, HeaderValue::from_static(value));
         }

@@ -1,0 +1,93 @@
+// The screen of one agent of a fleet, with the actions that the visitor's grant allows.
+
+import { channelRow, peopleCard } from "./channels.js";
+import { chatCard } from "./chat.js";
+import { askFirst, button, element, refill, section } from "./dom.js";
+import { headline } from "./fleet.js";
+import { notices, problemWords, problemsOf, standingOf } from "./health.js";
+import { act, explain, pause, read, stream, visitor } from "./server.js";
+
+// Most characters of a log that the page holds.
+const LOG_MAX = 200000;
+const RETRY_MS = 3000;
+
+/** @type {Record<string, string>} The warning before each order that interrupts an agent. */
+const WARNINGS = {
+  Restart: "The agent interrupts its work, and answers nobody until it is back. It keeps its files.",
+  Stop: "Customers get no answers until you start the agent again. It keeps its files.",
+};
+
+/** @type {(agent: string, log: HTMLElement, note: HTMLElement, signal: AbortSignal) => Promise<void>} */
+async function followLog(agent, log, note, signal) {
+  while (!signal.aborted) {
+    let lines = "";
+    refill(note);
+    try {
+      for await (const { text } of stream(`data/tail/${agent}`, signal)) {
+        const isAtEnd = log.scrollTop + log.clientHeight >= log.scrollHeight - 4;
+        lines = (lines + text).slice(-LOG_MAX);
+        log.textContent = lines;
+        if (isAtEnd) log.scrollTop = log.scrollHeight;
+      }
+    } catch (error) {
+      if (!signal.aborted) refill(note, explain(error));
+    }
+    await pause(RETRY_MS);
+  }
+}
+
+/** @type {(agent: string, left: AbortSignal) => HTMLElement} Follows the log only while the card is open. */
+function logCard(agent, left) {
+  const log = element("pre.log", { tabindex: 0 }, "No lines yet.");
+  const note = element("p.bad");
+  const details = element("details", element("summary.entry", element("b", "Technical log")), log, note);
+  let closed = new AbortController();
+  left.addEventListener("abort", () => closed.abort());
+  details.addEventListener("toggle", () => {
+    closed.abort();
+    closed = new AbortController();
+    if (details.open && !left.aborted) followLog(agent, log, note, closed.signal);
+  });
+  return element("section.slim", details);
+}
+
+/** @type {(resource: string, left: AbortSignal) => import("./fleet.js").View} `left` aborts with the screen. */
+export function memberScreen(resource, left) {
+  const [, fleet, , title] = resource.split("/");
+  const may = (method) => visitor.methods.includes(method);
+  const { head, say, sayUnknown } = headline(element("a", { href: `#fleets/${fleet}` }, fleet), title);
+  const [problems, channels, orders] = ["ul", "ul", "div.actions"].map((it) => element(it));
+  const outcome = element("p.bad", { role: "alert" });
+  const connections = element("div.stack", section("Channels", channels), may("AdmitPerson") && peopleCard(resource));
+  const body = element("div.stack", { hidden: "" }, problems,
+    connections,
+    may("SendMessage") && chatCard(resource),
+    visitor.readsLogs && logCard(resource, left),
+    visitor.seesCluster && element("p.lead", element("a", { href: `#agents/${fleet}/${title}` }, "Node, history and copies")));
+  head.append(orders, outcome);
+
+  const fail = (why) => {
+    sayUnknown(why);
+    [problems, orders].forEach((it) => refill(it));
+    connections.hidden = true;
+  };
+  const order = async (verb) => {
+    if (WARNINGS[verb] && !await askFirst(`${verb} ${title}?`, WARNINGS[verb], `${verb} now`)) return;
+    refill(outcome);
+    await act(resource, { method: `${verb}Agent` }).catch((error) => refill(outcome, explain(error)));
+    await poll().catch((error) => fail(explain(error)));
+  };
+  const poll = async () => {
+    const { agent, health } = await read("member", resource);
+    const { look, words } = standingOf(agent, health);
+    say(look, words, "");
+    refill(problems, notices(problemsOf(agent, health).filter((it) => !it.reason.startsWith("AGENT_") && problemWords(it) !== words)));
+    refill(channels, agent.channels.map((it) => channelRow(resource, it)));
+    const verbs = (agent.shouldRun ? ["Restart", "Stop"] : ["Start"]).filter((verb) => may(`${verb}Agent`));
+    // A busy button stays, so that nobody gives its order twice.
+    if (orders.textContent !== verbs.join("")) refill(orders, verbs.map((verb) => button(verb, () => order(verb), verb === "Start")));
+    connections.hidden = agent.channels.length === 0;
+    body.hidden = false;
+  };
+  return { screen: element("div.fleet", head, body), title, poll, fail };
+}

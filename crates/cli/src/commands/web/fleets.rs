@@ -1,0 +1,234 @@
+//! Gets the data for the screens of fleets. Every call here only reads.
+//!
+//! Limited grants get this data, and must learn nothing about nodes. So each field is picked by
+//! name, and the cluster's sentences stay out, because they may name nodes.
+
+use std::collections::BTreeMap;
+
+use fleet_client::Client;
+use fleet_proto::{
+    json::to_json,
+    resource,
+    v1::{
+        Agent, BudgetUsage, ClusterStatus, GetTaskRequest, ListTasksRequest, ListUsageRequest,
+        ListUsageResponse, Problem, Schedule, TailAgentLogsRequest, Task, TokenCounts,
+        agent::DesiredState, agent_service_client::AgentServiceClient,
+        task_service_client::TaskServiceClient, usage_service_client::UsageServiceClient,
+    },
+};
+use fleet_types::FleetName;
+use futures::{StreamExt, TryFutureExt, TryStreamExt};
+use serde::Serialize;
+use serde_json::{Value, json};
+use tonic::{Code, Status};
+
+use super::{answers::Parts, data::LOG_LINES, visitors::Visitor};
+use crate::{
+    client::call,
+    lookup::{cluster_status, get_agent, list_agents, list_fleets},
+    output::{escape::LogFilter, last, short},
+};
+
+/// Number of tasks on the screen of a fleet.
+const TASKS: i32 = 20;
+
+/// Number of days of usage, which cover the present month.
+const USAGE_DAYS: u32 = 31;
+
+fn into_status(error: anyhow::Error) -> Status {
+    error.downcast().unwrap_or_else(|other| Status::unavailable(other.to_string()))
+}
+
+/// Makes a call; returns none if the visitor's role lacks the method.
+async fn if_allowed<T>(
+    visitor: &Visitor,
+    method: &str,
+    call: impl Future<Output = Result<T, Status>>,
+) -> Result<Option<T>, Status> {
+    if !visitor.may_call(method) {
+        return Ok(None);
+    }
+    match call.await {
+        Err(status) if status.code() == Code::PermissionDenied => Ok(None),
+        answer => answer.map(Some),
+    }
+}
+
+async fn status(visitor: &Visitor) -> Result<Option<ClusterStatus>, Status> {
+    if_allowed(visitor, "GetClusterStatus", cluster_status(&visitor.client).map_err(into_status))
+        .await
+        .map(|answer| answer.and_then(|it| it.status))
+}
+
+fn is_within(name: &str, parent: &str) -> bool {
+    name.strip_prefix(parent).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+}
+
+/// Returns the problems of a resource and its children, and whether there can be no others.
+fn health(status: Option<&ClusterStatus>, parent: &str) -> Value {
+    let row = |it: &Problem| -> Value {
+        json!({"reason": it.reason, "subject": it.subject, "severity": short(it.severity().as_str_name())})
+    };
+    let all: &[Problem] = status.map_or(&[], |it| &it.problems);
+    json!({
+        "problems": all.iter().filter(|it| is_within(&it.subject, parent)).map(row).collect::<Value>(),
+        "isComplete": status.is_some_and(|it| it.unlisted_problems.is_empty()),
+    })
+}
+
+fn agent_row(agent: &Agent) -> Value {
+    let channels: Value = agent
+        .channels
+        .iter()
+        .map(|it| json!({"name": it.name, "state": short(it.state().as_str_name()), "message": it.message}))
+        .collect();
+    json!({
+        "name": agent.name,
+        "state": short(agent.state().as_str_name()),
+        "shouldRun": agent.desired_state() != DesiredState::Stopped,
+        "channels": channels,
+    })
+}
+
+/// The usage of all agents of a fleet on one day.
+#[derive(Default, Serialize)]
+struct DayUsage {
+    tokens: u64,
+    /// Cost in billionths of the currency.
+    cost: u64,
+    /// Number of calls that `cost` lacks.
+    unpriced: u64,
+}
+
+impl DayUsage {
+    fn add(&mut self, it: &TokenCounts) {
+        let tokens: [u64; 4] =
+            [it.input_tokens, it.cached_input_tokens, it.output_tokens, it.estimated_tokens];
+        self.tokens = tokens.into_iter().fold(self.tokens, u64::saturating_add);
+        self.cost = self.cost.saturating_add(it.cost_nanos);
+        self.unpriced = self.unpriced.saturating_add(it.calls.saturating_sub(it.priced_calls));
+    }
+}
+
+fn budget_row(agent: &str, budget: &BudgetUsage) -> Value {
+    let mut row: Value = to_json("fleet.v1.BudgetUsage", budget);
+    row["agent"] = agent.into();
+    row
+}
+
+async fn usage(client: &Client, parent: &str) -> Result<Value, Status> {
+    let mut request: ListUsageRequest =
+        ListUsageRequest { parent: parent.into(), days: USAGE_DAYS, ..Default::default() };
+    let mut days: BTreeMap<String, DayUsage> = BTreeMap::new();
+    let mut budgets: Vec<Value> = Vec::new();
+    let mut is_known: bool = false;
+    loop {
+        let page: ListUsageResponse =
+            call!(client, UsageServiceClient::list_usage, request).await?;
+        budgets.extend(page.budgets.iter().flat_map(|it| &it.budgets).map(|it| budget_row("", it)));
+        for agent in page.agents {
+            is_known |= agent.is_known;
+            budgets.extend(agent.budgets.iter().map(|it| budget_row(last(&agent.name), it)));
+            agent.days.into_iter().for_each(|(day, it)| days.entry(day).or_default().add(&it));
+        }
+        if page.next_page_token.is_empty() {
+            return Ok(
+                json!({"isKnown": is_known, "today": page.last_day, "days": days, "budgets": budgets}),
+            );
+        }
+        request.page_token = page.next_page_token;
+    }
+}
+
+async fn tasks(client: &Client, parent: &str) -> Result<Value, Status> {
+    let request: ListTasksRequest =
+        ListTasksRequest { parent: parent.into(), page_size: TASKS, ..Default::default() };
+    let row = |task: &Task| -> Value {
+        json!({
+            "name": task.name,
+            "agent": last(&task.agent),
+            "state": short(task.state().as_str_name()),
+            "created": task.create_time.map(|it| it.to_string()),
+        })
+    };
+    Ok(call!(client, TaskServiceClient::list_tasks, request).await?.tasks.iter().map(row).collect())
+}
+
+fn schedule_row(schedule: &Schedule) -> Value {
+    let next: Option<String> = schedule.next_time.map(|it| it.to_string());
+    json!({"name": last(&schedule.name), "paused": schedule.paused, "next": next})
+}
+
+/// Returns the data for the screen of a fleet.
+pub(super) async fn fleet(visitor: &Visitor, name: &str) -> Result<Value, Status> {
+    let id: FleetName = resource::parse_fleet("fleet", name)?;
+    let client: &Client = &visitor.client;
+    let (agents, status, usage, tasks): (Vec<Agent>, Option<ClusterStatus>, Option<Value>, Value) =
+        tokio::try_join!(
+            Box::pin(
+                list_agents(client, Some(id.as_str())).map_ok(|it| it.agents).map_err(into_status)
+            ),
+            Box::pin(status(visitor)),
+            Box::pin(if_allowed(visitor, "ListUsage", usage(client, name))),
+            Box::pin(tasks(client, name)),
+        )?;
+    let schedules: &[Schedule] = status.as_ref().map_or(&[], |it| &it.next_schedules);
+    Ok(json!({
+        "agents": agents.iter().map(agent_row).collect::<Value>(),
+        "health": health(status.as_ref(), name),
+        "usage": usage,
+        "tasks": tasks,
+        "schedules": schedules.iter().filter(|it| is_within(&it.name, name)).map(schedule_row).collect::<Value>(),
+    }))
+}
+
+/// Returns one agent, with the problems of its fleet.
+pub(super) async fn member(visitor: &Visitor, name: &str) -> Result<Value, Status> {
+    let fleet: String = resource::fleet(&resource::parse_agent("agent", name)?.fleet);
+    let agent: Value =
+        agent_row(&get_agent(&visitor.client, name).await?.agent.unwrap_or_default());
+    let status: Option<ClusterStatus> = status(visitor).await?;
+    Ok(json!({"agent": agent, "health": health(status.as_ref(), &fleet)}))
+}
+
+/// Returns the number of agents in each fleet, and the problems of all fleets.
+pub(super) async fn list(visitor: &Visitor) -> Result<Value, Status> {
+    let client: &Client = &visitor.client;
+    let mut sizes: BTreeMap<String, u32> = BTreeMap::new();
+    match if_allowed(visitor, "ListFleets", list_fleets(client).map_err(into_status)).await? {
+        Some(all) => sizes.extend(all.fleets.iter().map(|it| (last(&it.name).into(), it.agents))),
+        None => {
+            for agent in list_agents(client, None).await.map_err(into_status)?.agents {
+                let fleet: FleetName = resource::parse_agent("agent", &agent.name)?.fleet;
+                *sizes.entry(fleet.to_string()).or_default() += 1;
+            }
+        }
+    }
+    let status: Option<ClusterStatus> = status(visitor).await?;
+    Ok(json!({"sizes": sizes, "health": health(status.as_ref(), "fleets")}))
+}
+
+/// Returns the prompt and the result of a task.
+pub(super) async fn task(client: &Client, name: &str) -> Result<Value, Status> {
+    let request: GetTaskRequest = GetTaskRequest { name: name.into() };
+    let task: Task =
+        call!(client, TaskServiceClient::get_task, request).await?.task.unwrap_or_default();
+    Ok(json!({
+        "text": task.text,
+        "result": task.result,
+        "isCut": task.result_cut,
+        "isGone": task.result_gone,
+        "isHidden": task.texts_hidden,
+    }))
+}
+
+/// Follows the log of an agent until the agent leaves its node.
+pub(super) fn follow_log(client: Client, name: String) -> Parts {
+    let request: TailAgentLogsRequest =
+        TailAgentLogsRequest { name, lines: LOG_LINES, follow: true, since_time: None };
+    let mut filter: LogFilter = LogFilter::default();
+    async move { call!(client, AgentServiceClient::tail_agent_logs, request).await }
+        .try_flatten_stream()
+        .map_ok(move |part| json!({"text": String::from_utf8_lossy(&filter.pass(&part.data))}))
+        .boxed()
+}
