@@ -12,7 +12,8 @@
 umask 022
 config=/etc/fleet-cluster/config.toml
 guards=(fleet-guard@strict.service fleet-guard@sticky.service fleet-guard@pinned.service)
-units=(fleet-agents.service fleet-guard@.service fleet-cluster.service fleet-cluster-backup.{service,timer})
+units=(fleet-agents.service fleet-guard@.service fleet-cluster.service fleet-cluster-backup.{service,timer}
+  fleet-cluster-page.{service,socket})
 # The package runs copies of its programs, so that dpkg replaces no program before step 1.
 in_use_by_package=/usr/lib/fleet-cluster/active
 cgroup_drop_in=/etc/systemd/system/fleet-guard@.service.d/00-cgroup2.conf
@@ -236,6 +237,13 @@ Upgrade one node at a time, and only while all voters are up"
   say "installed; the daemon runs with its agents"
 }
 
+# Restarts the page if it runs a replaced program. A failure must not hold up the daemon's upgrade.
+restart_page() {
+  local page=fleet-cluster-page.service
+  [ "$(main_pid $page)" = 0 ] || runs_program $page fleet-cluster || systemctl try-restart $page ||
+    say "warning: the page did not start again: see journalctl -u $page"
+}
+
 # Carries out step 3.
 start_services() {
   local enabled=("${guards[@]}")
@@ -253,6 +261,7 @@ start_services() {
   systemctl start "${enabled[@]}"
   sync /etc /etc/systemd/system /etc/systemd/system/*.wants
   reload_guards
+  restart_page
   restart_daemon
 }
 

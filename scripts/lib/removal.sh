@@ -38,14 +38,15 @@ stop_services() {
   local unit
   if has_systemd; then
     ! has_agents || hand_agents_over
-    for unit in fleet-cluster-backup.{timer,service} fleet-cluster.service "${guards[@]}" fleet-agents.service; do
+    for unit in fleet-cluster-page.{socket,service} fleet-cluster-backup.{timer,service} fleet-cluster.service \
+      "${guards[@]}" fleet-agents.service; do
       [ "$(systemctl is-active "$unit")" = inactive ] || systemctl stop "$unit"
       systemctl reset-failed "$unit" 2>/dev/null || true
     done
   elif [ -n "$(find /proc -maxdepth 2 -name exe -lname "$in_use/fleet-guard*" 2>/dev/null)" ]; then
     die "fleet-guard runs without systemd: stop the daemon and the guards, and run the same command again"
   fi
-  rm -f /etc/systemd/system/*.wants/{fleet-cluster.service,fleet-cluster-backup.timer,fleet-guard@*.service}
+  rm -f /etc/systemd/system/*.wants/{fleet-cluster{.service,-backup.timer,-page.socket},fleet-guard@*.service}
 }
 
 # Deletes the rules that keep agents from blocked addresses. The ranges are the uids of agents.
