@@ -1,10 +1,12 @@
-//! Measures real gateways at rest on one node, beside a gateway that is started by hand.
+//! Measures the answers of real gateways that rest on one node, and the cost of their rest.
 //!
-//! Half of the gateways doze and poll Telegram. The others sleep behind webhooks. Each gets one
-//! message an hour. After half of the time, up to twenty get a message at the same moment.
+//! Half of the gateways doze and poll Telegram. The others sleep behind webhooks. Each gives its
+//! first answer after its start, and a later answer in each round. Then half of them get a message
+//! at the same moment. Last, all rest beside a gateway that is started by hand.
 
 use std::{
-    path::Path,
+    path::{Path, PathBuf},
+    thread::{self, ScopedJoinHandle},
     time::{Duration, Instant},
 };
 
@@ -13,48 +15,75 @@ use cluster_tests::{Cluster, cgroup_root};
 use serde_json::Value;
 
 use crate::{
+    costs::{Costs, numbers, written_bytes},
     gateways::{
         self, BOT_BY_HAND, ByHand, Question, Undo, agent, await_channel, cpu_seconds, shell,
     },
     median,
 };
 
-/// Swap for each gateway, in MiB.
-const SWAP_MIB: u32 = 1_000;
+/// Swap for each gateway, in MiB. Linux writes unchanged pages again once swap is half full.
+const SWAP_MIB: u32 = 2_560;
+
+/// Room that the swap leaves on its disk, in MiB.
+const DISK_RESERVE_MIB: u32 = 8_192;
 
 /// Least memory that the kernel enforces, too, in MiB. A start could not succeed in less.
-const ENFORCED_MIB_MIN: u64 = 4_096;
+const ENFORCED_MIB_MIN: u64 = 3_072;
+
+/// Time without work after which a gateway rests. The default would double the length of a round.
+const IDLE_AFTER: Duration = Duration::from_secs(20);
+
+/// Least time between two rounds, so that OpenClaw's timers of one minute expire.
+const ROUND_MIN: Duration = Duration::from_secs(75);
+
+/// Time for which a gateway works on after its reply.
+const AFTERMATH: Duration = Duration::from_secs(2);
 
 /// Pause between two measurements.
-const SAMPLE_PAUSE: Duration = Duration::from_secs(10);
+const SAMPLE_PAUSE: Duration = Duration::from_secs(5);
 
-/// Longest time until all gateways rest after their first answers.
-const SETTLING_MAX: Duration = Duration::from_secs(300);
+/// Bytes written to swap between two measurements below which the node has finished trimming.
+const SETTLED_BYTES: f64 = 20e6;
+
+/// Longest wait until all gateways rest and are trimmed.
+const SETTLING_MAX: Duration = Duration::from_secs(75);
 
 /// Most gateways that get a message at the same moment.
-const BURST_MAX: usize = 20;
-
-/// Number of gateways that get a session before the measurement. Each other gateway gets its
-/// session with its message of the hour, and counts in the figures of a gateway from then on.
-const FIRST_SESSIONS: u32 = 4;
+const BURST_MAX: u32 = 20;
 
 /// Size of the benchmark.
 pub(crate) struct Size {
     pub(crate) gateways: u32,
     /// Memory of all gateways together, in MiB.
     pub(crate) memory_mib: u64,
+    /// Number of single messages for each gateway after its first answer.
+    pub(crate) rounds: usize,
+    /// Length of the final rest; 0 leaves the rest out.
     pub(crate) minutes: u64,
     /// True if the gateways keep OpenClaw's heartbeat, which is a turn every 30 minutes.
     pub(crate) has_heartbeats: bool,
 }
 
-fn sleeps(bot: u32) -> bool {
-    bot.is_multiple_of(2)
+/// The figures of one answer.
+struct Answer {
+    /// Time from the message to the reply.
+    seconds: f64,
+    /// Processor time of the gateway.
+    cpu_seconds: f64,
+    major_faults: f64,
+    /// Memory of the gateway before the message.
+    memory_bytes: f64,
 }
 
-/// Returns the number of an agent's bot.
-fn bot_of(agent: &Value) -> Option<u32> {
-    agent["name"].as_str()?.rsplit_once("/a")?.1.parse().ok()
+/// The node with the gateways.
+struct Node {
+    cluster: Cluster,
+    daemon_pid: u32,
+}
+
+fn sleeps(bot: u32) -> bool {
+    bot.is_multiple_of(2)
 }
 
 /// Reads a number of the API, whose large numbers are texts.
@@ -66,244 +95,260 @@ fn mean(values: &[f64]) -> f64 {
     values.iter().sum::<f64>() / values.len() as f64
 }
 
-fn agents(cluster: &Cluster) -> Vec<Value> {
-    cluster.json(&["agent", "list"])["agents"].as_array().cloned().unwrap_or_default()
-}
-
-fn node(cluster: &Cluster) -> Value {
-    cluster.json(&["node", "get", "n1"])["node"].clone()
+fn largest(values: &[f64]) -> f64 {
+    values.iter().copied().fold(0.0, f64::max)
 }
 
 fn turn_swap_on(gateways: u32) -> Result<Undo> {
     let file = format!("/var/tmp/fleet-bench-{}.swap", std::process::id());
     let undo = Undo(format!("swapoff {file} || true; rm -f {file}"));
-    let mib = SWAP_MIB * gateways.max(16);
+    let mib = SWAP_MIB * gateways.max(3);
     shell(&format!(
-        "umask 077; fallocate -l {mib}M {file}; mkswap {file} >/dev/null; swapon {file}"
+        "room=$(($(df -m --output=avail /var/tmp | tail -1) - {DISK_RESERVE_MIB})); umask 077; \
+         fallocate -l $((room < {mib} ? room : {mib}))M {file}; \
+         mkswap {file} >/dev/null; swapon {file}"
     ))?;
     Ok(undo)
 }
 
-/// Makes the kernel keep all agents of the node within `mib`.
-fn enforce(cluster: &Cluster, mib: u64) -> Result<()> {
-    let class = cluster.agent_group(1, "");
-    let class = class.strip_prefix(cgroup_root())?.display();
-    shell(&format!(
-        "echo {mib}M >/sys/fs/cgroup/memory/{class}/memory.limit_in_bytes || echo {mib}M >/sys/fs/cgroup/{class}/memory.max"
-    ))
+/// Returns the file of the memory controller for a control group, by its names in version 1 and 2.
+fn memory_file(group: &Path, [first, second]: [&str; 2]) -> Result<PathBuf> {
+    let below: &Path = group.strip_prefix(cgroup_root())?;
+    let file: PathBuf = Path::new("/sys/fs/cgroup/memory").join(below).join(first);
+    Ok(if file.exists() { file } else { group.join(second) })
 }
 
-/// Starts the gateways, and gives the first of them a session.
-fn open(cluster: &Cluster, size: &Size) -> Result<()> {
-    // The swap of the benchmark is smaller than the swap that placement would ask for.
-    cluster.ok(&["placement", "set", "--memory-percent", "400"]);
-    if !size.has_heartbeats {
-        let config = r#"{"agents": {"defaults": {"heartbeat": {"every": "0m"}}}}"#;
-        cluster.ok(&["fleet", "update", "shop", "--config", config]);
-    }
-    let began = Instant::now();
-    for bot in 1..=size.gateways {
-        let idle = if sleeps(bot) { "sleep" } else { "doze" };
-        gateways::create(cluster, bot, sleeps(bot), &["--idle", idle]);
-    }
-    // The node starts the sleepers last.
-    let (sleepers, dozers): (Vec<u32>, Vec<u32>) =
-        (1..=size.gateways).partition(|bot| sleeps(*bot));
-    for (started, bot) in (1..).zip(dozers.into_iter().chain(sleepers)) {
-        await_channel(cluster, bot);
-        if bot <= FIRST_SESSIONS {
-            Question::send(cluster, Some(bot))?.answered()?;
-        }
-        let seconds = began.elapsed().as_secs();
-        eprintln!("{started} of {} gateways have started after {seconds} s", size.gateways);
-    }
-    let end = Instant::now() + SETTLING_MAX;
-    let rests = |agent: &Value| agent["load"]["rest"] != "REST_UNSPECIFIED";
-    while agents(cluster).iter().filter(|it| rests(it)).count() * 10 < size.gateways as usize * 9
-        && Instant::now() < end
-    {
-        std::thread::sleep(SAMPLE_PAUSE);
-    }
-    // The node trims the last gateways now.
-    std::thread::sleep(3 * SAMPLE_PAUSE);
-    Ok(())
+/// Calls `ask` for each bot, with one thread for each of the `queues`.
+fn side_by_side<'a>(
+    queues: impl Iterator<Item = &'a [u32]>,
+    ask: impl Fn(u32) -> Result<Answer> + Sync,
+) -> Vec<Result<Answer>> {
+    thread::scope(|scope| {
+        let threads: Vec<ScopedJoinHandle<'_, Vec<Result<Answer>>>> =
+            queues.map(|bots| scope.spawn(|| bots.iter().copied().map(&ask).collect())).collect();
+        threads.into_iter().flat_map(|it| it.join().expect("a gateway has not started")).collect()
+    })
 }
 
-/// Measurements while the gateways rest.
-#[derive(Default)]
-struct Watched {
-    dozing_bytes: Vec<f64>,
-    asleep_bytes: Vec<f64>,
-    all_bytes: Vec<f64>,
-    /// Shares of a core in each minute: of each gateway that may doze, and of the gateway by hand.
-    cores: [Vec<f64>; 2],
-    /// Bytes a second that the machine has written to swap in each minute.
-    written: Vec<f64>,
-    answers: Vec<Result<f64>>,
-    /// Times of the answers to the messages that were sent at the same moment.
-    burst: Vec<Result<f64>>,
-}
-
-/// The counters of processor time and of writes at one moment.
-struct Counters {
-    at: Instant,
-    cpu_seconds: [Vec<f64>; 2],
-    written_bytes: f64,
-}
-
-impl Counters {
-    fn read(cluster: &Cluster, size: &Size, by_hand: &ByHand) -> Result<Self> {
-        let dozers = (1..=size.gateways).filter(|bot| !sleeps(*bot));
-        let dozers =
-            dozers.map(|bot| cpu_seconds(&cluster.agent_group(1, &agent(bot).replace('/', "."))));
-        let cpu_seconds = [dozers.collect::<Result<_>>()?, vec![cpu_seconds(&by_hand.group)?]];
-        let written_bytes = number(&node(cluster)["memory"]["swapWrittenBytes"]);
-        Ok(Self { at: Instant::now(), cpu_seconds, written_bytes })
-    }
-}
-
-impl Watched {
-    /// Notes the writes of a minute, and the processor time of the first `dozers` dozers.
-    fn note_minute(&mut self, before: &Counters, after: &Counters, dozers: usize) {
-        let seconds = (after.at - before.at).as_secs_f64();
-        for (kind, shares) in self.cores.iter_mut().enumerate() {
-            let pairs = before.cpu_seconds[kind].iter().zip(&after.cpu_seconds[kind]).take(dozers);
-            shares.extend(pairs.map(|(before, after)| (after - before) / seconds));
-        }
-        self.written.push((after.written_bytes - before.written_bytes) / seconds);
-    }
-}
-
-fn watch(cluster: &Cluster, size: &Size, by_hand: &ByHand) -> Result<Watched> {
-    let mut watched = Watched::default();
-    let mut questions: Vec<Question> = Vec::new();
-    let mut burst: Vec<Question> = Vec::new();
-    let mut counters = Counters::read(cluster, size, by_hand)?;
-    let began = Instant::now();
-    eprintln!("the gateways rest; the measurement takes {} minutes", size.minutes);
-
-    while began.elapsed().as_secs() < size.minutes * 60 {
-        let due = u32::try_from(began.elapsed().as_secs() * u64::from(size.gateways) / 3_600)? + 1;
-        let sessions = due.max(FIRST_SESSIONS);
-        if due as usize > questions.len() {
-            questions.push(Question::send(cluster, Some((due - 1) % size.gateways + 1))?);
-        }
-        if burst.is_empty() && began.elapsed().as_secs() >= size.minutes * 60 / 2 {
-            // The first gateways have their sessions, and rest again.
-            let bots = (1..=size.gateways).take(BURST_MAX);
-            burst = bots.map(|bot| Question::send(cluster, Some(bot))).collect::<Result<_>>()?;
-            eprintln!("{} gateways have got a message at once", burst.len());
-        }
-        let all = agents(cluster);
-        let memory = |agent: &Value| number(&agent["load"]["memoryBytes"]);
-        let bytes = |rest: &'static str| {
-            let resting = all.iter().filter(move |it| it["load"]["rest"] == rest);
-            resting.filter(|it| bot_of(it).is_some_and(|bot| bot <= sessions)).map(memory)
-        };
-        watched.dozing_bytes.extend(bytes("REST_DOZING"));
-        watched.asleep_bytes.extend(bytes("REST_ASLEEP"));
-        watched.all_bytes.push(all.iter().map(memory).sum());
-        std::thread::sleep(SAMPLE_PAUSE);
-        if counters.at.elapsed() >= Duration::from_secs(60) {
-            let next = Counters::read(cluster, size, by_hand)?;
-            watched.note_minute(&counters, &next, sessions.div_ceil(2) as usize);
-            counters = next;
-        }
-    }
-    watched.answers = questions.into_iter().map(Question::answered).collect();
-    watched.burst = burst.into_iter().map(Question::answered).collect();
-
-    Ok(watched)
-}
-
-/// Prints the times of answers, and returns the number of messages without an answer.
-fn print_answers(what: &str, answers: Vec<Result<f64>>) -> usize {
-    let sent = answers.len();
-    let answered =
-        answers.into_iter().filter_map(|it| it.inspect_err(|error| eprintln!("{error}")).ok());
-    let seconds: Vec<f64> = answered.collect();
-    let (count, slowest) = (seconds.len(), seconds.iter().copied().fold(0.0, f64::max));
-    if sent > 0 {
-        println!(
-            "| {what} | {count} of {sent}; median {:.1} s, slowest {slowest:.1} s | |",
-            median(seconds)
+impl Node {
+    fn open(size: &Size) -> Result<Self> {
+        let settings: String = format!(
+            "swap = 'any'\nmemory_bytes = '{}M'\ntimers = {{ idle_after_ms = {} }}",
+            size.memory_mib,
+            IDLE_AFTER.as_millis()
         );
+        let mut cluster: Cluster = gateways::open_shop(1, &settings)?;
+        if size.memory_mib >= ENFORCED_MIB_MIN {
+            let names: [&str; 2] = ["memory.limit_in_bytes", "memory.max"];
+            let limit: PathBuf = memory_file(&cluster.agent_group(1, ""), names)?;
+            std::fs::write(limit, format!("{}M", size.memory_mib))?;
+        }
+        // The node may have less memory or swap than placement would ask for.
+        cluster.ok(&["placement", "set", "--memory-percent", "400"]);
+        if !size.has_heartbeats {
+            let config = r#"{"agents": {"defaults": {"heartbeat": {"every": "0m"}}}}"#;
+            cluster.ok(&["fleet", "update", "shop", "--config", config]);
+        }
+        Ok(Self { daemon_pid: cluster.daemon_pid(1), cluster })
     }
-    sent - count
-}
 
-/// Asks single gateways. Returns the number of messages without an answer.
-fn wake(cluster: &Cluster, size: &Size) -> Result<usize> {
-    let mut lost = 0;
-    for (what, first) in [("first answer after a doze", 1), ("first answer from sleep", 2)] {
-        let bots = (first..=size.gateways).step_by(2).take(2);
-        let ask = |bot| {
-            // The previous gateway works on for a moment after its answer.
-            std::thread::sleep(SAMPLE_PAUSE);
-            Question::send(cluster, Some(bot))?.answered()
-        };
-        lost += print_answers(what, bots.map(ask).collect());
+    fn agents(&self) -> Vec<Value> {
+        self.cluster.json(&["agent", "list"])["agents"].as_array().cloned().unwrap_or_default()
     }
-    Ok(lost)
+
+    fn get(&self) -> Value {
+        self.cluster.json(&["node", "get", "n1"])["node"].clone()
+    }
+
+    fn group(&self, bot: u32) -> PathBuf {
+        self.cluster.agent_group(1, &agent(bot).replace('/', "."))
+    }
+
+    fn costs(&self) -> Result<Costs> {
+        Costs::read(&self.cluster.agent_group(1, ""), self.daemon_pid)
+    }
+
+    /// Starts a gateway, and measures its first answer.
+    fn start(&self, bot: u32) -> Result<Answer> {
+        let idle: &str = if sleeps(bot) { "sleep" } else { "doze" };
+        gateways::create(&self.cluster, bot, sleeps(bot), &["--idle", idle]);
+        await_channel(&self.cluster, bot);
+        self.ask(bot)
+    }
+
+    fn ask(&self, bot: u32) -> Result<Answer> {
+        let group: PathBuf = self.group(bot);
+        let counts: PathBuf = memory_file(&group, ["memory.stat"; 2])?;
+        let charge: PathBuf = memory_file(&group, ["memory.usage_in_bytes", "memory.current"])?;
+        let memory_bytes: f64 = std::fs::read_to_string(charge)?.trim().parse()?;
+        let faults_before: f64 = numbers(&counts, "pgmajfault")?[0];
+        let cpu_before: f64 = cpu_seconds(&group)?;
+        let seconds: f64 = Question::send(&self.cluster, Some(bot))?.answered()?;
+        thread::sleep(AFTERMATH);
+        eprintln!("{} has answered after {seconds:.1} s", agent(bot));
+        Ok(Answer {
+            seconds,
+            cpu_seconds: cpu_seconds(&group)? - cpu_before,
+            major_faults: numbers(&counts, "pgmajfault")?[0] - faults_before,
+            memory_bytes,
+        })
+    }
+
+    /// Waits until all gateways rest and are trimmed. Returns false if that takes too long.
+    fn settle(&self) -> Result<bool> {
+        let began: Instant = Instant::now();
+        thread::sleep(IDLE_AFTER + SAMPLE_PAUSE);
+        while began.elapsed() < SETTLING_MAX {
+            let agents: Vec<Value> = self.agents();
+            let count = |rest: &str| agents.iter().filter(|it| it["load"]["rest"] == rest).count();
+            // Among many dozers, timers always keep a few awake.
+            let all_rest: bool = count("REST_ASLEEP") == agents.len() / 2
+                && count("REST_DOZING") * 3 >= agents.len();
+            let before: f64 = written_bytes()?;
+            thread::sleep(SAMPLE_PAUSE);
+            if all_rest && written_bytes()? - before < SETTLED_BYTES {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Prints a row with the costs from the first message until all gateways rest again. Returns
+    /// the times of the answers in seconds, and adds the other messages to `lost`.
+    fn measure(
+        &self,
+        what: &str,
+        lost: &mut usize,
+        ask: impl FnOnce() -> Vec<Result<Answer>>,
+    ) -> Result<Vec<f64>> {
+        let before: Costs = self.costs()?;
+        let results: Vec<Result<Answer>> = ask();
+        let remark: &str = if self.settle()? { "" } else { " (the node did not settle)" };
+        let costs: Costs = self.costs()? - before;
+        let sent: usize = results.len();
+        let report = |it: Result<Answer>| it.inspect_err(|error| eprintln!("{error}")).ok();
+        let answers: Vec<Answer> = results.into_iter().filter_map(report).collect();
+        *lost += sent - answers.len();
+        let all = |figure: fn(&Answer) -> f64| answers.iter().map(figure).collect::<Vec<f64>>();
+        let seconds: Vec<f64> = all(|it| it.seconds);
+        let shares: [String; 4] = [costs.agents, costs.daemon, costs.kernel, costs.machine]
+            .map(|time| format!("{:.1}", time / sent as f64));
+        println!(
+            "| {what}{remark} | {} of {sent} | {:.1} | {:.1} | {:.0} | {:.0} | {:.1} | {} | {:.0} |",
+            answers.len(),
+            median(seconds.clone()),
+            largest(&seconds),
+            mean(&all(|it| it.memory_bytes)) / 1e6,
+            median(all(|it| it.major_faults)),
+            mean(&all(|it| it.cpu_seconds)),
+            shares.join(" | "),
+            costs.written_bytes / sent as f64 / 1e6
+        );
+        Ok(seconds)
+    }
+
+    /// Prints the table of answers, and returns the number of messages without an answer.
+    fn measure_answers(&self, size: &Size) -> Result<usize> {
+        println!(
+            "Costs are means for one answer. The last five columns count until all gateways rest \
+             again.\n\n| answers | answered | median, s | slowest, s | MB before | major faults, \
+             median | core-s: gateway | all gateways | daemon | kernel | machine | MB to swap |\n{}|",
+            "|---".repeat(12)
+        );
+        let mut lost: usize = 0;
+        let bots: Vec<u32> = (1..=size.gateways).collect();
+        let queues = bots.chunks(bots.len().div_ceil(thread::available_parallelism()?.get()));
+        let start = || side_by_side(queues, |bot| self.start(bot));
+        self.measure("first; totals include the start", &mut lost, start)?;
+        let mut later: Vec<f64> = Vec::new();
+        let mut began: Instant = Instant::now() - IDLE_AFTER;
+        for answer in 2..size.rounds + 2 {
+            thread::sleep(ROUND_MIN.saturating_sub(began.elapsed()));
+            began = Instant::now();
+            for (kind, is_sleeper) in [("dozers", false), ("sleepers", true)] {
+                let asked = bots.iter().filter(|bot| sleeps(**bot) == is_sleeper);
+                let ask = || asked.map(|bot| self.ask(*bot)).collect();
+                later.extend(self.measure(
+                    &format!("answer {answer} of {kind}"),
+                    &mut lost,
+                    ask,
+                )?);
+            }
+        }
+        thread::sleep(ROUND_MIN.saturating_sub(began.elapsed()));
+        let burst = bots.chunks(1).take((size.gateways / 2).clamp(2, BURST_MAX) as usize);
+        self.measure("at once", &mut lost, || side_by_side(burst, |bot| self.ask(bot)))?;
+        println!(
+            "\nmedian of {} later single answers: {:.1} s",
+            later.len(),
+            median(later.clone())
+        );
+        Ok(lost)
+    }
+
+    /// Prints the memory, the processor time and the writes of gateways without messages.
+    fn measure_rest(&self, size: &Size) -> Result<()> {
+        let by_hand: ByHand = ByHand::start(&self.cluster)?;
+        let ask_by_hand = || Question::send(&self.cluster, Some(BOT_BY_HAND))?.answered();
+        ask_by_hand()?;
+        thread::sleep(IDLE_AFTER);
+        let dozers = (1..=size.gateways).filter(|bot| !sleeps(*bot));
+        let counters = || -> Result<[f64; 3]> {
+            let times: Vec<f64> =
+                dozers.clone().map(|bot| cpu_seconds(&self.group(bot))).collect::<Result<_>>()?;
+            Ok([mean(&times), cpu_seconds(&by_hand.group)?, written_bytes()?])
+        };
+        let before: [f64; 3] = counters()?;
+        let began: Instant = Instant::now();
+        let mut loads: Vec<Value> = Vec::new();
+        while began.elapsed().as_secs() < size.minutes * 60 {
+            loads.extend(self.agents().iter().map(|agent| agent["load"].clone()));
+            thread::sleep(2 * SAMPLE_PAUSE);
+        }
+        let after: [f64; 3] = counters()?;
+        let [dozer, hand, written]: [f64; 3] =
+            std::array::from_fn(|at| (after[at] - before[at]) / began.elapsed().as_secs_f64());
+        let megabytes = |rest: &str| {
+            let resting = loads.iter().filter(|load| load["rest"] == rest);
+            mean(&Vec::from_iter(resting.map(|load| number(&load["memoryBytes"])))) / 1e6
+        };
+        let hand_mb: f64 = by_hand.memory_bytes()? / 1e6;
+        let daily_gb: f64 = written * 86_400.0 / f64::from(size.gateways) / 1e9;
+        println!(
+            "\n| {} minutes of rest | in the cluster | by hand |\n|---|---|---|",
+            size.minutes
+        );
+        println!("| memory of a dozer | {:.0} MB | {hand_mb:.0} MB |", megabytes("REST_DOZING"));
+        println!("| memory of a sleeper | {:.0} MB | |", megabytes("REST_ASLEEP"));
+        println!("| share of a core, dozer | {:.1} % | {:.1} % |", dozer * 100.0, hand * 100.0);
+        println!("| written to swap, for a gateway and a day | {daily_gb:.1} GB | |");
+        println!("| next answer | {:.1} s | {:.1} s |", self.ask(1)?.seconds, ask_by_hand()?);
+        Ok(())
+    }
 }
 
 pub(crate) fn run(binary: &Path, size: &Size) -> Result<()> {
+    ensure!(size.gateways >= 2, "--gateways {} is too few: state at least 2", size.gateways);
     cluster_tests::use_binary(binary);
     let _mounted = gateways::install()?;
     let _swap = turn_swap_on(size.gateways)?;
-    let cluster =
-        gateways::open_shop(1, &format!("swap = 'any'\nmemory_bytes = '{}M'", size.memory_mib))?;
-    if size.memory_mib >= ENFORCED_MIB_MIN {
-        enforce(&cluster, size.memory_mib)?;
+    let node: Node = Node::open(size)?;
+    let before: Value = node.get();
+    println!(
+        "\n{} gateways in {} MiB, which rest after {IDLE_AFTER:?} without work",
+        size.gateways, size.memory_mib
+    );
+    let lost: usize = node.measure_answers(size)?;
+    if size.minutes > 0 {
+        node.measure_rest(size)?;
     }
-    let by_hand = ByHand::start(&cluster)?;
-    Question::send(&cluster, Some(BOT_BY_HAND))?.answered()?;
-    open(&cluster, size)?;
-    let before = node(&cluster);
-    let watched = watch(&cluster, size, &by_hand)?;
-    let daily = mean(&watched.written) * 86_400.0 / f64::from(size.gateways);
-
-    println!(
-        "\n{} gateways in {} MiB for {} minutes\n",
-        size.gateways, size.memory_mib, size.minutes
-    );
-    println!("| figure | in the cluster | by hand |\n|---|---|---|");
-    println!(
-        "| memory of a dozing gateway, mean | {:.0} MB | {:.0} MB |",
-        mean(&watched.dozing_bytes) / 1e6,
-        by_hand.memory_bytes()? / 1e6
-    );
-    println!(
-        "| memory of a sleeping gateway, mean | {:.0} MB | |",
-        mean(&watched.asleep_bytes) / 1e6
-    );
-    println!(
-        "| memory of all gateways, most | {:.0} MB | |",
-        watched.all_bytes.iter().copied().fold(0.0, f64::max) / 1e6
-    );
-    let quiet = watched.cores.clone().map(median);
-    let with_turns = watched.cores.each_ref().map(|shares| mean(shares));
-    for (what, [dozer, hand]) in [("median minute", quiet), ("mean with turns", with_turns)] {
-        let ratio = dozer / hand;
-        println!(
-            "| share of a core, {what} | {:.1} % ({ratio:.2}) | {:.1} % |",
-            dozer * 100.0,
-            hand * 100.0
-        );
-    }
-    println!("| written to swap, for a gateway and a day | {:.1} GB | |", daily / 1e9);
-    print_answers(
-        "first answer by hand",
-        vec![Question::send(&cluster, Some(BOT_BY_HAND))?.answered()],
-    );
-    drop(by_hand);
-    let lost = print_answers("answers meanwhile", watched.answers)
-        + print_answers("answers to messages at once", watched.burst)
-        + wake(&cluster, size)?;
-    eprintln!("{}", cluster.cli(&["status"]).out);
-    let restarted = agents(&cluster).iter().filter(|agent| number(&agent["starts"]) > 1.0).count();
-    println!("| gateways that were started again | {restarted} | |");
-    ensure!(node(&cluster)["epoch"] == before["epoch"], "the node has missed its lease");
+    let after: Value = node.get();
+    let [used, swap]: [f64; 2] =
+        ["swapUsedBytes", "swapBytes"].map(|field| number(&after["memory"][field]) / 1e9);
+    println!("\nswap in use: {used:.1} of {swap:.1} GB");
+    eprintln!("{}", node.cluster.cli(&["status"]).out);
+    let restarted = node.agents().iter().filter(|agent| number(&agent["starts"]) > 1.0).count();
+    ensure!(after["epoch"] == before["epoch"], "the node has missed its lease");
     ensure!(
         lost + restarted == 0,
         "{lost} messages have no answer, and {restarted} gateways were started again"

@@ -58,6 +58,11 @@ pub(crate) fn install() -> Result<Undo> {
     Ok(mounted)
 }
 
+/// Returns the list of all parts of the installed tuning.
+pub(crate) fn all_parts() -> Result<String> {
+    Ok(fs::read_to_string(format!("{INSTALLATION}/tuning/fitting"))?.trim().to_owned())
+}
+
 /// Returns the configuration of a gateway with a Telegram bot, which polls unless it has a `webhook`.
 fn config(bot: u32, webhook: Option<String>) -> Value {
     let model = json!({"id": "echo-1", "name": "Echo"});
@@ -105,7 +110,10 @@ pub(crate) fn open_shop(hosts: u32, settings: &str) -> Result<Cluster> {
         "{settings}\n[webhooks]\naddress = '0.0.0.0:8443'\ncertificate = {certificate:?}\nkey = {key:?}\n\
          [runtime_variables]\nnode = '{INSTALLATION}/node'\nopenclaw = '{INSTALLATION}/node_modules/openclaw'\n"
     );
-    (1..=hosts).for_each(|host| cluster.configure(host, &settings));
+    for host in 1..=hosts {
+        // An agent that moves gets other ports, as it does between nodes with many agents.
+        cluster.configure(host, &format!("port_first = {}\n{settings}", 10_240 + 1_024 * host));
+    }
     let cluster = cluster.form(hosts, "default");
     let nodes: Vec<String> = (1..=hosts).map(|host| format!("10.87.0.{host}")).collect();
     // The processes end with the cluster's namespaces.

@@ -11,7 +11,8 @@ use anyhow::Result;
 use cluster_tests::{Cluster, host_of, until};
 
 use crate::{
-    gateways::{self, BOT_BY_HAND, ByHand, Question, agent, await_channel, cpu_seconds},
+    costs::process_seconds,
+    gateways::{self, BOT_BY_HAND, ByHand, Question, Undo, agent, await_channel, cpu_seconds},
     median,
 };
 
@@ -20,6 +21,32 @@ const BOT: u32 = 1_000;
 
 /// Processor time of a start with its first answer, and the customer's wait, both in seconds.
 type Figures = (f64, f64);
+
+/// Returns the processor time of the gateway since its start.
+fn used_seconds(cluster: &Cluster) -> Result<f64> {
+    let name: String = agent(BOT);
+    process_seconds(&cluster.agent_group(host_of(&cluster.agent(&name)), &name.replace('/', ".")))
+}
+
+/// Prints the processor time of a start on the same node and on another node.
+pub(crate) fn compare_nodes(binary: &Path, turns: usize) -> Result<()> {
+    let _mounted: Undo = gateways::install()?;
+    let cluster: &Cluster = &open(binary)?;
+    let start = |command: &str| {
+        cluster.ok(&["agent", command, &agent(BOT), "--now", "--timeout", "10m"]);
+        await_channel(cluster, BOT);
+        used_seconds(cluster).inspect(|seconds| eprintln!("{command}: {seconds:.1} CPU-s"))
+    };
+    // The second start of a new HOME may still migrate, and would flatter the ratio.
+    start("restart")?;
+    let pairs = (0..turns).map(|_| Ok((start("restart")?, start("move")?)));
+    let (same, other): (Vec<f64>, Vec<f64>) = pairs.collect::<Result<_>>()?;
+    let [same, other]: [f64; 2] = [same, other].map(median);
+    println!("\nstart until the channel is connected, in CPU-s; medians of {turns}\n");
+    println!("| on the same node | on another node | ratio |\n|---|---|---|");
+    println!("| {same:.1} | {other:.1} | {:.2} |", other / same);
+    Ok(())
+}
 
 /// Kills the node of the gateway just before a customer writes.
 fn lose_node(cluster: &mut Cluster, tuning: &str) -> Result<Figures> {
@@ -48,8 +75,7 @@ fn lose_node(cluster: &mut Cluster, tuning: &str) -> Result<Figures> {
     cluster.point_at(&others);
     cluster.power_off(lost);
     let waited = Question::send(cluster, None)?.answered()?;
-    let group = cluster.agent_group(host_of(&cluster.agent(&name)), &name.replace('/', "."));
-    let figures = (cpu_seconds(&group)?, waited);
+    let figures = (used_seconds(cluster)?, waited);
     cluster.mend(lost);
     cluster.start(lost);
     cluster.wait_active(3);
@@ -62,20 +88,26 @@ fn by_hand(cluster: &Cluster) -> Result<Figures> {
     Ok((cpu_seconds(&gateway.group)?, waited))
 }
 
-pub(crate) fn run(binary: &Path, turns: usize) -> Result<()> {
+/// Starts the gateway and gives it a session, because a gateway with a session starts more threads.
+fn open(binary: &Path) -> Result<Cluster> {
     cluster_tests::use_binary(binary);
-    let _mounted = gateways::install()?;
-    let mut cluster = gateways::open_shop(3, "timers = { change_trial_ms = 1000 }")?;
-    // Both gateways get a session first, because a gateway with a session starts more threads.
+    let cluster: Cluster = gateways::open_shop(3, "timers = { change_trial_ms = 1000 }")?;
     gateways::create(&cluster, BOT, true, &[]);
-    by_hand(&cluster)?;
     await_channel(&cluster, BOT);
     Question::send(&cluster, None)?.answered()?;
+    Ok(cluster)
+}
+
+pub(crate) fn run(binary: &Path, turns: usize) -> Result<()> {
+    let _mounted = gateways::install()?;
+    let mut cluster: Cluster = open(binary)?;
+    // This gateway gets a session first, too.
+    by_hand(&cluster)?;
     let mut rows: [Vec<Figures>; 3] = Default::default();
     for _ in 0..turns {
         rows[0].push(by_hand(&cluster)?);
         rows[1].push(lose_node(&mut cluster, "off")?);
-        rows[2].push(lose_node(&mut cluster, "cache,imports,stall,sweep,wake")?);
+        rows[2].push(lose_node(&mut cluster, &gateways::all_parts()?)?);
         eprintln!("{rows:.1?}");
     }
     println!("\nstart and first answer of a gateway with a session; medians of {turns}\n");
