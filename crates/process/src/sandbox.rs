@@ -232,7 +232,8 @@ pub(crate) fn rules(
 pub(crate) fn restrict(ruleset: RulesetCreated) -> io::Result<Option<String>> {
     let all = AccessFs::from_all(LANDLOCK);
     let device = AccessFs::ReadFile | AccessFs::WriteFile | AccessFs::IoctlDev | AccessFs::ReadDir;
-    let proc = AccessFs::from_read(LANDLOCK) | AccessFs::WriteFile;
+    // A shell's `>` asks to truncate, as when a gateway raises the `oom_score_adj` of a tool.
+    let proc = AccessFs::from_read(LANDLOCK) | AccessFs::WriteFile | AccessFs::Truncate;
     // An agent cannot replace these directories, because their parents belong to root.
     let own = [("/dev", device), ("/proc", proc), ("/tmp", all), ("/dev/shm", all)];
     let own = own.into_iter().chain([(crate::user_name::PASSWD, AccessFs::ReadFile.into())]);
