@@ -52,8 +52,10 @@ pub struct KnownHome {
 pub struct Homes {
     /// HOMEs and copies by agent.
     pub known: BTreeMap<AgentId, Vec<KnownHome>>,
-    /// Set when all live nodes have reported, so that a missing copy does not exist.
+    /// Set when the leader waits for no further report.
     pub is_complete: bool,
+    /// Live nodes that have not reported. Any of these nodes may have a HOME or a copy.
+    pub unheard: Vec<NodeId>,
 }
 
 /// The HOMEs with which an agent may continue.
@@ -217,7 +219,9 @@ impl Homes {
         allowance.choose(&known).unwrap_or_else(|| {
             // A HOME that is younger than the allowed age of a copy may be lost as a whole.
             let created = if agent.inherits.is_some() { Timestamp(0) } else { agent.created };
-            match allowance.allows(from.left.0.saturating_sub(created.0)) {
+            let is_young: bool = allowance.allows(from.left.0.saturating_sub(created.0));
+            let may_have_copy: bool = self.unheard.iter().any(|node| from.lost != Some(*node));
+            match allowance.is_accepted || is_young && !may_have_copy {
                 true => Choice::Any,
                 false => Choice::Wait(PendingReason::HomeAway),
             }
@@ -242,7 +246,7 @@ impl Homes {
             return Choice::Later;
         }
         let is_down = |node: &Node| node.status == NodeStatus::Fenced || lost == Some(node.id);
-        let are_all_up = !state.nodes().values().any(is_down);
+        let are_all_up = self.unheard.is_empty() && !state.nodes().values().any(is_down);
         let is_newest = |home: &KnownHome| match former {
             // An earlier release noted only the node.
             Some((node, Predecessor { uid: 0, .. })) => home.node == node,

@@ -109,7 +109,7 @@ fn an_agent_continues_with_the_home_that_the_state_does_not_know_of() {
     };
     // The lost voters had moved the agent.
     let known = [(id("strict"), vec![known(nodes[3], 1), known(nodes[0], 2)])];
-    let mut homes = Homes { known: known.into(), is_complete: false };
+    let mut homes = Homes { known: known.into(), ..Homes::default() };
     assert!(!place(&mut state, Some(&homes)).contains(&"strict".to_owned()));
     homes.is_complete = true;
     place(&mut state, Some(&homes));
