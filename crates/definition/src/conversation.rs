@@ -103,7 +103,7 @@ fn chat_completion(model: &str) -> Exchange {
     serde_json::from_value(exchange).expect("this is an exchange")
 }
 
-/// Adds the defaults to the conversation of a definition, and refuses keys that do not fit together.
+/// Adds the defaults to a definition's conversation, and refuses keys that do not fit together.
 pub(crate) fn complete(definition: &mut Definition) -> Result<(), String> {
     let Some(conversation) = &mut definition.conversation else { return Ok(()) };
     let Conversation { kind, model, login, message, cancel, list_tools, invoke_tool, .. } =

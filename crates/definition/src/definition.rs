@@ -262,7 +262,8 @@ impl LimitsTable {
     }
 }
 
-/// Configuration file. The agent's config overrides the defaults, and reserved values override both.
+/// Configuration file. The agent's config overrides the defaults, and reserved values override
+/// both.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ConfigFile {

@@ -44,7 +44,7 @@ fn compare(runtime: &str, reports: &[Report]) -> Option<Problem> {
     (groups.len() > 1).then(|| {
         let message: String =
             format!("nodes define the runtime {runtime} differently: {}", some_of(&groups, "; "));
-        let action: &str = "put the same file into /etc/fleet-cluster/runtimes on these nodes, then \
+        let action: &str = "put one file into /etc/fleet-cluster/runtimes on these nodes, then \
                             `systemctl restart fleet-cluster` there";
         about(format!("runtimes/{runtime}"), problem("RUNTIME_DIFFERS", message, action))
     })
