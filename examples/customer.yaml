@@ -18,8 +18,8 @@ fleets:
     config:
       # The bot cannot change its own configuration.
       fleet-cluster: { locked: true }
-      # Whoever chats with a bot can use its tools. This tool reads no files and runs no commands.
-      tools: { allow: [session_status] }
+      # Whoever chats with a bot can use its tools. These read no files and run no commands.
+      tools: { profile: minimal, deny: [gateway, exec, process] }
       # Each guest has a conversation that no other guest sees.
       session: { dmScope: per-channel-peer }
       channels:
