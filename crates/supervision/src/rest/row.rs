@@ -8,6 +8,8 @@ const WORKING_PERCENT: u64 = 10;
 const READS_PER_SECOND_MIN: u64 = 200;
 /// Pages that an agent may read from swap at a stretch without a permit, which covers its timers.
 const FREE_READS: u64 = 5_000;
+/// Pages read at a stretch from which on a trim could take the pages of a beginning answer.
+const SETTLED_READS: u64 = 500;
 /// Time without work after which an agent returns its permit, in milliseconds.
 const QUIET_MS: u64 = 2_000;
 /// Time after [`Event::Probed`] in which a dozer's work does not count, in milliseconds.
@@ -172,8 +174,9 @@ pub(super) struct Row {
     exhausted: (u64, u64),
     /// The first sample of the present window, and the latest sample.
     samples: Option<(Sample, Sample)>,
-    /// Pages that the agent has read from swap since its last sample without work.
+    /// Pages that the agent has read from swap at a stretch, until `read_ms`.
     reads: u64,
+    read_ms: u64,
 }
 
 impl Row {
@@ -188,8 +191,11 @@ impl Row {
             if !dozes(self.state) || !dozes(state) {
                 self.since_ms = now_ms;
             }
+            if self.state == State::Working || !state.takes_calls() {
+                self.reads = 0;
+            }
             self.state = state;
-            (self.reads, self.is_frozen, self.switch_ms) = (0, false, None);
+            (self.is_frozen, self.switch_ms) = (false, None);
         }
         if !self.runs() {
             self.samples = None;
@@ -204,7 +210,9 @@ impl Row {
         let is_quiet: bool = now_ms - self.busy_ms.max(self.served_ms) >= rules.settled_ms();
         match self.state {
             State::Asleep => true,
-            State::Awake | State::Dozing => self.calls == 0 && is_quiet,
+            State::Awake | State::Dozing => {
+                self.calls == 0 && is_quiet && self.reads < SETTLED_READS
+            }
             _ => false,
         }
     }
@@ -304,9 +312,14 @@ impl Row {
             self.busy_ms = now_ms;
         }
         let reads: u64 = usage.pages_read.saturating_sub(latest.usage.pages_read);
-        let works: bool = sample.has_computed(latest)
-            || reads * 1_000 > READS_PER_SECOND_MIN * (now_ms - latest.at_ms);
-        self.reads = if works && self.swap_bytes > 0 { self.reads + reads } else { 0 };
+        let is_reading: bool = reads * 1_000 > READS_PER_SECOND_MIN * (now_ms - latest.at_ms);
+        let works: bool = is_reading || sample.has_computed(latest);
+        if is_reading && self.swap_bytes > 0 {
+            (self.reads, self.read_ms) = (self.reads + reads, now_ms);
+        } else if now_ms - self.read_ms >= QUIET_MS {
+            // A shorter gap ends no stretch, because a busy node may skip an agent for a tick.
+            self.reads = 0;
+        }
         match self.state {
             State::Working if works => self.served_ms = now_ms,
             State::Working => {}

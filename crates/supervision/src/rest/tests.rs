@@ -110,6 +110,19 @@ fn a_quiet_agent_passes_its_permit_to_a_called_agent_and_keeps_its_memory() {
 }
 
 #[test]
+fn a_dozer_that_reads_haltingly_on_a_busy_node_is_not_trimmed_and_gets_a_permit() {
+    let mut node = Node::with_dozers(1);
+    node.on(1, &[charged(400)]);
+    node.leave(0, 9_000, false);
+    for _ in 0..10 {
+        node.pass(1_000, &[], ANSWER);
+        node.pass(TICK_MS, &[1], Usage { pages_read: 500, ..Usage::default() });
+        assert_eq!(node.trimmed(), None);
+    }
+    assert_eq!(node.states(), [Working]);
+}
+
+#[test]
 fn a_sleeper_without_room_waits_and_blocks_nobody() {
     let mut node = Node::with_dozers(3);
     node.leave(100, 10, false);
