@@ -110,7 +110,7 @@ function showLogin(heading, ...content) {
 function askForLink(why) {
   const way = IS_PUBLIC ? `fleet-cluster web link --url ${location.origin}` : "fleet-cluster web";
   const advice = IS_PUBLIC
-    ? [element("p.lead", "Open your link again, or ask its sender for a new link."), element("details", element("summary.dim", "For operators"), command(way))]
+    ? [element("p.lead", "If your link no longer works, ask its sender for a new link."), element("details", element("summary.dim", "For operators"), command(way))]
     : [element("p.lead", "This command makes a new link:"), command(way)];
   showLogin("Log in with a link", element("p.lead", why), advice);
 }

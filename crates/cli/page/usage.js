@@ -16,8 +16,8 @@ const LOW_SHARE = 0.8;
 /** @type {(value: number, unit: string) => string} A cost comes in billionths of the currency. */
 function amount(value, unit) {
   if (unit === "tokens") return value.toLocaleString("en", { notation: "compact", maximumSignificantDigits: 3 });
-  const digits = value > 0 && value < 1e7 ? { maximumSignificantDigits: 2 } : { minimumFractionDigits: 2, maximumFractionDigits: 2 };
-  return (value / 1e9).toLocaleString("en", digits);
+  if (value > 0 && value < 1e7) return "< 0.01";
+  return (value / 1e9).toLocaleString("en", { minimumFractionDigits: 2, maximumFractionDigits: 2 });
 }
 
 /** @type {(budget: Budget) => HTMLElement} */
@@ -46,7 +46,8 @@ function chart({ days }, today, unit, budget) {
   }
   const highest = Math.max(...values);
   const mark = budget ? Number(budget.limit) : highest;
-  const y = (value) => 100 - 98 * value / Math.max(1, mark, highest);
+  // The smallest usage still gets a visible column.
+  const y = (value) => 100 - (value && Math.max(1.5, 98 * value / Math.max(mark, highest)));
   const column = (value, index) => element(budget && value >= mark ? "rect.spent" : "rect.runs",
     { x: index + 0.15, width: 0.7, y: y(value), height: 100 - y(value) });
   const title = `${unit === "cost" ? "Cost" : "Tokens"} ${addsUp ? "so far" : "per day"}`;
