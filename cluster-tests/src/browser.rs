@@ -4,14 +4,14 @@ use std::{
     fs,
     io::{BufRead, BufReader, Write},
     path::Path,
-    process::{Child, ChildStdout, Stdio},
+    process::{Child, ChildStdout, Command, Output, Stdio},
 };
 
 use base64::{Engine, prelude::BASE64_STANDARD};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::{Cluster, until};
+use crate::{Cluster, checkout, until};
 
 /// Starts Chromium with the protocol on standard input and output.
 const START: &str = "exec chromium --headless --no-sandbox --no-proxy-server --hide-scrollbars \
@@ -25,6 +25,8 @@ pub struct Browser {
     calls: u64,
     /// The exceptions and the violations of the page's security policy so far.
     pub errors: Vec<String>,
+    /// Longest wait for a text or a button, in seconds.
+    pub patience: u64,
     _profile: TempDir,
 }
 
@@ -43,6 +45,7 @@ impl Browser {
             session: Value::Null,
             calls: 0,
             errors: Vec::new(),
+            patience: 60,
             _profile: profile,
         };
         let tab = browser.call("Target.createTarget", &json!({"url": "about:blank"}));
@@ -107,11 +110,60 @@ impl Browser {
 
     /// Waits until the page shows a text.
     pub fn wait_for(&mut self, text: &str) {
-        until(60, &format!("{text:?} on the page"), || {
+        until(self.patience, &format!("{text:?} on the page"), || {
             let shown = self.value("document.body.innerText");
             assert_eq!(self.errors, Vec::<String>::new());
             shown.as_str()?.contains(text).then_some(())
         });
+    }
+
+    /// Waits for a visible button or link with this text or this bold title, and clicks it.
+    pub fn click(&mut self, text: &str) {
+        let click: String = format!(
+            "[...(document.querySelector('dialog') ?? document).querySelectorAll('a, button, summary')].some((it) => \
+             (it.querySelector('b') ?? it).textContent === {text:?} && it.checkVisibility() \
+             && !it.matches(':disabled, [aria-disabled]') && !it.click())"
+        );
+        until(self.patience, &format!("the button {text:?}"), || {
+            (self.value(&click) == true).then_some(())
+        });
+    }
+
+    /// Runs a file of `scripts/lib/install-page-tools`, unless the page has its global variable.
+    fn load_tool(&mut self, variable: &str, file: &str) {
+        if self.value(&format!("typeof {variable}")) == "undefined" {
+            let installed: Output =
+                Command::new(checkout("scripts/lib/install-page-tools")).output().unwrap();
+            assert!(installed.status.success(), "{installed:?}");
+            let folder: String = String::from_utf8(installed.stdout).unwrap();
+            self.value(&fs::read_to_string(Path::new(folder.trim()).join(file)).unwrap());
+        }
+    }
+
+    /// Returns the text of the QR code in a picture of the window.
+    pub fn scan(&mut self) -> Option<String> {
+        self.load_tool("jsQR", "jsqr/dist/jsQR.js");
+        let picture: Value = self.call("Page.captureScreenshot", &json!({}))["data"].take();
+        let decode: String = format!(
+            "createImageBitmap(new Blob([Uint8Array.from(atob({picture}), (it) => it.charCodeAt())])).then((image) => {{
+               const {{ width, height }} = image, canvas = new OffscreenCanvas(width, height).getContext('2d');
+               canvas.drawImage(image, 0, 0);
+               const {{ data }} = canvas.getImageData(0, 0, width, height);
+               return jsQR(data, width, height, {{ inversionAttempts: 'dontInvert' }})?.data;
+             }})"
+        );
+        self.value(&decode).as_str().map(Into::into)
+    }
+
+    /// Saves a picture. Checks that the screen fits, has no image of an agent, and passes axe-core.
+    pub fn inspect(&mut self, name: &str) {
+        self.save_picture(name);
+        assert_eq!(self.value("document.documentElement.scrollWidth - innerWidth"), 0, "{name}");
+        assert_eq!(self.value("document.images.length"), 0, "{name}");
+        self.load_tool("axe", "axe-core/axe.min.js");
+        let faults: &str = "axe.run({ preload: false }).then(({ violations }) => violations \
+            .filter((it) => /serious|critical/.test(it.impact)).map((it) => [it.id, it.nodes[0].html]))";
+        assert_eq!(self.value(faults), json!([]), "{name}");
     }
 
     /// Saves a picture into the folder that `FLEET_PICTURES` names, if it names one.
@@ -124,7 +176,11 @@ impl Browser {
 }
 
 impl Drop for Browser {
+    #[allow(clippy::print_stderr, reason = "the text explains a failed test")]
     fn drop(&mut self) {
+        if std::thread::panicking() && matches!(self.process.try_wait(), Ok(None)) {
+            eprintln!("the page shows: {}", self.value("document.body.innerText"));
+        }
         // Chromium ends with all its processes when the pipe closes.
         drop(self.process.stdin.take());
         let _ = self.process.wait();

@@ -66,7 +66,7 @@ def receive(f):
     return json.loads(bytes(b ^ mask[i % 4] for i, b in enumerate(f.read(length))))
 def send(f, **message):
     data = json.dumps(message).encode()
-    short = bytes([len(data)])
+    short = bytes([len(data) & 127])
     f.write(b'\x81' + (short if len(data) < 126 else b'\x7e' + struct.pack('>H', len(data))) + data)
     with contextlib.suppress(ConnectionError): f.flush()
 def messages_of(f):

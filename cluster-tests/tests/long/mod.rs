@@ -5,6 +5,7 @@ mod backup_servers;
 mod backups;
 mod certificates;
 mod delegation;
+pub mod hosting;
 mod many_agents;
 mod models;
 pub mod moving_in;

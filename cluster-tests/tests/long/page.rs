@@ -1,16 +1,14 @@
 //! The page in a real Chromium. `FLEET_PICTURES=FOLDER` saves pictures of its screens.
 
-use std::{fs, process::Stdio};
+use std::fs;
 
-use cluster_tests::{Cluster, binary, browser::Browser, host_of, until};
-use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
+use cluster_tests::{Cluster, browser::Browser, host_of, until};
 
 use crate::{
     grants::grant,
-    overview::{Running, curl, serve_page},
+    overview::{curl, serve_page},
+    page::{MARKUP, URL, certify, serve},
 };
-
-const MARKUP: &str = "<img src=x onerror=alert(1)>";
 
 /// Agents that take some seconds until they are ready, and one that cannot start.
 const MANIFEST: &str = r#"
@@ -167,51 +165,17 @@ fn a_phone_logs_in_once_with_a_real_certificate() {
     let cluster = Cluster::formed(1, "default");
     cluster.ok(&["fleet", "create", "f"]);
     cluster.create_sleeper("f/a");
-    let mut params = CertificateParams::default();
-    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    params.distinguished_name.push(rcgen::DnType::CommonName, "authority of the test");
-    let authority = CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap();
-    let key = KeyPair::generate().unwrap();
-    let own = CertificateParams::new(["localhost".to_owned()]).unwrap().signed_by(&key, &authority);
-    let files = [
-        ("authority", authority.pem()),
-        ("chain", own.unwrap().pem()),
-        ("key", key.serialize_pem()),
-    ];
-    let [authority, chain, key] = files.map(|(name, text)| {
-        fs::write(cluster.shared().join(name), text).unwrap();
-        cluster.shared().join(name).display().to_string()
-    });
     let context = grant(&cluster, "phone", &["--role", "operator"]).display().to_string();
-    let url = "https://localhost:8443";
-    let serve = [
-        "--context",
-        &context,
-        "web",
-        "--listen",
-        "0.0.0.0:8443",
-        "--url",
-        url,
-        "--certificate",
-        &chain,
-        "--key",
-        &key,
-    ];
-    assert!(cluster.cli(&serve).err.contains("browsers would not trust"));
-    let start = || {
-        let mut web = cluster.command_at_switch(binary());
-        let web = Running(
-            web.args(serve).env("SSL_CERT_FILE", &authority).stdin(Stdio::null()).spawn().unwrap(),
-        );
-        until(30, "the page", || {
-            curl(&cluster, &["--cacert", &authority, url]).ends_with("200").then_some(())
-        });
-        web
-    };
+    let url = URL;
+    let (authority, untrusted) = certify(&cluster);
+    let untrusted: Vec<&str> = untrusted.iter().map(String::as_str).collect();
+    assert!(cluster.cli(&untrusted).err.contains("browsers would not trust"));
+    let start = || serve(&cluster, &context);
     let web = start();
     let link = cluster.ok(&["--context", &context, "web", "link", "--url", url]);
     let mut browser = Browser::start(&cluster, &["--ignore-certificate-errors"]);
     browser.open(url);
+    browser.click("For operators");
     browser.wait_for("fleet-cluster web link --url https://localhost:8443");
     browser.open(link.trim());
     browser.wait_for("Log in this browser");
