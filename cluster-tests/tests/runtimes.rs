@@ -244,7 +244,8 @@ fn a_gateway_with_http_and_yaml_needs_only_a_file_and_the_doctor_tries_that_file
     cluster.ok(&["node", "cordon", "n2"]);
     cluster.ok(&["fleet", "create", "f", "--route", "m:api=openai,url=http://127.0.0.1:9"]);
     let config = r#"{"bots": {"chat": {"token": "12:wrong"}, "mail": {}}}"#;
-    cluster.ok(&["agent", "create", "f/a", "--runtime=custom", "--model=m/x", "--config", config]);
+    let create = ["agent", "create", "f/a", "--runtime=custom", "--model=m/x", "--config", config];
+    cluster.ok(&[&create[..], &["--allow-overcommit"]].concat());
     let shows = |command: &[&str], text: &str| {
         until(20, text, || cluster.cli(command).out.contains(text).then_some(()));
     };
