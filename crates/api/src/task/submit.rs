@@ -70,6 +70,17 @@ pub(crate) fn check_session(field: &str, name: &str) -> Result<(), Status> {
     Err(invalid_field("INVALID_NAME", field, name, why))
 }
 
+/// Returns the name that separates the sessions and request ids of a confined caller from others.
+///
+/// The number of a purge separates an agent from its namesake in the purged fleet.
+fn namespace_of(state: &State, caller: &Caller) -> String {
+    let Caller::Agent(agent) = caller else { return caller.name() };
+    match state.tenancy(&agent.fleet).map_or(0, |it| it.purge) {
+        0 => caller.name(),
+        purge => format!("{}#{purge}", caller.name()),
+    }
+}
+
 /// Returns a duration from `seconds_min` to a week in milliseconds; none if the caller states none.
 pub(crate) fn parse_time(
     field: &str,
@@ -170,8 +181,8 @@ impl Api {
         let mut session = request.session.clone();
         if is_confined(caller) && !session.is_empty() {
             // Otherwise a caller could read the conversation of another caller.
-            session =
-                format!("by-{:016x}.{session}", keyed_number(key, usual.submitter.as_bytes()));
+            let owner: String = self.raft.read(|state| namespace_of(state, caller));
+            session = format!("by-{:016x}.{session}", keyed_number(key, owner.as_bytes()));
         }
         let content = SubmitTaskRequest { request_id: String::new(), ..request.clone() };
         let or = |stated: u32, usual: u32| if stated == 0 { usual } else { stated };
@@ -203,7 +214,8 @@ impl Api {
             Caller::Agent(agent) => state.running_task(agent),
             _ => None,
         };
-        let owner = if is_confined(caller) { terms.submitter.as_str() } else { "" };
+        let owner: String =
+            if is_confined(caller) { namespace_of(state, caller) } else { String::new() };
         let stated = request.request_id.as_str();
         let key = match parent
             .filter(|_| stated.is_empty() || stated.starts_with(resource::MADE_UP_KEY))

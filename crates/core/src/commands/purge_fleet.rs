@@ -49,10 +49,11 @@ impl Apply for PurgeFleet {
         if count > 0 && count != self.agents as usize {
             return Err(FleetRejection::AgentCount(count).of(fleet));
         }
-        state.end_access_of(fleet, context.revision);
+        let purge: u64 = state.next_purge_number(fleet);
+        state.end_access_of(fleet, purge, context.revision);
         let stage: PurgeStage = PurgeStage::Records;
         let known: Tenancy = state.tenancy_or_new(fleet);
-        state.put_tenancy(Tenancy { stage, purge: state.next_purge_number(), below_uid, ..known });
+        state.put_tenancy(Tenancy { stage, purge, below_uid, ..known });
         Ok(Outcome::Done(context.revision))
     }
 }
@@ -91,6 +92,7 @@ impl ContinuePurge {
         state.remove_fleet(fleet);
         state.remove_bundles(fleet);
         state.erase_some_of(fleet, context.at) == 0
+            && state.archive_some_delegations(fleet, context.at) == 0
     }
 }
 

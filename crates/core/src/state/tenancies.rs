@@ -1,6 +1,6 @@
 //! Keeps the facts that outlive a fleet, and erases the records of a purged fleet.
 
-use alloc::{format, string::String, vec::Vec};
+use alloc::{format, string::String, sync::Arc, vec::Vec};
 
 use fleet_types::{
     AgentId, FleetName, Revision, SecretName, Timestamp,
@@ -8,7 +8,10 @@ use fleet_types::{
 };
 
 use crate::{
-    model::{Agent, Event, Fleet, Grant, Lifecycle, Node, PurgeStage, Tenancy, Usage},
+    model::{
+        Agent, Event, Fleet, Grant, Lifecycle, Models, Node, Provider, PurgeStage, Task, Tenancy,
+        Usage,
+    },
     state::{
         State,
         usage::{UsageRecords, usage_days, usage_on},
@@ -27,17 +30,36 @@ fn usage_of<'a>(
     usage_days(records).flat_map(move |day| usage_on(records, day, Some(fleet)))
 }
 
-/// Returns the name for the usage of a purged fleet, such as `shop-purged-17`.
-fn archive_name(tenancy: &Tenancy) -> FleetName {
-    let end: String = format!("-purged-{}", tenancy.purge);
+/// Returns the name that remaining records use for a purged fleet, such as `shop-purged-17`.
+fn archive_name(fleet: &FleetName, purge: u64) -> FleetName {
+    let end: String = format!("-purged-{purge}");
     let room: usize = NAME_BYTES_MAX - end.len();
-    format!("{:.room$}{end}", tenancy.fleet.as_str())
-        .parse()
-        .expect("the parts are valid in a name")
+    format!("{:.room$}{end}", fleet.as_str()).parse().expect("the parts are valid in a name")
 }
 
 fn is_about(event: &Event, fleet: &FleetName) -> bool {
     event.agent.as_ref().is_some_and(|agent| agent.fleet == *fleet)
+}
+
+/// Returns whether `fleet` is among the callers, or has the agent behind a route.
+fn refers_to(models: &Models, fleet: &FleetName) -> bool {
+    let mut providers = models.routes.values().map(|route| &route.provider);
+    models.callers.contains(fleet)
+        || providers.any(|it| matches!(it, Provider::Agent(agent) if agent.fleet == *fleet))
+}
+
+/// Takes `fleet` out of the callers, and points the routes to its agents at `archive`.
+///
+/// The routes must stay, because the models of agents name them.
+fn detach(models: &mut Models, fleet: &FleetName, archive: &FleetName) {
+    models.callers.retain(|it| it != fleet);
+    for route in models.routes.values_mut() {
+        if let Provider::Agent(agent) = &mut route.provider
+            && agent.fleet == *fleet
+        {
+            agent.fleet.clone_from(archive);
+        }
+    }
 }
 
 impl State {
@@ -55,9 +77,14 @@ impl State {
         self.purging.iter().filter_map(|fleet| self.tenancy(fleet))
     }
 
-    /// Returns the number for the next purge of a fleet.
-    pub(crate) fn next_purge_number(&self) -> u64 {
-        self.tables.tenancies.values().map(|it| it.purge).max().unwrap_or(0) + 1
+    /// Returns the number for the next purge of a fleet, so that its archive gets an unused name.
+    pub(crate) fn next_purge_number(&self, fleet: &FleetName) -> u64 {
+        let mut purge: u64 =
+            self.tables.tenancies.values().map(|it| it.purge).max().unwrap_or(0) + 1;
+        while self.has_trace_of(&archive_name(fleet, purge)) {
+            purge += 1;
+        }
+        purge
     }
 
     /// Returns whether a fleet is being purged.
@@ -134,8 +161,8 @@ impl State {
             || self.events().values().any(|event| is_about(event, fleet))
     }
 
-    /// Takes a fleet out of all grants, and out of the callers of all fleets.
-    pub(crate) fn end_access_of(&mut self, fleet: &FleetName, revision: Revision) {
+    /// Takes a fleet out of all grants, and out of the callers and routes of all fleets.
+    pub(crate) fn end_access_of(&mut self, fleet: &FleetName, purge: u64, revision: Revision) {
         for mut grant in self.grants_for(fleet).cloned().collect::<Vec<Grant>>() {
             grant.fleets.retain(|it| it != fleet);
             // A grant without fleets would cover the whole cluster.
@@ -145,14 +172,45 @@ impl State {
                 self.put_grant(grant);
             }
         }
-        for name in self.fleets_open_to(fleet).cloned().collect::<Vec<FleetName>>() {
-            let Some(open) = self.tables.fleets.get_mut(&name) else { continue };
-            open.models.callers.retain(|it| it != fleet);
-            if let Some(rollouts) = &mut open.rollouts {
-                rollouts.undo.models.callers.retain(|it| it != fleet);
+        let archive: FleetName = archive_name(fleet, purge);
+        let linked = self.fleets().values().filter(|other| {
+            refers_to(&other.models, fleet)
+                || other.rollouts.as_ref().is_some_and(|it| refers_to(&it.undo.models, fleet))
+        });
+        for name in linked.map(|it| it.name.clone()).collect::<Vec<FleetName>>() {
+            let Some(other) = self.tables.fleets.get_mut(&name) else { continue };
+            detach(&mut other.models, fleet, &archive);
+            if let Some(rollouts) = &mut other.rollouts {
+                detach(&mut rollouts.undo.models, fleet, &archive);
             }
-            open.revision = revision;
+            other.revision = revision;
         }
+    }
+
+    /// Renames the submitter of some tasks that a purged fleet gave to other fleets, because an
+    /// agent may read all tasks with its name as the submitter. Returns the number of tasks.
+    pub(crate) fn archive_some_delegations(&mut self, fleet: &FleetName, at: Timestamp) -> usize {
+        let archive: FleetName = archive_name(fleet, self.tenancy_or_new(fleet).purge);
+        let is_given =
+            |task: &&Task| task.delegation.as_ref().is_some_and(|it| it.caller.fleet == *fleet);
+        let given: Vec<Task> = self
+            .tables
+            .tasks
+            .values()
+            .map(|it| &**it)
+            .filter(is_given)
+            .take(STEP_MAX)
+            .cloned()
+            .collect();
+        let count: usize = given.len();
+        for mut task in given {
+            if let Some(delegation) = &mut task.delegation {
+                delegation.caller.fleet.clone_from(&archive);
+                Arc::make_mut(&mut task.terms).submitter = format!("agent:{}", delegation.caller);
+            }
+            self.put_task(task, at);
+        }
+        count
     }
 
     /// Erases some secrets, HOME locations, events and tasks of a fleet. Returns their number.
@@ -181,7 +239,7 @@ impl State {
 
     /// Moves some usage of a purged fleet to a name of its own. Returns the number of records.
     pub(crate) fn archive_some_usage(&mut self, tenancy: &mut Tenancy) -> usize {
-        let archive: FleetName = archive_name(tenancy);
+        let archive: FleetName = archive_name(&tenancy.fleet, tenancy.purge);
         let mut count: usize = 0;
         for table in [&mut self.tables.usage, &mut self.tables.monthly_usage] {
             let moved: Vec<Usage> =

@@ -245,3 +245,56 @@ fn a_purge_waits_for_an_absent_node_and_the_next_fleet_has_a_fresh_budget() {
         );
     });
 }
+
+#[test]
+fn the_next_fleet_inherits_no_route_caller_task_or_session_in_other_fleets() {
+    run(async |bed| {
+        bed.create_fleet("f").await;
+        bed.create_agent("f/a").await;
+        bed.create_fleet("f-purged-1").await;
+        let route =
+            ModelRoute { api: Api::Openai.into(), agent: "f/a".into(), ..Default::default() };
+        let plain = |id: &str| Fleet { name: format!("fleets/{id}"), ..Fleet::default() };
+        let open = |id: &str| Fleet { callers: vec!["f".into()], ..plain(id) };
+        for id in ["g", "h"] {
+            let models = [("main".into(), route.clone())].into();
+            bed.create_fleet_with(id, Fleet { models, ..open(id) }).await;
+        }
+        // Only an undo brings back the route and the caller of `h`.
+        let mut changes = ChangeServiceClient::new(bed.admin());
+        changes.update_fleet(update(plain("h"))).await.unwrap();
+        bed.script("g/b", |message| async move { fleet_testbed::Outcome::Reply(message.session) });
+        bed.create_agent("g/b").await;
+        let agent = || bed.node(1).for_agents().with_bearer(&bed.node(1).key_of("f/a"));
+        let ask = async || {
+            let job = json!({"agent": "g/b", "text": "private", "session": "main"});
+            let keyed = agent().with_header("idempotency-key", "first");
+            keyed.post("/v1/tasks?wait=20", &job).await.json(201)
+        };
+        let old = ask().await;
+
+        let fleets = || FleetServiceClient::new(bed.admin());
+        within(60, "the purge", async || {
+            let request = v1::PurgeFleetRequest {
+                name: "fleets/f".into(),
+                agents: 1,
+                request_id: "purge".into(),
+            };
+            fleets().purge_fleet(request).await.unwrap().into_inner().done.then_some(())
+        })
+        .await;
+        bed.create_fleet("f").await;
+        bed.create_agent("f/a").await;
+        let undo = v1::UndoChangeRequest { fleet: "fleets/h".into(), ..Default::default() };
+        changes.undo_change(undo).await.unwrap();
+        for name in ["fleets/g", "fleets/h"] {
+            let answer = fleets().get_fleet(v1::GetFleetRequest { name: name.into() }).await;
+            let other = answer.unwrap().into_inner().fleet.unwrap();
+            assert_eq!(other.models["main"].agent, "f-purged-2/a");
+            assert!(other.callers.is_empty(), "{name}");
+        }
+        changes.update_fleet(update(open("g"))).await.unwrap();
+        assert_ne!(ask().await["result"], old["result"]);
+        agent().get(&format!("/v1/tasks/{}", old["id"].as_str().unwrap())).await.json(404);
+    });
+}
