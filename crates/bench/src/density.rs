@@ -5,20 +5,20 @@
 //! at the same moment. Last, all rest beside a gateway that is started by hand.
 
 use std::{
+    collections::BTreeMap,
     path::{Path, PathBuf},
+    sync::{Mutex, MutexGuard},
     thread::{self, ScopedJoinHandle},
     time::{Duration, Instant},
 };
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use cluster_tests::{Cluster, cgroup_root};
 use serde_json::Value;
 
 use crate::{
     costs::{Costs, numbers, written_bytes},
-    gateways::{
-        self, BOT_BY_HAND, ByHand, Question, Undo, agent, await_channel, cpu_seconds, shell,
-    },
+    gateways::{self, BOT_BY_HAND, ByHand, Question, Undo, agent, cpu_seconds, shell},
     median,
 };
 
@@ -28,14 +28,23 @@ const SWAP_MIB: u32 = 2_560;
 /// Room that the swap leaves on its disk, in MiB.
 const DISK_RESERVE_MIB: u32 = 8_192;
 
+/// Further room on that disk for the HOME of each gateway, in MiB.
+const HOME_MIB: u32 = 100;
+
 /// Least memory that the kernel enforces, too, in MiB. A start could not succeed in less.
 const ENFORCED_MIB_MIN: u64 = 3_072;
 
 /// Time without work after which a gateway rests. The default would double the length of a round.
 const IDLE_AFTER: Duration = Duration::from_secs(20);
 
-/// Least time between two rounds, so that OpenClaw's timers of one minute expire.
-const ROUND_MIN: Duration = Duration::from_secs(75);
+/// Least time between two answers of a gateway, so that OpenClaw's timers of one minute expire.
+const REST_MIN: Duration = Duration::from_secs(65);
+
+/// Time after which the benchmark goes on without a gateway that has not started.
+const START_MAX: Duration = Duration::from_secs(300);
+
+/// Pause between two looks at a starting gateway.
+const START_POLL: Duration = Duration::from_secs(2);
 
 /// Time for which a gateway works on after its reply.
 const AFTERMATH: Duration = Duration::from_secs(2);
@@ -47,7 +56,7 @@ const SAMPLE_PAUSE: Duration = Duration::from_secs(5);
 const SETTLED_BYTES: f64 = 20e6;
 
 /// Longest wait until all gateways rest and are trimmed.
-const SETTLING_MAX: Duration = Duration::from_secs(75);
+const SETTLING_MAX: Duration = Duration::from_secs(50);
 
 /// Most gateways that get a message at the same moment.
 const BURST_MAX: u32 = 20;
@@ -80,6 +89,9 @@ struct Answer {
 struct Node {
     cluster: Cluster,
     daemon_pid: u32,
+    opened_at: Instant,
+    /// Time of the last answer of each bot that has answered all its messages.
+    answered_at: Mutex<BTreeMap<u32, Instant>>,
 }
 
 fn sleeps(bot: u32) -> bool {
@@ -103,11 +115,19 @@ fn turn_swap_on(gateways: u32) -> Result<Undo> {
     let file = format!("/var/tmp/fleet-bench-{}.swap", std::process::id());
     let undo = Undo(format!("swapoff {file} || true; rm -f {file}"));
     let mib = SWAP_MIB * gateways.max(3);
+    let reserve_mib: u32 = DISK_RESERVE_MIB + HOME_MIB * gateways;
     shell(&format!(
-        "room=$(($(df -m --output=avail /var/tmp | tail -1) - {DISK_RESERVE_MIB})); umask 077; \
+        "room=$(($(df -m --output=avail /var/tmp | tail -1) - {reserve_mib})); umask 077; \
          fallocate -l $((room < {mib} ? room : {mib}))M {file}; \
          mkswap {file} >/dev/null; swapon {file}"
     ))?;
+    let made_mib: u64 = std::fs::metadata(&file)?.len() >> 20;
+    if made_mib < u64::from(mib) {
+        println!(
+            "/var/tmp has room for only {made_mib} of {mib} MiB of swap. Answers write twice as \
+             much once the swap is half full."
+        );
+    }
     Ok(undo)
 }
 
@@ -126,7 +146,7 @@ fn side_by_side<'a>(
     thread::scope(|scope| {
         let threads: Vec<ScopedJoinHandle<'_, Vec<Result<Answer>>>> =
             queues.map(|bots| scope.spawn(|| bots.iter().copied().map(&ask).collect())).collect();
-        threads.into_iter().flat_map(|it| it.join().expect("a gateway has not started")).collect()
+        threads.into_iter().flat_map(|it| it.join().expect("a command has failed")).collect()
     })
 }
 
@@ -149,7 +169,16 @@ impl Node {
             let config = r#"{"agents": {"defaults": {"heartbeat": {"every": "0m"}}}}"#;
             cluster.ok(&["fleet", "update", "shop", "--config", config]);
         }
-        Ok(Self { daemon_pid: cluster.daemon_pid(1), cluster })
+        Ok(Self {
+            daemon_pid: cluster.daemon_pid(1),
+            cluster,
+            opened_at: Instant::now(),
+            answered_at: Mutex::default(),
+        })
+    }
+
+    fn answered_at(&self) -> MutexGuard<'_, BTreeMap<u32, Instant>> {
+        self.answered_at.lock().expect("no holder panics")
     }
 
     fn agents(&self) -> Vec<Value> {
@@ -172,7 +201,33 @@ impl Node {
     fn start(&self, bot: u32) -> Result<Answer> {
         let idle: &str = if sleeps(bot) { "sleep" } else { "doze" };
         gateways::create(&self.cluster, bot, sleeps(bot), &["--idle", idle]);
-        await_channel(&self.cluster, bot);
+        let began: Instant = Instant::now();
+        loop {
+            let seen: Value = self.cluster.agent(&agent(bot));
+            if seen["channels"][0]["state"] == "STATE_CONNECTED" {
+                return self.ask(bot);
+            }
+            ensure!(
+                began.elapsed() < START_MAX,
+                "no connected channel after {START_MAX:?}: {seen}"
+            );
+            thread::sleep(START_POLL);
+        }
+    }
+
+    /// Waits until all these bots have had no message for [`REST_MIN`].
+    fn await_rest(&self, bots: &[u32]) {
+        let latest: Option<Instant> =
+            bots.iter().filter_map(|bot| self.answered_at().get(bot).copied()).max();
+        thread::sleep(latest.map_or(Duration::ZERO, |at| REST_MIN.saturating_sub(at.elapsed())));
+    }
+
+    /// Measures a later answer. Skips a gateway that has failed, so that its timeout passes once.
+    fn ask_again(&self, bot: u32) -> Result<Answer> {
+        self.await_rest(&[bot]);
+        self.answered_at()
+            .remove(&bot)
+            .with_context(|| format!("{} has failed before", agent(bot)))?;
         self.ask(bot)
     }
 
@@ -183,15 +238,24 @@ impl Node {
         let memory_bytes: f64 = std::fs::read_to_string(charge)?.trim().parse()?;
         let faults_before: f64 = numbers(&counts, "pgmajfault")?[0];
         let cpu_before: f64 = cpu_seconds(&group)?;
-        let seconds: f64 = Question::send(&self.cluster, Some(bot))?.answered()?;
+        let seconds: f64 =
+            Question::send(&self.cluster, Some(bot))?.answered().context(agent(bot))?;
         thread::sleep(AFTERMATH);
-        eprintln!("{} has answered after {seconds:.1} s", agent(bot));
-        Ok(Answer {
+        self.answered_at().insert(bot, Instant::now());
+        let answer: Answer = Answer {
             seconds,
             cpu_seconds: cpu_seconds(&group)? - cpu_before,
             major_faults: numbers(&counts, "pgmajfault")?[0] - faults_before,
             memory_bytes,
-        })
+        };
+        eprintln!(
+            "{} s: {} has answered after {seconds:.1} s, for {:.1} core-s and {} major faults",
+            self.opened_at.elapsed().as_secs(),
+            agent(bot),
+            answer.cpu_seconds,
+            answer.major_faults
+        );
+        Ok(answer)
     }
 
     /// Waits until all gateways rest and are trimmed. Returns false if that takes too long.
@@ -226,7 +290,7 @@ impl Node {
         let remark: &str = if self.settle()? { "" } else { " (the node did not settle)" };
         let costs: Costs = self.costs()? - before;
         let sent: usize = results.len();
-        let report = |it: Result<Answer>| it.inspect_err(|error| eprintln!("{error}")).ok();
+        let report = |it: Result<Answer>| it.inspect_err(|error| eprintln!("{error:#}")).ok();
         let answers: Vec<Answer> = results.into_iter().filter_map(report).collect();
         *lost += sent - answers.len();
         let all = |figure: fn(&Answer) -> f64| answers.iter().map(figure).collect::<Vec<f64>>();
@@ -261,23 +325,25 @@ impl Node {
         let start = || side_by_side(queues, |bot| self.start(bot));
         self.measure("first; totals include the start", &mut lost, start)?;
         let mut later: Vec<f64> = Vec::new();
-        let mut began: Instant = Instant::now() - IDLE_AFTER;
+        let (sleepers, dozers): (Vec<u32>, Vec<u32>) =
+            bots.iter().copied().partition(|bot| sleeps(*bot));
         for answer in 2..size.rounds + 2 {
-            thread::sleep(ROUND_MIN.saturating_sub(began.elapsed()));
-            began = Instant::now();
-            for (kind, is_sleeper) in [("dozers", false), ("sleepers", true)] {
-                let asked = bots.iter().filter(|bot| sleeps(**bot) == is_sleeper);
-                let ask = || asked.map(|bot| self.ask(*bot)).collect();
-                later.extend(self.measure(
-                    &format!("answer {answer} of {kind}"),
-                    &mut lost,
-                    ask,
-                )?);
+            // The node learns the pages of a gateway from its first answer out of swap.
+            let rows: Vec<(&str, &Vec<u32>)> = match answer {
+                2 => vec![("all, before read-ahead", &bots)],
+                _ => vec![("dozers", &dozers), ("sleepers", &sleepers)],
+            };
+            for (kind, asked) in rows {
+                self.await_rest(&asked[..1]);
+                let what: String = format!("answer {answer} of {kind}");
+                let ask = || asked.iter().map(|bot| self.ask_again(*bot)).collect();
+                later.extend(self.measure(&what, &mut lost, ask)?);
             }
         }
-        thread::sleep(ROUND_MIN.saturating_sub(began.elapsed()));
-        let burst = bots.chunks(1).take((size.gateways / 2).clamp(2, BURST_MAX) as usize);
-        self.measure("at once", &mut lost, || side_by_side(burst, |bot| self.ask(bot)))?;
+        let burst: &[u32] = &bots[..(size.gateways / 2).clamp(2, BURST_MAX) as usize];
+        self.await_rest(burst);
+        let ask = || side_by_side(burst.chunks(1), |bot| self.ask_again(bot));
+        self.measure("at once", &mut lost, ask)?;
         println!(
             "\nmedian of {} later single answers: {:.1} s",
             later.len(),

@@ -24,6 +24,9 @@ pub(crate) const BOT_BY_HAND: u32 = 9_999;
 /// Longest time for a start on a busy machine, in seconds.
 const START_SECONDS_MAX: u64 = 600;
 
+/// Longest wait for a reply, in seconds. The stand-in for Telegram would wait for half an hour.
+const ANSWER_SECONDS_MAX: u64 = 250;
+
 fn script(name: &str) -> String {
     cluster_tests::checkout("scripts/lib").join(name).display().to_string()
 }
@@ -167,6 +170,7 @@ impl Question {
             bot.map(|bot| format!("/{bot}")).unwrap_or_default()
         );
         let mut curl = cluster.command_at_switch("curl");
+        curl.arg("--max-time").arg(ANSWER_SECONDS_MAX.to_string());
         curl.args([
             "--silent",
             "--noproxy",
