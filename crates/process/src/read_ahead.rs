@@ -29,6 +29,8 @@ use crate::Group;
 
 /// Number of works whose pages are read ahead.
 const NOTES_MAX: usize = 2;
+/// Most small works in a row that the note of a large work outlasts.
+const OUTLASTED_MAX: u32 = 8;
 /// Most memory in a note, in bytes. An agent with more has hardly been in swap, so its mapped pages
 /// say little about its work.
 const NOTED_BYTES_MAX: usize = 512 << 20;
@@ -62,6 +64,8 @@ struct History {
     notes: VecDeque<Note>,
     /// True if work has begun since the last note.
     has_worked: bool,
+    /// Number of newer notes that were dropped in place of the oldest note.
+    outlasted: u32,
 }
 
 /// Remembers the pages that the recent work of a control group has needed.
@@ -130,13 +134,21 @@ impl History {
     }
 
     fn add(&mut self, note: Note) {
-        let pages: usize =
-            note.values().flat_map(Pages::values).map(|bits| bits.count_ones() as usize).sum();
-        if pages * page_size() <= NOTED_BYTES_MAX {
-            self.notes.push_front(note);
-            self.notes.truncate(NOTES_MAX);
+        if page_count(&note) * page_size() > NOTED_BYTES_MAX {
+            return;
         }
+        self.notes.push_front(note);
+        let Some(oldest) = self.notes.get(NOTES_MAX).map(page_count) else { return };
+        // Timers and cheap calls are work, too, and must not displace the pages of the last answer.
+        let keeps_oldest: bool = self.outlasted < OUTLASTED_MAX
+            && self.notes.iter().take(NOTES_MAX).all(|newer| 2 * page_count(newer) < oldest);
+        self.outlasted = if keeps_oldest { self.outlasted + 1 } else { 0 };
+        self.notes.remove(NOTES_MAX - usize::from(keeps_oldest));
     }
+}
+
+fn page_count(note: &Note) -> usize {
+    note.values().flat_map(Pages::values).map(|bits| bits.count_ones() as usize).sum()
 }
 
 /// Logs a failure, which costs only time. A process may end at any moment.
@@ -269,6 +281,16 @@ mod tests {
         history.add([(7, blocks.map(|first| (first, u64::MAX)).collect())].into());
         assert_eq!(history.begin_work(), note(0b110), "the large note does not count");
         assert_eq!(history.begin_work(), Note::new());
+    }
+
+    #[test]
+    fn the_note_of_an_answer_outlasts_some_small_works() {
+        for (small_works, bits) in [(2, 0xf1), (OUTLASTED_MAX + 1, 0xf1), (OUTLASTED_MAX + 2, 1)] {
+            let mut history = History::default();
+            history.add(note(0xf0));
+            (0..small_works).for_each(|_| history.add(note(1)));
+            assert_eq!(history.begin_work(), note(bits), "{small_works}");
+        }
     }
 
     #[test]
