@@ -153,11 +153,16 @@ impl<'a> Run<'a> {
     /// Waits until each channel has answered a new message.
     fn await_service(&self) -> Result<()> {
         let first: usize = self.world.record().messages.len();
-        for channel in &self.channels {
-            self.world.send(self.tester(*channel), false)?;
-        }
-        self.channels.iter().try_for_each(|channel| {
+        let send = |channel: &Channel| self.world.send(self.tester(*channel), false);
+        let numbers: Vec<usize> = self.channels.iter().map(send).collect::<Result<_>>()?;
+        self.channels.iter().zip(numbers).try_for_each(|(channel, mut number)| {
             self.wait(&format!("an answer by {}", channel.name()), LOCAL_PAUSE, || {
+                // A node that is cut off may refuse a sender that never repeats.
+                let is_given_up: bool = self.world.record().messages[number].is_given_up;
+                if is_given_up {
+                    thread::sleep(API_PAUSE);
+                    number = send(channel).ok()?;
+                }
                 self.world.record().has_served(*channel, first).then_some(())
             })
         })
