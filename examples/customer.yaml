@@ -18,8 +18,8 @@ fleets:
     config:
       # The bot cannot change its own configuration.
       fleet-cluster: { locked: true }
-      # Whoever chats with a bot can use its tools. These read no files and run no commands.
-      tools: { profile: minimal, deny: [gateway, exec, process] }
+      # Whoever chats with a bot can use its tools. These reach no file, no shell and no other conversation.
+      tools: { profile: minimal, deny: [gateway, exec, process], sessions: { visibility: self } }
       # Each guest has a conversation that no other guest sees.
       session: { dmScope: per-channel-peer }
       channels:

@@ -6,6 +6,8 @@
 //! own keys, `logs.rs` reads logs, and `key.rs` finds the agent that calls the node's entry.
 //! `attempts.rs` serves the leader's orders for tasks, which `delivery.rs` gives to the agents.
 //! `acknowledgement.rs` lets answers wait for a copy, and `held_response.rs` does so for webhooks.
+//! `owners.rs` links accounts and admits persons, and `qr_image.rs` reads the codes to scan.
+//! `open_calls.rs` limits the calls that outlast their callers.
 //!
 //! This folder may import every folder before it.
 
@@ -18,7 +20,10 @@ pub(crate) mod delivery;
 mod held_response;
 mod key;
 pub(crate) mod logs;
+mod open_calls;
+mod owners;
 pub(crate) mod public;
+mod qr_image;
 mod settings;
 
 use std::{path::Path, pin::Pin, sync::Arc, time::Duration};

@@ -19,13 +19,16 @@ use fleet_proto::{
 use fleet_types::{AgentId, limits::QUOTE_CHARS_MAX};
 use serde_json::Value;
 use tokio::{
-    sync::mpsc,
+    sync::{OwnedSemaphorePermit, mpsc},
     time::{Instant, sleep_until, timeout_at},
 };
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Status};
 
-use super::{Answers, CopyBarrier, Target, conversation::check_name, qr_image, refused};
+use super::{
+    Answers, CopyBarrier, Target, conversation::check_name, open_calls::OpenCalls, qr_image,
+    refused,
+};
 use crate::{
     agent::exchange::{LoggedIn, Unanswered},
     homes::demands::Outcome,
@@ -41,6 +44,8 @@ const CODE_PAUSE: Duration = Duration::from_millis(500);
 /// Most persons in a list.
 const PERSONS_MAX: usize = 100;
 
+static DIALOGS: OpenCalls = OpenCalls::new(16, "calls about accounts and persons");
+
 type Sender = mpsc::Sender<Result<LinkChannelResponse, Status>>;
 
 /// The exchanges of one call with an agent, which stays awake meanwhile.
@@ -50,6 +55,7 @@ struct Dialog {
     conversation: Conversation,
     variables: Variables,
     deadline: Instant,
+    _permit: OwnedSemaphorePermit,
 }
 
 fn check_required(field: &str, name: &str) -> Result<(), Status> {
@@ -163,7 +169,9 @@ impl Host {
             return Err(refused(Code::FailedPrecondition, "NOT_SUPPORTED", id, &why));
         };
         let deadline: Instant = Instant::now() + limit;
-        Ok((Dialog { host: self.clone(), target, conversation, variables, deadline }, table))
+        let permit: OwnedSemaphorePermit = DIALOGS.permit(id)?;
+        let host: Self = self.clone();
+        Ok((Dialog { host, target, conversation, variables, deadline, _permit: permit }, table))
     }
 
     async fn dialog_about_persons(&self, id: &AgentId) -> Result<(Dialog, Persons), Status> {
