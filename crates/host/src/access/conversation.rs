@@ -15,11 +15,11 @@ use fleet_proto::{
 };
 use fleet_types::AgentId;
 use serde_json::Value;
-use tokio::sync::mpsc;
+use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Status};
 
-use super::{Answers, CopyBarrier, Target, refused};
+use super::{Answers, CopyBarrier, Target, open_calls::OpenCalls, refused};
 use crate::{
     agent::exchange::{LoggedIn, Unanswered, as_text},
     homes::demands::Outcome,
@@ -35,6 +35,9 @@ const NAME_BYTES_MAX: usize = 128;
 const MESSAGE_SECONDS_MAX: u64 = 3_600;
 /// Parts of a reply that wait for the network.
 const PARTS_WAITING: usize = 64;
+
+/// Counts only messages without commands, so that customers cannot lock a deployer out.
+static MESSAGES: OpenCalls = OpenCalls::new(512, "messages");
 
 /// Checks a name that the agent will interpret.
 pub(super) fn check_name(field: &str, name: &str) -> Result<(), Status> {
@@ -191,6 +194,8 @@ impl Host {
             let variables = variables.with("to", to).with("request", request_id);
             variables.with_json("log", false.into())
         };
+        let permit: Option<OwnedSemaphorePermit> =
+            no_commands.then(|| MESSAGES.permit(id)).transpose()?;
         let ready = self.converse(target, Kind::Message, add).await?;
         let (answers, receiver) = mpsc::channel(PARTS_WAITING);
         tokio::spawn(async move {
@@ -201,6 +206,7 @@ impl Host {
                 async move { drop(sent.await) }
             };
             let replied = ready.run(on_delta).await;
+            drop(permit);
             let text = |found: Vec<Value>| {
                 let texts: Vec<String> = found.iter().map(as_text).collect();
                 Part::Reply(texts.join("\n\n"))
