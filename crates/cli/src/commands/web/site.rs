@@ -273,3 +273,16 @@ impl Site {
         answer
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_file_waits_for_a_script_to_import_it() {
+        let (_, _, index) = FILES[0];
+        for (path, ..) in &FILES[1..] {
+            assert!(index.contains(&format!("{:?}", &path[1..])), "index.html lacks {path}");
+        }
+    }
+}

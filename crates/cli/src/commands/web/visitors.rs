@@ -33,6 +33,9 @@ const REQUESTS_MAX: usize = 24;
 /// Most open streams of one grant.
 const STREAMS_MAX: usize = 12;
 
+/// Most open streams of all browsers with tickets, so that streams remain for the grants.
+const OWN_STREAMS_MAX: usize = 256;
+
 /// Most unknown tokens that the cluster is asked about at the same time.
 const CHECKS_MAX: usize = 16;
 
@@ -113,7 +116,7 @@ impl Visitors {
     pub(super) fn new(client: Client, context: Context) -> Self {
         // A certificate has all rights, which is known even while no leader answers.
         let caller: Option<GetCallerResponse> = context.token.is_empty().then(Default::default);
-        let own: Visitor = Visitor::new(client, CONNECTIONS_MAX, CONNECTIONS_MAX);
+        let own: Visitor = Visitor::new(client, CONNECTIONS_MAX, OWN_STREAMS_MAX);
         Self {
             own: Arc::new(Visitor { caller: Mutex::new(caller), ..own }),
             has_certificate: context.token.is_empty(),
