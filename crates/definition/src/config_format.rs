@@ -59,7 +59,7 @@ impl ConfigFormat {
                 let why: String = format!("it is no JSON from line {} on", error.line());
                 json::document(text, json::Dialect::Json5).map(value).or(Err(why))
             }),
-            Self::Yaml => match yaml::documents(text).map(<[Document; 1]>::try_from) {
+            Self::Yaml => match yaml::documents_of_program(text).map(<[Document; 1]>::try_from) {
                 Ok(Ok([document])) => Ok(value(document)),
                 _ => Err("it is not one YAML document".into()),
             },
@@ -75,6 +75,12 @@ mod tests {
     use serde_json::json;
 
     use super::{ConfigFormat::*, *};
+
+    #[test]
+    fn the_decimals_of_an_agent_stay_numbers() {
+        let text = Text { name: "c".into(), text: "a: [0.70, 1.0e-05, '1.10', 1.2.3]".into() };
+        assert_eq!(Yaml.read(&text), Ok(json!({"a": [0.7, 1e-5, "1.10", "1.2.3"]})));
+    }
 
     #[test]
     fn a_written_file_reads_as_the_same_values() {

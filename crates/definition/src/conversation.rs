@@ -114,7 +114,7 @@ pub(crate) fn complete(definition: &mut Definition) -> Result<(), String> {
         return Err("conversation.model needs kind = \"openai\" without `message`".into());
     }
     if let Some(message) = message {
-        message.needs_text = !message.may_be_empty;
+        message.needs_text = message.may_be_empty != Some(true);
     }
     for (key, exchange) in [
         ("conversation.message", message),
@@ -131,6 +131,9 @@ pub(crate) fn complete(definition: &mut Definition) -> Result<(), String> {
         }
         if it.reply_begins.is_some() && it.end.is_none() {
             return Err(format!("{key}.reply_begins needs end"));
+        }
+        if it.reply_continues.is_some() && it.reply_begins.is_none() {
+            return Err(format!("{key}.reply_continues needs reply_begins"));
         }
         if *kind != Transport::WebSocket && (it.busy.is_some() || !login.is_empty()) {
             return Err(format!("conversation.login and {key}.busy need kind = \"websocket\""));
@@ -157,9 +160,10 @@ pub struct Exchange {
     pub end: Option<Value>,
     /// Values of a message after which the earlier texts no longer belong to the answer.
     pub reply_begins: Option<Value>,
+    /// Values of a message that keeps the earlier texts in spite of `reply_begins`.
+    pub(crate) reply_continues: Option<Value>,
     /// True if a message may succeed without any text.
-    #[serde(default)]
-    pub(crate) may_be_empty: bool,
+    pub(crate) may_be_empty: Option<bool>,
     /// True if an answer without text is a failure.
     #[serde(skip)]
     pub(crate) needs_text: bool,
@@ -197,6 +201,7 @@ impl Exchange {
             reply: self.reply.as_ref().map(part).transpose()?,
             end: optional(&self.end)?,
             reply_begins: optional(&self.reply_begins)?,
+            reply_continues: optional(&self.reply_continues)?,
             failed: self.failed.iter().map(part).collect::<Result<_, _>>()?,
             busy: optional(&self.busy)?,
             acted: list(&self.acted)?,

@@ -30,7 +30,7 @@ mod expansion;
 pub mod idle;
 pub mod import;
 pub mod launch_plan;
-mod masking;
+pub mod masking;
 pub mod models;
 pub mod outline;
 pub mod own_place;

@@ -31,8 +31,8 @@ fn collect<'a>(name: &str, value: &'a Value, found: &mut Vec<&'a String>) {
     }
 }
 
-/// Returns `text` without the agent's secrets, and without words that look like keys.
-pub fn masked(text: &str, assignment: &Assignment) -> String {
+/// Returns `text` without the agent's known secrets. Long names and request ids stay.
+pub fn without_secrets(text: &str, assignment: &Assignment) -> String {
     if text.is_empty() {
         return String::new();
     }
@@ -46,7 +46,12 @@ pub fn masked(text: &str, assignment: &Assignment) -> String {
     secrets.retain(|secret| secret.len() >= SECRET_BYTES_MIN);
     // A short secret may be a part of a longer secret.
     secrets.sort_by_key(|secret| Reverse(secret.len()));
-    let text: String = secrets.iter().fold(text.into(), |text: String, it| text.replace(it, MASK));
+    secrets.iter().fold(text.into(), |text: String, it| text.replace(it, MASK))
+}
+
+/// Returns `text` without the agent's secrets, and without words that look like keys.
+pub(crate) fn masked(text: &str, assignment: &Assignment) -> String {
+    let text: String = without_secrets(text, assignment);
     let is_gap = |c: char| -> bool { !c.is_ascii_alphanumeric() && !"_-".contains(c) };
     let without_key = |piece: &str| -> String {
         let word: &str = piece.trim_end_matches(is_gap);

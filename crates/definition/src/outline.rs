@@ -42,6 +42,21 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_copy_from_an_earlier_release_works_like_its_original() {
+        let mut keys: toml::Table = include_str!("../runtimes/openclaw.toml").parse().unwrap();
+        keys["conversation"]["message"].as_table_mut().unwrap().remove("may_be_empty").unwrap();
+        for key in ["keys", "parts"] {
+            keys["secrets"]["reference"].as_table_mut().unwrap().remove(key).unwrap();
+        }
+        let folder = tempfile::tempdir().unwrap();
+        std::fs::write(folder.path().join("r.toml"), toml::to_string(&keys).unwrap()).unwrap();
+        let all = Runtimes::load(&[folder.path().into()], &[].into()).unwrap();
+        let copy = all.get(&"openclaw".parse().unwrap()).unwrap();
+        assert!(!copy.outline().secret_references.unwrap().keys.is_empty());
+        assert!(!copy.conversation.as_ref().unwrap().message.as_ref().unwrap().needs_text);
+    }
+
+    #[test]
     fn only_keys_and_values_change_a_digest() {
         let digests = |more: &str| {
             let folder = tempfile::tempdir().unwrap();

@@ -41,6 +41,14 @@ impl Reference {
         reference.into()
     }
 
+    /// Takes `keys` and `parts` from a reference of the same form, unless either is stated.
+    pub(crate) fn inherit(&mut self, other: &Self) {
+        if self.when == other.when && self.keys.is_empty() && self.parts.is_empty() {
+            self.keys.clone_from(&other.keys);
+            self.parts.clone_from(&other.parts);
+        }
+    }
+
     /// Returns the table for clients.
     pub(crate) fn outline(&self) -> SecretReferences {
         let template_json: String = self.to("{name}").to_string();

@@ -65,6 +65,20 @@ pub struct Runtimes {
     variables: BTreeMap<String, String>,
 }
 
+/// Gives a copy of a built-in definition the keys that release 0.3.0 had in its code.
+fn inherit(copy: &mut Definition, built_in: &Definition) {
+    if let (Some(own), Some(other)) = (&mut copy.secrets.reference, &built_in.secrets.reference) {
+        own.inherit(other);
+    }
+    if let Some(own) = copy.conversation.as_mut().and_then(|it| it.message.as_mut())
+        && let Some(other) = built_in.conversation.as_ref().and_then(|it| it.message.as_ref())
+        && own.may_be_empty.is_none()
+        && own.reply == other.reply
+    {
+        own.needs_text = other.needs_text;
+    }
+}
+
 fn parse(text: &Text) -> Result<(RuntimeName, Definition), RuntimeError> {
     let value = |why: String| RuntimeError::Value { origin: text.name.clone(), why };
     let mut definition: Definition = toml::document(text)?.decode()?;
@@ -131,10 +145,14 @@ impl Runtimes {
             let (name, definition) = parse(&text)?;
             definitions.insert(name, definition);
         }
+        let built_in: Vec<Definition> = definitions.values().cloned().collect();
         for directory in directories {
             for path in files(directory)? {
                 let text: Text = Text::read(&path, TEXT_BYTES_MAX)?;
                 let (name, mut definition) = parse(&text)?;
+                for other in &built_in {
+                    inherit(&mut definition, other);
+                }
                 let content: String = toml::document(&text)?.root.into_json().to_string();
                 let digest: String = fleet_proto::convert::files::digest([content.as_bytes()]);
                 definition.file = Some(SourceFile { path, digest });

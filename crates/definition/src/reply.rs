@@ -14,6 +14,12 @@ pub fn as_text(value: &Value) -> String {
     value.as_str().map_or_else(|| value.to_string(), str::to_owned)
 }
 
+/// Returns whether the list at the first `*` of a pointer exists and is empty.
+fn has_empty_list(part: &Part, message: &Value) -> bool {
+    let list: Option<&Value> = part.value.split_once("/*").and_then(|it| message.pointer(it.0));
+    list.and_then(Value::as_array).is_some_and(Vec::is_empty)
+}
+
 /// Effect of one message on an exchange.
 #[derive(Debug, PartialEq)]
 pub enum Progress {
@@ -58,13 +64,18 @@ impl<'a> Reply<'a> {
             let why: String = why.into_iter().map(as_text).collect::<Vec<String>>().join(" ");
             return Progress::Failed(if why.is_empty() { "no reason given".into() } else { why });
         }
-        if let Some(Part { value, .. }) = reply.as_ref().filter(|_| end.is_none() && is_last) {
+        if let Some(part) = reply.as_ref().filter(|_| end.is_none() && is_last) {
+            // The pointer is right, and the agent has chosen silence.
+            if has_empty_list(part, message) {
+                return Progress::Replied(Vec::new());
+            }
+            let value: &str = &part.value;
             return Progress::Failed(format!(
                 "its reply has nothing at {value}: correct `reply` in the runtime's definition, or \
                  use `end` for a reply that consists of deltas"
             ));
         }
-        if is(reply_begins) {
+        if is(reply_begins) && !is(&self.exchange.reply_continues) {
             *self = Self::to(self.exchange);
         }
         let deltas: Vec<String> = find(delta).iter().flatten().map(as_text).collect();
@@ -141,5 +152,23 @@ mod tests {
         let exchange = json!({"send": {}, "reply": {"when": {}, "value": "/texts/0"}});
         assert!(result(&exchange, json!([{}])).contains("nothing at /texts/0"));
         assert_eq!(result(&exchange, json!([{"texts": [""]}])), "");
+        let exchange = json!({"send": {}, "reply": {"when": {}, "value": "/texts/*/text"}});
+        assert_eq!(result(&exchange, json!([{"texts": []}])), "");
+        assert!(result(&exchange, json!([{"texts": [{}]}])).contains("nothing at"));
+    }
+
+    #[test]
+    fn a_reply_of_nanobot_keeps_its_beginning() {
+        let text = include_str!("../runtimes/nanobot.toml").into();
+        let file = fleet_text::toml::document(&fleet_text::Text { name: "n".into(), text });
+        let keys = file.unwrap().root.into_json();
+        let (a, end) = (json!({"event": "delta", "text": "a"}), json!({"event": "turn_end"}));
+        let cut = json!({"event": "stream_end", "resuming": true, "merge_next": true});
+        let tool = json!({"event": "stream_end", "resuming": true});
+        for (messages, expected) in
+            [(json!([a, cut, a, end]), "aa"), (json!([a, tool, a, end]), "a")]
+        {
+            assert_eq!(result(&keys["conversation"]["message"], messages), expected);
+        }
     }
 }

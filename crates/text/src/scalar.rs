@@ -22,6 +22,12 @@ pub(crate) fn yaml(word: &str) -> Value {
     number.map_or_else(|| Value::String(word.to_owned()), Value::Number)
 }
 
+/// Reads a word with a point that both YAML 1.1 and YAML 1.2 take for a number.
+pub(crate) fn decimal(word: &str) -> Option<Value> {
+    let is_signed: bool = word.split_once(['e', 'E']).is_none_or(|it| it.1.starts_with(['+', '-']));
+    json_number(word).filter(|_| word.contains('.') && is_signed).map(Value::Number)
+}
+
 /// Returns whether JSON would write `number` as `word`. Programs differ only in their notation of
 /// very large and very small numbers: `1e30`, `1e+30` and `1.0e+30` are the same.
 fn writes(number: &Number, word: &str) -> bool {

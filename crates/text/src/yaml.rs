@@ -44,6 +44,8 @@ struct Key {
 
 #[derive(Default)]
 struct Builder {
+    /// True if each decimal without quotes is a number, such as `0.70`.
+    reads_decimals: bool,
     budget: Budget,
     open: Vec<Open>,
     /// Values with an anchor, each with the number of values it contains.
@@ -206,7 +208,11 @@ impl Builder {
                 let typed = if missing { "".into() } else { without_indent(&typed, style) };
                 let typed: &str = &typed;
                 self.budget.take(weight(typed), line)?;
-                let value = read_scalar(typed, style, tag.as_deref(), line)?;
+                let is_word: bool = style == ScalarStyle::Plain && tag.is_none();
+                let decimal: Option<Value> =
+                    if self.reads_decimals && is_word { scalar::decimal(typed) } else { None };
+                let value: Value =
+                    decimal.map_or_else(|| read_scalar(typed, style, tag.as_deref(), line), Ok)?;
                 let content = Content::Scalar { typed: typed.to_owned(), value };
                 self.add(Node { line, content }, anchor, before, style == ScalarStyle::Plain)
             }
@@ -257,8 +263,7 @@ fn syntax(text: &str, error: &ScanError) -> Fault {
     Fault::new(format!("this is not YAML: {why}")).at_line(line)
 }
 
-fn build(text: &str) -> Result<Vec<Node>, Fault> {
-    let mut builder = Builder::default();
+fn build(text: &str, mut builder: Builder) -> Result<Vec<Node>, Fault> {
     let mut parser = Parser::new_from_str(text);
     while let Some(event) = parser.next_event() {
         let (event, span) = event.map_err(|error| syntax(text, &error))?;
@@ -273,7 +278,19 @@ fn build(text: &str) -> Result<Vec<Node>, Fault> {
 /// # Errors
 /// When the text is not YAML, or empty.
 pub fn documents(text: &Text) -> Result<Vec<Document>, TextError> {
-    let nodes = build(&text.text).map_err(|fault| fault.of(&text.name))?;
+    read_with(text, Builder::default())
+}
+
+/// Reads the documents of another program, for which `0.70` and `1.0e-05` are numbers.
+///
+/// # Errors
+/// When the text is not YAML, or empty.
+pub fn documents_of_program(text: &Text) -> Result<Vec<Document>, TextError> {
+    read_with(text, Builder { reads_decimals: true, ..Builder::default() })
+}
+
+fn read_with(text: &Text, builder: Builder) -> Result<Vec<Document>, TextError> {
+    let nodes = build(&text.text, builder).map_err(|fault| fault.of(&text.name))?;
     if nodes.is_empty() {
         return Err(TextError::Empty { name: text.name.clone() });
     }

@@ -30,6 +30,8 @@ use crate::{
 /// Length of the shortest value that counts as a secret, in bytes. A shorter one, such as `none`,
 /// stands for no secret.
 const VALUE_BYTES_MIN: usize = 8;
+/// Built-in runtimes without a configuration file, whose agents never see a reference.
+const WITHOUT_CONFIG: [&str; 2] = ["exec", "command"];
 
 /// Arguments of `secret move`.
 #[derive(Parser)]
@@ -54,7 +56,8 @@ fn common_form<'a>(runtimes: &'a [Runtime], agents: &[&Agent]) -> Option<&'a Sec
     let is_used = |runtime: &&Runtime| -> bool {
         agents.iter().any(|it| it.spec.as_ref().is_some_and(|it| it.runtime == runtime.name))
     };
-    let mut used = runtimes.iter().filter(is_used);
+    let mut used =
+        runtimes.iter().filter(is_used).filter(|it| !WITHOUT_CONFIG.contains(&it.name.as_str()));
     let first: &Runtime = if agents.is_empty() { runtimes.first()? } else { used.next()? };
     let form: &SecretReferences = first.secret_references.as_ref()?;
     let is_same = |other: &SecretReferences| other.template_json == form.template_json;

@@ -1,6 +1,6 @@
 //! Sends messages to agents and calls their tools, as their runtimes define.
 
-use std::future::Future;
+use std::{future::Future, sync::Arc, time::Duration};
 
 use fleet_definition::{
     conversation::{Conversation, Exchange},
@@ -8,6 +8,7 @@ use fleet_definition::{
 };
 use fleet_proto::{
     error::invalid_field,
+    host::Assignment,
     v1::{
         InvokeToolRequest, ListToolsRequest, SendMessageRequest, SendMessageResponse, Tool,
         send_message_response::Part,
@@ -101,6 +102,9 @@ impl Kind {
 /// An exchange that is ready to begin.
 struct Ready {
     id: AgentId,
+    assignment: Arc<Assignment>,
+    /// True if the agent acts only once on one request id.
+    is_repeatable: bool,
     logged_in: LoggedIn,
     /// None if the exchange changes no file.
     barrier: Option<CopyBarrier>,
@@ -120,11 +124,13 @@ impl Ready {
         {
             reply = Err(Unanswered::Lost("its node lost its lease".into()));
         }
-        reply.map_err(|unanswered| match unanswered {
+        let repeat: &str =
+            if self.is_repeatable { "asks for the same reply again" } else { "starts a new turn" };
+        reply.map_err(|unanswered| match unanswered.masked(&self.assignment) {
             Unanswered::Lost(why) => {
                 let why = format!(
                     "ended the conversation before its reply was complete ({why}); the same request \
-                     id asks for the same reply again"
+                     id {repeat}"
                 );
                 refused(Code::Aborted, "REPLY_LOST", id, &why)
             }
@@ -168,7 +174,9 @@ impl Host {
         let logged_in = logged_in.map_err(|why| self.away(&id, &why))?;
         let barrier: Option<CopyBarrier> = (!matches!(kind, Kind::ListTools))
             .then(|| CopyBarrier::new(self, &id, &target.assignment));
-        Ok(Ready { id, logged_in, barrier, _visit: target.visit })
+        let is_repeatable: bool = conversation.is_repeatable();
+        let assignment: Arc<Assignment> = Arc::clone(&target.assignment);
+        Ok(Ready { id, assignment, is_repeatable, logged_in, barrier, _visit: target.visit })
     }
 
     /// Sends a message to an agent on this node, and streams the reply.
@@ -205,7 +213,15 @@ impl Host {
                 // The caller may have gone. The agent completes its reply all the same.
                 async move { drop(sent.await) }
             };
-            let replied = ready.run(on_delta).await;
+            // A turn without an end must not hold a connection and keep its agent awake for ever.
+            let abandoned = async {
+                answers.closed().await;
+                tokio::time::sleep(Duration::from_secs(MESSAGE_SECONDS_MAX)).await;
+            };
+            let replied: Result<Vec<Value>, Status> = tokio::select! {
+                replied = ready.run(on_delta) => replied,
+                () = abandoned => return,
+            };
             drop(permit);
             let text = |found: Vec<Value>| {
                 let texts: Vec<String> = found.iter().map(as_text).collect();

@@ -170,7 +170,12 @@ impl Delivery {
             self.may_have_acted.store(had_acted, Ordering::Relaxed);
             self.refusals.fetch_add(1, Ordering::Relaxed);
         }
-        Ok(answer?.iter().map(as_text).collect::<Vec<_>>().join("\n\n"))
+        Ok(answer
+            .map_err(|why| why.masked(&target.assignment))?
+            .iter()
+            .map(as_text)
+            .collect::<Vec<_>>()
+            .join("\n\n"))
     }
 
     fn conversation(&self) -> Option<&Conversation> {

@@ -7,9 +7,11 @@ use fleet_definition::{
     channels::one_line,
     conversation::{Conversation, Exchange, Transport},
     definition::Step,
+    masking::without_secrets,
     reply::{Progress, Reply},
     template::Variables,
 };
+use fleet_proto::host::Assignment;
 use fleet_types::limits::QUOTE_CHARS_MAX;
 use futures::SinkExt;
 use serde_json::Value;
@@ -38,6 +40,15 @@ pub(crate) enum Unanswered {
     NotNow(String),
     /// The agent refuses.
     Refused(String),
+}
+
+impl Unanswered {
+    /// Removes the agent's secrets from the reason, because callers and viewers read the reason.
+    pub(crate) fn masked(mut self, assignment: &Assignment) -> Self {
+        let (Self::Lost(why) | Self::NotNow(why) | Self::Refused(why)) = &mut self;
+        *why = without_secrets(why, assignment);
+        self
+    }
 }
 
 /// An open connection to an agent.
@@ -227,5 +238,8 @@ mod tests {
         assert!(matches!(ask(200, "text/html", "<p>").await, Err(Refused(_))));
         assert_eq!(ask(401, "", error).await, Err(Refused("HTTP status 401: no".into())));
         assert_eq!(ask(429, "", "later").await, Err(NotNow("HTTP status 429: later".into())));
+        let assignment = Assignment { token: "sesame".into(), ..Assignment::default() };
+        let refusal = ask(401, "", "bad sesame").await.unwrap_err().masked(&assignment);
+        assert_eq!(refusal, Refused("HTTP status 401: bad ***".into()));
     }
 }

@@ -137,7 +137,12 @@ pub(crate) async fn open(
                     Step::Failed(failed) => failed.find(&json),
                     _ => None,
                 });
-                if let Some(found) = refusal {
+                // Files of release 0.3.0 have no step `failed`, and rely on this form.
+                let is_usual_refusal: bool = json.get("ok") == Some(&Value::Bool(false))
+                    && !steps.iter().any(|step| matches!(step, Step::Failed(_)));
+                let usual: Option<Vec<&Value>> =
+                    is_usual_refusal.then(|| json.pointer("/error/message").into_iter().collect());
+                if let Some(found) = refusal.or(usual) {
                     let why: Option<&str> = found.into_iter().find_map(Value::as_str);
                     return Err(format!("refused: {}", why.unwrap_or("no reason given")));
                 }

@@ -136,16 +136,20 @@ pub async fn send(global: &Global, client: &Client, args: Send) -> Result<()> {
     // A script gets the final text only, because an agent may revise what it wrote first.
     let is_for_people = matches!(global.output, Format::Table | Format::Wide);
     let shows_parts = io::stdout().is_terminal() && is_for_people;
-    let mut has_shown = false;
+    let mut shown: String = String::new();
     while let Some(answer) = next {
         match &answer.part {
             Some(Part::Delta(text)) if shows_parts => {
-                has_shown = true;
+                shown.extend(text.split_whitespace());
                 print!("{text}");
                 io::stdout().flush()?;
             }
-            Some(Part::Reply(_)) if has_shown => {
+            Some(Part::Reply(text)) if !shown.is_empty() => {
                 println!();
+                // An agent may stream a note, and then send its reply in one piece.
+                if !shown.contains(&text.split_whitespace().collect::<String>()) {
+                    println!("{text}");
+                }
                 return Ok(());
             }
             Some(Part::Reply(text)) => {
