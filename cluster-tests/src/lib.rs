@@ -19,6 +19,7 @@ mod keeper;
 mod leftovers;
 mod logs;
 mod namespaces;
+pub mod nanobots;
 mod observer;
 mod operator;
 pub mod oracle;

@@ -6,16 +6,17 @@ use fleet_control::{
 };
 use fleet_core::{
     Cause, EventKind, MovePolicy, MoveRule, Operation, Outcome, SetMovePolicy, SetPlacementPolicy,
-    State, headroom, is_failover_allowed, scheduler::rebalance,
+    State, commands::SeparateFleets, headroom, is_failover_allowed, scheduler::rebalance,
 };
 use fleet_proto::{
     convert::{api as convert, placement},
     error::{invalid_field, status},
     v1::{
         self, AgentMove, ClusterStatus, GetClusterStatusRequest, GetClusterStatusResponse,
-        PlanRebalanceRequest, PlanRebalanceResponse, SetMovePolicyRequest, SetMovePolicyResponse,
-        SetPlacementPolicyRequest, SetPlacementPolicyResponse, StartRebalanceRequest,
-        StartRebalanceResponse, cluster_service_server::ClusterService, move_policy::Rule,
+        PlanRebalanceRequest, PlanRebalanceResponse, SeparateFleetsRequest, SeparateFleetsResponse,
+        SetMovePolicyRequest, SetMovePolicyResponse, SetPlacementPolicyRequest,
+        SetPlacementPolicyResponse, StartRebalanceRequest, StartRebalanceResponse,
+        cluster_service_server::ClusterService, move_policy::Rule,
     },
 };
 use fleet_runtime::clock;
@@ -89,6 +90,7 @@ impl Api {
             .chain(self.own_address(state))
             .chain(problems::of_ports(state, &links))
             .chain(problems::of_clocks(state, &links))
+            .chain(super::status::runtime_problems::find(state, &self.observed))
             .chain(super::status::memory_problems::of_nodes(state, &self.observed))
             .chain(self.authority.ends().and_then(|ends| problems::of_certificates(ends, now)))
             .chain(super::status::disk_problems::of_nodes(state, &self.copies))
@@ -172,6 +174,15 @@ impl Api {
 
 #[tonic::async_trait]
 impl ClusterService for Api {
+    async fn list_runtimes(
+        &self,
+        _: Request<v1::ListRuntimesRequest>,
+    ) -> Result<Response<v1::ListRuntimesResponse>, Status> {
+        let all = self.runtimes.names().filter_map(|name| self.runtimes.get(name));
+        let runtimes: Vec<v1::Runtime> = all.map(|definition| definition.outline()).collect();
+        Ok(Response::new(v1::ListRuntimesResponse { runtimes }))
+    }
+
     async fn get_cluster_status(
         &self,
         request: Request<GetClusterStatusRequest>,
@@ -183,7 +194,22 @@ impl ClusterService for Api {
         let mut status = self.raft.read(|state| self.status(state, counts, &caller));
         listing::shorten(&mut status);
         self.board.date(&mut status.problems);
+        if caller.role() == fleet_core::model::GrantRole::Owner {
+            status.nodes.clear();
+            status.leader.clear();
+            status.headroom.clear();
+        }
         Ok(Response::new(GetClusterStatusResponse { status: Some(status) }))
+    }
+
+    async fn separate_fleets(
+        &self,
+        request: Request<SeparateFleetsRequest>,
+    ) -> Result<Response<SeparateFleetsResponse>, Status> {
+        let request: SeparateFleetsRequest = request.into_inner();
+        let separate: SeparateFleets = SeparateFleets { is_on: !request.off };
+        self.change(&request.request_id, &request, Operation::SeparateFleets(separate)).await?;
+        Ok(Response::new(SeparateFleetsResponse {}))
     }
 
     async fn set_move_policy(

@@ -6,6 +6,7 @@
 
 mod batch;
 mod callers;
+mod costs;
 mod density;
 mod etcd;
 mod failover;
@@ -18,6 +19,7 @@ mod homes;
 mod imbalance;
 mod leases;
 mod load;
+mod nanobots;
 mod node_lost;
 mod reach;
 mod restart;
@@ -67,10 +69,14 @@ enum What {
     /// Processor time of a real gateway's start, and the time from the death of its node to its
     /// answer
     Starts,
+    /// Processor time of a real gateway's start on another node, against one on the same node
+    Moves,
     /// Memory, processor time, writes and answers of real gateways that doze and sleep
     Density,
     /// Delays of a task, submissions a second, and the memory of an idle command-line agent
     Tasks,
+    /// Memory and answers of real nanobots with Telegram, also after the death of a node
+    Nanobots,
 }
 
 /// Measures the release binary and its alternatives
@@ -88,7 +94,7 @@ struct Args {
     /// Numbers of concurrent clients
     #[arg(long, value_delimiter = ',', default_values_t = [1, 16, 64, 256])]
     clients: Vec<usize>,
-    /// Repetitions of throughput, batch, starts and their alternatives; the median counts
+    /// Repetitions of throughput, batch, starts, moves and their alternatives; the median counts
     #[arg(long, default_value_t = 3)]
     turns: usize,
     /// Number of kills for failover; node-lost makes two fewer
@@ -97,7 +103,7 @@ struct Args {
     /// Lease profiles for node-lost
     #[arg(long, value_delimiter = ',', default_values_t = [LeaseProfile::Default])]
     profiles: Vec<LeaseProfile>,
-    /// Duration of false-fences and density, in minutes [default: 60 and 10]
+    /// Duration of false-fences and of the rest in density, in minutes [default: 60 and 10]
     #[arg(long)]
     minutes: Option<u64>,
     /// Number of gateways for density
@@ -106,9 +112,15 @@ struct Args {
     /// Memory of these gateways, in MiB; the default is so little that the node trims all it can
     #[arg(long, default_value_t = 320)]
     memory_mib: u64,
+    /// Number of single messages for each of these gateways after its first answer
+    #[arg(long, default_value_t = 2)]
+    rounds: usize,
     /// Leave the heartbeat of these gateways on, which is a turn every 30 minutes
     #[arg(long)]
     heartbeats: bool,
+    /// Number of agents for nanobots
+    #[arg(long, default_value_t = 6)]
+    nanobots: u32,
     /// Numbers of workers for leases
     #[arg(long, value_delimiter = ',', default_values_t = [1_000, 2_500, 5_000])]
     workers: Vec<usize>,
@@ -139,12 +151,13 @@ fn main() -> Result<()> {
             What::Failover => runtime.block_on(failover::run(&binary, args.kills))?,
             What::FalseFences => false_fences::run(&binary, args.minutes.unwrap_or(60))?,
             What::Starts => starts::run(&binary, args.turns)?,
+            What::Moves => starts::compare_nodes(&binary, args.turns)?,
             What::Density => {
-                let Args { gateways, memory_mib, heartbeats: has_heartbeats, .. } = args;
+                let Args { gateways, memory_mib, rounds, heartbeats: has_heartbeats, .. } = args;
                 let minutes = args.minutes.unwrap_or(10);
                 density::run(
                     &binary,
-                    &density::Size { gateways, memory_mib, minutes, has_heartbeats },
+                    &density::Size { gateways, memory_mib, rounds, minutes, has_heartbeats },
                 )?;
             }
             What::Fence => fence::run(&binary, args.agents, 3)?,
@@ -155,6 +168,7 @@ fn main() -> Result<()> {
             What::Imbalance => imbalance::run()?,
             What::Restart => restart::run(&binary, args.agents)?,
             What::Callers => callers::run(&binary)?,
+            What::Nanobots => nanobots::run(&binary, args.nanobots, args.turns)?,
             What::Tasks => tasks::run(&binary)?,
             What::Reach => reach::run(&binary)?,
             What::Homes => homes::run(&binary, &args.homes)?,

@@ -76,7 +76,9 @@ pub fn refused(error: &AssignError) -> Status {
         AssignError::Malformed(_) => (Code::InvalidArgument, "MALFORMED"),
         AssignError::Busy(_) => (Code::Unavailable, "AGENT_BEHIND"),
         AssignError::Ledger(_) => (Code::Unavailable, "LEDGER_FAILED"),
-        AssignError::Group(_) => (Code::Unavailable, "CONTROL_GROUP_FAILED"),
+        AssignError::Group(_) | AssignError::PortFilter(_) => {
+            (Code::Unavailable, "CONTROL_GROUP_FAILED")
+        }
     };
     let source = std::error::Error::source(error).map(|e| format!(": {e}")).unwrap_or_default();
     status(code, reason, format!("{error}{source}"), &[])
@@ -103,12 +105,14 @@ fn about_node(
     installed: &mut watch::Receiver<Software>,
 ) -> Result<WatchObservedResponse, Status> {
     let unused = ports.borrow_and_update().iter().map(|block| port_block(*block)).collect();
-    let Software { runtimes: installed, channels, tuning } = installed.borrow_and_update().clone();
+    let Software { runtimes: installed, channels, tuning, definitions } =
+        installed.borrow_and_update().clone();
     Ok(WatchObservedResponse {
         unused,
         installed,
         channels,
         tuning,
+        definitions,
         ..WatchObservedResponse::default()
     })
 }

@@ -52,6 +52,7 @@ pub const KINDS: &[ProblemKind] = &[
     kind("NODE_REFUSED", Warning, "{} may not register", "node get {}"),
     kind("NODE_UNREACHABLE", Warning, "{} cannot be called", "node cordon {}"),
     kind("NODE_RESTLESS", Warning, "{} keeps losing its lease", "events --node {}"),
+    kind("RUNTIME_DIFFERS", Warning, "nodes define {} differently", "node list"),
     kind("NODE_UNFIT", Warning, "{} gets no strict agents", "node get {}"),
     kind("NODE_DISK_LOW", Warning, "the disk of {} is nearly full", "node get {}"),
     kind("PORT_BLOCKED", Warning, "a port of {} is blocked", "node get {}"),
@@ -92,7 +93,9 @@ pub const KINDS: &[ProblemKind] = &[
     kind("SWAP_LOST", Warning, "{} has lost swap that its agents need", "node get {}"),
     kind("SWAP_BUDGET_SPENT", Warning, "{} writes too much to swap", "node get {}"),
     kind("AGENT_OUTGROWN", Warning, "{} uses far more memory than it requests", "agent get {}"),
+    kind("SWAP_TIGHT", Hint, "the swap of {} is more than half full", "node get {}"),
     kind("SWAP_UNUSED", Hint, "idle agents on {} save no memory", "node get {}"),
+    kind("FLEETS_NOT_SEPARATED", Hint, "fleets reach each other", "access separate-fleets"),
     kind("NODE_DEGRADED", Hint, "{} lacks a feature", "node get {}"),
 ];
 

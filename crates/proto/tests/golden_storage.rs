@@ -661,7 +661,11 @@ fn a_command_needs_newer_rules_exactly_if_a_release_cannot_read_it() {
         {
             let read = Value::Message(stored_command(&pool, operation.clone()));
             let is_refused = operation.min_rules() > *rules;
-            assert_eq!(is_refused, has_unknown_fields(&read), "rules {rules}: {operation:?}");
+            // Roles are plain numbers, so descriptors do not show that a role is new.
+            let is_owner = matches!(&operation, Op::CreateGrant(it)
+                if it.grant.role == core::model::GrantRole::Owner);
+            let is_unreadable = has_unknown_fields(&read) || (is_owner && *rules < 10);
+            assert_eq!(is_refused, is_unreadable, "rules {rules}: {operation:?}");
         }
     }
 }

@@ -38,6 +38,7 @@ const OTHER_CODES: &[&str] = &[
     WEBHOOK_PROBLEMS,
     TASK_PROBLEMS,
     COPY_PROBLEMS,
+    RUNTIME_PROBLEMS,
     "crates/core/src/model/schedule.rs",
     "crates/proto/src/problems.rs",
     "crates/api/src/status/listing.rs",
@@ -63,6 +64,8 @@ const DISK_PROBLEMS: &str = "crates/api/src/status/disk_problems.rs";
 const WEBHOOK_PROBLEMS: &str = "crates/api/src/status/webhook_problems.rs";
 /// The file that finds the problems about answers without a copy.
 const COPY_PROBLEMS: &str = "crates/api/src/status/uncopied.rs";
+/// The file that compares runtime definitions.
+const RUNTIME_PROBLEMS: &str = "crates/api/src/status/runtime_problems.rs";
 /// The file that finds the problems about tasks and schedules.
 const TASK_PROBLEMS: &str = "crates/api/src/task/overview.rs";
 /// The file that names the events. Its other codes are reasons of errors.
@@ -158,6 +161,8 @@ fn the_page_of_the_api_lists_every_reason() {
     in_code.remove("TERM");
     // This is the default time zone of schedules.
     in_code.remove("UTC");
+    // This is a type of chunk in PNG images.
+    in_code.remove("IDAT");
     // This variable chooses the seeds of a test.
     in_code.remove("ODD_TREES");
     assert_same("api.md", &in_page, &in_code);
@@ -198,6 +203,7 @@ fn the_page_of_problems_lists_every_problem() {
         WEBHOOK_PROBLEMS,
         TASK_PROBLEMS,
         COPY_PROBLEMS,
+        RUNTIME_PROBLEMS,
     ]
     .map(|path| without_tests(&read(path)).to_owned());
     assert_same("problems.md", &first_column(&page), &codes(&source.concat(), '"'));

@@ -23,6 +23,7 @@ mod heirs;
 mod list;
 mod logs;
 mod moves;
+mod open_ports;
 mod parse;
 mod plan;
 mod retry;

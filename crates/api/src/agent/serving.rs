@@ -30,6 +30,7 @@ impl Api {
             self.check_node_rules(RULES_OF_MODEL_PROPERTIES)?;
         }
         self.check_stored_paths(spec, &merged)?;
+        self.check_open_ports(spec)?;
         let runtime = &spec.runtime;
         let field =
             if spec.config.is_empty() { "fleet.config_json" } else { "agent.spec.config_json" };

@@ -6,6 +6,7 @@
 //! - `disk_problems.rs` finds the problems about the room on disks.
 //! - `webhook_problems.rs` finds the problems about webhooks.
 //! - `route_problems.rs` finds the problems about model routes.
+//! - `runtime_problems.rs` compares the runtime definitions of the nodes.
 //! - `absences.rs` finds the agents that have not served for long.
 //! - `listing.rs` limits the problems in an answer.
 //! - `remedies.rs` says what to do about the things that a node lacks.
@@ -23,5 +24,6 @@ pub(crate) mod overview;
 pub(crate) mod problems;
 pub(crate) mod remedies;
 pub(crate) mod route_problems;
+pub(crate) mod runtime_problems;
 mod uncopied;
 pub(crate) mod webhook_problems;

@@ -2,7 +2,7 @@
 //! documentation.
 
 /// Pairs of a text that occurs in a node's report, and the remedy.
-const REMEDIES: [(&str, &str); 14] = [
+const REMEDIES: [(&str, &str); 15] = [
     ("Landlock is off", "run a kernel with `landlock` among its security modules (`lsm=` at boot)"),
     ("but has no rules for", "Linux 6.12 or newer has all rules"),
     // Earlier releases do not say which of the two is the case.
@@ -16,6 +16,7 @@ const REMEDIES: [(&str, &str); 14] = [
         "connections may send for some time",
         "run a kernel with CONFIG_CGROUP_BPF, or let the daemon write net.ipv4.tcp_orphan_retries",
     ),
+    ("fleets are not separated", "run Linux 6.1 or newer with CONFIG_CGROUP_BPF"),
     ("given agents' ports", "let the daemon write net.ipv4.ip_local_reserved_ports"),
     (
         "the machine's metadata",

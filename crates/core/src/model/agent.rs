@@ -11,8 +11,8 @@ use crate::{
     model::{Edits, Fleet, Quota, Shared, Wants},
     rules::{
         RULES_OF_AGENT_SECRETS, RULES_OF_BUNDLES, RULES_OF_IDLING, RULES_OF_MODELS,
-        RULES_OF_NETWORKS, RULES_OF_PUBLIC_PATHS, RULES_OF_SECRET_ENVIRONMENT, RULES_OF_TASKS,
-        RULES_OF_WEBHOOKS, needed_if,
+        RULES_OF_NETWORKS, RULES_OF_PUBLIC_PATHS, RULES_OF_SECRET_ENVIRONMENT, RULES_OF_SEPARATION,
+        RULES_OF_TASKS, RULES_OF_WEBHOOKS, needed_if,
     },
 };
 
@@ -42,6 +42,8 @@ pub struct AgentSpec {
     pub public_paths: Box<[(String, u16)]>,
     /// Public paths whose requests the cluster stores while the agent is away, sorted.
     pub stored_paths: Box<[String]>,
+    /// Numbers of the ports within its block that other fleets may reach, sorted.
+    pub open_ports: Box<[u16]>,
     /// Number of ports in its block, a power of two.
     pub ports: u16,
     /// Its labels.
@@ -108,6 +110,7 @@ impl AgentSpec {
             shared: Shared::default(),
             public_paths: Box::default(),
             stored_paths: Box::default(),
+            open_ports: Box::default(),
             ports,
             labels: Labels::default(),
             limits: ResourceLimits::default(),
@@ -147,6 +150,7 @@ impl AgentSpec {
             shared,
             public_paths,
             stored_paths,
+            open_ports,
             ports: _,
             labels: _,
             limits: _,
@@ -173,6 +177,7 @@ impl AgentSpec {
             .max(needed_if(!description.is_empty(), RULES_OF_TASKS))
             .max(needed_if(!public_paths.is_empty(), RULES_OF_PUBLIC_PATHS))
             .max(needed_if(!stored_paths.is_empty(), RULES_OF_WEBHOOKS))
+            .max(needed_if(!open_ports.is_empty(), RULES_OF_SEPARATION))
     }
 }
 

@@ -26,7 +26,7 @@ use crate::{
     node::{
         crash_history::CrashHistories, file_sets::FileSets, home_usage::DiskGrowth,
         log_watch::PollSchedule, memory::Memory, rest::Rests, secret_files::SecretFiles,
-        start_queue::StartQueue,
+        separation::Separation, start_queue::StartQueue,
     },
 };
 
@@ -67,8 +67,6 @@ pub(crate) struct NodeState {
     pub(crate) context: NodeContext,
     /// Decides when each agent may start.
     pub(crate) start_queue: Arc<StartQueue>,
-    /// Decides when each sleeping agent may wake.
-    pub(crate) wake_queue: Arc<StartQueue>,
     /// Time without work after which an agent dozes.
     pub(crate) idle_after: Duration,
     /// The rest of each agent.
@@ -93,6 +91,8 @@ pub(crate) struct NodeState {
     pub(crate) secrets: SecretFiles,
     /// Files that owners state for the HOMEs of agents.
     pub(crate) file_sets: FileSets,
+    /// The port filter, or the reason why this node has none.
+    pub(crate) separation: Result<Separation, String>,
 }
 
 impl NodeState {

@@ -16,6 +16,7 @@
 //! - `tuning.rs` reads which parts of the runtime's tuning the process has applied.
 //! - `served.rs` remembers in HOME which channels a change must keep up.
 //! - `idling.rs` lets an idle agent doze, sleep and wake, with `sleep.rs`.
+//! - `memory.rs` decides how much memory and swap the processes may have.
 //! - `work.rs` tells the leader whether a move or a restart would interrupt the agent.
 //! - `status.rs` reports the result.
 //!
@@ -26,8 +27,10 @@ pub(crate) mod context;
 mod customers;
 mod edits;
 pub(crate) mod exchange;
+mod http;
 mod idling;
 mod log;
+mod memory;
 mod preflight;
 pub(crate) mod probe;
 mod probing;
@@ -216,7 +219,7 @@ impl Task {
         let has_latest = history.definition() == assignment.definition;
         let given = if has_latest { Given::all(assignment.clone()) } else { Given::default() };
         let freezer = fleet_process::Freezer::new(group.clone(), node.thawer.clone());
-        let rest = node.rests.add(&id, class.limiter.memory(&class.group_name(&id)), Some(freezer));
+        let rest = node.rests.add(&id, class.limiter.memory(&class.group_name(&id)), freezer);
         Self {
             id,
             node,
@@ -361,8 +364,8 @@ impl Task {
     /// Starts the probes, scans and updates that are due.
     fn begin_due_work(&mut self) {
         self.read_tuning_next();
-        self.idle_next();
-        if !self.idling.rest.phase().takes_calls() {
+        self.follow_rest();
+        if !self.idling.rest.state().takes_calls() {
             return;
         }
         self.probe_next();

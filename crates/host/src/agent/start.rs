@@ -2,22 +2,20 @@
 
 use std::{io::ErrorKind::NotFound, path::PathBuf, sync::Arc, time::Duration};
 
-use fleet_definition::{
-    idle::IdleMode,
-    launch_plan::{Plan, Prepared, Refusal, block},
-};
+use fleet_definition::launch_plan::{Plan, Prepared, Refusal, block};
 use fleet_process::{
     Child, Group, GroupError, LaunchSpec, LeaseCheck, LogFile, holders, signal_or_code,
 };
-use fleet_proto::{host::Assignment, v1::agent_spec::Idle};
+use fleet_proto::host::Assignment;
 use fleet_supervision::Fault;
-use fleet_types::{AgentId, ResourceLimits, limits::RESTING_REQUESTS_MAX};
+use fleet_types::{AgentId, ResourceLimits};
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 
 use crate::{
     agent::{
         context::{ClassContext, NodeState},
+        memory::{limit_swap, with_default_limit},
         preflight,
         start_key::StartKey,
     },
@@ -31,9 +29,6 @@ use crate::{
 const PREPARING_MAX: Duration = Duration::from_secs(300);
 /// Command of a launch that only writes files, which the launcher does before it runs the command.
 const ONLY_WRITE: &str = "/bin/true";
-
-/// Swap that a resting agent without a memory limit may use at least, in bytes.
-const SWAP_BYTES_MIN: u64 = 1 << 30;
 
 /// Kills the processes of a control group until it is empty or no longer exists.
 pub(crate) async fn kill_until_empty(group: &Group) {
@@ -245,10 +240,15 @@ pub(crate) async fn launch(
         // A file without the refused edits is the repair, and the runtime's own would change more.
         launch.command = if refused_edits.is_empty() { command } else { vec![ONLY_WRITE.into()] };
     }
+    let covered: std::io::Result<()> =
+        node.separation.iter().try_for_each(|it| it.cover(&class.group));
+    covered.map_err(|error| of_node(format!("separating its fleet: {error}")))?;
+    let plan: Plan = with_default_limit(&node, &given, plan);
     let mut limited = limited.filter(|_| !renewed);
     if let Some(preflight) = preflight {
         confine(&class, &key, &group, limited, &plan, &mut launch)?;
         limit_network(&node, &given, &group, renewed)?;
+        limit_swap(&node, &class, &key.agent, &given, &plan)?;
         preflight::run(&class, &node.homes, &key, &launch, preflight, &log, &group).await?;
         group.renew().map_err(|e| of_node(format!("making its control group: {e}")))?;
         limited = None;
@@ -261,30 +261,6 @@ pub(crate) async fn launch(
     let child = child.map_err(|e| of_node(format!("starting failed: {e}")))?;
     let plan = Arc::new(plan);
     Ok(Launched { child, assignment: given, plan, limited, memory_kills, version, refused_edits })
-}
-
-/// Lets an agent that may rest use swap, but not so much that a leak would fill the node's swap.
-/// Keeps an agent out of swap if its owner says that it stays.
-fn limit_swap(
-    node: &NodeState,
-    class: &ClassContext,
-    id: &AgentId,
-    assignment: &Assignment,
-    plan: &Plan,
-) -> Result<(), Refusal> {
-    let Some(spec) = assignment.spec.as_ref().filter(|_| node.context.has_swap) else {
-        return Ok(());
-    };
-    let requested_bytes = spec.requests.map_or(0, |requests| requests.memory_bytes);
-    let bytes = match (plan.idle, plan.limits.memory_bytes) {
-        (IdleMode::Stay, _) if spec.idle() == Idle::Stay => 0,
-        (IdleMode::Stay, _) => return Ok(()),
-        (_, 0) => (RESTING_REQUESTS_MAX * requested_bytes).max(SWAP_BYTES_MIN),
-        (_, limit) => limit,
-    };
-    let group = class.limiter.memory(&class.group_name(id));
-    let limited = group.map_or(Ok(()), |group| group.limit_swap(bytes));
-    limited.map_err(|error| Refusal::new(Fault::Node, format!("limiting its swap: {error}")))
 }
 
 /// Limits the addresses that the next process in the agent's control group can reach.

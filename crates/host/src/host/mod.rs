@@ -67,7 +67,9 @@ use crate::{
         log_watch::PollSchedule,
         memory::{Memory, MemorySettings},
         port_watcher::PortWatcher,
+        rest::Rests,
         secret_files::SecretFiles,
+        separation::Separation,
         start_queue::StartQueue,
         trimming::Trimmer,
     },
@@ -255,26 +257,28 @@ impl Host {
         let (low, low_disk) = watch::channel(false);
         let homes = open_homes(&options).await;
         let installed = versions::find(&options.runtimes);
+        let context: NodeContext = NodeContext {
+            cluster: options.cluster,
+            node: options.node,
+            node_name: options.node_name,
+            runtimes: options.runtimes,
+            writable: options.writable,
+            hidden: vec![HOMES.into(), SECRETS.into(), options.data_dir.clone()],
+            log_bytes_max: options.log_bytes_max,
+            entry_port: options.entry_port,
+            agent_ports: options.agent_ports,
+            has_swap: options.memory.usable_swap().is_ok(),
+        };
+        let parents = options.classes.iter().map(|class| &class.group);
         let shared = Arc::new(NodeState {
-            context: NodeContext {
-                cluster: options.cluster,
-                node: options.node,
-                node_name: options.node_name,
-                runtimes: options.runtimes,
-                writable: options.writable,
-                hidden: vec![HOMES.into(), SECRETS.into(), options.data_dir.clone()],
-                log_bytes_max: options.log_bytes_max,
-                entry_port: options.entry_port,
-                agent_ports: options.agent_ports,
-                has_swap: options.memory.usable_swap().is_ok(),
-            },
+            separation: Separation::start(&context, assignments.all(), parents),
+            context,
             start_queue: Arc::new(StartQueue::new(
                 options.starts_at_once.max(1),
                 options.data_dir.join("start-ms"),
             )),
-            wake_queue: Arc::new(StartQueue::new(options.starts_at_once.max(1), PathBuf::new())),
             idle_after: options.idle_after,
-            rests: Arc::default(),
+            rests: Arc::new(Rests::new(options.idle_after, options.starts_at_once.max(1))),
             memory: Arc::new(Memory::new(options.memory)),
             thawer: Thawer::start(),
             observed: Observed::default(),
@@ -325,15 +329,9 @@ impl Host {
             memory: self.shared.memory.clone(),
             rests: self.shared.rests.clone(),
             starts: self.shared.start_queue.clone(),
-            wakes: self.shared.wake_queue.clone(),
         };
         tokio::spawn(trimmer.run());
-        let crowd = crate::node::crowding::Crowd {
-            memory: self.shared.memory.clone(),
-            rests: self.shared.rests.clone(),
-            cores: self.shared.wake_queue.slots().max(1),
-        };
-        tokio::spawn(crowd.run());
+        tokio::spawn(self.shared.rests.clone().run(self.shared.memory.clone()));
     }
 
     /// Removes the logs and copies of agents that left long ago. Never returns.
@@ -381,9 +379,10 @@ impl Host {
         kept.group.at(&kept.group_name(id))
     }
 
-    /// Returns why this host cannot limit its agents fully, if that is so.
-    pub fn degraded(&self) -> Option<String> {
-        self.class_context(AgentClass::Strict).limiter.lacking()
+    /// Returns why this host cannot limit its agents fully, or cannot separate fleets.
+    pub fn degraded(&self) -> Vec<String> {
+        let limits: Option<String> = self.class_context(AgentClass::Strict).limiter.lacking();
+        limits.into_iter().chain(self.shared.separation.as_ref().err().cloned()).collect()
     }
 
     /// Returns whether the disk that holds the HOMEs is nearly full.
@@ -543,6 +542,14 @@ impl Host {
         self.port_watcher.update(&request);
         let secrets = take_secrets(&mut request);
         self.shared.file_sets.store(&request.file_sets)?;
+        // The filter comes first, because a recorded agent may start.
+        if let Ok(separation) = &self.shared.separation {
+            let Assignments { agents, leaving, .. } = &state.assignments;
+            separation.retain(|id| agents.contains_key(id) || leaving.contains_key(id));
+            for assignment in &request.put {
+                separation.set(self.node(), assignment).map_err(AssignError::PortFilter)?;
+            }
+        }
         state.record(&request, &self.disk)?;
         if request.complete || !request.file_sets.is_empty() {
             let sets = state.assignments.agents.values().flat_map(|it| &it.file_sets);

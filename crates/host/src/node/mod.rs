@@ -6,16 +6,16 @@
 //!
 //! - `disk.rs` tells whether the disks accept writes, and `home_usage.rs` how fast HOMEs grow.
 //! - `port_watcher.rs` finds free ports, and `reserved_ports.rs` keeps the kernel from using them.
+//! - `separation.rs` keeps agents from the listeners of other fleets.
 //! - `log_watch.rs` searches the logs of agents, and `log_cleanup.rs` removes old ones.
 //! - `crash_history.rs` remembers crashes when the daemon restarts.
 //! - `secret_files.rs` writes the secrets of agents.
 //! - `file_sets.rs` keeps the files that owners state, and `home_files.rs` writes them into HOMEs.
 //! - `log_times.rs` notes when logs grew.
-//! - `rest.rs` knows which agents rest and who needs them, and `memory.rs` how much memory is left.
+//! - `rest.rs` drives the table of rest, and `memory.rs` knows how much memory is left.
 //! - `trimming.rs` moves the memory of resting agents to swap, within `swap_budget.rs`.
 
 pub(crate) mod crash_history;
-pub(crate) mod crowding;
 pub mod disk;
 pub(crate) mod file_sets;
 pub(crate) mod home_files;
@@ -28,6 +28,7 @@ pub(crate) mod port_watcher;
 pub mod reserved_ports;
 pub(crate) mod rest;
 pub(crate) mod secret_files;
+pub(crate) mod separation;
 pub(crate) mod start_queue;
 pub(crate) mod swap_budget;
 pub(crate) mod task_logs;

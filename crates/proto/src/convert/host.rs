@@ -54,6 +54,7 @@ pub fn assignment(
         model_api: 0,
         model_provider_url: String::new(),
         may_delegate: false,
+        is_separated: false,
         fleet: agent.id.fleet.to_string(),
         agent: agent.id.agent.to_string(),
         generation: agent.generation.0,

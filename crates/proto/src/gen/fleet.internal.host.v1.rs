@@ -2907,6 +2907,9 @@ pub struct ImportHomeRequest {
     /// Part of the archive.
     #[prost(bytes = "vec", tag = "4")]
     pub data: ::prost::alloc::vec::Vec<u8>,
+    /// Largest size of all files, in bytes; 0 for the general limit. Only the first message has it.
+    #[prost(uint64, tag = "450")]
+    pub bytes_max: u64,
 }
 impl ::prost::Name for ImportHomeRequest {
     const NAME: &'static str = "ImportHomeRequest";

@@ -4,6 +4,7 @@
 mod api;
 mod bad_input;
 mod bills;
+mod bounds;
 mod callers;
 mod delegation;
 mod fencing;
@@ -14,6 +15,7 @@ mod http_api;
 mod model_counts;
 mod models;
 mod moves;
+mod owners;
 mod routes;
 mod schedules;
 mod sealing_key;

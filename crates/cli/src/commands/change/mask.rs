@@ -33,17 +33,17 @@ impl Mask {
     }
 
     /// Adds names to a list. The names that it has stay.
-    pub fn add(&mut self, name: &'static str, list: &mut Vec<String>, typed: Vec<String>) {
+    pub fn add<T: PartialEq>(&mut self, name: &'static str, list: &mut Vec<T>, typed: Vec<T>) {
         if !typed.is_empty() {
             let new = typed.into_iter().filter(|typed| !list.contains(typed));
-            let new: Vec<String> = new.collect();
+            let new: Vec<T> = new.collect();
             list.extend(new);
             self.0.insert(name);
         }
     }
 
     /// Removes names from a list.
-    pub fn drop(&mut self, name: &'static str, list: &mut Vec<String>, typed: &[String]) {
+    pub fn drop<T: PartialEq>(&mut self, name: &'static str, list: &mut Vec<T>, typed: &[T]) {
         if !typed.is_empty() {
             list.retain(|name| !typed.contains(name));
             self.0.insert(name);

@@ -231,11 +231,12 @@ fn secret_names(fleet: &Compared) -> Vec<String> {
 pub(super) async fn rehearse_all(client: &Client, manifest: &Manifest) -> Result<Rehearsal> {
     let stated = load(manifest.manifests.paths())?;
     let mut compared = compare(client, &stated).await?;
+    let runtimes: Vec<fleet_proto::v1::Runtime> = crate::commands::runtimes::list(client).await?;
     for fleet in &compared {
         name_missing(client, &fleet.name, &secret_names(fleet)).await?;
         let existing = fleet.existing.iter().map(|agent| (last(&agent.name), agent));
         let new = fleet.missing.iter().map(|(id, agent)| (id.as_str(), agent));
-        name_plain(&fleet.name, &fleet.fleet.config_json, existing.chain(new));
+        name_plain(&runtimes, &fleet.name, &fleet.fleet.config_json, existing.chain(new));
     }
     let mut of_schedules = Vec::new();
     for (stated, fleet) in stated.iter().zip(&mut compared) {

@@ -18,6 +18,7 @@ fn every_field_of_a_spec_is_kept_and_its_change_is_named() {
         files: files::reference("1"),
         public_paths: BTreeMap::from([("/in".into(), 1)]),
         stored_paths: vec!["/in".into()],
+        open_ports: vec![1],
         ports: 2,
         labels: pair(),
         limits: Some(v1::ResourceLimits { processes: 64, ..Default::default() }),
