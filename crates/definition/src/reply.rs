@@ -64,6 +64,12 @@ impl<'a> Reply<'a> {
             let why: String = why.into_iter().map(as_text).collect::<Vec<String>>().join(" ");
             return Progress::Failed(if why.is_empty() { "no reason given".into() } else { why });
         }
+        // Some servers with OpenAI's streams send the error as a text, which no `when` can match.
+        if end.as_ref().is_some_and(|it| it == "[DONE]")
+            && let Some(why) = message["error"].as_str().filter(|why| !why.is_empty())
+        {
+            return Progress::Failed(why.into());
+        }
         if let Some(part) = reply.as_ref().filter(|_| end.is_none() && is_last) {
             // The pointer is right, and the agent has chosen silence.
             if has_empty_list(part, message) {
@@ -145,6 +151,14 @@ mod tests {
         ] {
             assert_eq!(result(&exchange, messages), expected);
         }
+    }
+
+    #[test]
+    fn an_error_text_in_a_stream_is_no_success() {
+        let exchange = json!({"send": {}, "end": "[DONE]", "delta": {"when": {}, "value": "/d"}});
+        let stream = |error| json!([{"d": "half"}, {"error": error}, "[DONE]"]);
+        assert_eq!(result(&exchange, stream("overloaded")), "failed: overloaded");
+        assert_eq!(result(&exchange, stream("")), "half");
     }
 
     #[test]
