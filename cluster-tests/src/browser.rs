@@ -146,7 +146,8 @@ impl Browser {
         let picture: Value = self.call("Page.captureScreenshot", &json!({}))["data"].take();
         let decode: String = format!(
             "createImageBitmap(new Blob([Uint8Array.from(atob({picture}), (it) => it.charCodeAt())])).then((image) => {{
-               const {{ width, height }} = image, canvas = new OffscreenCanvas(width, height).getContext('2d');
+               const {{ width, height }} = image;
+               const canvas = new OffscreenCanvas(width, height).getContext('2d');
                canvas.drawImage(image, 0, 0);
                const {{ data }} = canvas.getImageData(0, 0, width, height);
                return jsQR(data, width, height, {{ inversionAttempts: 'dontInvert' }})?.data;

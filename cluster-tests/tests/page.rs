@@ -331,7 +331,8 @@ fn slow_an_owner_links_whatsapp_to_a_real_gateway() {
 /// Returns the sorted times from the start of five page loads until the agents show, in milliseconds.
 fn load_times(browser: &mut Browser) -> [u64; 5] {
     let source = "window.shown = new Promise((done) => new MutationObserver(() => \
-        document.querySelector('a.entry') && requestAnimationFrame(() => done(Math.round(performance.now())))\
+        document.querySelector('a.entry') \
+        && requestAnimationFrame(() => done(Math.round(performance.now())))\
         ).observe(document, {childList: true, subtree: true}))";
     browser.call("Page.enable", &json!({}));
     browser.call("Page.addScriptToEvaluateOnNewDocument", &json!({"source": source}));

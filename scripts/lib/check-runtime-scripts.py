@@ -16,6 +16,7 @@ NODE = sys.argv[1]
 DEFINITION = tomllib.loads(Path("crates/definition/runtimes/openclaw.toml").read_text())
 TUNING: Path = Path(NODE).parent.resolve() / "tuning"
 PARTS: str = ",".join(sorted(DEFINITION["tuning"]["parts"]))
+Outcomes = dict[str, list[object]]
 
 
 def check_listeners() -> None:
@@ -142,7 +143,7 @@ def check_stall(folder: Path) -> None:
             sys.exit(f"with the tuning {tuning}, a gateway reports {report.read_text()!r}")
 
 
-def play_scenes(home: Path, tuning: str, *scene: str, entry: int = 7403, base: int = 20000) -> dict[str, list]:
+def play_scenes(home: Path, tuning: str, *scene: str, entry: int = 7403, base: int = 20000) -> Outcomes:
     """Returns the outcomes of `tuning-scenes.mjs` on a node with this port of the entry and this block."""
     home.mkdir(exist_ok=True)
     url: str = f"http://127.0.0.1:{entry}"
@@ -152,15 +153,16 @@ def play_scenes(home: Path, tuning: str, *scene: str, entry: int = 7403, base: i
     command += [f"PORT_BASE={base}", "PORT_COUNT=16", NODE, *DEFINITION["idle"]["arguments"]]
     command += ["--require", str(TUNING / "preload.cjs"), "scripts/lib/tuning-scenes.mjs"]
     command += [str(TUNING.parent / "node_modules/openclaw/dist"), *scene]
-    return json.loads(subprocess.check_output(command, text=True, timeout=240).splitlines()[-1])
+    outcomes: Outcomes = json.loads(subprocess.check_output(command, text=True, timeout=240).splitlines()[-1])
+    return outcomes
 
 
 def check_scenes(home: Path, tuning: str, expected: dict[str, object]) -> None:
     """Expects these outcomes of the scenes."""
-    here: dict[str, list] = play_scenes(home, tuning)
-    elsewhere: dict[str, list] = play_scenes(home, tuning, "migrations", entry=7503, base=20480)
-    hashes: list[str] = here["migrations"] + elsewhere["migrations"]
-    said: dict[str, list] = here | {"migrations": [hashes.index(it) for it in hashes]}
+    here: Outcomes = play_scenes(home, tuning)
+    elsewhere: Outcomes = play_scenes(home, tuning, "migrations", entry=7503, base=20480)
+    hashes: list[object] = here["migrations"] + elsewhere["migrations"]
+    said: Outcomes = {**here, "migrations": [hashes.index(it) for it in hashes]}
     if said != expected:
         sys.exit(f"with the tuning {tuning}, the scenes end with {said} instead of {expected}")
 

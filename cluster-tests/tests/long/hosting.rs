@@ -109,7 +109,7 @@ impl Drop for Cedar {
     fn drop(&mut self) {
         if std::thread::panicking() {
             for about in ["logs", "get"] {
-                println!("{}", self.cluster.cli(&["agent", about, "cedar/bot"]).out);
+                eprintln!("{}", self.cluster.cli(&["agent", about, "cedar/bot"]).out);
             }
         }
         for service in &mut self.services {

@@ -217,16 +217,21 @@ async fn timed<T>(commit: impl Future<Output = T>) -> T {
     commit.await
 }
 
+/// Returns how many of the first jobs fit into one entry; at least one job.
+fn batch_length(waiting: &[Job]) -> usize {
+    let mut bytes: usize = 0;
+    let fits = waiting.iter().take_while(|job| {
+        bytes += job.bytes;
+        bytes <= limits::BATCH_BYTES_MAX
+    });
+    fits.count().max(1)
+}
+
 async fn run(raft: Node, mut queue: mpsc::Receiver<Job>) {
     let mut waiting = Vec::new();
     while !waiting.is_empty() || queue.recv_many(&mut waiting, limits::BATCH_COMMANDS_MAX).await > 0
     {
-        let mut bytes = 0;
-        let fits = waiting.iter().take_while(|job| {
-            bytes += job.bytes;
-            bytes <= limits::BATCH_BYTES_MAX
-        });
-        let count = fits.count().max(1);
+        let count: usize = batch_length(&waiting);
         let (mut replies, mut commands) = (Vec::with_capacity(count), Vec::with_capacity(count));
         let RaftStatus { term, voters, .. } = raft.status();
         let rules = raft.rules();

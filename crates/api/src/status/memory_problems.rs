@@ -99,7 +99,8 @@ fn of_node(
         )
     });
     let is_tight: bool = !is_full && memory.swap_used_bytes > memory.swap_bytes / 2;
-    let tight: Option<Problem> = (is_tight && memory.agents_dozing + memory.agents_asleep > 0).then(|| {
+    let has_resting: bool = memory.agents_dozing + memory.agents_asleep > 0;
+    let tight: Option<Problem> = (is_tight && has_resting).then(|| {
         let message: String = format!(
             "{name} uses more than half of its {} of swap, so Linux writes unchanged pages again",
             size(memory.swap_bytes)

@@ -1,8 +1,9 @@
 //! Deletes a fleet, and erases everything of its name except the sums for the bill.
 //!
 //! [`PurgeFleet`] ends all access at once. The leader then proposes [`ContinuePurge`] until nothing
-//! is left, so that each log entry stays small and a purge needs no caller to finish. The name stays
-//! locked until every node has confirmed, so that no node has to tell old files from new files.
+//! is left, so that each log entry stays small and a purge needs no caller to finish. The name
+//! stays locked until every node has confirmed, so that no node has to tell old files from new
+//! files.
 
 use alloc::vec::Vec;
 

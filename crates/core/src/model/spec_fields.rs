@@ -1,5 +1,6 @@
 //! The fields of an agent's specification, each with the cost of changing it.
 
+use self::FieldCost::{Fixed, Free, Reload, Restart};
 use crate::model::{AgentSpec, Wants};
 
 /// Cost of a new value of one field, if the agent can stay on its node.
@@ -36,7 +37,6 @@ impl AgentSpec {
         &self,
         new: &Self,
     ) -> impl Iterator<Item = (&'static str, FieldCost)> {
-        use FieldCost::{Fixed, Free, Reload, Restart};
         // These patterns have no `..`, so that a new field does not compile until it has a row.
         let Self {
             runtime,

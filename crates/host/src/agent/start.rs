@@ -192,14 +192,9 @@ pub(crate) async fn launch(
         start;
     let of_node = |why: String| Refusal::new(Fault::Node, why);
     let _starting: Mark<'_> = node.homes.starting.mark(&id);
-    // The group is usually empty and can be recreated at once.
-    let renewed = match group.renew() {
-        Ok(renewed) => renewed,
-        Err(_) => {
-            kill_until_empty(&group).await;
-            group.renew().map_err(|e| of_node(format!("making its control group: {e}")))?
-        }
-    };
+    let renewed: bool = empty_and_renew(&group)
+        .await
+        .map_err(|e| of_node(format!("making its control group: {e}")))?;
     let key = StartKey {
         agent: id.clone(),
         generation: assignment.generation,
@@ -261,6 +256,16 @@ pub(crate) async fn launch(
     let child = child.map_err(|e| of_node(format!("starting failed: {e}")))?;
     let plan = Arc::new(plan);
     Ok(Launched { child, assignment: given, plan, limited, memory_kills, version, refused_edits })
+}
+
+/// Works like [`Group::renew`], also if the group still has processes.
+async fn empty_and_renew(group: &Group) -> Result<bool, fleet_process::GroupError> {
+    // The group is usually empty and can be recreated at once.
+    if let Ok(renewed) = group.renew() {
+        return Ok(renewed);
+    }
+    kill_until_empty(group).await;
+    group.renew()
 }
 
 /// Limits the addresses that the next process in the agent's control group can reach.

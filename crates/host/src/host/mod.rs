@@ -307,14 +307,20 @@ impl Host {
             installed: watch::channel(installed).0,
         };
         host.check_homes().await;
-        for class in AgentClass::ALL {
-            host.adopt(class).await?;
-            if class > AgentClass::Strict {
-                tokio::spawn(host.clone().restart_when_ended(class));
-            }
-        }
+        host.adopt_classes().await?;
         host.start_chores();
         Ok(host)
+    }
+
+    /// Takes over the agents that an earlier daemon has left running.
+    async fn adopt_classes(&self) -> Result<(), AssignError> {
+        for class in AgentClass::ALL {
+            self.adopt(class).await?;
+            if class > AgentClass::Strict {
+                tokio::spawn(self.clone().restart_when_ended(class));
+            }
+        }
+        Ok(())
     }
 
     /// Starts the tasks that serve all agents of the node.

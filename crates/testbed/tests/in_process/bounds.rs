@@ -252,8 +252,11 @@ fn the_next_fleet_inherits_no_route_caller_task_or_session_in_other_fleets() {
         bed.create_fleet("f").await;
         bed.create_agent("f/a").await;
         bed.create_fleet("f-purged-1").await;
-        let route =
-            ModelRoute { api: Api::Openai.into(), agent: "f/a".into(), ..Default::default() };
+        let route = ModelRoute {
+            api: Api::Openai.into(),
+            target_agent: "f/a".into(),
+            ..Default::default()
+        };
         let plain = |id: &str| Fleet { name: format!("fleets/{id}"), ..Fleet::default() };
         let open = |id: &str| Fleet { callers: vec!["f".into()], ..plain(id) };
         for id in ["g", "h"] {
@@ -290,7 +293,7 @@ fn the_next_fleet_inherits_no_route_caller_task_or_session_in_other_fleets() {
         for name in ["fleets/g", "fleets/h"] {
             let answer = fleets().get_fleet(v1::GetFleetRequest { name: name.into() }).await;
             let other = answer.unwrap().into_inner().fleet.unwrap();
-            assert_eq!(other.models["main"].agent, "f-purged-2/a");
+            assert_eq!(other.models["main"].target_agent, "f-purged-2/a");
             assert!(other.callers.is_empty(), "{name}");
         }
         changes.update_fleet(update(open("g"))).await.unwrap();
