@@ -16,6 +16,10 @@ fn a_turn_survives_its_node_and_a_revoked_token_is_named() -> Result<()> {
     assert_eq!(bots.cluster.ok(&["agent", "send", &name, "Q70 C1"]).trim(), "A70");
     let task = bots.cluster.ok(&["task", "submit", &name, "--wait", "Q71 C1 recall"]);
     assert_eq!(task.trim(), "A71 R71");
+    let ignored = r#"{"tools": {"deny": ["exec"]}}"#;
+    let create = ["agent", "create", "shop/b", "--runtime", "nanobot", "--config", ignored];
+    let refused = bots.cluster.cli(&create);
+    assert!(refused.code != 0 && refused.err.contains("tools.deny"), "{refused:?}");
 
     // Telegram forgets the message while the model still thinks.
     bots.order(&json!({"thinkingMs": 600_000}))?;
