@@ -23,6 +23,9 @@ use tonic::Status;
 
 use crate::lookup::parse_agent;
 
+/// Exit code of a command that got SIGKILL.
+const KILLED: u8 = 137;
+
 /// Most bytes of one part of the input.
 const PART_BYTES: usize = 16 * 1024;
 /// Parts of the input that wait for the network.
@@ -184,6 +187,9 @@ async fn run_or_log_in(client: &Client, args: Exec, login: String) -> Result<Exi
                 if !answer.interruption.is_empty() {
                     drop(terminal);
                     eprintln!("{}, which ends the command; run it again", answer.interruption);
+                } else if u8::try_from(code) == Ok(KILLED) {
+                    drop(terminal);
+                    eprintln!("the command was killed, perhaps at the memory limit of {agent}");
                 }
                 return Ok(ExitCode::from(u8::try_from(code).unwrap_or(u8::MAX)));
             }

@@ -51,7 +51,11 @@ impl Trial<'_> {
     }
 
     fn check_reply(&self, cue: &'static str, reply: &str) -> Result<()> {
-        ensure!(self.has_seen(cue, cue), "the agent replied without its model: {reply:.300}");
+        ensure!(
+            self.has_seen(cue, cue),
+            "the trial needs an agent that calls $FLEET_MODEL_URL, but this agent replied without \
+             its model: {reply:.300}"
+        );
         let wanted: String = reply_to(cue);
         let count: usize = reply.matches(&wanted).count();
         ensure!(count == 1, "the model said {wanted:?}, but the reply is \"{reply:.300}\"");
