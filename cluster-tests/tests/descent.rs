@@ -303,7 +303,7 @@ fn assert_purge_of_fleet(cluster: &mut Cluster) {
     cluster.point_at(&[host]);
     let purge = ["fleet", "delete", "f", "--with-agents", "1", "--purge"];
     let first = cluster.cli(&purge);
-    assert!(first.code == 0 && first.err.contains(&format!("except on n{keeper}")), "{first:?}");
+    assert!(first.code == 7 && first.err.contains(&format!("except on n{keeper}")), "{first:?}");
     assert_eq!(hosts_with(cluster, "customer-three"), [keeper]);
     power_on(cluster, keeper);
     until(60, "the late purge", || cluster.cli(&purge).err.contains("no node has").then_some(()));

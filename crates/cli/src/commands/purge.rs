@@ -10,6 +10,7 @@ use fleet_proto::v1::{
 use crate::{
     args::{Format, Global},
     client::{call, request_id, wait_for},
+    exit::TimedOut,
     output::{number_of, print},
 };
 
@@ -59,7 +60,7 @@ fn report(fleet: &str, result: &PurgeFleetResponse) {
         }
     }
     if !result.usage_fleet_id.is_empty() {
-        eprintln!("its usage stays: `fleet-cluster usage --fleet {}`", result.usage_fleet_id);
+        eprintln!("its usage stays: `fleet-cluster usage {}`", result.usage_fleet_id);
     }
     if !result.backup_location.is_empty() {
         eprintln!(
@@ -86,6 +87,7 @@ pub async fn run(
     };
     let PurgeFleetResponse { grant_ids, secret_ids, .. } =
         call!(client, FleetServiceClient::purge_fleet, request).await?;
+    eprintln!("purging fleet {fleet}; the cluster goes on if you interrupt this command");
     let look = || async {
         let now: PurgeFleetResponse =
             call!(client, FleetServiceClient::purge_fleet, request).await?;
@@ -97,6 +99,10 @@ pub async fn run(
     report(fleet, &result);
     if matches!(global.output, Format::Json | Format::Yaml) {
         print(global.output, "PurgeFleetResponse", &result, |_| String::new())?;
+    }
+    if !result.down_nodes.is_empty() {
+        let nodes: String = result.down_nodes.join(", ");
+        return Err(TimedOut(format!("files of fleet {fleet} may remain on {nodes}")).into());
     }
     Ok(())
 }
