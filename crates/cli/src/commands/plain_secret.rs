@@ -110,20 +110,27 @@ pub fn name_plain<'a>(
     config: &str,
     agents: impl Iterator<Item = (&'a str, &'a Agent)>,
 ) {
-    let line = |key: &String, agent: &str| {
-        let name = proposed_name(key);
-        eprintln!(
-            "plain secret {fleet}: {key}: everybody who reads the configuration sees the value; \
-             `fleet-cluster secret move {fleet}/{name} {key}{agent}`"
-        );
+    // The default runtime's names of keys also find the secrets of runtimes without references.
+    let usual: Option<&SecretReferences> = common_form(runtimes, &[]);
+    let warn = |config: &str, readers: &[&Agent], option: &str| {
+        let form: Option<&SecretReferences> = common_form(runtimes, readers);
+        for key in plain_keys(config, form.or(usual)) {
+            let name: String = proposed_name(&key);
+            let advice: String = match form {
+                Some(_) => format!("`fleet-cluster secret move {fleet}/{name} {key}{option}`"),
+                None => format!("use `fleet-cluster secret set {fleet}/{name}` and --secret-env"),
+            };
+            eprintln!(
+                "plain secret {fleet}: {key}: everybody who reads the configuration sees the \
+                 value; {advice}"
+            );
+        }
     };
     let (ids, agents): (Vec<&str>, Vec<&Agent>) = agents.unzip();
-    plain_keys(config, common_form(runtimes, &agents)).iter().for_each(|key| line(key, ""));
+    warn(config, &agents, "");
     for (id, agent) in ids.into_iter().zip(agents) {
         let config = agent.spec.as_ref().map_or("", |spec| &spec.config_json);
-        plain_keys(config, common_form(runtimes, &[agent]))
-            .iter()
-            .for_each(|key| line(key, &format!(" --agent {id}")));
+        warn(config, &[agent], &format!(" --agent {id}"));
     }
 }
 
