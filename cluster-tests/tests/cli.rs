@@ -80,7 +80,7 @@ fn messages_send_people_the_right_way() {
     assert_eq!(cluster.cli(&["agent", "list", "f"]).code, 0, "an empty fleet is no fault");
 
     let unknown = cluster.cli(&["agent", "create", "f/a", "--runtime", "exce", "--", "true"]);
-    assert!(unknown.err.contains("the runtimes are: claude-code, command, exec"), "{unknown:?}");
+    assert!(unknown.err.contains("the runtimes are: claude-code, codex, command"), "{unknown:?}");
     let rehearsed = cluster.ok(&[&create("f/a")[..], &["--dry-run"], &SLEEPS].concat());
     assert_eq!(rehearsed.trim(), "f/a would go to n1");
     let nowhere = ["--dry-run", "--node-label", "rack=r1"];

@@ -32,7 +32,7 @@ fn a_command_answers_messages_in_sessions() {
         cluster.cli(&["status"]).out.contains("kilo").then_some(())
     });
     let examined = cluster.on(1, &["doctor"], "");
-    assert!(examined.out.contains("not installed: claude-code, gemini-cli"), "{examined:?}");
+    assert!(examined.out.contains("not installed: claude-code, codex"), "{examined:?}");
 }
 
 #[test]

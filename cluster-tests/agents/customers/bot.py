@@ -30,7 +30,7 @@ def post(host: str, path: str, body: str, headers: dict[str, str], timeout_s: fl
     """Returns the JSON of a success, False after a refusal, and None after any other failure."""
     connection: http.client.HTTPConnection = http.client.HTTPConnection(host, timeout=timeout_s)
     try:
-        connection.request("POST", path, body.encode(), headers)
+        connection.request("POST", path, body.encode(), {"Content-Type": "application/json", **headers})
         response: http.client.HTTPResponse = connection.getresponse()
         if response.status == 200:
             return json.load(response)

@@ -115,7 +115,7 @@ impl AgentSpec {
 mod tests {
     use fleet_types::{AgentClass, Labels};
 
-    use super::{FieldCost::*, *};
+    use super::*;
     use crate::model::HomeMode;
 
     type Edit = fn(&mut AgentSpec);

@@ -45,6 +45,8 @@ fn naming(message: &MessageDescriptor, fleet: &str, depth: u32) -> DynamicMessag
                 Value::String(format!("fleets/{fleet}/agents/a"))
             }
             (Kind::String, "fleet_id") => Value::String(fleet.into()),
+            // Only an admin may state bounds, whichever role the method needs.
+            (_, "bounds") => continue,
             (Kind::Message(inner), _) if depth > 0 => {
                 Value::Message(naming(&inner, fleet, depth - 1))
             }
