@@ -108,6 +108,7 @@ impl Cedar {
 impl Drop for Cedar {
     fn drop(&mut self) {
         if std::thread::panicking() {
+            #[allow(clippy::print_stderr, reason = "a failed test shows its agent")]
             for about in ["logs", "get"] {
                 eprintln!("{}", self.cluster.cli(&["agent", about, "cedar/bot"]).out);
             }
