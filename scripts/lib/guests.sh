@@ -5,7 +5,7 @@
 # that has no route out. The caller sets `work` (a folder), `debian`, `guests` (their numbers) and `slow`.
 
 guest_packages=systemd-sysv,udev,dbus,iproute2,nftables,procps,openssh-server,restic,python3
-guest_packages+=,linux-image-amd64,initramfs-tools,cryptsetup-bin,dmsetup
+guest_packages+=,linux-image-amd64,initramfs-tools,cryptsetup-bin,dmsetup,ca-certificates
 
 inside() { ip netns exec "${work##*/}" "$@"; }
 
