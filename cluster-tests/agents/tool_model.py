@@ -2,6 +2,7 @@
 
 Orders are `[[shell COMMAND]]`, `[[list agents]]`, `[[ask AGENT COMMAND]]` and `[[fail now]]`. The answer has the
 tool's result, and every word like `patch-42` that the conversation has shown to the model.
+`[[background COMMAND]]` leaves a command running, and the answer to `[[long answer]]` exceeds the limit of tokens once.
 """
 
 import json
@@ -10,9 +11,13 @@ import sys
 import uuid
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
-ORDER = re.compile(r"\[\[(shell|list|ask|fail) (.*?)\]\]")
+ORDER = re.compile(r"\[\[(shell|background|list|ask|fail|long) (.*?)\]\]")
 WORD = re.compile(r"\b[a-z]+-42\b")
 TOOLS = {"shell": "[Bb]ash|run_shell_command|exec|exec_command", "list": ".*fleet.*list_agents", "ask": ".*fleet.*[_/]ask"}
+TOOLS["get"] = ".*fleet.*get_task"
+TOOLS["background"] = TOOLS["shell"]
+# The part of a long answer that fits into the limit of tokens.
+CUT: str = "The first ha"
 
 
 def strings(value):
@@ -40,6 +45,8 @@ def decide(request):
     for message in request.get("messages") or request.get("contents") or request["input"]:
         text = strings(message)
         words.update(WORD.findall(text))
+        # PNG, JPEG and WebP begin like this in Base64. A program may convert an image.
+        words.update(["image-42"] if re.search("iVBORw0KGgo|/9j/|UklGR", text) else [])
         if is_result(message):
             result = text
         elif message.get("role") == "user" and ORDER.search(text):
@@ -47,17 +54,22 @@ def decide(request):
     kind, rest = order or ("", "")
     if kind == "fail":
         return None
+    if kind == "long":
+        return "lf and the second half." if CUT in strings(request) else CUT
     names = tool_names(request)
-    # `ask` gives up waiting after a while, and the same question then finds the same task.
+    # `ask` gives up waiting after a while, and `get_task` then waits for the task that it has named.
     waits = kind == "ask" and result and re.search("waiting|running", result) and not WORD.search(result)
     if not kind or not names or (result and not waits):
         return f"seen: {' '.join(sorted(words))}; result: {result}".replace("[[", "")
     agent, _, command = rest.partition(" ")
     arguments = {
         "shell": {"command": rest, "description": "does the job"},
+        "background": {"command": rest, "description": "serves", "run_in_background": True},
         "list": {},
         "ask": {"agent": agent, "text": f"[[shell {command}]]"},
     }
+    if waits:
+        kind, arguments["get"] = "get", {"task": re.findall(r"[\w-]+/[0-9a-f]{16}", result or "")[0]}
     name = next((name for name in names if re.fullmatch(TOOLS[kind], name)), None)
     if name in ("exec", "exec_command") and kind == "shell":
         return name, {"command" if name == "exec" else "cmd": rest}
@@ -67,6 +79,7 @@ def decide(request):
 def anthropic(answer):
     if isinstance(answer, str):
         block, delta, end = {"type": "text", "text": ""}, {"type": "text_delta", "text": answer}, "end_turn"
+        end = "max_tokens" if answer == CUT else end
     else:
         block = {"type": "tool_use", "id": f"toolu_{uuid.uuid4().hex}", "name": answer[0], "input": {}}
         delta, end = {"type": "input_json_delta", "partial_json": json.dumps(answer[1])}, "tool_use"
@@ -83,13 +96,13 @@ def anthropic(answer):
 
 def gemini(answer):
     part = {"text": answer} if isinstance(answer, str) else {"functionCall": {"name": answer[0], "args": answer[1]}}
-    candidate = {"content": {"role": "model", "parts": [part]}, "finishReason": "STOP"}
+    candidate = {"content": {"role": "model", "parts": [part]}, "finishReason": "MAX_TOKENS" if answer == CUT else "STOP"}
     return [{"candidates": [candidate], "usageMetadata": {"promptTokenCount": 9, "candidatesTokenCount": 1}}]
 
 
 def openai(answer):
     if isinstance(answer, str):
-        delta, end = {"content": answer}, "stop"
+        delta, end = {"content": answer}, "length" if answer == CUT else "stop"
     else:
         function = {"name": answer[0], "arguments": json.dumps(answer[1])}
         call = {"index": 0, "id": f"call{uuid.uuid4().hex}", "type": "function", "function": function}
@@ -110,10 +123,11 @@ def responses(answer):
         item = {"type": "function_call", "call_id": uuid.uuid4().hex, "namespace": namespace or None, "name": name}
         item["arguments"] = json.dumps(answer[1])
     usage = {"input_tokens": 9, "output_tokens": 1, "total_tokens": 10}
+    cut: dict = {"incomplete_details": {"reason": "max_output_tokens"}} if answer == CUT else {}
     return [
         {"type": "response.created", "response": {"id": "1"}},
         {"type": "response.output_item.done", "item": item},
-        {"type": "response.completed", "response": {"id": "1", "usage": usage}},
+        {"type": "response.incomplete" if cut else "response.completed", "response": {"id": "1", "usage": usage, **cut}},
     ]
 
 

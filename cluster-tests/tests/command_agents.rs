@@ -27,6 +27,14 @@ fn a_command_answers_messages_in_sessions() {
     cluster.ok(&["agent", "send", "f/a", leave]);
     cluster.ok(&["agent", "send", "f/a", "! kill -0 $(cat pid)"]);
 
+    // A stop of the agent gives the program time to remove its lock.
+    let lock = cluster.shared().join("lock");
+    let hold = format!("trap 'sleep 0.2; rm {lock:?}' TERM; sleep 1000 & touch {lock:?}; wait");
+    cluster.ok(&["task", "submit", "f/a", "--attempts=1", &hold]);
+    until(30, "the lock", || lock.exists().then_some(()));
+    cluster.ok(&["agent", "stop", "f/a"]);
+    until(10, "the removal of the lock", || (!lock.exists()).then_some(()));
+
     cluster.ok(&["agent", "create", "f/b", "--runtime", "kilo", "--no-wait"]);
     until(30, "the missing runtime in `status`", || {
         cluster.cli(&["status"]).out.contains("kilo").then_some(())

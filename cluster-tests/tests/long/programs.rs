@@ -15,11 +15,11 @@ const HAS_SERVER: &str =
     "grep -qs $FLEET_URL/mcp .*/settings.json .*/config.* .config/kilo/kilo.json";
 
 /// A cluster with the programs, and the model of `agents/tool_model.py` beside the hosts.
-struct Workshop {
+pub struct Workshop {
     model: Child,
     /// The mounts must go before the folder of the cluster, so they come first.
     _installations: Vec<Installation>,
-    cluster: Cluster,
+    pub cluster: Cluster,
 }
 
 /// Mounts the programs, and configures the hosts to use them.
@@ -41,7 +41,7 @@ pub fn mount_runtimes(cluster: &Cluster, nodes: u32, with_openclaw: bool) -> Vec
 }
 
 impl Workshop {
-    fn new(nodes: u32, with_openclaw: bool) -> Self {
+    pub fn new(nodes: u32, with_openclaw: bool) -> Self {
         let cluster = Cluster::hosts(nodes);
         let installations = mount_runtimes(&cluster, nodes, with_openclaw);
         let cluster = cluster.form(nodes, "default");
@@ -70,6 +70,30 @@ fn printing(word: &str) -> String {
 #[track_caller]
 fn assert_has(text: &str, wanted: &[&str]) {
     assert!(wanted.iter().all(|it| text.contains(it)), "{wanted:?} in {text}");
+}
+
+/// Checks a program's log and tokens, and its reply at the model's limit of tokens.
+fn check_tasks(cluster: &Cluster, runtime: &str) {
+    let run = |option: &str, text: &str| {
+        let task = cluster.ok(&["task", "submit", "f/a", "--attempts=1", option, text]);
+        (cluster.cli(&["task", "wait", task.trim(), "--timeout", "5m"]), task.trim().to_owned())
+    };
+    let (said, task) = run("--clean-workspace", "[[shell echo ${PWD##*/}-42]]");
+    assert!(said.out.contains("work-42"), "{said:?}");
+    let log = cluster.ok(&["task", "logs", &task]);
+    assert!(log.contains("[tool] ") && !log.contains(r#"{"type""#), "{log}");
+    assert_has(&cluster.ok(&["task", "get", &task]), &["tokens"]);
+    let long = || run("--session=long", "[[long answer]]").0;
+    match runtime {
+        // Gemini CLI does not report the limit.
+        "gemini-cli" => {}
+        "codex" | "kilo" => assert_has(&long().err, &["output", "tokens"]),
+        _ => assert_eq!(long().out.trim(), "The first half and the second half."),
+    }
+    if runtime == "claude-code" {
+        let (said, _) = run("--attempt-timeout=15s", "[[background sleep 1000]]");
+        assert!(said.code == 0 && said.out.contains("unfinished: serves"), "{said:?}");
+    }
 }
 
 /// Takes a program through tools, sessions, delegation and a failure of its model.
@@ -111,6 +135,8 @@ fn works(runtime: &str, api: &str) {
         return;
     }
     assert!(said.code != 0 && said.err.contains("the model declines"), "{said:?}");
+
+    check_tasks(cluster, runtime);
 
     let forget =
         "rm -rf .claude/projects .gemini/tmp .qwen/projects .local/share/kilo .codex/sessions";

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
-pub use fleet_runner::Part;
-pub use fleet_runner::contains;
+pub use fleet_runner::{Part, ReplyDetails, TaskOptions, Usage, UsageSource, contains};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
 use crate::{
     definition::{Definition, Step},
+    runner,
     template::Variables,
 };
 
@@ -23,6 +23,17 @@ pub enum Transport {
     Http,
     /// HTTP, with a chat completion as the default for `message`.
     OpenAi,
+}
+
+/// The way in which the files of a message reach the agent's model.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Attachments {
+    /// Entry of the list `{images}` for one image. Variables: `{name}`, `{path}`, `{media_type}`
+    /// and `{base64}`.
+    pub image: Option<Value>,
+    /// Words with `{path}` that make the program read a file that a message names.
+    pub mention: Option<String>,
 }
 
 /// Conversations with agents.
@@ -48,8 +59,8 @@ pub struct Conversation {
     /// Messages to send and to expect before every exchange.
     #[serde(default)]
     pub login: Vec<Step>,
-    /// Sends a message to the agent. Variables: `{text}`, `{session}`, `{to}`, `{request}`, `{log}`
-    /// and `{seconds_max}`.
+    /// Sends a message to the agent. Variables: `{text}`, `{session}`, `{to}`, `{request}`,
+    /// `{images}`, `{log}` and `{seconds_max}`.
     pub message: Option<Exchange>,
     /// Ends the work on a message. The reply means that the agent no longer works on it. Variables:
     /// `{request}`, `{session}` and `{to}`.
@@ -99,6 +110,11 @@ fn chat_completion(model: &str) -> Exchange {
             {"when": {"choices": {"0": {"finish_reason": "error"}}}, "value": "/error"},
         ],
         "passing": ["HTTP status 429", "HTTP status 503"],
+        "usage": [{
+            "when": {}, "cumulative": true, "input_tokens": ["/usage/prompt_tokens"],
+            "cached_tokens": ["/usage/prompt_tokens_details/cached_tokens"],
+            "output_tokens": ["/usage/completion_tokens"],
+        }],
     });
     serde_json::from_value(exchange).expect("this is an exchange")
 }
@@ -126,6 +142,7 @@ pub(crate) fn complete(definition: &mut Definition) -> Result<(), String> {
         ("idle.resume", &mut definition.idle.resume),
     ] {
         let Some(it) = exchange else { continue };
+        runner::check_paths(&format!("{key}.usage"), it.usage.iter().flat_map(UsageSource::paths))?;
         if it.reply.is_none() && (it.end.is_none() || it.needs_text && it.delta.is_none()) {
             return Err(format!("{key} needs reply, or delta and end"));
         }
@@ -182,6 +199,12 @@ pub struct Exchange {
     /// No refusal counts as passing after such a message.
     #[serde(default)]
     pub acted: Vec<Value>,
+    /// Finds the tokens and the cost of the turn.
+    #[serde(default)]
+    pub usage: Vec<UsageSource>,
+    /// True if the exchange is the turn of a runner.
+    #[serde(skip)]
+    pub(crate) is_turn: bool,
 }
 
 impl Exchange {
@@ -195,8 +218,17 @@ impl Exchange {
             let when: Value = variables.fill_json(&part.when)?;
             Ok(Part { when, unless: list(&part.unless)?, value: part.value.clone() })
         };
+        let mut send: Value = without_empty(&self.send, variables.fill_json(&self.send)?);
+        if self.is_turn {
+            runner::add_task(&mut send, &variables.task);
+        }
+        let mut usage: Vec<UsageSource> = self.usage.clone();
+        for source in &mut usage {
+            source.when = variables.fill_json(&source.when)?;
+        }
         Ok(Self {
-            send: without_empty(&self.send, variables.fill_json(&self.send)?),
+            send,
+            usage,
             delta: self.delta.as_ref().map(part).transpose()?,
             reply: self.reply.as_ref().map(part).transpose()?,
             end: optional(&self.end)?,

@@ -91,6 +91,9 @@ pub struct Definition {
     pub probe: Probe,
     /// The way to run the command once for each message, for a command-line program.
     pub turn: Option<fleet_runner::Turn>,
+    /// The way in which the files of a message reach the model.
+    #[serde(default)]
+    pub attachments: crate::conversation::Attachments,
     /// Liveness probe, for runtimes that a restart can cure. It runs once the agent has been ready.
     pub liveness: Option<Probe>,
     /// Path of the agent's control page on its first port, with the token if the page needs it.

@@ -105,6 +105,16 @@ impl Definition {
         Ok(())
     }
 
+    fn expand_attachments(&self) -> Result<(), String> {
+        let file: &Variables = &with(&Variables::default(), ["name", "path"]);
+        fill("attachments.mention", &self.attachments.mention, file)?;
+        let Some(image) = &self.attachments.image else { return Ok(()) };
+        if self.turn.is_some() && !image.is_string() {
+            return Err("attachments.image: write a text, which becomes an argument".into());
+        }
+        at("attachments.image", with(file, ["media_type", "base64"]).fill_json(image)).map(drop)
+    }
+
     fn expand_config(&self, agent: &Variables) -> Result<(), String> {
         let Some(config) = &self.config else { return Ok(()) };
         at("config.path", check_place(&config.path))?;
@@ -121,6 +131,7 @@ impl Definition {
         let agent: &Variables =
             &with(node, OF_AGENT).with_number("port", 1).with_number("port_last", 1);
         let launch: &Variables = &with(agent, ["script"]);
+        self.expand_attachments()?;
         fill("requires", &self.requires, node)?;
         fill("forbids", self.forbids.keys().chain(self.forbids.values()), node)?;
         fill("version.file", self.version.iter().map(|it| &it.file), node)?;

@@ -4,7 +4,10 @@ use std::mem;
 
 use serde_json::Value;
 
-use crate::conversation::{Exchange, Part, contains};
+use crate::{
+    conversation::{Exchange, Part, ReplyDetails, contains},
+    runner,
+};
 
 /// Longest reply that consists of deltas, in bytes.
 const DELTA_BYTES_MAX: usize = 3 << 20;
@@ -38,16 +41,34 @@ pub struct Reply<'a> {
     whole: Vec<Value>,
     /// The deltas since that message.
     deltas: String,
+    details: ReplyDetails,
 }
 
 impl<'a> Reply<'a> {
     /// Begins an exchange whose variables are filled in.
     pub fn to(exchange: &'a Exchange) -> Self {
-        Self { exchange, whole: Vec::new(), deltas: String::new() }
+        Self {
+            exchange,
+            whole: Vec::new(),
+            deltas: String::new(),
+            details: ReplyDetails::default(),
+        }
+    }
+
+    /// Returns the facts that the agent has sent besides the text, also after a failure.
+    pub fn details(&self) -> ReplyDetails {
+        self.details
     }
 
     /// Takes the next message of the agent.
     pub fn take(&mut self, message: &Value) -> Progress {
+        self.exchange.usage.iter().for_each(|it| it.count(message, &mut self.details.usage));
+        if self.exchange.is_turn {
+            match runner::details(message) {
+                Ok(details) => self.details = details,
+                Err(why) => return Progress::Failed(why),
+            }
+        }
         let Exchange { reply, delta, failed, reply_begins, end, needs_text, .. } = self.exchange;
         let is = |values: &Option<Value>| values.as_ref().is_some_and(|it| contains(message, it));
         let find = |part: &Option<Part>| -> Option<Vec<Value>> {
@@ -82,7 +103,7 @@ impl<'a> Reply<'a> {
             ));
         }
         if is(reply_begins) && !is(&self.exchange.reply_continues) {
-            *self = Self::to(self.exchange);
+            *self = Self { details: self.details, ..Self::to(self.exchange) };
         }
         let deltas: Vec<String> = find(delta).iter().flatten().map(as_text).collect();
         if let Some(whole) = whole.filter(|values| values.iter().any(|it| it != "")) {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use fleet_runner::TaskOptions;
 use serde_json::Value;
 use sha2::{Digest, Sha256};
 
@@ -33,12 +34,15 @@ pub struct Variables {
     values: BTreeMap<String, String>,
     /// Values of which a JSON string that consists only of the name takes the type.
     typed: BTreeMap<String, Value>,
+    /// Options that only a runner gets.
+    pub(crate) task: TaskOptions,
 }
 
 impl Variables {
     /// Starts with the variables that the operator set for this node.
     pub(crate) fn node(values: &BTreeMap<String, String>) -> Self {
-        Self { values: values.clone(), typed: BTreeMap::new() }
+        // Only a message with images sets `{images}`.
+        Self { values: values.clone(), ..Self::default() }.with("images", "")
     }
 
     /// Adds a text value.
@@ -53,6 +57,12 @@ impl Variables {
     pub fn with_session(self, name: &str) -> Self {
         let uuid: String = if name.is_empty() { String::new() } else { uuid(name) };
         self.with("session", name).with("session_uuid", uuid)
+    }
+
+    /// Adds the options of a turn for a runner. Gateways do not get them.
+    #[must_use]
+    pub fn with_task(self, task: &TaskOptions) -> Self {
+        Self { task: task.clone(), ..self }
     }
 
     /// Replaces every `{name}` in HTTP headers, and leaves out empty headers.

@@ -7,11 +7,13 @@ use std::{
     collections::VecDeque,
     mem,
     sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError},
-    time::Duration,
+    time::{Duration, Instant},
 };
 
-use fleet_runner::TOO_MANY;
+use fleet_runner::{ReplyDetails, TOO_MANY, TaskOptions};
 use serde::Deserialize;
+
+use crate::spool::REPLY_BYTES_MAX;
 
 /// Most turns that wait.
 const WAITING_MAX: usize = 64;
@@ -24,8 +26,19 @@ const UNSENT_BYTES_MAX: usize = 4 << 20;
 /// Reason of a turn that a caller has cancelled.
 pub const CANCELLED: &str = "the request was cancelled";
 
-/// The reply, or the reason why there is none.
-pub type Outcome = Result<String, String>;
+/// The end of a turn.
+#[derive(Clone)]
+pub struct Outcome {
+    /// The reply, or the reason why there is none.
+    pub text: Result<String, String>,
+    pub details: ReplyDetails,
+}
+
+impl Outcome {
+    pub fn failed(why: String) -> Self {
+        Self { text: Err(why), details: ReplyDetails::default() }
+    }
+}
 
 /// A message for the program.
 #[derive(Default, Deserialize)]
@@ -39,12 +52,18 @@ pub struct Message {
     pub text: String,
     /// True if the caller wants the program's output while the program runs.
     pub log: bool,
+    /// True if a caller without `log` wants the text of the reply while the program writes.
+    pub stream: bool,
+    pub task: TaskOptions,
+    /// Last arguments of the program, which name the images of the message.
+    pub arguments: Vec<String>,
     /// Longest run time; 0 means no limit.
     pub seconds_max: u64,
 }
 
 #[derive(Default)]
 struct Progress {
+    /// The log that no caller has taken yet, or the whole streamed text.
     unsent: String,
     /// Bytes of output that found no room after `unsent`.
     dropped: usize,
@@ -56,6 +75,8 @@ struct Progress {
 #[derive(Default)]
 pub struct Job {
     pub message: Message,
+    /// Time at which the turn began to wait.
+    pub arrived: Option<Instant>,
     progress: Mutex<Progress>,
     changed: Condvar,
 }
@@ -80,13 +101,11 @@ impl Job {
         lock(&self.progress).is_cancelled
     }
 
-    /// Keeps output of the program for the caller, if the caller wants it.
+    /// Keeps output of the program for the caller.
     pub fn print(&self, text: &str) {
-        if !self.message.log {
-            return;
-        }
+        let most: usize = if self.message.log { UNSENT_BYTES_MAX } else { REPLY_BYTES_MAX };
         let mut progress = lock(&self.progress);
-        if progress.dropped > 0 || progress.unsent.len() + text.len() > UNSENT_BYTES_MAX {
+        if progress.dropped > 0 || progress.unsent.len() + text.len() > most {
             progress.dropped += text.len();
         } else {
             progress.unsent.push_str(text);
@@ -95,10 +114,17 @@ impl Job {
     }
 
     /// Waits at most `time` for news. Returns the new output, and the outcome if there is one.
-    pub fn news(&self, time: Duration) -> (String, Option<Outcome>) {
-        let is_quiet = |it: &mut Progress| it.outcome.is_none() && it.unsent.is_empty();
+    ///
+    /// `streamed` counts the bytes of text that this caller has got, so that a repeated request
+    /// gets the text from its beginning.
+    pub fn news(&self, time: Duration, streamed: &mut usize) -> (String, Option<Outcome>) {
+        let is_quiet = |it: &mut Progress| it.outcome.is_none() && it.unsent.len() == *streamed;
         let waited = self.changed.wait_timeout_while(lock(&self.progress), time, is_quiet);
         let (mut progress, _) = waited.unwrap_or_else(PoisonError::into_inner);
+        if !self.message.log {
+            let start: usize = mem::replace(streamed, progress.unsent.len());
+            return (progress.unsent[start..].into(), progress.outcome.clone());
+        }
         let mut output = mem::take(&mut progress.unsent);
         let dropped = mem::take(&mut progress.dropped);
         if dropped > 0 {
@@ -130,7 +156,10 @@ impl Turns {
             return;
         }
         self.results.push_back((request.to_owned(), outcome));
-        let size = |(id, Ok(text) | Err(text)): &(String, Outcome)| id.len() + text.len();
+        let size = |(id, outcome): &(String, Outcome)| -> usize {
+            let (Ok(text) | Err(text)) = &outcome.text;
+            id.len() + text.len()
+        };
         let mut bytes: usize = self.results.iter().map(size).sum();
         while self.results.len() > RESULTS_MAX || bytes > RESULTS_BYTES_MAX {
             bytes -= self.results.pop_front().as_ref().map_or(0, size);
@@ -159,12 +188,14 @@ impl Board {
         }
         if !message.to.is_empty() {
             let why = format!("to {:?}: it has no agents inside; leave `to` out", message.to);
-            return Job::ended(Err(why));
+            return Job::ended(Outcome::failed(why));
         }
         if turns.waiting.len() >= WAITING_MAX {
-            return Job::ended(Err(format!("{TOO_MANY} ({WAITING_MAX}): send this one later")));
+            return Job::ended(Outcome::failed(format!(
+                "{TOO_MANY} ({WAITING_MAX}): send this one later"
+            )));
         }
-        let job = Arc::new(Job { message, ..Job::default() });
+        let job = Arc::new(Job { message, arrived: Some(Instant::now()), ..Job::default() });
         turns.waiting.push_back(job.clone());
         self.added.notify_one();
         job
@@ -202,9 +233,9 @@ impl Board {
         }
         let place = turns.waiting.iter().position(|job| job.message.request == request);
         if let Some(job) = place.and_then(|place| turns.waiting.remove(place)) {
-            job.end(Err(CANCELLED.into()));
+            job.end(Outcome::failed(CANCELLED.into()));
         }
-        turns.keep(request, Err(CANCELLED.into()));
+        turns.keep(request, Outcome::failed(CANCELLED.into()));
     }
 }
 
@@ -215,18 +246,18 @@ mod tests {
     #[test]
     fn the_oldest_results_go_first() {
         let mut turns = Turns::default();
-        (0..=RESULTS_MAX).for_each(|n| turns.keep(&n.to_string(), Ok(String::new())));
+        (0..=RESULTS_MAX).for_each(|n| turns.keep(&n.to_string(), Outcome::failed(String::new())));
         assert!(turns.result("0").is_none() && turns.result("1").is_some());
-        turns.keep("large", Ok("x".repeat(3 << 20)));
-        turns.keep("larger", Ok("x".repeat(3 << 20)));
+        turns.keep("large", Outcome::failed("x".repeat(3 << 20)));
+        turns.keep("larger", Outcome::failed("x".repeat(3 << 20)));
         assert_eq!(turns.results.len(), 1);
     }
 
     #[test]
     fn a_full_queue_refuses_for_now() {
         let board = Board::default();
-        let outcome = || board.submit(Message::default()).news(Duration::ZERO).1;
+        let outcome = || board.submit(Message::default()).news(Duration::ZERO, &mut 0).1;
         assert!((0..WAITING_MAX).all(|_| outcome().is_none()));
-        assert!(outcome().unwrap().unwrap_err().contains(TOO_MANY));
+        assert!(outcome().unwrap().text.unwrap_err().contains(TOO_MANY));
     }
 }

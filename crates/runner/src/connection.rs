@@ -4,10 +4,12 @@
 //! |---|---|---|
 //! | `login` | `token` | `welcome` |
 //! | `turn` | the fields of [`Message`] | any number of `delta`, then `reply`, each with `text` |
+//! | `turn_in_folder` | the same | the same; a runner that would ignore `task` refuses this type |
 //! | `cancel` | `request` | `cancelled` |
 //!
 //! Any answer may be `failed` instead, with `error.message`. A runner keeps running during an
-//! upgrade, so newer hosts must keep to these messages.
+//! upgrade, so newer hosts must keep to these messages. The last answer of a turn has `details`,
+//! unless the runner is of an earlier release.
 
 use std::{
     net::{TcpListener, TcpStream},
@@ -21,7 +23,7 @@ use serde_json::{Value, json};
 use subtle::ConstantTimeEq;
 use tungstenite::{Message as Frame, WebSocket, protocol::WebSocketConfig};
 
-use crate::board::{Board, Job, Message};
+use crate::board::{Board, Job, Message, Outcome};
 
 /// Most connections at a time.
 const CONNECTIONS_MAX: usize = 256;
@@ -30,7 +32,7 @@ const PATIENCE: Duration = Duration::from_secs(30);
 /// Longest message before the login, in bytes.
 const LOGIN_BYTES_MAX: usize = 4 << 10;
 /// Longest message after the login, in bytes. JSON may need six bytes for one of a text.
-const MESSAGE_BYTES_MAX: usize = 4 << 20;
+const MESSAGE_BYTES_MAX: usize = 8 << 20;
 /// Pause between two pings, which reveal that a waiting caller has gone.
 const PING_PAUSE: Duration = Duration::from_secs(5);
 /// Pause after a connection that could not be accepted, for example for lack of descriptors.
@@ -41,9 +43,14 @@ type Socket = WebSocket<TcpStream>;
 #[derive(Deserialize)]
 #[serde(tag = "type", rename_all = "lowercase")]
 enum Request {
-    Login { token: String },
+    Login {
+        token: String,
+    },
+    #[serde(alias = "turn_in_folder")]
     Turn(Message),
-    Cancel { request: String },
+    Cancel {
+        request: String,
+    },
 }
 
 /// Serves each connection in a thread of its own. Never returns.
@@ -118,17 +125,20 @@ fn serve(stream: TcpStream, board: &Board, token: &str) -> Option<()> {
 
 /// Sends the output of a turn, and returns the last answer. The turn goes on without its caller.
 fn follow(socket: &mut Socket, job: &Job) -> Option<Value> {
+    let mut streamed: usize = 0;
     loop {
-        let (output, outcome) = job.news(PING_PAUSE);
+        let (output, outcome) = job.news(PING_PAUSE, &mut streamed);
         if !output.is_empty() {
             send(socket, &json!({"type": "delta", "text": output}))?;
         } else if outcome.is_none() {
             socket.send(Frame::Ping(Vec::new().into())).ok()?;
         }
-        match outcome {
-            Some(Ok(text)) => return Some(json!({"type": "reply", "text": text})),
-            Some(Err(why)) => return Some(failed(&why)),
-            None => {}
-        }
+        let Some(Outcome { text, details }) = outcome else { continue };
+        let mut answer: Value = match text {
+            Ok(text) => json!({"type": "reply", "text": text}),
+            Err(why) => failed(&why),
+        };
+        answer["details"] = json!(details);
+        return Some(answer);
     }
 }

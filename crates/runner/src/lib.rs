@@ -2,11 +2,20 @@
 //!
 //! The host reads a [`Turn`] from a runtime definition, and gives it to the runner as JSON.
 
+mod usage;
+
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+pub use crate::usage::{Usage, UsageSource};
+
+/// Environment variable with the whole [`Turn`]. The argument has only the keys that runners of
+/// earlier releases accept.
+pub const TURN_VARIABLE: &str = "FLEET_TURN";
+/// Environment variable that tells a program the folder of its task.
+pub const FOLDER_VARIABLE: &str = "FLEET_TASK_DIR";
 /// Words with which the runner refuses a message while too many others wait.
 pub const TOO_MANY: &str = "too many messages wait";
 
@@ -33,6 +42,84 @@ pub struct Turn {
     pub once: Vec<String>,
     /// Texts in a failure that say that the program no longer has the session.
     pub lost: Vec<String>,
+    /// Paths below HOME of the program's files for the session `{id}` or `{short_id}`.
+    pub session_files: Vec<String>,
+    /// Arguments that let the program use a task's folder. The folder follows them.
+    pub allow_folder: Vec<String>,
+    /// Finds the model's text while the model writes.
+    pub delta: Option<Part>,
+    /// Rules that turn JSON lines into readable lines of a task's log. The first match counts.
+    pub progress: Vec<ProgressLine>,
+    /// Finds the tokens and the cost.
+    pub usage: Vec<UsageSource>,
+    /// Notices a reply that exceeds the model's limit of output tokens.
+    pub cut: Option<Cut>,
+    /// Notices a program that runs on after its reply.
+    pub background: Option<Background>,
+}
+
+/// Describes a step of a program in one line.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct ProgressLine {
+    /// Values that the JSON line contains at least.
+    pub when: Value,
+    /// Word at the beginning of the line.
+    pub label: String,
+    /// Paths of the values that follow the label. The rule does not match if they find nothing.
+    #[serde(default)]
+    pub values: Vec<String>,
+}
+
+/// Joins the parts of a reply that the limit of tokens has cut. The turn fails if no part follows.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Cut {
+    /// Values of the lines that say that the model has reached the limit.
+    pub when: Vec<Value>,
+    /// Finds the parts.
+    pub text: Part,
+    /// Values of a line after which the earlier parts no longer belong to the reply.
+    pub text_begins: Value,
+    /// Values of lines that all three keys ignore. An empty table stands for any value.
+    #[serde(default)]
+    pub unless: Vec<Value>,
+}
+
+/// Describes a program that replies, waits for its work in the background, and may reply again.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Background {
+    /// Finds the names of all work that runs in the background.
+    pub names: Part,
+    /// Values of the line that completes a reply.
+    pub replied: Value,
+    /// Values of the line with which the program begins to work on a further reply.
+    pub resumed: Value,
+}
+
+/// The circumstances of a task's attempt, or of a message with attachments.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct TaskOptions {
+    /// Folder with the inputs and for the results; empty if there is none.
+    pub folder: String,
+    /// True if the program runs in the empty folder `work` inside that folder.
+    pub clean_workspace: bool,
+    /// Number of the attempt, from 1; 0 for a message.
+    pub attempt: u32,
+}
+
+/// Facts about an answer besides its text.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ReplyDetails {
+    /// Tokens and cost of the turn; none if the agent has not reported them.
+    pub usage: Option<Usage>,
+    /// True if the reply is the file `result` in the task's folder, and the text is a placeholder.
+    pub is_in_file: bool,
+    /// True if bytes that are not UTF-8 may have been replaced in the text.
+    pub is_altered: bool,
 }
 
 /// Finds values in the messages of an agent or of its program.
@@ -46,7 +133,7 @@ pub struct Part {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unless: Vec<Value>,
     /// Path of the wanted values, such as `/payload/items/*/text`. `*` stands for every item of a
-    /// list.
+    /// list or table.
     pub value: String,
 }
 
@@ -54,14 +141,20 @@ impl Part {
     /// Returns the wanted values of a message; none if the message is another one.
     pub fn find<'m>(&self, message: &'m Value) -> Option<Vec<&'m Value>> {
         let is_excepted: bool = self.unless.iter().any(|values| has(message, values));
-        (contains(message, &self.when) && !is_excepted).then(|| {
-            let names = self.value.split('/').skip(1);
-            names.fold(vec![message], |found, name| match name {
-                "*" => found.into_iter().filter_map(Value::as_array).flatten().collect(),
-                _ => found.into_iter().filter_map(|value| child(value, name)).collect(),
-            })
-        })
+        (contains(message, &self.when) && !is_excepted).then(|| values_at(message, &self.value))
     }
+}
+
+/// Returns the values at a path in which `*` stands for every item of a list or table.
+pub fn values_at<'m>(message: &'m Value, path: &str) -> Vec<&'m Value> {
+    let items = |value: &'m Value| {
+        let of_table = value.as_object().into_iter().flat_map(|table| table.values());
+        value.as_array().into_iter().flatten().chain(of_table)
+    };
+    path.split('/').skip(1).fold(vec![message], |found, name| match name {
+        "*" => found.into_iter().flat_map(items).collect(),
+        _ => found.into_iter().filter_map(|value| child(value, name)).collect(),
+    })
 }
 
 /// Returns the value of a key, or the item of a list whose index is `name`.
@@ -70,7 +163,7 @@ fn child<'v>(value: &'v Value, name: &str) -> Option<&'v Value> {
 }
 
 /// Works like [`contains`], but an empty table in `wanted` matches every value except null.
-fn has(message: &Value, wanted: &Value) -> bool {
+pub fn has(message: &Value, wanted: &Value) -> bool {
     let Value::Object(wanted) = wanted else { return message == wanted };
     !message.is_null()
         && wanted.iter().all(|(key, value)| child(message, key).is_some_and(|it| has(it, value)))

@@ -6,16 +6,23 @@
 //!
 //! `TURN` is a [`Turn`] as JSON. The runner listens on loopback at `PORT_BASE`, and serves callers
 //! that know `FLEET_TOKEN`. `connection.rs` has the messages. `board.rs` keeps the turns that wait
-//! and the results of earlier ones. One thread takes the turns in order: `sessions.rs` finds the
-//! session, `process.rs` runs the program, and `output.rs` finds the reply.
+//! and the results of earlier ones. One thread takes the turns in order: in `turn.rs`,
+//! `sessions.rs` finds the session, `process.rs` runs the program, and `ending.rs` ends its
+//! processes. `output.rs` hands the output to `events.rs` (JSON lines), `spool.rs` (the reply) and
+//! `progress.rs` (news for the caller).
 //!
 //! The runner has no asynchronous runtime, so that an idle agent takes little memory.
 
 mod board;
 mod connection;
+mod ending;
+mod events;
 mod output;
 mod process;
+mod progress;
 mod sessions;
+mod spool;
+mod turn;
 
 use std::{
     convert::Infallible,
@@ -28,9 +35,12 @@ use std::{
     thread,
 };
 
-use fleet_runner::Turn;
+use fleet_runner::{TURN_VARIABLE, Turn};
 
-use crate::{board::Board, process::Program};
+use crate::{
+    board::{Board, Outcome},
+    process::Program,
+};
 
 /// Environment variable with the token that callers must show.
 const TOKEN: &str = "FLEET_TOKEN";
@@ -50,6 +60,7 @@ fn run() -> Result<Infallible, String> {
     let (Some(turn), Some(path)) = (words.next(), words.next()) else {
         return Err("usage: fleet-runner TURN PROGRAM [ARGUMENT...]".into());
     };
+    let turn: String = env::var(TURN_VARIABLE).unwrap_or(turn);
     let turn: Turn = serde_json::from_str(&turn).map_err(|e| format!("TURN {turn:?}: {e}"))?;
     let home = PathBuf::from(variable("HOME")?);
     let program = Program { turn, path, arguments: words.collect(), home };
@@ -69,9 +80,10 @@ fn run() -> Result<Infallible, String> {
     // The main thread takes the turns, so that a panic in a turn ends the process.
     loop {
         let job = board.next();
-        let outcome = sessions::take_turn(&program, &job);
+        let outcome: Outcome = ending::deferring_stop(|| turn::take(&program, &job))
+            .map_err(|e| format!("handling SIGTERM: {e}"))?;
         // The reason may quote the message, which does not belong in the agent's log.
-        let end = if outcome.is_ok() { "has its reply" } else { "has ended without a reply" };
+        let end = if outcome.text.is_ok() { "has its reply" } else { "has ended without a reply" };
         log(&format!("request {:?} {end}", job.message.request));
         board.finish(&job, outcome);
     }

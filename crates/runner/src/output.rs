@@ -2,19 +2,23 @@
 
 use std::mem;
 
-use fleet_runner::{Part, Turn, contains};
+use fleet_runner::{ReplyDetails, Turn};
 use serde_json::Value;
 
-use crate::board::Job;
+use crate::{
+    board::Job,
+    events::Events,
+    process::Program,
+    progress::Progress,
+    spool::{Spool, check_length},
+};
 
-/// Longest reply, in bytes.
-const REPLY_BYTES_MAX: usize = 3 << 20;
 /// Longest JSON line that is read, in bytes. Longer lines hold the results of tools.
 const LINE_BYTES_MAX: usize = 8 << 20;
-/// Most output of one turn, in bytes.
+/// Most output of one turn besides the reply and JSON lines, in bytes.
 const OUTPUT_BYTES_MAX: usize = 64 << 20;
 /// Longest quote of a program in a failure, in bytes.
-const QUOTE_BYTES_MAX: usize = 2_000;
+pub const QUOTE_BYTES_MAX: usize = 2_000;
 
 /// Turns bytes into text, although a read may end inside a character.
 #[derive(Default)]
@@ -37,47 +41,65 @@ impl Decoder {
 /// The output of one run of a program.
 pub struct Output<'a> {
     turn: &'a Turn,
-    job: &'a Job,
     decoders: [Decoder; 2],
+    /// Bytes that count against [`OUTPUT_BYTES_MAX`].
     bytes: usize,
     /// Beginning of the next line of the standard output.
     line: String,
     /// End of the standard error.
     errors: String,
-    /// The reply so far; none before its first piece.
-    pub reply: Option<String>,
-    /// The program's id for the session.
-    pub session: Option<String>,
-    /// The program's own reason for a failure.
-    pub failure: Option<String>,
-}
-
-/// Returns the texts that a part finds in a line; none if the line is another one.
-fn found(part: &Part, line: &Value) -> Option<String> {
-    let text = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
-    Some(part.find(line)?.into_iter().map(text).collect())
+    spool: Spool,
+    /// An error once the spool has refused bytes.
+    stored: Result<(), String>,
+    progress: Progress<'a>,
+    /// True once the standard output no longer counts.
+    is_closed: bool,
+    pub events: Events,
 }
 
 impl<'a> Output<'a> {
-    pub fn new(turn: &'a Turn, job: &'a Job) -> Self {
+    pub fn new(program: &'a Program, job: &'a Job) -> Self {
         Self {
-            turn,
-            job,
+            turn: &program.turn,
             decoders: Default::default(),
             bytes: 0,
             line: String::new(),
             errors: String::new(),
-            reply: turn.reply.is_none().then(String::new),
-            session: None,
-            failure: None,
+            spool: Spool::new(program.folder(job)),
+            stored: Ok(()),
+            progress: Progress::new(job),
+            is_closed: false,
+            events: Events::default(),
         }
+    }
+
+    /// Adds bytes to the reply, and shows them to the caller.
+    pub fn add_to_reply(&mut self, bytes: &[u8]) {
+        if self.stored.is_ok() {
+            self.stored = self.spool.add(bytes);
+        }
+        if self.progress.takes_text() {
+            self.progress.text(&self.decoders[0].text(bytes));
+        }
+    }
+
+    /// Returns whether the log gets the JSON lines themselves.
+    fn logs_json(&self) -> bool {
+        self.turn.progress.is_empty() && self.turn.delta.is_none()
     }
 
     /// Takes bytes of the standard output.
     pub fn add(&mut self, bytes: &[u8]) {
-        let text = self.decode(0, bytes);
+        if self.is_closed {
+            return;
+        }
         if self.turn.reply.is_none() {
-            return self.reply.get_or_insert_default().push_str(&text);
+            return self.add_to_reply(bytes);
+        }
+        let text: String = self.decoders[0].text(bytes);
+        self.bytes += text.len();
+        if self.logs_json() {
+            self.progress.log(&text);
         }
         for piece in text.split_inclusive('\n') {
             if self.line.len() < LINE_BYTES_MAX {
@@ -91,47 +113,49 @@ impl<'a> Output<'a> {
 
     /// Takes bytes of the standard error.
     pub fn add_errors(&mut self, bytes: &[u8]) {
-        let text = self.decode(1, bytes);
+        let text: String = self.decoders[1].text(bytes);
+        self.bytes += bytes.len();
+        self.progress.log(&text);
         self.errors.push_str(&text);
         let excess = self.errors.len().saturating_sub(QUOTE_BYTES_MAX);
         let start = (excess..).find(|at| self.errors.is_char_boundary(*at));
         self.errors.drain(..start.unwrap_or(0));
     }
 
-    fn decode(&mut self, stream: usize, bytes: &[u8]) -> String {
-        self.bytes += bytes.len();
-        let text = self.decoders[stream].text(bytes);
-        self.job.print(&text);
-        text
+    /// Reads the line so far. A line that is no JSON is a remark of the program.
+    fn end_line(&mut self) {
+        let text: String = mem::take(&mut self.line);
+        if let Ok(line) = serde_json::from_str::<Value>(&text) {
+            // A program that streams prints some hundred bytes for each token.
+            self.bytes -= text.len();
+            self.events.take(self.turn, &line, &mut self.progress);
+        } else if !self.logs_json() && !text.trim().is_empty() {
+            self.progress.note("output", &text[..text.floor_char_boundary(QUOTE_BYTES_MAX)]);
+        }
     }
 
-    /// Reads the line so far. A line that is no JSON is a remark of the program.
-    pub fn end_line(&mut self) {
-        let Ok(line) = serde_json::from_str::<Value>(&mem::take(&mut self.line)) else { return };
-        let turn = self.turn;
-        if turn.reply_begins.as_ref().is_some_and(|begins| contains(&line, begins)) {
-            self.reply = Some(String::new());
+    /// Ends the standard output, so that the last words of other processes stay out of the reply.
+    pub fn close(&mut self) {
+        self.end_line();
+        self.events.complete_reply();
+        self.is_closed = true;
+    }
+
+    /// Returns the text of the reply of a program that has succeeded.
+    pub fn finish(&mut self, details: &mut ReplyDetails) -> Result<String, String> {
+        self.spool.add(self.events.reply().unwrap_or_default().as_bytes())?;
+        if let Some(names) = self.events.awaited() {
+            let notice: String =
+                format!("\n\n[This work ended with the turn, unfinished: {names}]");
+            self.spool.add(notice.as_bytes())?;
         }
-        // A pointer that finds nothing must not pass for an empty reply.
-        let finds = |part: &&Part| -> bool { part.find(&line).is_some_and(|it| !it.is_empty()) };
-        if let Some(piece) = turn.reply.as_ref().filter(finds).and_then(|part| found(part, &line)) {
-            self.reply.get_or_insert_default().push_str(&piece);
-        }
-        let session = turn.session.as_ref().and_then(|part| found(part, &line));
-        self.session = self.session.take().or(session.filter(|id| !id.is_empty()));
-        let reasons = turn.failed.iter().filter_map(|part| found(part, &line));
-        if let Some(why) = reasons.reduce(|first, next| if first.is_empty() { next } else { first })
-        {
-            self.failure = Some(why.chars().take(QUOTE_BYTES_MAX).collect());
-        }
+        self.spool.finish(details)
     }
 
     /// Refuses output beyond the limits.
     pub fn check_size(&self) -> Result<(), String> {
-        if self.reply.as_ref().is_some_and(|reply| reply.len() > REPLY_BYTES_MAX) {
-            let mib = REPLY_BYTES_MAX >> 20;
-            return Err(format!("its reply is longer than {mib} MiB: let it write to a file"));
-        }
+        self.stored.clone()?;
+        check_length(self.events.reply_bytes())?;
         if self.bytes > OUTPUT_BYTES_MAX {
             let mib = OUTPUT_BYTES_MAX >> 20;
             return Err(format!("it printed more than {mib} MiB: let it write to a file"));
@@ -141,7 +165,7 @@ impl<'a> Output<'a> {
 
     /// Returns the program's words about a failure, which may be empty.
     pub fn last_words(&self) -> &str {
-        self.failure.as_deref().filter(|why| !why.is_empty()).unwrap_or(&self.errors).trim()
+        self.events.failure.as_deref().filter(|why| !why.is_empty()).unwrap_or(&self.errors).trim()
     }
 
     /// Returns whether the program says that it no longer has the session.

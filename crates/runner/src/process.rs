@@ -1,7 +1,4 @@
 //! Runs the program once, and ends every process that it leaves.
-//!
-//! The runner is a subreaper, so a descendant whose parent has ended becomes the runner's child,
-//! also after `setsid`. A runner without children thus has no descendants.
 
 use std::{
     fs::{self, File},
@@ -12,24 +9,21 @@ use std::{
     },
     path::PathBuf,
     process::{Command, Stdio},
-    thread,
-    time::{Duration, Instant},
+    time::Instant,
 };
 
-use fleet_runner::Turn;
+use fleet_runner::{FOLDER_VARIABLE, TURN_VARIABLE, TaskOptions, Turn};
 use nix::{
     errno::Errno,
     fcntl::{FcntlArg, OFlag, fcntl},
     poll::{PollFd, PollFlags, poll},
-    sys::{
-        signal::{Signal::SIGKILL, kill, killpg},
-        wait::{WaitPidFlag, WaitStatus, waitpid},
-    },
-    unistd::{Pid, getpgid, getpgrp, getpid},
+    sys::wait::{WaitPidFlag, WaitStatus, waitpid},
+    unistd::Pid,
 };
 
 use crate::{
     board::{CANCELLED, Job},
+    ending::{end_descendants, is_stopping},
     output::Output,
 };
 
@@ -37,6 +31,15 @@ use crate::{
 const PAUSE_MS_MAX: u8 = 50;
 /// Size of one read, in bytes.
 const READ_BYTES: usize = 64 << 10;
+/// Number of reads that empty the largest pipe.
+const READS_OF_PIPE: usize = (1 << 20) / READ_BYTES;
+/// Pause between two looks at processes that have got SIGTERM, in milliseconds.
+const ENDING_PAUSE_MS: u8 = 5;
+/// Time before its limit at which a turn that has a reply stops waiting, in seconds. The limit of
+/// a turn lies 30 s after that of its attempt, and the reply needs time to reach the leader.
+const RESERVE_SECONDS: u64 = 45;
+/// Clean workspace inside the folder of a task.
+const WORKSPACE: &str = "work";
 
 /// The program of the agent.
 pub struct Program {
@@ -99,32 +102,99 @@ impl Pipes<'_> {
         }
         has_news
     }
+
+    /// Reads the bytes that are in the pipes, and returns even if a process keeps writing.
+    fn drain(&mut self, output: &mut Output) {
+        for _ in 0..READS_OF_PIPE {
+            if !self.read(output) {
+                return;
+            }
+        }
+    }
 }
 
 impl Program {
+    /// Returns the folder of a task, or of a message's attachments.
+    pub fn folder(&self, job: &Job) -> Option<PathBuf> {
+        let folder: &str = &job.message.task.folder;
+        (!folder.is_empty()).then(|| self.home.join(folder))
+    }
+
+    /// Creates the working directory, and returns its path.
+    fn directory(&self, job: &Job) -> Result<PathBuf, String> {
+        let is_clean: bool = job.message.task.clean_workspace;
+        let directory: PathBuf = if is_clean {
+            self.folder(job).ok_or("a clean workspace needs the folder of a task")?.join(WORKSPACE)
+        } else {
+            self.home.join(&self.turn.directory)
+        };
+        let failed = |error: io::Error| -> String { format!("{}: {error}", directory.display()) };
+        if is_clean && directory.exists() {
+            fs::remove_dir_all(&directory).map_err(failed)?;
+        }
+        fs::create_dir_all(&directory).map_err(failed)?;
+        Ok(directory)
+    }
+
+    /// Returns the standard input. A plain command gets the message unchanged.
+    fn input(&self, job: &Job) -> String {
+        let text: &str = &job.message.text;
+        let TaskOptions { attempt, clean_workspace, .. } = job.message.task;
+        if attempt < 2 || self.turn.session.is_none() {
+            return text.into();
+        }
+        let place: &str = if clean_workspace { "outside" } else { "in or outside" };
+        format!(
+            "{text}\n\n[This is attempt {attempt} at this task. An earlier attempt failed or was \
+             interrupted, and may have done part of the work {place} your workspace. Check what \
+             is done before you repeat a step.]"
+        )
+    }
+
+    fn command(&self, job: &Job, further: &[String]) -> Result<Command, String> {
+        let mut command: Command = Command::new(&self.path);
+        command.args(&self.arguments).current_dir(self.directory(job)?).process_group(0);
+        command.env_remove(crate::TOKEN).env_remove(TURN_VARIABLE);
+        command.env("FLEET_REQUEST", &job.message.request);
+        command.env("FLEET_SESSION", &job.message.session);
+        if job.message.task.attempt > 0 {
+            command.env("FLEET_ATTEMPT", job.message.task.attempt.to_string());
+        }
+        if let Some(folder) = self.folder(job) {
+            command.env(FOLDER_VARIABLE, &folder);
+            if !self.turn.allow_folder.is_empty() && folder.is_dir() {
+                command.args(&self.turn.allow_folder).arg(folder);
+            }
+        }
+        command.args(further).args(&job.message.arguments);
+        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        Ok(command)
+    }
+
     /// Runs the program with further arguments, and returns when it has no process left.
     pub fn run(&self, job: &Job, further: &[String], output: &mut Output) -> Result<(), String> {
-        let directory = self.home.join(&self.turn.directory);
-        fs::create_dir_all(&directory).map_err(|e| format!("{}: {e}", directory.display()))?;
-        let mut command = Command::new(&self.path);
-        command.args(&self.arguments).args(further).current_dir(directory).process_group(0);
-        command.env_remove(crate::TOKEN).env("FLEET_REQUEST", &job.message.request);
-        command.env("FLEET_SESSION", &job.message.session);
-        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        let mut command: Command = self.command(job, further)?;
+        let input: String = self.input(job);
         let mut child = command.spawn().map_err(|e| format!("cannot run {}: {e}", self.path))?;
         let mut pipes = Pipes {
             input: without_blocking(child.stdin.take()),
-            unwritten: job.message.text.as_bytes(),
+            unwritten: input.as_bytes(),
             outputs: [without_blocking(child.stdout.take()), without_blocking(child.stderr.take())],
             buffer: vec![0; READ_BYTES],
         };
         let status = attend(Pid::from_raw(child.id().cast_signed()), &mut pipes, job, output);
-        end_descendants();
-        while output.check_size().is_ok() && pipes.read(output) {}
-        output.end_line();
+        pipes.drain(output);
+        output.close();
+        end_descendants(|| {
+            pipes.write();
+            pipes.wait(ENDING_PAUSE_MS);
+            pipes.read(output);
+        });
+        pipes.drain(output);
+        let lacks_reply: bool = self.turn.reply.is_some() && output.events.reply().is_none();
         let end = match status? {
-            WaitStatus::Exited(_, 0) if output.failure.is_some() => "failed".into(),
-            WaitStatus::Exited(_, 0) if output.reply.is_none() => "printed no reply".into(),
+            WaitStatus::Exited(_, 0) if output.events.failure.is_some() => "failed".into(),
+            WaitStatus::Exited(_, 0) if lacks_reply => "printed no reply".into(),
             WaitStatus::Exited(_, 0) => return output.check_size(),
             WaitStatus::Exited(_, code) => format!("ended with exit code {code}"),
             WaitStatus::Signaled(_, signal, _) => format!("was ended by {signal}"),
@@ -164,45 +234,18 @@ fn attend(
         if job.is_cancelled() {
             return Err(CANCELLED.into());
         }
+        if is_stopping() {
+            return Err("the agent is stopping".into());
+        }
+        let seconds: u64 = job.arrived.unwrap_or(started).elapsed().as_secs();
+        let is_late: bool = seconds_max > 0 && seconds + RESERVE_SECONDS >= seconds_max;
+        if is_late && output.events.awaited().is_some() {
+            // The reply is complete, so the turn succeeds without the work in the background.
+            return Ok(WaitStatus::Exited(program, 0));
+        }
         if seconds_max > 0 && started.elapsed().as_secs() >= seconds_max {
             return Err(format!("its program did not end within {seconds_max} s"));
         }
         pipes.wait(pause_ms);
     }
-}
-
-/// Kills children until there is none. Each killed child hands its own children to the runner.
-fn end_descendants() {
-    loop {
-        match waitpid(None, Some(WaitPidFlag::WNOHANG)) {
-            Err(Errno::ECHILD) => return,
-            Ok(WaitStatus::StillAlive) => {}
-            _ => continue,
-        }
-        // The id of a child stays its own until this thread collects the child.
-        for child in children() {
-            // A signal to the group also reaches processes that are just forking.
-            if let Some(group) = getpgid(Some(child)).ok().filter(|group| *group != getpgrp()) {
-                let _ = killpg(group, SIGKILL);
-            }
-            let _ = kill(child, SIGKILL);
-        }
-        thread::sleep(Duration::from_millis(1));
-    }
-}
-
-/// Returns the children of the main thread, which starts the programs and gets the orphans.
-fn children() -> Vec<Pid> {
-    let number = |word: &str| word.parse().ok().map(Pid::from_raw);
-    if let Ok(listed) = fs::read_to_string("/proc/thread-self/children") {
-        return listed.split_whitespace().filter_map(number).collect();
-    }
-    // The kernel lacks CONFIG_PROC_CHILDREN.
-    let child = |entry: fs::DirEntry| {
-        let stat = fs::read(entry.path().join("stat")).ok()?;
-        let stat = String::from_utf8_lossy(&stat);
-        let parent = number(stat.rsplit_once(')')?.1.split_whitespace().nth(1)?)?;
-        number(entry.file_name().to_str()?).filter(|_| parent == getpid())
-    };
-    fs::read_dir("/proc").into_iter().flatten().flatten().filter_map(child).collect()
 }
