@@ -37,7 +37,10 @@ pub(crate) fn found(machines: u64) -> Vec<Operation> {
             ports: 0,
             priority: 0,
             secrets: Vec::new(),
-            models: fleet_core::model::Models::default(),
+            models: fleet_core::model::Models {
+                callers: vec!["f".parse().expect("a fleet name")],
+                ..Default::default()
+            },
         }),
     ];
     for n in 2..=machines {

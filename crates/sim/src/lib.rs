@@ -10,7 +10,7 @@
 //! limit.
 //!
 //! The simulation leaves out Raft's log and the guard's kernel timer; [`homes`] has lost disks.
-//! The log is
+//! [`tasks`] has the queues of agents. The log is
 //! assumed to be one ordered sequence. Several nodes may believe to lead, but only a leader with a
 //! quorum may grant leases.
 #![forbid(unsafe_code)]
@@ -23,6 +23,7 @@ pub mod lease;
 mod mistake;
 mod node;
 mod quorum;
+pub mod tasks;
 mod world;
 
 pub use invariants::Broken;

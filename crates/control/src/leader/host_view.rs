@@ -81,8 +81,8 @@ impl Hosts for HostView<'_> {
         // A runner is ready whatever its program does, so only tasks show a bad definition. A
         // timeout shows nothing, because the submitter chooses the limit.
         let has_runner = self.runtimes.get(&agent.spec.runtime).is_some_and(|it| it.turn.is_some());
-        let failing = self.state.failing_task(agent, fleet_runtime::clock::now());
-        if has_runner && failing.is_some_and(|task| task.reason != Some(TaskReason::TimedOut)) {
+        let failing = self.state.failing(agent, fleet_runtime::clock::now());
+        if has_runner && failing.is_some_and(|streak| streak.reason != TaskReason::TimedOut) {
             return Report::Parked("its tasks keep failing".into());
         }
         match (seen, said.update()) {

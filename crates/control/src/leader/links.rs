@@ -66,6 +66,12 @@ impl Links {
         self.0.lock().expect("no holder panics").clone()
     }
 
+    /// Returns whether the node `from` cannot reach the API port of a node.
+    pub(super) fn is_api_blocked(&self, from: NodeId, to: &fleet_core::Node) -> bool {
+        let findings: &Findings = &self.0.lock().expect("no holder panics");
+        findings.blocked.contains_key(&Link { to: to.id, address: to.address.api.clone(), from })
+    }
+
     fn publish(&self, findings: Findings) {
         *self.0.lock().expect("no holder panics") = findings;
     }

@@ -26,23 +26,32 @@ fn submission(number: usize, agent: &AgentId) -> SubmitTasks {
         terms: TaskTerms::new("test".into()),
         sealed: vec![1; 8],
         caller: None,
+        idle_callers: Vec::new(),
     }
 }
 
 fn start(state: &State, task: &Task) -> Option<Operation> {
     let generation = state.agent(&task.agent)?.generation;
-    Some(Operation::StartAttempt(StartAttempt { task: task.id, generation, pid: 7 }))
+    Some(Operation::StartAttempt(StartAttempt {
+        task: task.id,
+        generation,
+        pid: 7,
+        member: None,
+        is_probe: false,
+    }))
 }
 
 fn end(task: &Task, end: AttemptEnd) -> Option<Operation> {
     let revision = task.attempt?.revision;
     let ended = EndAttempt {
+        usage: None,
         task: task.id,
         revision,
         end,
         sealed: vec![2],
         is_copied: true,
         is_cut: false,
+        result: None,
     };
     Some(Operation::EndAttempt(ended))
 }
@@ -56,6 +65,8 @@ fn set_schedule(agent: &AgentId) -> Operation {
         session: String::new(),
         allows_overlap: false,
         catch_up_ms: 60_000,
+        failures_max: None,
+        attempt_ms: None,
     };
     Operation::SetSchedule(SetSchedule {
         name: "s".parse().unwrap(),
@@ -93,6 +104,9 @@ pub(super) fn propose(state: &State, number: usize, kind: u8, which: usize) -> O
                 .terms
                 .after
                 .extend(task(&[TaskState::Waiting]).filter(|_| kind == 1).map(|it| it.id));
+            if kind == 0 && number.is_multiple_of(2) {
+                submit.terms.group = Some(fleet_types::Group::all_of(submit.fleet.clone()).into());
+            }
             if kind == 2 {
                 submit.terms.at_once = 1;
                 submit.agents =
@@ -131,7 +145,7 @@ pub(super) fn propose(state: &State, number: usize, kind: u8, which: usize) -> O
 
 /// Checks that each open task has its agent and its prompt, and each attempt its placement.
 pub(super) fn check(state: &State) {
-    for task in state.tasks_before(u64::MAX).filter(|task| task.is_open()) {
+    for task in state.tasks_before(u64::MAX).filter(|it| it.is_open() && it.waits_in().is_none()) {
         let agent = state.agent(&task.agent).expect("an open task has no agent");
         assert!(state.task_text(TextKey::Prompt(task.id.submission())).is_some(), "{task:?}");
         if let Some(attempt) = task.attempt.filter(|_| task.state == TaskState::Running) {

@@ -1,12 +1,13 @@
 //! Gives waiting tasks to ready agents.
 //!
-//! This file finds the agents that have work. `attempt.rs` follows one attempt to its end,
+//! This file asks the scheduler for work. `attempt.rs` follows one attempt to its end,
 //! `prompt.rs` puts its text together, and `turns.rs` lets drains and changes wait for it.
 //! `preparing.rs` asks hosts for the other work of agents, and for current copies.
 //! `schedules.rs` submits tasks at the times that `cron.rs` computes.
 
 mod attempt;
 pub mod cron;
+pub mod files;
 pub(super) mod preparing;
 mod prompt;
 pub mod schedules;
@@ -15,14 +16,16 @@ mod turns;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use fleet_core::{
-    Agent, Lifecycle, State,
+    Agent, Node, State,
     commands::StartAttempt,
-    model::{Budget, Spent, TaskState},
+    model::{Budget, Spent},
+    rules::RULES_OF_QUEUES,
+    scheduler::tasks::{Availability, find_work},
 };
 use fleet_definition::Runtimes;
 use fleet_proto::v1::agent::State as Seen;
 use fleet_runtime::clock;
-use fleet_types::{AgentId, AgentName, Day, FleetName, Group, Timestamp};
+use fleet_types::{AgentId, AgentName, Day, FleetName, Group, NodeId};
 use tokio::{task::JoinSet, time::Instant};
 pub(crate) use turns::Turns;
 
@@ -47,12 +50,14 @@ pub fn members(state: &State, runtimes: &Runtimes, group: &Group) -> Vec<AgentNa
     if let Some(name) = group.single() {
         return vec![name];
     }
-    let agents = state.fleet_agents(&group.fleet).filter(|agent| {
-        group.contains(&agent.id.agent)
-            && agent.lifecycle == Lifecycle::Live
-            && takes_messages(runtimes, agent)
-    });
+    let agents = state.members_of(group).filter(|agent| takes_messages(runtimes, agent));
     agents.map(|agent| agent.id.agent.clone()).collect()
+}
+
+/// Returns the group for the terms of a task; none for one agent, or while a node is too old.
+fn group_of(state: &State, recipient: &Group) -> Option<Box<Group>> {
+    let has_queues: bool = state.node_before_rules(RULES_OF_QUEUES).is_none();
+    (has_queues && recipient.single().is_none()).then(|| Box::new(recipient.clone()))
 }
 
 /// The usage, read once for each fleet with a budget.
@@ -76,51 +81,46 @@ impl Budgets {
     }
 }
 
-/// Returns the command that begins the next task of an agent, if a task can begin.
-fn next_attempt(
-    leader: &Leader,
-    state: &State,
-    agent: &Agent,
-    now: Timestamp,
-) -> Option<StartAttempt> {
-    if !state.takes_tasks(agent) || leader.observed.state(state, agent) != Seen::Ready {
-        return None;
+/// Returns a function that tells from the hosts' reports whether an agent can begin a task.
+fn availability(leader: &Leader, state: &State) -> impl FnMut(&Agent) -> Availability {
+    let me: NodeId = leader.raft.id();
+    let unreachable: BTreeMap<NodeId, String> = leader.observed.unreachable();
+    let mut budgets: Budgets = Budgets::default();
+    move |agent: &Agent| {
+        let turns: &Turns = &leader.observed.turns;
+        let node: Option<&Node> =
+            agent.placement.as_ref().and_then(|it| state.nodes().get(&it.node));
+        let is_cut_off = |node: &Node| {
+            unreachable.contains_key(&node.id) || leader.links.is_api_blocked(me, node)
+        };
+        let is_away: bool = node.is_none_or(is_cut_off)
+            || leader.observed.state(state, agent) != Seen::Ready
+            || !takes_messages(&leader.runtimes, agent)
+            || turns.is_held(&agent.id)
+            || budgets.is_spent(state, &leader.meters, agent);
+        match leader.observed.report_on(agent, |said| (said.pid, said.is_in_chat)) {
+            _ if is_away => Availability::Away,
+            None | Some((0, _)) => Availability::Away,
+            Some((pid, false)) if !turns.is_busy(&agent.id) => Availability::Free(pid),
+            Some(_) => Availability::Busy,
+        }
     }
-    let pid = leader.observed.report_on(agent, |said| said.pid).filter(|pid| *pid > 0)?;
-    let mut waiting = state.open_tasks(&agent.id).filter(|task| task.state == TaskState::Waiting);
-    let task = waiting.find(|task| state.obstacle_of(task, now).is_none())?;
-    Some(StartAttempt { task: task.id, generation: agent.generation, pid })
 }
 
-/// Returns the agents that nobody follows yet, each with its new attempt unless one is running.
-fn find_work(leader: &Leader, state: &State) -> Vec<(AgentId, Option<StartAttempt>)> {
-    let turns = &leader.observed.turns;
-    let now = clock::now();
-    let mut budgets = Budgets::default();
-    let mut begun_in_batch = BTreeMap::new();
-    let mut work = Vec::new();
-    let agents = state.agents_with_tasks().filter(|id| !turns.is_busy(id));
-    for agent in agents.filter_map(|id| state.agent(id)) {
-        if state.running_task(&agent.id).is_some() {
-            turns.begin(&agent.id, false);
-            work.push((agent.id.clone(), None));
-            continue;
-        }
-        let Some(start) = next_attempt(leader, state, agent, now) else { continue };
-        // The state would refuse the surplus of a batch, but each refusal costs a command.
-        let at_once = state.task(start.task).map_or(0, |task| task.terms.at_once);
-        let running = start.task.batch().map(|batch| {
-            begun_in_batch.entry(batch).or_insert_with(|| state.count_running_in(batch))
-        });
-        if running.as_ref().is_none_or(|running| **running < at_once)
-            && !budgets.is_spent(state, &leader.meters, agent)
-            && turns.begin(&agent.id, true)
-        {
-            running.into_iter().for_each(|running| *running += 1);
-            work.push((agent.id.clone(), Some(start)));
-        }
-    }
-    work
+/// Marks and returns the agents to follow, each with its new attempt unless one is running.
+fn claim_work(leader: &Leader, state: &State) -> Vec<(AgentId, Option<StartAttempt>)> {
+    let turns: &Turns = &leader.observed.turns;
+    let hosts = availability(leader, state);
+    let new = find_work(state, leader.raft.rules(), clock::now(), turns.followed_tasks(), hosts)
+        .into_iter()
+        .filter(|(agent, start)| turns.begin(agent, start.task, true))
+        .map(|(agent, start)| (agent, Some(start)));
+    let unfollowed = state.agents_with_tasks().filter(|agent| !turns.is_busy(agent));
+    let running = unfollowed
+        .filter_map(|agent| state.running_task(agent))
+        .filter(|task| turns.begin(&task.agent, task.id, false))
+        .map(|task| (task.agent.clone(), None));
+    running.chain(new).collect()
 }
 
 /// Begins and follows attempts. Never returns.
@@ -136,7 +136,7 @@ pub(super) async fn run(leader: Leader, term: u64) {
         let began = Instant::now();
         let (work, has_tasks) = leader
             .raft
-            .read(|state| (find_work(&leader, state), state.agents_with_tasks().next().is_some()));
+            .read(|state| (claim_work(&leader, state), state.count_all_open_tasks() > 0));
         let pause = began.elapsed() * PAUSE_PER_LOOK;
         for (agent, start) in work {
             let follower =

@@ -64,8 +64,8 @@ struct Inner {
     hurried_drains: BTreeSet<NodeId>,
     /// The number and the beginning of each fleet's change that waits for no work.
     hurried_changes: BTreeMap<FleetName, (u64, Timestamp)>,
-    /// The agents whose attempts the leader begins or follows.
-    busy: BTreeSet<AgentId>,
+    /// The agents whose attempts the leader begins or follows, with their tasks.
+    busy: BTreeMap<AgentId, TaskId>,
     wishes: BTreeMap<AgentId, Wish>,
 }
 
@@ -137,7 +137,7 @@ impl Turns {
         }
         let work: Work = match task {
             Some(task) => Work::Task(task),
-            None if inner.busy.contains(&agent.id) => Work::Unknown,
+            None if inner.busy.contains_key(&agent.id) => Work::Unknown,
             None if host.is_none() => Work::Idle,
             None => wish.reported_work(),
         };
@@ -187,14 +187,19 @@ impl Turns {
     }
 
     pub(super) fn is_busy(&self, agent: &AgentId) -> bool {
-        self.inner().busy.contains(agent)
+        self.inner().busy.contains_key(agent)
+    }
+
+    /// Returns the tasks whose attempts the leader begins or follows.
+    pub(super) fn followed_tasks(&self) -> BTreeSet<TaskId> {
+        self.inner().busy.values().copied().collect()
     }
 
     /// Marks an agent as busy. Returns false instead if the attempt is new and must wait.
-    pub(super) fn begin(&self, agent: &AgentId, is_new: bool) -> bool {
+    pub(super) fn begin(&self, agent: &AgentId, task: TaskId, is_new: bool) -> bool {
         let mut inner = self.inner();
         let is_held = inner.wishes.get(agent).is_some_and(|wish| wish.last.elapsed() < HOLD);
-        !(is_new && is_held) && inner.busy.insert(agent.clone())
+        !(is_new && is_held) && inner.busy.insert(agent.clone(), task).is_none()
     }
 
     pub(super) fn end(&self, agent: &AgentId) {

@@ -4,8 +4,9 @@
 
 use alloc::collections::{BTreeMap, BTreeSet};
 
-use fleet_types::{AgentId, FleetName, Revision, TaskId, Timestamp};
+use fleet_types::{AgentId, FleetName, Group, Revision, TaskId, Timestamp};
 
+use super::queue::Queues;
 use super::texts::{TextIndex, needed_by};
 use crate::{
     model::{Task, TaskState},
@@ -20,8 +21,10 @@ pub type TaskCounts = BTreeMap<TaskState, u32>;
 pub(in crate::state) struct TaskIndex {
     pub(super) by_serial: BTreeMap<u64, TaskId>,
     pub(super) counts: BTreeMap<FleetName, TaskCounts>,
-    /// The open tasks of each agent, by their serial numbers.
-    pub(super) queues: BTreeMap<AgentId, BTreeMap<u64, TaskId>>,
+    pub(super) queues: Queues<AgentId>,
+    pub(super) groups: Queues<Group>,
+    /// Pairs of an agent and an open task that it has submitted.
+    pub(super) delegated: BTreeSet<(AgentId, TaskId)>,
     pub(super) running: BTreeMap<AgentId, TaskId>,
     pub(super) running_in_batch: BTreeMap<TaskId, u32>,
     /// The waiting tasks, by their deadlines.
@@ -36,6 +39,10 @@ pub(in crate::state) struct TaskIndex {
     pub(super) unprompted: BTreeSet<(AgentId, Timestamp, TaskId)>,
     /// Tasks with an attempt, by their agent and the revision of their latest attempt.
     pub(super) attempted: BTreeSet<(AgentId, Revision, TaskId)>,
+    /// Tasks that have ended, and whose dependents a sweep must still end.
+    pub(super) cascading: BTreeSet<TaskId>,
+    /// Failed tasks, by their fleet and the time of their end.
+    pub(super) failed: BTreeSet<(FleetName, Timestamp, TaskId)>,
     pub(super) texts: TextIndex,
 }
 
@@ -58,7 +65,8 @@ pub(super) fn count<K: Ord + Copy>(counts: &mut BTreeMap<K, u32>, key: K, is_add
     after
 }
 
-fn link<K: Ord>(map: &mut BTreeMap<K, TaskId>, key: K, id: TaskId, is_added: bool) {
+/// Adds a task to a map, or removes the task.
+pub(super) fn link<K: Ord>(map: &mut BTreeMap<K, TaskId>, key: K, id: TaskId, is_added: bool) {
     if is_added {
         map.insert(key, id);
     } else {
@@ -95,19 +103,33 @@ impl TaskIndex {
         if let Some(attempt) = task.attempt {
             toggle(&mut self.attempted, (agent.clone(), attempt.revision, *id), is_added);
         }
+        if task.is_cascading {
+            toggle(&mut self.cascading, *id, is_added);
+        }
+        if task.state == TaskState::Failed {
+            toggle(&mut self.failed, (agent.fleet.clone(), task.ended, *id), is_added);
+        }
         if task.is_open() {
             self.note_open(task, is_added);
         } else {
-            toggle(&mut self.ended, (task.ended, *id), is_added);
+            toggle(&mut self.ended, (task.remembered_from(), *id), is_added);
         }
     }
 
     fn note_open(&mut self, task: &Task, is_added: bool) {
         let Task { id, agent, .. } = task;
-        let queue = self.queues.entry(agent.clone()).or_default();
-        link(queue, task.serial, *id, is_added);
-        if queue.is_empty() {
-            self.queues.remove(agent);
+        if task.waits_in().is_none() {
+            self.queues.note(agent, task, is_added);
+        }
+        if let Some(group) = task.shared_by() {
+            self.groups.note(group, task, is_added);
+        }
+        if !task.terms.session.is_empty() {
+            self.queues.note_session(agent, task, is_added);
+            task.group().into_iter().for_each(|it| self.groups.note_session(it, task, is_added));
+        }
+        if let Some(delegation) = &task.delegation {
+            toggle(&mut self.delegated, (delegation.caller.clone(), *id), is_added);
         }
         for predecessor in &task.terms.after {
             toggle(&mut self.successors, (*predecessor, *id), is_added);

@@ -1,14 +1,11 @@
-//! Changes the states of tasks, and passes each end on to the tasks that depend on it.
+//! Stores tasks, and ends their attempts.
 
-use alloc::{boxed::Box, vec::Vec};
+use alloc::boxed::Box;
 
-use fleet_types::{
-    AgentId, FleetName, TaskId, Timestamp,
-    limits::{TASKS_REMEMBERED_MAX, TASKS_REMEMBERED_MS},
-};
+use fleet_types::{AgentId, Timestamp};
 
 use crate::{
-    model::{AttemptEnd, Desired, Evidence, Lifecycle, Task, TaskReason, TaskState, TextKey},
+    model::{AttemptEnd, Desired, Evidence, Lifecycle, Task, TaskReason, TaskState},
     state::State,
 };
 
@@ -16,28 +13,8 @@ use crate::{
 const FIRST_PAUSE_MS: u64 = 2_000;
 /// Longest pause between two attempts, in milliseconds.
 const PAUSE_MAX_MS: u64 = 600_000;
-/// Most tasks or texts of each kind that one sweep deals with.
-const SWEEP_MAX: usize = 1_000;
-
-/// Returns the state in which a task ends for a reason.
-fn state_after(reason: TaskReason) -> TaskState {
-    match reason {
-        TaskReason::Cancelled | TaskReason::ParentFailed | TaskReason::AgentDeleted => {
-            TaskState::Cancelled
-        }
-        _ => TaskState::Failed,
-    }
-}
-
-fn ended(task: Task, reason: TaskReason, at: Timestamp) -> Task {
-    Task {
-        state: state_after(reason),
-        reason: Some(reason),
-        cancel_reason: None,
-        ended: at,
-        ..task
-    }
-}
+/// Longest pause after a failed probe, in milliseconds.
+const PROBE_PAUSE_MAX_MS: u64 = 30_000;
 
 impl State {
     /// Adds or replaces a task.
@@ -57,30 +34,6 @@ impl State {
         self.task_index.by_serial.last_key_value().map_or(0, |(last, _)| last + 1)
     }
 
-    fn successors(&self, id: TaskId) -> impl Iterator<Item = &Task> {
-        let pairs = self.task_index.successors.range((id, TaskId::FIRST)..=(id, TaskId::LAST));
-        pairs.filter_map(|(_, successor)| self.task(*successor))
-    }
-
-    /// Ends an open task without success, and all tasks that depend on it.
-    ///
-    /// A running task only gets the order to stop, and ends with its attempt.
-    pub(crate) fn abandon_task(&mut self, id: TaskId, reason: TaskReason, at: Timestamp) {
-        let mut doomed = Vec::from([(id, reason)]);
-        while let Some((id, reason)) = doomed.pop() {
-            let Some(task) = self.task(id).filter(|task| task.is_open()).cloned() else { continue };
-            if task.state == TaskState::Running {
-                let cancel_reason = task.cancel_reason.or(Some(reason));
-                self.put_task(Task { cancel_reason, ..task }, at);
-                continue;
-            }
-            self.put_task(ended(task, reason, at), at);
-            let successors = self.successors(id).filter(|it| !it.terms.even_if_failed);
-            doomed.extend(successors.map(|it| (it.id, TaskReason::PredecessorFailed)));
-            doomed.extend(self.open_children(id).map(|it| (it.id, TaskReason::ParentFailed)));
-        }
-    }
-
     /// Returns whether the cluster itself has ended the process that worked on a task.
     fn is_interrupted(&self, task: &Task) -> bool {
         self.agent(&task.agent).zip(task.attempt).is_some_and(|(agent, attempt)| {
@@ -96,7 +49,10 @@ impl State {
         let agent = self.agent(&task.agent);
         match end {
             _ if agent.is_none_or(|it| it.lifecycle == Lifecycle::Deleting) => {
-                TaskReason::AgentDeleted
+                match task.shared_by().and_then(|group| self.members_of(group).next()) {
+                    Some(_) => TaskReason::Interrupted,
+                    None => TaskReason::AgentDeleted,
+                }
             }
             AttemptEnd::Stopped => TaskReason::TimedOut,
             AttemptEnd::NodeLost => TaskReason::NodeLost,
@@ -125,7 +81,12 @@ impl State {
             use TaskReason::{AgentDeleted, AgentEnded, AgentFailed, Interrupted, TimedOut};
             task.reason = Some(reason);
             task.agent_failures += u32::from(matches!(reason, AgentFailed | AgentEnded | TimedOut));
-            if reason != Interrupted || task.terms.failures_max == 1 {
+            if reason != Interrupted && task.attempt.is_some_and(|attempt| attempt.is_probe) {
+                let pause_ms: u64 =
+                    FIRST_PAUSE_MS.saturating_mul(2_u64.saturating_pow(task.excused));
+                task.not_before = at.plus_ms(pause_ms.min(PROBE_PAUSE_MAX_MS));
+                task.excused += 1;
+            } else if reason != Interrupted || task.terms.failures_max == 1 {
                 let pause_ms = FIRST_PAUSE_MS.saturating_mul(4_u64.saturating_pow(task.failures));
                 task.not_before = at.plus_ms(pause_ms.min(PAUSE_MAX_MS));
                 task.failures += 1;
@@ -153,87 +114,5 @@ impl State {
         let is_orderly = *evidence == Evidence::ConfirmedEmpty;
         let end = if is_orderly { AttemptEnd::ProcessGone } else { AttemptEnd::NodeLost };
         self.end_attempt(task, end, at);
-    }
-
-    /// Cancels the tasks of a deleted agent.
-    pub(in crate::state) fn cancel_tasks_of(&mut self, agent: &AgentId, at: Timestamp) {
-        for id in self.open_tasks(agent).map(|task| task.id).collect::<Vec<_>>() {
-            self.abandon_task(id, TaskReason::AgentDeleted, at);
-        }
-    }
-
-    /// Fails all open tasks, because a recovered state may lack their latest attempts.
-    pub(in crate::state) fn fail_open_tasks(&mut self, at: Timestamp) {
-        let open = self.tables.tasks.values().filter(|task| task.is_open());
-        for task in open.map(|task| Task::clone(task)).collect::<Vec<_>>() {
-            self.put_task(ended(task, TaskReason::Recovered, at), at);
-        }
-    }
-
-    /// Returns the tasks that the state should forget at the time `now`.
-    fn old_tasks(&self, now: Timestamp) -> impl Iterator<Item = TaskId> {
-        let surplus = self.tables.tasks.len().saturating_sub(TASKS_REMEMBERED_MAX);
-        let ended = self.task_index.ended.iter();
-        let free = ended.filter(|(_, id)| self.successors(*id).next().is_none()).enumerate();
-        free.take_while(move |(position, (ended, _))| {
-            *position < surplus || ended.plus_ms(TASKS_REMEMBERED_MS) <= now
-        })
-        .map(|(_, (_, id))| *id)
-    }
-
-    fn overdue_tasks(&self, now: Timestamp) -> impl Iterator<Item = TaskId> {
-        self.task_index.deadlines.range(..=(now, TaskId::LAST)).map(|(_, id)| *id)
-    }
-
-    /// Returns whether a sweep at the time `now` would change anything.
-    pub fn needs_sweep(&self, now: Timestamp) -> bool {
-        self.overdue_tasks(now).chain(self.old_tasks(now)).next().is_some()
-            || !self.old_texts(now, 1).is_empty()
-    }
-
-    /// Forgets tasks that have ended long ago, or that exceed the limit.
-    pub(crate) fn forget_old_tasks(&mut self, now: Timestamp) {
-        for id in self.old_tasks(now).take(SWEEP_MAX).collect::<Vec<_>>() {
-            self.forget_task(id);
-        }
-    }
-
-    fn forget_task(&mut self, id: TaskId) {
-        if let Some(task) = self.tables.tasks.remove(&id) {
-            self.task_index.note(&task, false);
-            self.remove_text(TextKey::Result(id));
-        }
-    }
-
-    /// Erases up to `most` tasks or texts of a fleet without agents. Returns their number.
-    pub(in crate::state) fn erase_tasks_of(
-        &mut self,
-        fleet: &FleetName,
-        most: usize,
-        at: Timestamp,
-    ) -> usize {
-        let tasks = self.tables.tasks.values().filter(|task| task.agent.fleet == *fleet);
-        let tasks: Vec<TaskId> = tasks.take(most).map(|task| task.id).collect();
-        for id in &tasks {
-            for successor in self.successors(*id).map(|it| it.id).collect::<Vec<TaskId>>() {
-                self.abandon_task(successor, TaskReason::PredecessorFailed, at);
-            }
-            self.forget_task(*id);
-        }
-        let texts = self.tables.texts.values().filter(|text| text.fleet == *fleet);
-        let texts: Vec<TextKey> = texts.take(most - tasks.len()).map(|text| text.key).collect();
-        texts.iter().for_each(|key| self.remove_text(*key));
-        tasks.len() + texts.len()
-    }
-
-    /// Fails waiting tasks whose deadlines have passed, and forgets old tasks and texts.
-    pub(crate) fn sweep_tasks(&mut self, now: Timestamp) {
-        for id in self.overdue_tasks(now).take(SWEEP_MAX).collect::<Vec<_>>() {
-            self.abandon_task(id, TaskReason::DeadlinePassed, now);
-        }
-        for key in self.old_texts(now, SWEEP_MAX) {
-            self.remove_text(key);
-        }
-        self.forget_old_tasks(now);
     }
 }

@@ -1,0 +1,184 @@
+//! Simulates queues of tasks with fixed seeds, and proves that the checks can fail.
+#![allow(clippy::unwrap_used, reason = "a test may")]
+
+use std::collections::BTreeSet;
+
+use fleet_core::{
+    Operation, RULES, RestartAgent,
+    model::TaskState,
+    scheduler::tasks::{Availability, find_work, paused_until},
+};
+use fleet_sim::tasks::{Mistake, Work, World, run};
+use fleet_types::{AgentId, TaskId};
+
+/// Simulated seconds of each world.
+const STEPS: u32 = 600;
+const GROUP: &str = "f/m-*";
+
+fn member(number: u32) -> AgentId {
+    format!("f/m-{number}").parse().unwrap()
+}
+
+fn submit(world: &mut World, to: &str, count: usize, work: Work) -> Vec<TaskId> {
+    (0..count).map(|_| world.submit(to, work, |_| ()).unwrap()).collect()
+}
+
+/// Runs until the tasks have ended in this state, and returns the seconds that have passed.
+#[track_caller]
+fn finish(world: &mut World, ids: &[TaskId], state: TaskState) -> u64 {
+    let began = world.now;
+    while ids.iter().flat_map(|id| world.state.tasks_named(*id)).any(|task| task.is_open()) {
+        world.step().unwrap();
+    }
+    for task in ids.iter().flat_map(|id| world.state.tasks_named(*id)) {
+        assert_eq!(task.state, state, "{task:?}");
+    }
+    (world.now.0 - began.0) / 1_000
+}
+
+#[test]
+fn queues_keep_their_promises() {
+    let worlds = std::env::var("TASK_SEEDS").map_or(20, |count| count.parse().unwrap());
+    let outcome = |seed| run(seed, STEPS, None).unwrap_or_else(|it| panic!("seed {seed}: {it:?}"));
+    let succeeded: usize = (0..worlds).map(outcome).sum();
+    assert!(succeeded as u64 > 10 * worlds, "only {succeeded} tasks have succeeded");
+}
+
+#[test]
+fn every_mistake_about_tasks_is_caught() {
+    for (mistake, promise) in [
+        (Mistake::SilenceProvesTheEnd, "no two attempts at once"),
+        (Mistake::FixesTheMember, "no idle member beside waiting work"),
+        (Mistake::NeverGivesUp, "every task ends"),
+        (Mistake::IgnoresSessions, "a session keeps its order"),
+    ] {
+        let mut broken = (0..100).filter_map(|seed| run(seed, STEPS, Some(mistake)).err());
+        assert!(broken.any(|it| it.promise == promise), "{mistake:?} was not caught");
+    }
+}
+
+#[test]
+fn a_broken_member_costs_no_task() {
+    for (count, seconds) in [(20, 1), (20, 60), (4, 600), (1, 1)] {
+        let mut world = World::new(4);
+        world.broken.insert(member(0));
+        let tasks = submit(&mut world, GROUP, count, Work::Takes(seconds));
+        finish(&mut world, &tasks, TaskState::Succeeded);
+    }
+}
+
+#[test]
+fn thirty_tasks_outlast_an_outage_of_five_minutes() {
+    let outlast = |mut world: World, tasks: &[TaskId]| {
+        world.outage_ends = world.now.plus_ms(300_000);
+        let seconds = finish(&mut world, tasks, TaskState::Succeeded);
+        assert!(seconds <= 365, "{seconds} s");
+    };
+    for (members, to) in [(1, "f/m-0"), (4, GROUP), (10, GROUP), (40, GROUP)] {
+        let mut world = World::new(members);
+        let tasks = submit(&mut world, to, 30, Work::Takes(1));
+        outlast(world, &tasks);
+    }
+    let mut world = World::new(1);
+    let in_session = |_| world.submit("f/m-0", Work::Takes(1), |it| it.terms.session = "s".into());
+    let tasks: Vec<TaskId> = (0..30).map(in_session).map(Result::unwrap).collect();
+    outlast(world, &tasks);
+
+    let mut world = World::new(30);
+    let batch =
+        world.submit(GROUP, Work::Takes(1), |it| (it.terms.at_once, it.terms.group) = (10, None));
+    outlast(world, &[batch.unwrap()]);
+}
+
+#[test]
+fn bad_tasks_fail_soon_and_let_good_tasks_pass() {
+    for (members, bad, good, good_max, bad_max) in [
+        (1, 1, 0, 0, 12),
+        (1, 5, 0, 0, 90),
+        (4, 5, 0, 0, 30),
+        (1, 5, 30, 50, 60),
+        (4, 5, 60, 25, 40),
+    ] {
+        let mut world = World::new(members);
+        let bad = submit(&mut world, GROUP, bad, Work::Poison);
+        let good = submit(&mut world, GROUP, good, Work::Takes(1));
+        let for_good = finish(&mut world, &good, TaskState::Succeeded);
+        let for_bad = for_good + finish(&mut world, &bad, TaskState::Failed);
+        assert!(for_good <= good_max && for_bad <= bad_max, "{members}: {for_good}, {for_bad} s");
+    }
+}
+
+#[test]
+fn a_restart_ends_a_pause() {
+    let mut world = World::new(1);
+    submit(&mut world, "f/m-0", 30, Work::Poison);
+    (0..40).for_each(|_| world.step().unwrap());
+    let pause = |it: &World| paused_until(&it.state, it.state.agent(&member(0)).unwrap(), it.now);
+    assert!(pause(&world).is_some());
+    world.propose(Operation::RestartAgent(RestartAgent { agent: member(0) })).unwrap();
+    assert_eq!(pause(&world), None);
+}
+
+#[test]
+fn a_mended_member_of_a_quiet_group_recovers() {
+    let mut world = World::new(2);
+    world.broken.insert(member(1));
+    let tasks = submit(&mut world, GROUP, 5, Work::Takes(5));
+    finish(&mut world, &tasks, TaskState::Succeeded);
+    world.broken.clear();
+    world.now = world.now.plus_ms(300_000);
+    let failing = |it: &World| it.state.failing(it.state.agent(&member(1)).unwrap(), it.now);
+    assert!(failing(&world).is_some());
+    let tasks = submit(&mut world, GROUP, 1, Work::Takes(1));
+    finish(&mut world, &tasks, TaskState::Succeeded);
+    assert_eq!(failing(&world), None);
+}
+
+#[test]
+fn mixed_tasks_take_as_long_as_in_the_best_order_of_arrival() {
+    let mut world = World::new(10);
+    let mut ends = [0; 10];
+    let mut tasks = Vec::new();
+    for number in 0..200 {
+        let seconds = if number % 10 == 0 { 60 } else { 1 + number % 7 };
+        *ends.iter_mut().min().unwrap() += seconds;
+        tasks.extend(submit(&mut world, GROUP, 1, Work::Takes(seconds)));
+    }
+    assert_eq!(finish(&mut world, &tasks, TaskState::Succeeded), 1 + ends.iter().max().unwrap());
+}
+
+#[test]
+fn the_last_member_that_would_wait_for_its_own_group_is_refused() {
+    let mut world = World::new(3);
+    submit(&mut world, GROUP, 3, Work::Takes(60));
+    world.step().unwrap();
+    let mut ask = |from| world.submit(GROUP, Work::Takes(1), |it| it.caller = Some(member(from)));
+    ask(0).unwrap();
+    ask(1).unwrap();
+    assert_eq!(ask(2).unwrap_err().reason(), "DELEGATION_CYCLE");
+}
+
+#[test]
+fn a_decision_skips_the_tasks_that_are_starting() {
+    let mut world = World::new(2);
+    let tasks = submit(&mut world, GROUP, 2, Work::Takes(1));
+    let starting = BTreeSet::from([tasks[0]]);
+    let work = find_work(&world.state, RULES, world.now, starting, |_| Availability::Free(1));
+    assert_eq!(work.iter().map(|(_, start)| start.task).collect::<Vec<_>>(), [tasks[1]]);
+}
+
+#[test]
+fn the_patience_grows_with_the_queue() {
+    for (count, session, minutes) in [(5, "", 0..2), (30, "s", 8..11), (30, "", 300..360)] {
+        let mut world = World::new(1);
+        let began = world.now;
+        for _ in 0..count {
+            world.submit("f/m-0", Work::Poison, |it| it.terms.session = session.into()).unwrap();
+        }
+        while world.state.count_all_open_tasks() == count {
+            world.step().unwrap();
+        }
+        let passed = (world.now.0 - began.0) / 60_000;
+        assert!(minutes.contains(&passed), "{count} tasks: {passed} minutes");
+    }
+}
