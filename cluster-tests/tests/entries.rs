@@ -190,6 +190,40 @@ fn a_chat_gets_the_output_and_the_failure_of_a_real_program() {
     assert_has(&failed, "x-should-retry: false");
     cluster.ok(&["agent", "stop", "shop/web"]);
     assert_has(&chat("hello", false), "AGENT_STOPPED");
+    use_a_shell_with_curl(&cluster, token.trim());
+}
+
+/// Checks a stream, the repeat of a chat, and the bytes and the log of a task.
+fn use_a_shell_with_curl(cluster: &Cluster, token: &str) {
+    apply(cluster, &json!({"dev": {"agents": {"sh": agent(&["/bin/sh"])}}}));
+    let script = r#"set -eux
+        call() {
+          path=$1; shift
+          curl -sSN --noproxy '*' --max-time 60 --cacert certificate.pem \
+            -H "Authorization: Bearer $TOKEN" "https://10.87.0.1:8443/v1/$path" "$@"
+        }
+        say() { echo '{"model": "dev/sh", "stream": true, "input": "'"$1"'"}'; }
+        turn="echo >>$PWD/turns; echo early; until [ -e $PWD/go ]; do sleep 0.1; done; echo late"
+        for _ in 1 2; do
+          call responses -H 'Idempotency-Key: k' -d "$(say "$turn")" |
+            { grep -m 1 early; touch go; grep completed; }
+        done
+        [ "$(wc -l <turns)" = 1 ]
+
+        head -c 1500000 /dev/urandom >data
+        task='task={"agent": "dev/sh",
+          "text": "cd $FLEET_TASK_DIR; echo copying >&2; cp in/data out; cat in/data"}'
+        id=$(call tasks --form-string "$task" -F file=@data | grep -o 'dev/[0-9a-f]\{16\}')
+        call "tasks/$id/result?wait=50" | cmp - data
+        call "tasks/$id/files/data" | cmp - data
+        call "tasks/$id" | grep -c '"result_cut":true'
+        call "tasks/$id/log" | grep -ac copying
+        truncate -s 200M huge
+        call tasks --form-string "$task" -F file=@huge | grep TASK_FILES_TOO_LARGE"#;
+    let mut shell = cluster.command_at_switch("sh");
+    shell.args(["-c", &format!("cd {:?}; {script}", cluster.shared())]).env("TOKEN", token);
+    let output = shell.output().unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
 }
 
 #[test]

@@ -1,6 +1,10 @@
 //! Starts one node, and connects tests to its listeners.
 
-use std::{fs, path::Path, sync::Arc};
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    sync::Arc,
+};
 
 use fleet_client::{GrantToken, Identity, Link, connect_any_member, connect_node, with_token};
 use fleet_control::{
@@ -27,6 +31,8 @@ pub struct Node {
     pub id: NodeId,
     /// Calls the public listener, which serves webhooks and the HTTP API.
     pub public: Client,
+    /// File with the certificate of that listener, for clients in other processes.
+    pub public_certificate: PathBuf,
     pub(crate) daemon: Embedded,
     pub(crate) ports: Ports,
     /// The node's certificate and key.
@@ -58,6 +64,7 @@ impl Node {
         configure: fn(&mut Config),
     ) -> Self {
         let (webhooks, public) = public_listener(data.path(), &ports);
+        let public_certificate: PathBuf = webhooks.certificate.clone();
         let mut config: Config = Config {
             data_dir: data.path().to_owned(),
             runtime_dirs: Vec::new(),
@@ -70,16 +77,30 @@ impl Node {
         configure(&mut config);
         let me: NodeFile = data.load().expect("a node");
         let identity: Identity = data.identity(&me.cluster).expect("the node's keys");
-        let host: ScriptedHost = ScriptedHost::new(me, Client::plain(ports.models()), world);
+        let host: ScriptedHost =
+            ScriptedHost::new(me, Client::plain(ports.models()), world, data.path());
         let daemon: Embedded =
             Box::pin(Embedded::start(config, host.services())).await.expect("a daemon");
         tokio::spawn(host.clone().hold_lease(identity.clone()));
-        Self { id: host.me.node, public, daemon, ports, identity, host }
+        Self { id: host.me.node, public, public_certificate, daemon, ports, identity, host }
     }
 
     /// Returns the node's name in the API.
     pub fn name(&self) -> String {
         format!("nodes/{}", self.id)
+    }
+
+    /// Returns the HOME of an agent on this node, which has only the files of tasks.
+    pub fn home(&self, agent: &str) -> std::path::PathBuf {
+        self.host.files.home(&agent.parse().expect("FLEET/NAME"))
+    }
+
+    /// Returns the client that the command line would use with a token.
+    pub fn client(&self, token: &str) -> fleet_client::Client {
+        let token: GrantToken = token.parse().expect("a token");
+        fleet_client::Relay::new(&self.identity, &self.host.me.members)
+            .expect("addresses")
+            .client(fleet_client::Sender::Grant(&token), std::time::Duration::from_secs(30))
     }
 
     /// Connects to the API without a credential.

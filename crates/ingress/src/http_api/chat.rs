@@ -1,122 +1,158 @@
-//! Offers agents as models, and sends a chat's message to the right agent.
-//!
-//! A session stays with one member of a group, even while that member is away, because no other
-//! member has its memory. The choice depends only on names, so all nodes make the same choice.
+//! Answers a request for a chat completion or a response, whole or as a stream of events.
 
-use fleet_client::{Client, sessions::claim_to_session};
-use fleet_mcp::tasks::{self, parse_group};
-use fleet_proto::{
-    resource::{lengthened, shortened},
-    v1::Recipient,
-};
-use fleet_types::Group;
+use std::time::Duration;
+
+use futures::{StreamExt, stream};
 use http::{StatusCode, request::Parts};
 use hyper::body::Bytes;
-use rand::seq::IteratorRandom;
-use serde_json::{Value, json};
-use tokio::time::Instant;
+use serde_json::Value;
+use tokio::{
+    task::spawn_blocking,
+    time::{Instant, timeout, timeout_at},
+};
 
-use super::{Answer, delivery::deliver, header, json_response, prompt::Prompt, refusal::Refusal};
+use super::{
+    Answer, HttpApi,
+    body::{Arriving, CHAT_BYTES_MAX, PLAIN_BYTES_MAX},
+    chains::{Chain, Claim},
+    completion::Completion,
+    header, json_response,
+    prompt::{Api, Envelope, Prompt},
+    refusal::Refusal,
+    repeats::{Fingerprint, Ticket, repeats_blindly},
+    responses::ResponseWriter,
+    senders::Admitted,
+    stream_response,
+    turn::{Origin, Reply, Step, Turn},
+};
 
-fn as_model(name: &str, description: &str) -> Value {
-    let fleet = name.split('/').next();
-    json!({
-        "id": name,
-        "object": "model",
-        "created": 0,
-        "owned_by": fleet,
-        "description": description,
-    })
+/// Longest time for a request without a stream. The clients of OpenAI give up after ten minutes.
+const WHOLE_MAX: Duration = Duration::from_secs(570);
+/// Longest silence within a stream, after which a comment keeps proxies from closing it.
+const SILENCE_MAX: Duration = Duration::from_secs(15);
+/// Most text in one event of a stream, in bytes, because some clients limit the length of a line.
+const DELTA_BYTES_MAX: usize = 8 << 10;
+
+/// Writes a reply in the form of one API. All methods but `whole` return events of a stream.
+pub(super) trait Writer: Send {
+    fn whole(&mut self, reply: &Reply) -> Value;
+    fn opening(&mut self) -> String;
+    fn delta(&mut self, text: &str) -> String;
+    fn closing(&mut self, reply: &Reply) -> String;
+    fn failure(&mut self, refusal: &Refusal) -> String;
 }
 
-pub(super) async fn models(client: &Client) -> Answer {
-    let agents = tasks::recipients(client, None, usize::MAX).await?;
-    let data: Vec<Value> =
-        agents.iter().map(|it| as_model(&shortened(&it.name), &it.description)).collect();
-    Ok(json_response(StatusCode::OK, &json!({"object": "list", "data": data})))
+/// A turn on its way to one client.
+struct Output {
+    turn: Turn,
+    writer: Box<dyn Writer>,
 }
 
-pub(super) async fn model(client: &Client, path: &[&str]) -> Answer {
-    // Names have no capital letters, and no other characters that a client would encode.
-    let name = path.join("/").to_lowercase().replace("%2f", "/").replace("%2a", "*");
-    let group = parse_group("model", &name)?;
-    let members = members(client, &group).await?;
-    let description = members.first().map_or("", |it| &it.description);
-    Ok(json_response(StatusCode::OK, &as_model(&name, description)))
-}
-
-/// Returns the members of a group, of which there is at least one.
-async fn members(client: &Client, group: &Group) -> Result<Vec<Recipient>, Refusal> {
-    let members = tasks::recipients(client, Some(group), usize::MAX).await?;
-    if members.is_empty() {
-        let why =
-            format!("model: no agent {group} takes messages; GET /v1/models lists the agents");
-        return Err(Refusal::new(StatusCode::NOT_FOUND, "AGENT_NOT_FOUND", why));
+impl Output {
+    async fn into_whole(mut self, agent: &str, arrived: Instant) -> Answer {
+        let Ok(reply) = timeout_at(arrived + WHOLE_MAX, self.turn.reply()).await else {
+            let why: String = format!(
+                "agent {agent} has not replied within {} s, and works on: use `stream` or \
+                 /v1/tasks for long work",
+                WHOLE_MAX.as_secs()
+            );
+            return Err(Refusal::new(StatusCode::GATEWAY_TIMEOUT, "DEADLINE_EXCEEDED", why));
+        };
+        Ok(json_response(StatusCode::OK, &self.writer.whole(&reply?)))
     }
-    Ok(members)
-}
 
-/// Returns the member that has a session, or without a session any ready member.
-fn choose<'a>(members: &'a [Recipient], session: Option<&str>) -> Option<&'a Recipient> {
-    match session {
-        Some(session) => {
-            let own_name = |member: &'a Recipient| member.name.rsplit('/').next().unwrap_or("");
-            members.iter().max_by_key(|it| claim_to_session(own_name(it), session))
+    fn deltas(&mut self, mut text: &str) -> String {
+        let mut events: String = String::new();
+        while !text.is_empty() {
+            let end: usize = text.floor_char_boundary(DELTA_BYTES_MAX);
+            events += &self.writer.delta(&text[..end]);
+            text = &text[end..];
         }
-        None => {
-            let is_any_ready = members.iter().any(|it| it.ready);
-            members.iter().filter(|it| it.ready || !is_any_ready).choose(&mut rand::rng())
-        }
-    }
-}
-
-/// Returns the resource name of the agent that gets a message.
-pub(super) async fn addressee(client: &Client, prompt: &Prompt) -> Result<String, Refusal> {
-    if prompt.to.single().is_some() {
-        return Ok(lengthened("agents", &prompt.to.to_string()));
-    }
-    let members = members(client, &prompt.to).await?;
-    Ok(choose(&members, prompt.session.as_deref()).map(|it| it.name.clone()).unwrap_or_default())
-}
-
-pub(super) async fn complete(client: &Client, head: &Parts, body: Bytes) -> Answer {
-    let began = Instant::now();
-    let prompt = Prompt::read(&body, header(head, "fleet-session")?)?;
-    drop(body);
-    let is_streamed: bool = prompt.is_streamed;
-    let turn = deliver(client, prompt).await?;
-    if is_streamed { turn.into_stream() } else { turn.into_whole(began).await }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_chat_and_a_task_of_one_session_reach_the_same_member() {
-        let names = (1..=9).map(|number| format!("web-{number}"));
-        let recipient =
-            |name| Recipient { name: format!("fleets/f/agents/{name}"), ..Recipient::default() };
-        let members: Vec<Recipient> = names.clone().map(recipient).collect();
-        for session in ["chat.ada", "chat.order-17", "chat.main"] {
-            let mut of_task = names.clone().map(|name| name.parse().unwrap()).collect();
-            fleet_client::sessions::keep_session(session, &mut of_task);
-            assert_eq!(choose(&members, Some(session)), Some(&recipient(of_task[0].to_string())));
-        }
+        events
     }
 
-    #[test]
-    fn a_new_member_takes_only_its_share_of_the_sessions() {
-        let member = |number| Recipient { name: format!("web-{number}"), ..Recipient::default() };
-        let members: Vec<Recipient> = (1..=21).map(member).collect();
-        let mut moved = 0;
-        for session in (0..420).map(|number| format!("chat.{number}")) {
-            let after = choose(&members, Some(&session));
-            if choose(&members[..20], Some(&session)) != after {
-                assert_eq!(after, members.last());
-                moved += 1;
+    /// Returns the next events of the stream, and the output unless they are the last.
+    async fn events(mut self) -> (String, Option<Self>) {
+        match timeout(SILENCE_MAX, self.turn.next()).await {
+            Err(_) => (": working\n\n".into(), Some(self)),
+            Ok(Step::Delta(text)) => (self.deltas(&text), Some(self)),
+            Ok(Step::End(Ok(reply))) => {
+                let rest: String = self.turn.rest(&reply);
+                (self.deltas(&rest) + &self.writer.closing(&reply), None)
             }
+            Ok(Step::End(Err(refusal))) => (self.writer.failure(&refusal), None),
         }
-        assert!((8..=35).contains(&moved), "{moved}");
+    }
+
+    fn into_stream(mut self) -> Answer {
+        let opening: String = self.writer.opening();
+        let rest = stream::unfold(Some(self), |output| async { Some(output?.events().await) });
+        let events = stream::iter([opening]).chain(rest).map(|text| Ok(Bytes::from(text)));
+        Ok(stream_response("text/event-stream", events))
+    }
+}
+
+/// Parses a request. A large body gets its own thread, so that other requests need not wait.
+async fn parse(
+    head: Parts,
+    body: Bytes,
+    envelope: Envelope,
+) -> Result<(Prompt, Fingerprint), Refusal> {
+    let arrived: Instant = Instant::now();
+    let is_large: bool = body.len() > PLAIN_BYTES_MAX;
+    let work = move || -> Result<(Prompt, Fingerprint), Refusal> {
+        Ok((Prompt::read(&body, &envelope)?, Fingerprint::of(&head, &body, arrived)?))
+    };
+    if !is_large {
+        return work();
+    }
+    spawn_blocking(work).await.map_err(|_| Refusal::unavailable("this node is stopping"))?
+}
+
+impl HttpApi {
+    pub(super) async fn chat(
+        &self,
+        sender: &Admitted,
+        head: &Parts,
+        body: &mut Arriving,
+        api: Api,
+        ignores_user: bool,
+    ) -> Answer {
+        let session: Option<String> = header(head, "fleet-session")?.map(str::to_owned);
+        let body: Bytes = body.whole(CHAT_BYTES_MAX, &sender.place).await?;
+        let arrived: Instant = Instant::now();
+        let (mut prompt, fingerprint): (Prompt, Fingerprint) =
+            parse(head.clone(), body, Envelope { api, session, ignores_user }).await?;
+        let chain: Chain = Chain::resolve(&sender.client, &mut prompt).await?;
+        let previous: Option<String> = prompt.previous_response_id.take();
+        let claim: Option<Result<Claim, Refusal>> = previous
+            .as_ref()
+            .filter(|_| matches!(chain, Chain::Known(_)))
+            .map(|id| self.continued.claim(id));
+        let Prompt { is_streamed, wants_usage_chunk, .. } = prompt;
+        let (mut turn, ticket): (Turn, Ticket) =
+            self.repeats.join_or_begin(fingerprint, |id| match &claim {
+                Some(Err(refusal)) => Err(refusal.clone()),
+                _ => Ok(Turn::begin(sender, prompt, id)),
+            })?;
+        // A repeat needs no claim while its first attempt has the claim.
+        let claim: Option<Claim> = claim.and_then(Result::ok);
+        let answering = async move {
+            let origin: Origin = turn.origin().await?;
+            let agent: String = origin.agent.clone();
+            let writer: Box<dyn Writer> = match api {
+                Api::Chat => Box::new(Completion { origin, wants_usage_chunk }),
+                Api::Responses => Box::new(ResponseWriter::new(origin, &chain, previous, claim)),
+            };
+            let output: Output = Output { turn, writer };
+            if is_streamed {
+                output.into_stream()
+            } else {
+                output.into_whole(&agent, arrived).await
+            }
+        };
+        let answer: Answer = answering.await;
+        ticket.answered();
+        answer.map_err(|it| if repeats_blindly(head) { it.with_final_status() } else { it })
     }
 }

@@ -14,13 +14,17 @@ use fleet_proto::{
         send_message_response::Part,
     },
 };
-use fleet_types::limits;
+use fleet_types::{SessionName, limits};
 use futures::{StreamExt, stream, stream::BoxStream};
 use http::StatusCode;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::{Code, Status, Streaming};
 
-use super::{chat::addressee, completion::Turn, prompt::Prompt, refusal::Refusal};
+use super::{
+    members::addressee,
+    prompt::{Prompt, Session},
+    refusal::Refusal,
+};
 
 /// Longest time for which a request waits for an agent that is away.
 const AWAY_MAX: Duration = Duration::from_secs(60);
@@ -36,14 +40,14 @@ const REPEATS_FOR_NODES: u32 = 3;
 /// but the message itself may also crash the agent.
 const REPEATS_FOR_PROCESS: u32 = 1;
 
-type Answers = BoxStream<'static, Result<SendMessageResponse, Status>>;
+pub(super) type Answers = BoxStream<'static, Result<SendMessageResponse, Status>>;
 
 /// A message on its way to a reply.
-struct Delivery {
+pub(super) struct Delivery {
     client: Client,
     prompt: Prompt,
     request: SendMessageRequest,
-    may_have_arrived: bool,
+    pub(super) may_have_arrived: bool,
     /// True once the client has got text of the reply.
     has_streamed: bool,
     repeats_left_for_nodes: u32,
@@ -59,17 +63,27 @@ enum Failed {
 }
 
 impl Delivery {
-    async fn new(client: &Client, mut prompt: Prompt) -> Result<Self, Refusal> {
-        let request: SendMessageRequest = SendMessageRequest {
-            name: addressee(client, &prompt).await?,
-            text: std::mem::take(&mut prompt.text),
+    pub(super) async fn new(
+        client: &Client,
+        mut prompt: Prompt,
+        id: &str,
+    ) -> Result<Self, Refusal> {
+        let session: SessionName = match &prompt.session {
             // A request with its own history must not see the conversation of another request.
-            session: prompt.session.clone().unwrap_or_else(|| format!("once.{}", request_id())),
-            to: String::new(),
+            Session::Once => SessionName::of_single_chat(id),
+            Session::NewChain => SessionName::of_responses(id),
+            Session::Named(name) => name.clone(),
+        };
+        let mut request: SendMessageRequest = SendMessageRequest {
+            name: addressee(client, &prompt, id).await?,
+            text: std::mem::take(&mut prompt.text),
+            session: session.into(),
             // The users of a client must give the agent no commands, whichever role the grant has.
             no_commands: true,
-            request_id: request_id(),
+            request_id: id.into(),
+            ..Default::default()
         };
+        request.attach(std::mem::take(&mut prompt.attachments));
         Ok(Self {
             client: client.clone(),
             prompt,
@@ -79,6 +93,11 @@ impl Delivery {
             repeats_left_for_nodes: REPEATS_FOR_NODES,
             repeats_left_for_process: REPEATS_FOR_PROCESS,
         })
+    }
+
+    /// Returns the name of the agent, as `fleet/agent`.
+    pub(super) fn agent(&self) -> String {
+        shortened(&self.request.name)
     }
 
     /// Sends the message through the first voter that answers.
@@ -109,7 +128,7 @@ impl Delivery {
     }
 
     /// Sends the message until the agent takes the message or has been away for too long.
-    async fn send(&mut self) -> Result<Answers, Refusal> {
+    pub(super) async fn send(&mut self) -> Result<Answers, Refusal> {
         let mut end: Instant = Instant::now() + AWAY_MAX;
         loop {
             match self.attempt().await {
@@ -130,9 +149,10 @@ impl Delivery {
                 }
             }
             sleep(PAUSE).await;
-            if self.prompt.session.is_none()
+            if !matches!(self.prompt.session, Session::Named(_))
                 && !self.may_have_arrived
-                && let Ok(name) = addressee(&self.client, &self.prompt).await
+                && let Ok(name) =
+                    addressee(&self.client, &self.prompt, &self.request.request_id).await
             {
                 self.request.name = name;
             }
@@ -164,14 +184,17 @@ impl Delivery {
     }
 
     /// Returns the next part of the reply. Replaces `answers` when the message is repeated.
-    async fn next(&mut self, answers: &mut Answers) -> Result<Part, Refusal> {
+    pub(super) async fn next(
+        &mut self,
+        answers: &mut Answers,
+    ) -> Result<SendMessageResponse, Refusal> {
         loop {
             match answers.next().await {
                 Some(Ok(answer)) => {
-                    let part: Part = answer.part.unwrap_or(Part::Delta(String::new()));
-                    let has_text: bool = matches!(&part, Part::Delta(text) if !text.is_empty());
-                    self.has_streamed |= self.prompt.is_streamed && has_text;
-                    return Ok(part);
+                    let has_text: bool =
+                        matches!(&answer.part, Some(Part::Delta(text)) if !text.is_empty());
+                    self.has_streamed |= self.prompt.shows_deltas() && has_text;
+                    return Ok(answer);
                 }
                 Some(Err(error)) => self.allow_repeat(error)?,
                 None => self.allow_repeat(Status::unavailable("the reply has no end"))?,
@@ -182,23 +205,13 @@ impl Delivery {
     }
 }
 
-/// Delivers a message, and returns once the agent works on the message.
-pub(super) async fn deliver(client: &Client, prompt: Prompt) -> Result<Turn, Refusal> {
-    let mut delivery: Delivery = Delivery::new(client, prompt).await?;
-    let answers: Answers = delivery.send().await?;
-    let agent: String = shortened(&delivery.request.name);
-    let parts = stream::unfold((delivery, answers), |(mut delivery, mut answers)| async move {
-        Some((delivery.next(&mut answers).await, (delivery, answers)))
-    });
-    Ok(Turn::new(agent, parts.boxed()))
-}
-
 #[cfg(test)]
 mod tests {
     use fleet_client::{Identity, Relay, Sender};
     use futures::FutureExt;
 
     use super::*;
+    use crate::http_api::prompt::{Api, Envelope};
 
     #[tokio::test]
     async fn only_text_that_the_client_has_got_forbids_a_repeat() {
@@ -215,9 +228,11 @@ mod tests {
         {
             let messages = [serde_json::json!({"role": "user", "content": "hi"})];
             let body = serde_json::json!({"model": "f/a", "stream": stream, "messages": messages});
-            let prompt = Prompt::read(body.to_string().as_bytes(), None).unwrap();
-            let mut delivery = Delivery::new(&client, prompt).await.unwrap();
-            let delta = SendMessageResponse { part: Some(Part::Delta(text.into())) };
+            let envelope = Envelope { api: Api::Chat, session: None, ignores_user: false };
+            let prompt = Prompt::read(body.to_string().as_bytes(), &envelope).unwrap();
+            let mut delivery = Delivery::new(&client, prompt, "1").await.unwrap();
+            let delta =
+                SendMessageResponse { part: Some(Part::Delta(text.into())), ..Default::default() };
             let mut answers = stream::iter([Ok(delta), Err(Status::unknown("broken"))]).boxed();
             delivery.next(&mut answers).await.unwrap();
             assert_eq!(delivery.next(&mut answers).now_or_never().is_none(), repeats, "{body}");

@@ -11,46 +11,65 @@
 //! Read this file first, which chooses the route.
 //!
 //! - `senders.rs` finds out who sends a request, and limits the requests of each sender.
-//! - `tasks.rs` answers `/v1/tasks`.
-//! - `chat.rs` answers `/v1/chat/completions` and `/v1/models`. `prompt.rs` reads the request of a
-//!   chat, `delivery.rs` gets the reply, and `completion.rs` writes the answer.
+//! - `body.rs`, `form.rs` and `query.rs` read the parts of a request.
+//! - `tasks.rs` and `task_output.rs` answer `/v1/tasks`.
+//! - `members.rs` answers `/v1/models`, and chooses the member of a group.
+//! - `chat.rs` answers `/v1/chat/completions` and `/v1/responses`, in these steps:
+//!   1. `prompt.rs` and `messages.rs` read the request, and `chains.rs` its `previous_response_id`.
+//!   2. `repeats.rs` looks for the turn of an earlier attempt.
+//!   3. `turn.rs` and `delivery.rs` get the reply.
+//!   4. `completion.rs` or `responses.rs` writes the answer.
 //! - `home.rs` answers `/home/sync`.
 //! - `refusal.rs` turns errors into answers.
 //!
 //! This folder may import `backend`.
 
+mod body;
+mod chains;
 mod chat;
 mod completion;
 mod delivery;
+mod form;
 mod home;
+mod members;
+mod messages;
 mod prompt;
+mod query;
 mod refusal;
+mod repeats;
+mod responses;
 mod senders;
+mod task_output;
 mod tasks;
+mod turn;
 
-use std::time::Duration;
-
+use fleet_client::Client;
 use fleet_mcp::{Audience, Tools};
-use http::{HeaderValue, Request, Response, StatusCode, header::CONTENT_TYPE, request::Parts};
-use http_body_util::{BodyExt, Full, combinators::UnsyncBoxBody};
-use hyper::body::{Bytes, Incoming};
+use futures::{Stream, TryStreamExt};
+use http::{
+    HeaderValue, Request, Response, StatusCode,
+    header::{CACHE_CONTROL, CONTENT_TYPE},
+    request::Parts,
+};
+use http_body_util::{BodyExt, Full, StreamBody, combinators::UnsyncBoxBody};
+use hyper::body::{Bytes, Frame, Incoming};
 use serde_json::Value;
-use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 pub use self::senders::HttpApi;
-use self::{refusal::Refusal, senders::Admitted};
+use self::{
+    body::{Arriving, PLAIN_BYTES_MAX},
+    prompt::Api,
+    refusal::Refusal,
+    senders::Admitted,
+};
 
 type Error = Box<dyn std::error::Error + Send + Sync>;
 type Body = UnsyncBoxBody<Bytes, Error>;
 type Answer = Result<Response<Body>, Refusal>;
 
-/// Largest request, in bytes. JSON can take several bytes for one byte of a prompt.
-const BODY_BYTES_MAX: usize = 1 << 20;
-/// Longest time in which a caller must have sent its body.
-const SENDING_MAX: Duration = Duration::from_secs(30);
-/// Longest time to read the rest of a refused request.
-const DISCARDING_MAX: Duration = Duration::from_secs(2);
+/// Part of the base URL below which `user` names no session. Every client can set its base URL.
+const IGNORE_USER: &str = "ignore-user";
 
 /// Returns whether the entry on loopback leaves a path to [`HttpApi::answer_agent`].
 pub(crate) fn is_for_agents(path: &str) -> bool {
@@ -76,86 +95,102 @@ fn json_response(status: StatusCode, value: &Value) -> Response<Body> {
     response
 }
 
+fn stream_response(
+    content_type: &'static str,
+    blocks: impl Stream<Item = Result<Bytes, Error>> + Send + 'static,
+) -> Response<Body> {
+    let mut response: Response<Body> =
+        Response::new(StreamBody::new(blocks.map_ok(Frame::data)).boxed_unsync());
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
+    response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    response
+}
+
 /// Returns the value of a header; none if the request lacks the header.
 fn header<'a>(head: &'a Parts, name: &str) -> Result<Option<&'a str>, Refusal> {
     let text = head.headers.get(name).map(HeaderValue::to_str).transpose();
     text.map_err(|_| Refusal::invalid(format!("{name}: use only visible characters of ASCII")))
 }
 
-async fn read(body: &mut Incoming) -> Result<Bytes, Refusal> {
-    let whole = async {
-        let mut whole = Vec::new();
-        while let Some(part) = body.frame().await {
-            let part = part.map_err(|_| Refusal::invalid("the request is incomplete"))?;
-            whole.extend_from_slice(part.data_ref().map_or(&[], |data| data));
-            if whole.len() > BODY_BYTES_MAX {
-                let why = format!("a request may have {} MiB: send less", BODY_BYTES_MAX >> 20);
-                return Err(Refusal::new(StatusCode::PAYLOAD_TOO_LARGE, "TOO_LONG", why));
-            }
-        }
-        Ok(whole.into())
-    };
-    timeout(SENDING_MAX, whole).await.unwrap_or_else(|_| {
-        let why = format!("the request has not arrived within {} s", SENDING_MAX.as_secs());
-        Err(Refusal::new(StatusCode::REQUEST_TIMEOUT, "TOO_SLOW", why))
-    })
+fn no_route(head: &Parts, advice: &str) -> Answer {
+    let why: String =
+        format!("there is no {:.20} {:.80}: use {advice}", head.method.as_str(), head.uri.path());
+    Err(Refusal::new(StatusCode::NOT_FOUND, "ROUTE_NOT_FOUND", why))
 }
 
-async fn route(sender: &Admitted, head: Parts, body: Bytes) -> Answer {
-    let client = &sender.client;
-    let path = head.uri.path().to_owned();
-    let parts: Vec<&str> = path.trim_matches('/').split('/').collect();
-    let is_grant = sender.audience != Audience::Agent;
-    match (head.method.as_str(), &parts[..]) {
-        (_, ["mcp"]) => {
-            let service = Tools::new(client.clone(), sender.audience).into_http();
-            let response = service.handle(Request::from_parts(head, Full::new(body))).await;
-            Ok(response.map(|body| body.map_err(|never| match never {}).boxed_unsync()))
-        }
-        ("POST", ["v1", "tasks"]) => tasks::submit(sender, &head, body).await,
-        ("GET", ["v1", "tasks", fleet, id]) => tasks::get(client, &head, fleet, id).await,
-        ("POST", ["v1", "tasks", fleet, id, "cancel"]) => tasks::cancel(client, fleet, id).await,
-        ("GET", ["v1", "models"]) if is_grant => chat::models(client).await,
-        ("GET", ["v1", "models", name @ ..]) if is_grant => chat::model(client, name).await,
-        ("POST", ["v1", "chat", "completions"]) if is_grant => {
-            chat::complete(client, &head, body).await
-        }
-        (method, _) => {
-            let chat = if is_grant { "POST /v1/chat/completions, GET /v1/models, " } else { "" };
-            let why = format!(
-                "there is no {method:.20} {path:.80}: use {chat}POST /v1/tasks, \
-                 GET /v1/tasks/FLEET/ID, POST /v1/tasks/FLEET/ID/cancel or POST /mcp"
-            );
-            Err(Refusal::new(StatusCode::NOT_FOUND, "ROUTE_NOT_FOUND", why))
-        }
+/// Answers a request about the task `id`. `rest` is the path that follows the id.
+async fn route_task(client: &Client, head: &Parts, id: &str, rest: &[&str]) -> Answer {
+    match (head.method.as_str(), rest) {
+        ("GET", []) => tasks::get(client, head, id).await,
+        ("POST", ["cancel"]) => tasks::cancel(client, id).await,
+        ("GET", ["result"]) => task_output::result(client, head, id).await,
+        ("GET", ["files"]) => task_output::files(client, head, id).await,
+        ("GET", ["files", path @ ..]) => task_output::file(client, head, id, path).await,
+        ("GET", ["log"]) => task_output::log(client, head, id).await,
+        _ => no_route(head, "GET for the task, its /result, /files or /log, or POST for /cancel"),
     }
 }
 
-async fn answer(
-    sender: Result<Admitted, Refusal>,
-    head: Parts,
-    mut body: Incoming,
-) -> Response<Body> {
-    let whole = async { Ok::<_, Refusal>((sender?, read(&mut body).await?)) };
-    let (sender, bytes) = match whole.await {
-        Ok(whole) => whole,
-        Err(refusal) => {
-            // A client that is still sending would see a broken connection, and not the refusal.
-            let discarding = async { while let Some(Ok(_)) = body.frame().await {} };
-            let _ = timeout(DISCARDING_MAX, discarding).await;
-            return refusal.into_response();
-        }
-    };
-    let response = Box::pin(route(&sender, head, bytes)).await;
-    let place = sender.place;
-    let hold = move |frame| {
-        let _held_by_the_body = &place;
-        frame
-    };
-    response.unwrap_or_else(Refusal::into_response).map(|body| body.map_frame(hold).boxed_unsync())
-}
-
 impl HttpApi {
+    async fn route(&self, sender: &Admitted, mut head: Parts, body: &mut Arriving) -> Answer {
+        let client = &sender.client;
+        let path = head.uri.path().to_owned();
+        let mut parts: Vec<&str> = path.trim_matches('/').split('/').collect();
+        let ignores_user: bool = parts.starts_with(&["v1", IGNORE_USER]);
+        if ignores_user {
+            parts.remove(1);
+        }
+        match (head.method.as_str(), &parts[..]) {
+            (_, ["mcp"]) => {
+                let body: Bytes = body.whole(PLAIN_BYTES_MAX, &sender.place).await?;
+                fleet_mcp::widen_accept(&mut head.headers);
+                let service = Tools::new(client.clone(), sender.audience).into_http();
+                let response = service.handle(Request::from_parts(head, Full::new(body))).await;
+                Ok(response.map(|body| body.map_err(|never| match never {}).boxed_unsync()))
+            }
+            ("POST", ["v1", "tasks"]) => Box::pin(tasks::submit(sender, &head, body)).await,
+            ("GET", ["v1", "tasks"]) => tasks::list(client, &head).await,
+            (_, ["v1", "tasks", fleet, id, rest @ ..]) => {
+                Box::pin(route_task(client, &head, &format!("{fleet}/{id}"), rest)).await
+            }
+            _ if sender.audience == Audience::Agent => {
+                no_route(&head, "POST /v1/tasks, GET /v1/tasks/FLEET/ID or POST /mcp")
+            }
+            ("GET", ["v1", "models"]) => members::models(client).await,
+            ("GET", ["v1", "models", name @ ..]) => members::model(client, name).await,
+            ("POST", ["v1", "chat", "completions"]) => {
+                self.chat(sender, &head, body, Api::Chat, ignores_user).await
+            }
+            ("POST", ["v1", "responses"]) => {
+                self.chat(sender, &head, body, Api::Responses, ignores_user).await
+            }
+            _ => no_route(
+                &head,
+                "POST /v1/chat/completions, POST /v1/responses, GET /v1/models, POST /v1/tasks, \
+                 GET /v1/tasks/FLEET/ID or POST /mcp",
+            ),
+        }
+    }
+
+    async fn answer(
+        &self,
+        sender: Result<Admitted, Refusal>,
+        head: Parts,
+        body: Incoming,
+    ) -> Response<Body> {
+        let mut body: Arriving = Arriving::new(body);
+        let answer: Answer = match &sender {
+            Ok(sender) => Box::pin(self.route(sender, head, &mut body)).await,
+            Err(refusal) => Err(refusal.clone()),
+        };
+        body.discard().await;
+        let hold = move |frame| {
+            let _held_by_the_body = &sender;
+            frame
+        };
+        answer.unwrap_or_else(Refusal::into_response).map(|it| it.map_frame(hold).boxed_unsync())
+    }
+
     /// Answers a request on loopback. `close` ends the connection that carries the request.
     pub(crate) async fn answer_agent(
         &self,
@@ -165,14 +200,14 @@ impl HttpApi {
         let (head, body) = request.into_parts();
         let holder = match self.holder(&head) {
             Ok(holder) => holder,
-            Err(refusal) => return answer(Err(refusal), head, body).await,
+            Err(refusal) => return self.answer(Err(refusal), head, body).await,
         };
         if head.uri.path() == home::PATH {
             return self.sync_home(&head, holder).await.unwrap_or_else(Refusal::into_response);
         }
         let sender = self.admit_agent(&holder.id);
         tokio::select! {
-            response = answer(sender, head, body) => response,
+            response = self.answer(sender, head, body) => response,
             () = holder.lease_ended => {
                 close.cancel();
                 Refusal::unavailable("the lease of the agent has ended").into_response()
@@ -191,6 +226,6 @@ impl HttpApi {
         if sender.is_ok() {
             on_admitted();
         }
-        answer(sender, head, body).await
+        self.answer(sender, head, body).await
     }
 }

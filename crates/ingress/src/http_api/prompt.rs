@@ -1,34 +1,65 @@
-//! Reads a request for a chat completion, and makes one message for an agent of it.
+//! Reads a request for a chat completion or a response, and makes one message for an agent of it.
 
 use fleet_mcp::tasks::parse_group;
-use fleet_types::Group;
+use fleet_proto::v1::Attachment;
+use fleet_types::{Group, SessionName, limits::MESSAGE_TEXT_BYTES_MAX};
 use serde::Deserialize;
-use serde_json::Value;
+use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
-use super::refusal::Refusal;
+use super::{body::too_large, messages, refusal::Refusal};
 
-/// Longest name of a session that reaches the agent as it is.
-const PLAIN_SESSION_BYTES_MAX: usize = 48;
+/// Most commas and opening brackets of a request. Parsed values take far more memory than text.
+const VALUES_MAX: usize = 300_000;
 
-/// The fields that matter. Settings of a model, such as `temperature`, are the agent's own affair.
-#[derive(Deserialize)]
-struct Request {
-    model: String,
-    messages: Vec<Message>,
-    stream: Option<bool>,
-    user: Option<String>,
-    n: Option<u32>,
-    tools: Option<Vec<Value>>,
-    functions: Option<Vec<Value>>,
-    response_format: Option<Value>,
+/// The two APIs of OpenAI.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Api {
+    Chat,
+    Responses,
 }
 
-#[derive(Deserialize)]
-struct Message {
-    role: String,
-    #[serde(default)]
-    content: Value,
+/// The settings that path and headers state.
+pub(super) struct Envelope {
+    pub(super) api: Api,
+    /// Value of the header `Fleet-Session`.
+    pub(super) session: Option<String>,
+    pub(super) ignores_user: bool,
+}
+
+/// The fields that matter. Settings of a model, such as `temperature`, are the agent's own affair.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Request {
+    model: String,
+    stream: Option<bool>,
+    user: Option<String>,
+    tool_choice: Value,
+    // Fields of chats.
+    messages: Vec<Value>,
+    n: Option<u32>,
+    function_call: Value,
+    response_format: Value,
+    stream_options: Value,
+    // Fields of Responses.
+    input: Value,
+    instructions: Option<String>,
+    previous_response_id: Option<String>,
+    conversation: Value,
+    store: Option<bool>,
+    background: Option<bool>,
+    prompt: Value,
+    text: Value,
+}
+
+/// The conversation to which a message belongs.
+#[derive(Clone, Debug, PartialEq)]
+pub(super) enum Session {
+    /// The request has its whole history, and nobody continues the conversation.
+    Once,
+    /// The request begins a conversation that `previous_response_id` may continue.
+    NewChain,
+    Named(SessionName),
 }
 
 /// A message for an agent.
@@ -36,53 +67,57 @@ struct Message {
 pub(super) struct Prompt {
     pub(super) to: Group,
     pub(super) text: String,
-    /// Name of the conversation at the agent; none if the request has the whole history.
-    pub(super) session: Option<String>,
+    pub(super) attachments: Vec<Attachment>,
+    pub(super) session: Session,
+    pub(super) previous_response_id: Option<String>,
     pub(super) is_streamed: bool,
-}
-
-impl Message {
-    fn text(&self) -> Result<String, Refusal> {
-        let refused = |what: &str| {
-            let why = format!("an agent takes only text, and no {what:.40}: leave that out");
-            Refusal::invalid_field("messages", &why)
-        };
-        if !["system", "developer", "user", "assistant"].contains(&self.role.as_str()) {
-            return Err(refused(&format!("message of the role {}", self.role)));
-        }
-        let of_part = |part: &Value| match (part["type"].as_str(), part["text"].as_str()) {
-            (Some("text"), Some(text)) => Ok(text.to_owned()),
-            (Some("text") | None, _) => Err(refused("part without a text")),
-            (Some(kind), _) => Err(refused(kind)),
-        };
-        match &self.content {
-            Value::String(text) => Ok(text.clone()),
-            Value::Array(parts) => {
-                Ok(parts.iter().map(of_part).collect::<Result<Vec<_>, _>>()?.join("\n"))
-            }
-            _ => Err(refused("content of another kind")),
-        }
-    }
-}
-
-/// Returns the name of the conversation for any text with which a client names its user.
-///
-/// The prefix keeps a user called `main` out of the agent's main conversation. Capital letters lead
-/// to a hash, because a runtime may ignore case.
-fn conversation(name: &str) -> String {
-    let is_plain = |byte: u8| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_');
-    if name.len() <= PLAIN_SESSION_BYTES_MAX && name.bytes().all(is_plain) {
-        return format!("chat.{name}");
-    }
-    format!("chat.hash.{}", const_hex::encode(&Sha256::digest(name)[..16]))
+    /// True if a stream must end with a chunk that has only the usage.
+    pub(super) wants_usage_chunk: bool,
+    pub(super) wants_json: bool,
 }
 
 impl Request {
+    fn parse(body: &[u8], api: Api) -> Result<Self, Refusal> {
+        if memchr::memchr3_iter(b',', b'[', b'{', body).nth(VALUES_MAX).is_some() {
+            let why: String = format!(
+                "a request may have {VALUES_MAX} commas and brackets: attach data as a file"
+            );
+            return Err(too_large(why));
+        }
+        let mut request: Self = serde_json::from_slice(body).map_err(|error| {
+            let why: String = error.to_string();
+            Refusal::invalid(format!("the body is no request for a chat: {why:.300}"))
+        })?;
+        if api == Api::Chat {
+            return Ok(Self {
+                instructions: None,
+                previous_response_id: None,
+                conversation: Value::Null,
+                store: Some(false),
+                background: None,
+                prompt: Value::Null,
+                ..request
+            });
+        }
+        request.messages = match request.input.take() {
+            Value::Array(items) => items,
+            text => vec![json!({"role": "user", "content": text})],
+        };
+        request.previous_response_id.take_if(|id| id.is_empty());
+        request.instructions.take_if(|text| text.is_empty());
+        Ok(request)
+    }
+
     /// Refuses the wishes that an agent cannot fulfil, and whose loss would break the client.
     fn check(&self) -> Result<(), Refusal> {
-        for (field, list) in [("tools", &self.tools), ("functions", &self.functions)] {
-            if list.as_ref().is_some_and(|list| !list.is_empty()) {
-                let why = "an agent uses its own tools and calls none of a client: leave them out";
+        for (field, choice) in
+            [("tool_choice", &self.tool_choice), ("function_call", &self.function_call)]
+        {
+            let choice: &Value = choice.get("allowed_tools").unwrap_or(choice);
+            let mode: &Value = choice.get("mode").unwrap_or(choice);
+            if !mode.is_null() && mode != "auto" && mode != "none" {
+                let why: &str =
+                    "an agent uses its own tools and calls none of a client: write auto";
                 return Err(Refusal::invalid_field(field, why));
             }
         }
@@ -90,86 +125,103 @@ impl Request {
             let why = format!("an agent gives one reply, and not {count}: leave the field out");
             return Err(Refusal::invalid_field("n", &why));
         }
-        if self.response_format.as_ref().is_some_and(|format| format["type"] != "text") {
-            let why = "an agent replies in free text: ask for the format in the message";
-            return Err(Refusal::invalid_field("response_format", why));
+        if self.background == Some(true) {
+            let why: &str = "the cluster stores no response: use /v1/tasks for long work";
+            return Err(Refusal::invalid_field("background", why));
+        }
+        if !self.prompt.is_null() {
+            let why: &str = "the cluster stores no templates: use `instructions`";
+            return Err(Refusal::invalid_field("prompt", why));
         }
         Ok(())
+    }
+
+    /// Returns the words that ask the agent for JSON; none for free text.
+    fn demand_for_json(&self, api: Api) -> Result<Option<String>, Refusal> {
+        let (field, format): (&str, &Value) = match api {
+            Api::Chat => ("response_format", &self.response_format),
+            Api::Responses => ("text.format", &self.text["format"]),
+        };
+        match format["type"].as_str() {
+            _ if format.is_null() => Ok(None),
+            Some("text") => Ok(None),
+            Some("json_object") => Ok(Some("\n\nReply with only a JSON object.".into())),
+            Some("json_schema") => {
+                let schema: &Value = &format.get("json_schema").unwrap_or(format)["schema"];
+                Ok(Some(format!("\n\nReply with only JSON that fits this schema: {schema}")))
+            }
+            other => {
+                let why: String = format!(
+                    "\"{:.40}\" is no type: write text, json_object or json_schema",
+                    other.unwrap_or_default()
+                );
+                Err(Refusal::invalid_field(field, &why))
+            }
+        }
+    }
+
+    fn conversation(&self) -> Option<&str> {
+        let id: &Value = self.conversation.get("id").unwrap_or(&self.conversation);
+        id.as_str().filter(|id| !id.is_empty())
+    }
+
+    fn session(&self, envelope: &Envelope) -> Session {
+        let user: Option<&str> = self.user.as_deref().filter(|_| !envelope.ignores_user);
+        let names: [Option<&str>; 3] = [envelope.session.as_deref(), self.conversation(), user];
+        match names.into_iter().flatten().find(|name| !name.is_empty()) {
+            Some(name) => {
+                Session::Named(SessionName::of_chat_user(name, Sha256::digest(name).into()))
+            }
+            None if self.store == Some(false) => Session::Once,
+            None => Session::NewChain,
+        }
     }
 }
 
 impl Prompt {
-    /// Reads the body of a request. `session` is the value of the header `Fleet-Session`.
-    pub(super) fn read(body: &[u8], session: Option<&str>) -> Result<Self, Refusal> {
-        let request: Request = serde_json::from_slice(body).map_err(|error| {
-            Refusal::invalid(format!(
-                "the body is no request for a chat: {:.300}",
-                error.to_string()
-            ))
-        })?;
+    pub(super) fn read(body: &[u8], envelope: &Envelope) -> Result<Self, Refusal> {
+        let request: Request = Request::parse(body, envelope.api)?;
         request.check()?;
-        let to = parse_group("model", &request.model)?;
-        let mut names = [session, request.user.as_deref()].into_iter().flatten();
-        let session = names.find(|name| !name.is_empty()).map(conversation);
-        let Some((last, earlier)) = request.messages.split_last().filter(|it| it.0.role == "user")
-        else {
-            let why = "the last message must have the role user";
-            return Err(Refusal::invalid_field("messages", why));
+        let to: Group = parse_group("model", &request.model)?;
+        let session: Session = request.session(envelope);
+        let has_only_news: bool =
+            request.previous_response_id.is_some() || request.conversation().is_some();
+        let stated: &[Value] = match session {
+            Session::Named(_) if !has_only_news => messages::unseen(&request.messages),
+            _ => &request.messages,
         };
-        let mut text = last.text()?;
-        if text.trim().is_empty() {
-            return Err(Refusal::invalid_field("messages", "the last message is empty: write one"));
-        }
-        if session.is_none() && !earlier.is_empty() {
-            let mut history = "Reply to the last message of this conversation.\n\n".to_owned();
-            for message in earlier {
-                history += &format!("[{}]\n{}\n\n", message.role, message.text()?);
-            }
-            text = format!("{history}[user]\n{text}");
-        }
+        let instructions: Option<Value> =
+            request.instructions.as_ref().map(|text| json!({"role": "system", "content": text}));
+        let all: Vec<&Value> = instructions.iter().chain(stated).collect();
+        let field: &str = if envelope.api == Api::Chat { "messages" } else { "input" };
+        let (mut text, attachments): (String, Vec<Attachment>) = messages::join(field, &all)?;
+        let demand: Option<String> = request.demand_for_json(envelope.api)?;
+        text.extend(demand.as_deref());
         // Nodes of earlier releases ignore `no_commands`.
         if text.trim_start().starts_with(['/', '!']) {
             text = format!("Message:\n{text}");
         }
-        Ok(Self { to, text, session, is_streamed: request.stream.unwrap_or_default() })
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use serde_json::json;
-
-    use super::*;
-
-    fn read(mut request: Value, session: Option<&str>) -> Result<Prompt, Refusal> {
-        request["model"] = json!("shop/web-*");
-        Prompt::read(request.to_string().as_bytes(), session)
-    }
-
-    #[test]
-    fn a_session_gets_the_last_message_and_others_get_the_history() {
-        let parts = json!([{"type": "text", "text": "/clear"}]);
-        let messages =
-            json!([{"role": "system", "content": "be brief"}, {"role": "user", "content": parts}]);
-        let whole = read(json!({"messages": messages}), None).unwrap();
-        assert!(whole.text.ends_with("[system]\nbe brief\n\n[user]\n/clear"), "{whole:?}");
-        let last = read(json!({"messages": messages, "user": "bob"}), Some("main")).unwrap();
-        assert_eq!((&*last.text, last.session.as_deref()), ("Message:\n/clear", Some("chat.main")));
-        assert_ne!(conversation("Ann").to_lowercase(), conversation("ann"));
-    }
-
-    #[test]
-    fn wishes_that_no_agent_fulfils_are_refused_by_name() {
-        let messages = json!([{"role": "user", "content": "hi"}]);
-        let image = json!([{"role": "user", "content": [{"type": "image_url"}]}]);
-        for (request, word) in [
-            (json!({"messages": image}), "image_url"),
-            (json!({"messages": messages, "tools": [{}]}), "tools: "),
-            (json!({"messages": messages, "n": 2}), "n: "),
-            (json!({"messages": []}), "role user"),
-            (json!({}), "`messages`"),
-        ] {
-            assert!(read(request, None).unwrap_err().why.contains(word), "{word}");
+        if text.len() > MESSAGE_TEXT_BYTES_MAX {
+            return Err(too_large(format!(
+                "{field}: the texts have {} bytes, and {MESSAGE_TEXT_BYTES_MAX} are allowed: begin \
+                 a new chat, or name a session with the header Fleet-Session",
+                text.len()
+            )));
         }
+        Ok(Self {
+            to,
+            text,
+            attachments,
+            session,
+            is_streamed: request.stream.unwrap_or_default(),
+            wants_usage_chunk: request.stream_options["include_usage"] == true,
+            wants_json: demand.is_some(),
+            previous_response_id: request.previous_response_id,
+        })
+    }
+
+    /// Returns whether the client gets text before the reply is complete. JSON needs a check first.
+    pub(super) fn shows_deltas(&self) -> bool {
+        self.is_streamed && !self.wants_json
     }
 }

@@ -14,7 +14,7 @@ use tonic::{Code, Status};
 use super::{Body, json_response};
 
 /// The answer to a request that has failed.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Refusal {
     status: StatusCode,
     /// A stable word for programs, as the public API has them.
@@ -45,6 +45,12 @@ impl Refusal {
     /// Tells clients not to repeat the request, because it may have taken effect.
     pub(super) fn without_repetition(self) -> Self {
         Self { may_repeat: false, ..self }
+    }
+
+    /// Forbids a repeat by the status, for clients that repeat after every 5xx but not after 409.
+    pub(super) fn with_final_status(self) -> Self {
+        let invites_repeat: bool = self.status.is_server_error() && !self.may_repeat;
+        Self { status: if invites_repeat { StatusCode::CONFLICT } else { self.status }, ..self }
     }
 
     pub(super) fn to_json(&self) -> Value {
@@ -81,6 +87,8 @@ impl From<Status> for Refusal {
             _ if matches!(reason.as_str(), "AGENT_REFUSED" | "REPLY_LOST") => {
                 StatusCode::BAD_GATEWAY
             }
+            _ if reason == "TASK_FILES_TOO_LARGE" => StatusCode::PAYLOAD_TOO_LARGE,
+            _ if reason == "RESULT_GONE" => StatusCode::GONE,
             Code::InvalidArgument | Code::OutOfRange => StatusCode::BAD_REQUEST,
             Code::Unauthenticated => StatusCode::UNAUTHORIZED,
             Code::PermissionDenied => StatusCode::FORBIDDEN,

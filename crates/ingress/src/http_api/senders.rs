@@ -2,7 +2,10 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex},
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicUsize, Ordering},
+    },
     time::Duration,
 };
 
@@ -13,7 +16,7 @@ use fleet_types::AgentId;
 use http::{StatusCode, header::AUTHORIZATION, request::Parts};
 use tonic::Code;
 
-use super::refusal::Refusal;
+use super::{chains::Continued, refusal::Refusal, repeats::Repeats};
 use crate::backend::{Backend, KeyHolder};
 
 /// Time for which a call tries the voters, which outlasts the election of a leader.
@@ -25,9 +28,20 @@ const OF_GRANT_MAX: usize = 512;
 /// Most open requests of one listener. Each takes one of the 1,024 streams of the connection to a
 /// voter, and one of the 2,048 connections that the public entry shares with webhooks.
 const OPEN_MAX: usize = 960;
+/// Most bytes of the large requests of one sender.
+const OF_SENDER_BYTES_MAX: usize = 64 << 20;
+/// Most bytes of the large requests of one listener.
+const OPEN_BYTES_MAX: usize = 128 << 20;
 
-/// The numbers of open requests, by the name of their sender.
-type Open = Arc<Mutex<BTreeMap<String, usize>>>;
+/// The open requests of one sender.
+#[derive(Default)]
+struct Load {
+    requests: usize,
+    bytes: usize,
+}
+
+/// The open requests, by the name of their sender.
+type Open = Arc<Mutex<BTreeMap<String, Load>>>;
 
 /// The routes of one listener.
 pub struct HttpApi {
@@ -36,6 +50,8 @@ pub struct HttpApi {
     /// The connections, and the voters for which they were opened.
     relay: Mutex<Option<(Vec<Member>, Relay)>>,
     open: Open,
+    pub(super) repeats: Repeats,
+    pub(super) continued: Continued,
 }
 
 /// The checked sender of a request.
@@ -43,20 +59,40 @@ pub(super) struct Admitted {
     /// Makes calls with the sender's rights.
     pub(super) client: Client,
     pub(super) audience: Audience,
-    pub(super) place: Place,
+    pub(super) place: Arc<Place>,
 }
 
 /// A request that counts towards the limits until this value is dropped.
 pub(super) struct Place {
     open: Open,
     sender: String,
+    bytes: AtomicUsize,
+}
+
+impl Place {
+    /// Counts further bytes that the request holds in memory.
+    pub(super) fn reserve(&self, bytes: usize) -> Result<(), Refusal> {
+        let open: &mut BTreeMap<String, Load> = &mut self.open.lock().expect("no holder panics");
+        let all: usize = open.values().map(|it| it.bytes).sum();
+        let own: &mut Load = open.get_mut(&self.sender).expect("this request is open");
+        if own.bytes + bytes > OF_SENDER_BYTES_MAX || all + bytes > OPEN_BYTES_MAX {
+            let why: &str = "this node has too many large requests open: try again";
+            return Err(Refusal::new(StatusCode::TOO_MANY_REQUESTS, "OVERLOADED", why));
+        }
+        own.bytes += bytes;
+        self.bytes.fetch_add(bytes, Ordering::Relaxed);
+        Ok(())
+    }
 }
 
 impl Drop for Place {
     fn drop(&mut self) {
         let mut open = self.open.lock().expect("no holder panics");
-        open.entry(self.sender.clone()).and_modify(|own| *own -= 1);
-        open.retain(|_, own| *own > 0);
+        open.entry(self.sender.clone()).and_modify(|own| {
+            own.requests -= 1;
+            own.bytes -= self.bytes.load(Ordering::Relaxed);
+        });
+        open.retain(|_, own| own.requests > 0);
     }
 }
 
@@ -72,7 +108,14 @@ fn unknown(why: impl Into<String>) -> Refusal {
 impl HttpApi {
     /// Creates the routes for one listener, with connections of their own to the voters.
     pub fn new(backend: Arc<dyn Backend>, identity: Identity) -> Self {
-        Self { backend, identity, relay: Mutex::default(), open: Open::default() }
+        Self {
+            backend,
+            identity,
+            relay: Mutex::default(),
+            open: Open::default(),
+            repeats: Repeats::default(),
+            continued: Continued::default(),
+        }
     }
 
     fn client(&self, sender: Sender<'_>) -> Result<Client, Refusal> {
@@ -88,13 +131,13 @@ impl HttpApi {
 
     pub(super) fn place(&self, sender: String, own_max: usize) -> Result<Place, Refusal> {
         let mut open = self.open.lock().expect("no holder panics");
-        let why = if open.get(&sender).is_some_and(|own| *own >= own_max) {
+        let why = if open.get(&sender).is_some_and(|own| own.requests >= own_max) {
             format!("{sender} has {own_max} requests open at this node: wait for one of them")
-        } else if open.values().sum::<usize>() >= OPEN_MAX {
+        } else if open.values().map(|it| it.requests).sum::<usize>() >= OPEN_MAX {
             format!("this node has {OPEN_MAX} requests open: try again")
         } else {
-            *open.entry(sender.clone()).or_default() += 1;
-            return Ok(Place { open: self.open.clone(), sender });
+            open.entry(sender.clone()).or_default().requests += 1;
+            return Ok(Place { open: self.open.clone(), sender, bytes: AtomicUsize::new(0) });
         };
         Err(Refusal::new(StatusCode::TOO_MANY_REQUESTS, "OVERLOADED", why))
     }
@@ -109,7 +152,7 @@ impl HttpApi {
     }
 
     pub(super) fn admit_agent(&self, id: &AgentId) -> Result<Admitted, Refusal> {
-        let place = self.place(format!("agent {id}"), OF_AGENT_MAX)?;
+        let place = self.place(format!("agent {id}"), OF_AGENT_MAX)?.into();
         Ok(Admitted { client: self.client(Sender::Agent(id))?, audience: Audience::Agent, place })
     }
 
@@ -135,7 +178,7 @@ impl HttpApi {
                 Refusal::unavailable("no voter can check the token now; try again")
             }
         })?;
-        let place = self.place(format!("the grant {}", token.name), OF_GRANT_MAX)?;
+        let place = self.place(format!("the grant {}", token.name), OF_GRANT_MAX)?.into();
         Ok(Admitted { client, audience: Audience::Role(caller.role()), place })
     }
 }

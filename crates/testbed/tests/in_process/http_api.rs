@@ -16,7 +16,7 @@ pub fn assert_has(text: &str, part: &str) {
 }
 
 /// Adds a worker and the agents. Returns a program that may call the fleet `shop`.
-async fn open_shop(bed: &mut Testbed) -> Client {
+pub async fn open_shop(bed: &mut Testbed) -> Client {
     bed.join(Role::Worker).await;
     bed.create_fleet("shop").await;
     bed.create_fleet("bank").await;
@@ -27,11 +27,11 @@ async fn open_shop(bed: &mut Testbed) -> Client {
 }
 
 /// Returns a program with a new grant, which calls the worker.
-async fn program(bed: &Testbed, name: &str, role: GrantRole, fleet: &str) -> Client {
+pub async fn program(bed: &Testbed, name: &str, role: GrantRole, fleet: &str) -> Client {
     bed.node(2).public.with_bearer(&bed.grant(name, role, &[fleet]).await)
 }
 
-async fn chat(program: &Client, model: &str, text: &str, mut rest: Value) -> Answer {
+pub async fn chat(program: &Client, model: &str, text: &str, mut rest: Value) -> Answer {
     rest["model"] = json!(model);
     rest["messages"] = json!([{"role": "user", "content": text}]);
     program.post("/v1/chat/completions", &rest).await
@@ -44,7 +44,7 @@ fn chats_stay_with_their_agents() {
         let models = app.get("/v1/models").await.json(200);
         let names: Vec<&Value> =
             models["data"].as_array().unwrap().iter().map(|it| &it["id"]).collect();
-        assert_eq!(names, ["shop/web-1", "shop/web-2", "shop/web-3"]);
+        assert_eq!(names, ["shop/web-1", "shop/web-2", "shop/web-3", "shop/web-*"]);
         let mut used = BTreeSet::new();
         for user in ["ann", "Bob@example.com", "cy", "dee", "ed"] {
             let whole = chat(&app, "shop/web-*", "hello", json!({"user": user})).await.json(200);

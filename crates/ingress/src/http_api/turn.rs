@@ -1,0 +1,230 @@
+//! Runs a turn apart from its request, so that a repeat of the request can take the turn over.
+
+use std::sync::Arc;
+
+use fleet_client::Client;
+use fleet_proto::v1::{SendMessageResponse, TokenCounts, send_message_response::Part};
+use fleet_runtime::clock;
+use http::StatusCode;
+use serde::de::IgnoredAny;
+use tokio::sync::watch;
+
+use super::{
+    delivery::{Answers, Delivery},
+    prompt::Prompt,
+    refusal::Refusal,
+    senders::{Admitted, Place},
+};
+
+/// Most bytes that pass before the complete reply.
+const DELTAS_BYTES_MAX: usize = 1 << 20;
+
+/// The facts about a turn that are known once an agent has the message.
+#[derive(Clone)]
+pub(super) struct Origin {
+    /// Id of the turn: 32 hexadecimal digits.
+    pub(super) id: String,
+    /// Name of the agent, as `fleet/agent`.
+    pub(super) agent: String,
+    /// Time of the delivery, in seconds since 1970.
+    pub(super) created: u64,
+}
+
+/// Numbers of tokens, as OpenAI counts them.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Usage {
+    /// Tokens of prompts, including `cached` and `cache_write`.
+    pub(super) input: u64,
+    pub(super) cached: u64,
+    pub(super) cache_write: u64,
+    pub(super) output: u64,
+    pub(super) total: u64,
+}
+
+/// The complete reply of an agent.
+#[derive(Clone)]
+pub(super) struct Reply {
+    pub(super) text: String,
+    /// All zero if the usage is unknown, because clients fail on an absent usage.
+    pub(super) usage: Usage,
+    /// True if the host has replaced bytes that were no UTF-8.
+    pub(super) is_inexact: bool,
+}
+
+/// News of a turn.
+pub(super) enum Step {
+    Delta(String),
+    End(Result<Reply, Refusal>),
+}
+
+#[derive(Default)]
+struct Progress {
+    origin: Option<Origin>,
+    deltas: String,
+    end: Option<Result<Reply, Refusal>>,
+    may_have_arrived: bool,
+}
+
+/// A view of a turn. The node stops following the turn when the last view is dropped.
+#[derive(Clone)]
+pub(super) struct Turn {
+    progress: watch::Receiver<Progress>,
+    /// Number of bytes that this view has returned as deltas.
+    shown: usize,
+}
+
+impl From<&TokenCounts> for Usage {
+    fn from(counts: &TokenCounts) -> Self {
+        let guessed: u64 = counts.estimated_tokens.saturating_sub(counts.estimated_output_tokens);
+        let cached: u64 = counts.cached_input_tokens;
+        let input: u64 = counts.input_tokens.saturating_add(cached).saturating_add(guessed);
+        let output: u64 = counts.output_tokens.saturating_add(counts.estimated_output_tokens);
+        let total: u64 = input.saturating_add(output);
+        Self { input, cached, cache_write: counts.cache_write_tokens, output, total }
+    }
+}
+
+/// Returns the JSON of a reply, without the code fence and the words that models put around it.
+fn only_json(reply: &str) -> Result<String, Refusal> {
+    let fenced: Option<&str> =
+        reply.split_once("```").and_then(|(_, rest)| Some(rest.rsplit_once("```")?.0));
+    let found: Option<&str> = [Some(reply), fenced.map(|it| it.trim_start_matches("json"))]
+        .into_iter()
+        .flatten()
+        .find(|text| serde_json::from_str::<IgnoredAny>(text).is_ok());
+    found.map(|text| text.trim().into()).ok_or_else(|| {
+        let why: String = format!("the request asks for JSON, but the agent replied: {reply:.500}");
+        Refusal::new(StatusCode::BAD_GATEWAY, "REPLY_NOT_JSON", why)
+    })
+}
+
+/// Returns the part of the complete reply that a stream still lacks.
+///
+/// An agent may revise what it wrote first. A stream takes nothing back, so the revision follows.
+fn missing(shown: &str, reply: &str) -> String {
+    match reply.strip_prefix(shown) {
+        Some(rest) => rest.into(),
+        None if shown.contains(reply.trim()) => String::new(),
+        None => format!("\n\n{reply}"),
+    }
+}
+
+fn stopped() -> Refusal {
+    Refusal::unavailable("this node is stopping, and the agent may have acted").without_repetition()
+}
+
+/// Delivers the message, publishes the deltas, and returns the reply.
+async fn follow(
+    client: &Client,
+    prompt: Prompt,
+    id: String,
+    progress: &watch::Sender<Progress>,
+) -> Result<Reply, Refusal> {
+    let shows_deltas: bool = prompt.shows_deltas();
+    let wants_json: bool = prompt.wants_json;
+    let mut delivery: Delivery = Delivery::new(client, prompt, &id).await?;
+    let sent: Result<Answers, Refusal> = delivery.send().await;
+    progress.send_modify(|it| it.may_have_arrived = sent.is_ok() || delivery.may_have_arrived);
+    let mut answers: Answers = sent?;
+    let origin: Origin = Origin { id, agent: delivery.agent(), created: clock::now().0 / 1_000 };
+    progress.send_modify(|it| it.origin = Some(origin));
+    loop {
+        let answer: SendMessageResponse = delivery.next(&mut answers).await?;
+        let has_room: bool = progress.borrow().deltas.len() < DELTAS_BYTES_MAX;
+        match answer.part {
+            Some(Part::Reply(text)) => {
+                return Ok(Reply {
+                    text: if wants_json { only_json(&text)? } else { text },
+                    usage: answer.usage.as_ref().map(Usage::from).unwrap_or_default(),
+                    is_inexact: answer.is_inexact,
+                });
+            }
+            Some(Part::Delta(text)) if shows_deltas && has_room => {
+                progress.send_modify(|it| it.deltas += &text);
+            }
+            _ => {}
+        }
+    }
+}
+
+impl Turn {
+    /// Begins a turn, which counts as an open request of the sender for as long as it runs.
+    pub(super) fn begin(sender: &Admitted, prompt: Prompt, id: String) -> Self {
+        let progress: watch::Sender<Progress> = watch::Sender::default();
+        let turn: Self = Self { progress: progress.subscribe(), shown: 0 };
+        let client: Client = sender.client.clone();
+        let place: Arc<Place> = sender.place.clone();
+        tokio::spawn(async move {
+            tokio::select! {
+                end = Box::pin(follow(&client, prompt, id, &progress)) => {
+                    progress.send_modify(|it| it.end = Some(end));
+                }
+                () = progress.closed() => {}
+            }
+            drop(place);
+        });
+        turn
+    }
+
+    /// Returns whether the turn has ended without reaching an agent.
+    pub(super) fn is_void(&self) -> bool {
+        let progress: &Progress = &self.progress.borrow();
+        progress.end.is_some() && !progress.may_have_arrived
+    }
+
+    /// Returns the number of bytes of the texts that the turn holds.
+    pub(super) fn bytes(&self) -> usize {
+        let progress: &Progress = &self.progress.borrow();
+        progress.deltas.len() + progress.end.iter().flatten().map(|it| it.text.len()).sum::<usize>()
+    }
+
+    /// Waits until an agent works on the message.
+    pub(super) async fn origin(&mut self) -> Result<Origin, Refusal> {
+        let is_known = |it: &Progress| -> bool { it.origin.is_some() || it.end.is_some() };
+        match self.progress.wait_for(is_known).await.as_deref() {
+            Ok(Progress { origin: Some(origin), .. }) => Ok(origin.clone()),
+            Ok(Progress { end: Some(Err(refusal)), .. }) => Err(refusal.clone()),
+            _ => Err(stopped()),
+        }
+    }
+
+    /// Waits for the complete reply.
+    pub(super) async fn reply(&mut self) -> Result<Reply, Refusal> {
+        match self.progress.wait_for(|it| it.end.is_some()).await.as_deref() {
+            Ok(Progress { end: Some(end), .. }) => end.clone(),
+            _ => Err(stopped()),
+        }
+    }
+
+    /// Waits for news. Nothing is lost if the caller stops waiting.
+    pub(super) async fn next(&mut self) -> Step {
+        let shown: usize = self.shown;
+        let has_news = |it: &Progress| -> bool { it.deltas.len() > shown || it.end.is_some() };
+        match self.progress.wait_for(has_news).await.as_deref() {
+            Ok(Progress { deltas, .. }) if deltas.len() > shown => {
+                self.shown = deltas.len();
+                Step::Delta(deltas[shown..].into())
+            }
+            Ok(Progress { end: Some(end), .. }) => Step::End(end.clone()),
+            _ => Step::End(Err(stopped())),
+        }
+    }
+
+    /// Returns the text that must follow the deltas.
+    pub(super) fn rest(&self, reply: &Reply) -> String {
+        missing(&self.progress.borrow().deltas, &reply.text)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stream_ends_with_the_complete_reply_and_repeats_nothing() {
+        assert_eq!(missing("", "yes"), "yes");
+        assert_eq!(missing("ye", "yes"), "s");
+        assert_eq!(missing("let me look\nyes\n", "yes"), "");
+        assert_eq!(missing("no", "yes"), "\n\nyes");
+    }
+}
