@@ -240,6 +240,7 @@ async fn run(raft: Node, mut queue: mpsc::Receiver<Job>) {
             let mut draft = Draft { planner, loss_check };
             let (at, end) = (clock::now(), Instant::now() + BUILDING_MAX);
             let mut jobs = waiting.drain(..count);
+            let mut weight: usize = 0;
             for job in jobs.by_ref() {
                 if job.reply.is_closed() {
                     continue;
@@ -255,6 +256,7 @@ async fn run(raft: Node, mut queue: mpsc::Receiver<Job>) {
                 };
                 match built {
                     Ok(operation) => {
+                        weight += operation.weight(state);
                         replies.push(job.reply);
                         let audit =
                             job.audit.filter(|_| rules >= RULES_OF_GRANTS && has_audit(state));
@@ -270,7 +272,7 @@ async fn run(raft: Node, mut queue: mpsc::Receiver<Job>) {
                         break;
                     }
                 }
-                if Instant::now() >= end {
+                if weight >= limits::ENTRY_WEIGHT_MAX || Instant::now() >= end {
                     break;
                 }
             }

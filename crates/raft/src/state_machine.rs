@@ -4,7 +4,7 @@
 //! This write is not synced, because the log is. After a crash, the node applies the missing
 //! entries again.
 
-use std::{collections::BTreeSet, io, path::PathBuf, sync::Arc};
+use std::{collections::BTreeSet, io, path::PathBuf, sync::Arc, time::Duration};
 
 use fleet_core::{Key, RULES, RULES_OF_FIRST_RELEASE, Record, State, apply_by};
 use fleet_proto::{
@@ -16,9 +16,13 @@ use openraft::{
     EntryPayload, OptionalSend,
     storage::{EntryResponder, RaftStateMachine},
 };
+use parking_lot::Mutex;
 use prost::Message;
 use rocksdb::{IteratorMode, WriteBatch};
-use tokio::sync::{broadcast, watch};
+use tokio::{
+    sync::{broadcast, watch},
+    time::Instant,
+};
 
 use crate::{
     applied::{Applied, SharedState},
@@ -34,6 +38,19 @@ use crate::{
 /// too long.
 #[cfg(debug_assertions)]
 const AUDITED_AGENTS_MAX: usize = 500;
+
+static LONGEST_APPLY: Mutex<Duration> = Mutex::new(Duration::ZERO);
+
+/// Returns the longest time for one entry since this process started. The time includes the wait
+/// for readers of the state, and the write of the changed records.
+pub fn longest_apply() -> Duration {
+    *LONGEST_APPLY.lock()
+}
+
+fn note_apply(took: Duration) {
+    let longest: &mut Duration = &mut LONGEST_APPLY.lock();
+    *longest = took.max(*longest);
+}
 
 /// The state machine that openraft calls.
 pub(crate) struct StateMachine {
@@ -221,6 +238,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         while let Some(item) = entries.next().await {
             let (entry, responder) = item?;
             let index = entry.log_id.index();
+            let began: Instant = Instant::now();
             let (batch, results) = self.apply_entry(entry)?;
             self.index.send_replace(index);
             if let Some(responder) = responder {
@@ -229,6 +247,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             // The answer does not wait for this write, because a lost write is made again from the
             // log.
             self.store.write(batch, false)?;
+            note_apply(began.elapsed());
         }
         Ok(())
     }

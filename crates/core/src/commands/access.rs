@@ -50,7 +50,9 @@ impl Apply for CreateGrant {
         if state.grants().len() - spent.len() >= GRANTS_MAX {
             return Err(Rejection::LimitReached { what: "grants", limit: GRANTS_MAX });
         }
-        for name in &spent {
+        // One removal makes room for the new grant, and later commands remove the others.
+        for name in spent.iter().take(state.allowance().max(1)) {
+            state.spend(1);
             state.remove_grant(name);
         }
         let expires = (self.ttl_ms > 0).then(|| at.plus_ms(self.ttl_ms));

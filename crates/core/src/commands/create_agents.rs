@@ -16,7 +16,7 @@ use crate::{
         Agent, AgentSpec, ChangeState, Desired, Evidence, HomeMode, Lifecycle, Rollout, Shared,
         Wants,
     },
-    rejection::{Rejection, amount_in_words},
+    rejection::{Rejection, TaskRejection, amount_in_words},
     rules::{RULES_OF_DESCENT, RULES_OF_FIRST_RELEASE},
     state::State,
 };
@@ -104,6 +104,7 @@ pub(crate) fn make(
             placement: None,
             pending: None,
             evidence: Evidence::First,
+            streak: None,
             former: home.as_ref().map(|home| (home.node, Generation(0))),
             left: home.as_ref().map_or(Timestamp(0), |home| home.left),
             takes_any_home: false,
@@ -165,6 +166,7 @@ pub(crate) fn check_drafts<'a>(
             match state.agent(&id).map(|agent| agent.lifecycle) {
                 Some(Lifecycle::Deleting) => return Err(Rejection::AgentDeleting(id)),
                 Some(Lifecycle::Live) => return Err(Rejection::AgentExists(id)),
+                None if state.has_leftovers(&id) => return Err(TaskRejection::Clearing(id).into()),
                 None if !names.insert((fleet, &draft.name)) => {
                     return Err(Rejection::AgentNamedTwice(id));
                 }

@@ -17,7 +17,7 @@ use crate::{
     state::State,
 };
 
-/// Most agents that one command deletes. An agent can have many tasks and webhooks.
+/// Most agents that one command deletes.
 const AGENTS_MAX: usize = 100;
 
 /// Begins the purge of a fleet, which may be deleted already.
@@ -73,7 +73,8 @@ impl ContinuePurge {
             PurgeStage::Idle => false,
             PurgeStage::Records => {
                 state.live_agents(&tenancy.fleet).next().is_some()
-                    || state.fleet_agents(&tenancy.fleet).next().is_none()
+                    || (state.fleet_agents(&tenancy.fleet).next().is_none()
+                        && !state.agents_with_webhooks().any(|it| it.fleet == tenancy.fleet))
             }
             PurgeStage::Nodes => state.erasing_nodes(tenancy).next().is_none(),
         }

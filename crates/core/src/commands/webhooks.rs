@@ -64,7 +64,9 @@ impl Apply for RemoveWebhook {
     }
 
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
-        if state.remove_webhook(&self.agent, self.serial).is_some() {
+        if state.remove_webhook(&self.agent, self.serial).is_some()
+            && state.agent(&self.agent).is_some()
+        {
             state.count_webhooks(&self.agent, |counts| {
                 match self.fate {
                     WebhookFate::Delivered => counts.delivered += 1,

@@ -57,7 +57,9 @@ pub fn audit(state: &State) -> Vec<Violation> {
         found.push(Violation { rule: "too many homes remembered", detail });
     }
     for home in state.homes() {
-        if state.agents().contains_key(&home.agent) || !state.nodes().contains_key(&home.node) {
+        let has_node: bool =
+            state.nodes().contains_key(&home.node) || state.is_clearing_node(home.node);
+        if state.agents().contains_key(&home.agent) || !has_node {
             let detail = format!("{} on node {}", home.agent, home.node);
             found.push(Violation { rule: "home of no deleted agent or on no node", detail });
         }

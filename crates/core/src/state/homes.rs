@@ -25,12 +25,12 @@ impl State {
     pub(crate) fn take_home(&mut self, agent: &AgentId) -> Option<Home> {
         let home = self.tables.homes.remove(agent)?;
         self.homes_by_age.remove(&(home.revision, home.agent.clone()));
-        Some(home)
+        (!self.is_clearing_node(home.node)).then_some(home)
     }
 
     /// Returns the location of the HOME that a deleted agent of this name left.
     pub fn deleted_home(&self, agent: &AgentId) -> Option<&Home> {
-        self.tables.homes.get(agent)
+        self.tables.homes.get(agent).filter(|home| !self.is_clearing_node(home.node))
     }
 
     /// Forgets the oldest locations beyond the limit.
@@ -41,10 +41,11 @@ impl State {
         }
     }
 
-    /// Forgets the locations of all HOMEs on a node.
+    /// Forgets the locations of the HOMEs on a node, while the allowance lasts.
     pub(super) fn forget_homes_on(&mut self, node: NodeId) {
-        let on_node = self.homes().filter(|home| home.node == node);
+        let on_node = self.homes().filter(|home| home.node == node).take(self.allowance());
         let agents: Vec<AgentId> = on_node.map(|home| home.agent.clone()).collect();
+        self.spend(agents.len());
         for agent in agents {
             self.take_home(&agent);
         }

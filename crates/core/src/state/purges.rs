@@ -32,10 +32,11 @@ impl State {
         }
     }
 
-    /// Stops to wait for a node that was removed.
+    /// Stops to wait for a node that was removed, while the allowance lasts.
     pub(super) fn forget_purges_on(&mut self, node: NodeId) {
         let waiting = self.purges().values().filter(|purge| purge.nodes.contains(&node));
-        for mut purge in waiting.cloned().collect::<Vec<_>>() {
+        for mut purge in waiting.take(self.allowance()).cloned().collect::<Vec<_>>() {
+            self.spend(1);
             purge.nodes.remove(&node);
             self.put_purge(purge);
         }

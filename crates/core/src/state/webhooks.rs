@@ -97,9 +97,11 @@ impl State {
         self.tables.webhook_counts.insert(id.clone(), counts);
     }
 
-    /// Removes the queue and the counts of a deleted agent, so that no new agent inherits them.
+    /// Removes the counts of a deleted agent, and its queue while the allowance lasts.
     pub(super) fn forget_webhooks_of(&mut self, id: &AgentId) {
-        let serials: Vec<u64> = self.webhooks_of(id).map(|it| it.serial).collect();
+        let serials: Vec<u64> =
+            self.webhooks_of(id).take(self.allowance()).map(|it| it.serial).collect();
+        self.spend(serials.len());
         for serial in serials {
             self.remove_webhook(id, serial);
         }

@@ -38,7 +38,9 @@ fn a_request_is_known_again_for_ten_minutes_however_many_follow() {
     let almost = Timestamp(begin.0 + REQUESTS_REMEMBERED_MS - 1);
     ask(RULES, &mut state, many, almost);
     assert_eq!(state.requests().len(), many + 1);
-    ask(RULES, &mut state, many + 1, begin.plus_ms(REQUESTS_REMEMBERED_MS));
+    for number in many + 1..many + 30 {
+        ask(RULES, &mut state, number, begin.plus_ms(REQUESTS_REMEMBERED_MS));
+    }
     assert_eq!(state.requests().len(), REQUESTS_REMEMBERED_MIN, "the others are over");
     assert!(state.requests().contains_key(&format!("r{many}").parse().unwrap()));
     assert_eq!(audit(&state), vec![]);

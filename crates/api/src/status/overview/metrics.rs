@@ -207,7 +207,11 @@ impl Scrape {
             oldest.with_label_values(&[fleet.as_str()]).set(0.0);
         }
         let now = clock::now();
-        for task in state.agents_with_tasks().filter_map(|agent| state.open_tasks(agent).next()) {
+        let of_agents =
+            state.agents_with_tasks().filter_map(|agent| state.open_tasks(agent).next());
+        let of_groups =
+            state.groups_with_tasks().filter_map(|group| state.group_tasks(group).next());
+        for task in of_agents.chain(of_groups) {
             let age = oldest.with_label_values(&[task.agent.fleet.as_str()]);
             age.set(age.get().max(float(now.0.saturating_sub(task.created.0) / 1_000)));
         }
@@ -281,6 +285,9 @@ async fn text(api: Arc<Api>, has_agents: bool) -> Result<String, Status> {
         scrape.add(api.board.away_seconds.clone());
         scrape.add(api.deliveries.attempts.clone());
         scrape.add(COMMIT_SECONDS.clone());
+        let help: &str = "Longest time to apply one log entry since the leader's daemon started.";
+        let longest: GaugeVec = scrape.gauge("fleet_longest_apply_seconds", help, &[]);
+        longest.with_label_values::<&str>(&[]).set(fleet_raft::longest_apply().as_secs_f64());
         TextEncoder::new().encode_to_string(&scrape.0.gather())
     };
     let written = tokio::task::spawn_blocking(write).await;
