@@ -21,7 +21,8 @@ const TECHNICAL: [&str; 7] =
     ["notifier_id", "request_id", "etag", "agent_id", "fleet_id", "grant_id", "data"];
 
 /// Messages whose own fields the audit names. The audit names any other message as a whole.
-const ENTERED: [&str; 8] = [
+const ENTERED: [&str; 9] = [
+    "TaskFilter",
     "Schedule",
     "Agent",
     "AgentSpec",
