@@ -25,6 +25,7 @@ mod reach;
 mod restart;
 mod snapshot;
 mod starts;
+mod task_queues;
 mod tasks;
 mod tls;
 mod workers;
@@ -73,7 +74,7 @@ enum What {
     Moves,
     /// Memory, processor time, writes and answers of real gateways that doze and sleep
     Density,
-    /// Delays of a task, submissions a second, and the memory of an idle command-line agent
+    /// Delays and submissions of tasks, queues under faults, and the longest apply of a log entry
     Tasks,
     /// Memory and answers of real nanobots with Telegram, also after the death of a node
     Nanobots,
@@ -130,6 +131,8 @@ struct Args {
     /// Rows of homes [default: all]
     #[arg(long, value_delimiter = ',')]
     homes: Vec<homes::Row>,
+    #[command(flatten)]
+    tasks: tasks::Options,
 }
 
 fn main() -> Result<()> {
@@ -169,7 +172,7 @@ fn main() -> Result<()> {
             What::Restart => restart::run(&binary, args.agents)?,
             What::Callers => callers::run(&binary)?,
             What::Nanobots => nanobots::run(&binary, args.nanobots, args.turns)?,
-            What::Tasks => tasks::run(&binary)?,
+            What::Tasks => tasks::run(&binary, &args.tasks)?,
             What::Reach => reach::run(&binary)?,
             What::Homes => homes::run(&binary, &args.homes)?,
             What::NodeLost => {

@@ -7,15 +7,15 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, ensure};
+use clap::{ValueEnum, value_parser};
 use cluster_tests::{Cluster, api::connect, use_binary};
-use fleet_proto::v1::{
-    SubmitTaskRequest, WaitForTaskRequest, task_service_client::TaskServiceClient,
-};
+use fleet_proto::v1::{WaitForTaskRequest, task_service_client::TaskServiceClient};
 use tonic::transport::Channel;
 
 use crate::{
     load::{self, Write},
     median,
+    task_queues::{self, apply, create_queues, on_leader, request},
 };
 
 /// Number of tasks whose delays count.
@@ -24,27 +24,45 @@ const TASKS: usize = 100;
 const CLIENTS: usize = 64;
 /// Most submissions of one client, so that all stay below the limit of open tasks.
 const SUBMISSIONS_MAX: u64 = 750;
-/// `clock` prints the time at which it runs, and changes a file. The stopped agents only queue.
-const AGENTS: &str = "
-fleets:
-  f:
-    agents:
-      clock: {runtime: command, command: [/bin/sh, -c, 'date +%s.%N; echo >>runs']}
-      queue: {runtime: command, command: [/bin/cat], count: 64, stopped: true}
-";
+/// An agent that prints the time at which it runs, and changes a file.
+const CLOCK: &str = "clock: {runtime: command, command: [/bin/sh, -c, 'date +%s.%N; echo >>runs']}";
+
+/// A measurement of tasks.
+#[derive(Clone, Copy, ValueEnum)]
+enum Row {
+    /// Delays of a task, and the memory of an idle runner
+    Delays,
+    /// Submissions a second from 64 clients
+    Rate,
+    /// 20 tasks for a group of four with one broken member
+    Broken,
+    /// 30 tasks for an agent whose provider is down
+    Outage,
+    /// 200 tasks of mixed length for a group, against a queue without delays
+    Mixed,
+    /// Longest apply of a log entry while 50,000 tasks are cancelled, retried, deleted and purged
+    Apply,
+}
+
+// The options of the benchmark.
+#[derive(clap::Args)]
+pub(crate) struct Options {
+    /// Rows of tasks [default: all]
+    #[arg(long = "tasks", value_delimiter = ',')]
+    rows: Vec<Row>,
+    /// Number of tasks for the rows broken, outage, mixed and apply [default: see --tasks]
+    #[arg(long, value_parser = value_parser!(u16).range(1..=50_000))]
+    task_count: Option<u16>,
+    /// Number of agents for the row mixed
+    #[arg(long, default_value_t = 10, value_parser = value_parser!(u16).range(2..=1_000))]
+    members: u16,
+    /// Length of the outage, in seconds
+    #[arg(long, default_value_t = 300)]
+    outage_seconds: u64,
+}
 
 fn now_ms() -> Result<f64> {
     Ok(SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs_f64() * 1e3)
-}
-
-fn request(recipient: &str) -> SubmitTaskRequest {
-    SubmitTaskRequest {
-        parent: "fleets/f".into(),
-        recipient: recipient.into(),
-        text: "x".repeat(200),
-        request_id: fleet_client::request_id(),
-        ..SubmitTaskRequest::default()
-    }
 }
 
 /// A client that submits tasks.
@@ -56,7 +74,7 @@ struct Submitter {
 impl Write for Submitter {
     async fn write(&mut self, number: u64) -> Result<()> {
         ensure!(number < SUBMISSIONS_MAX, "the queues are full; shorten the run");
-        self.client.submit_task(request(&self.recipient)).await?;
+        self.client.submit_task(request(&self.recipient, &"x".repeat(200))).await?;
         Ok(())
     }
 }
@@ -68,7 +86,7 @@ async fn delays(channel: Channel) -> Result<(f64, f64)> {
     let mut to_success = Vec::new();
     for _ in 0..TASKS {
         let submitted = now_ms()?;
-        let name = client.submit_task(request("clock")).await?.into_inner().name;
+        let name = client.submit_task(request("clock", &"x".repeat(200))).await?.into_inner().name;
         let waited = client.wait_for_task(WaitForTaskRequest { name, timeout: None }).await?;
         let task = waited.into_inner().task.context("a task")?;
         ensure!(task.copied, "the task has no copy: {task:?}");
@@ -79,18 +97,21 @@ async fn delays(channel: Channel) -> Result<(f64, f64)> {
     Ok((median(to_start), median(to_success)))
 }
 
-/// Prints the figures of tasks on three nodes.
-pub(crate) fn run(binary: &Path) -> Result<()> {
-    use_binary(binary);
-    let cluster = Cluster::formed(3, "default");
-    let applied = cluster.cli_with(&["apply", "-"], AGENTS);
-    ensure!(applied.code == 0, "{applied:?}");
-    let leader = cluster.leader();
-    let context = cluster.context();
-    let (to_start, to_success) =
-        cluster.beside(async { delays(connect(&context, leader)).await })?;
+fn print_delays(cluster: &Cluster) -> Result<()> {
+    apply(cluster, CLOCK)?;
+    let (to_start, to_success) = on_leader(cluster, delays)?;
     let status = fs::read_to_string(format!("/proc/{}/status", cluster.agent("f/clock")["pid"]))?;
     let memory = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).context("memory")?;
+    println!("| submission to the start of the program, p50 | {to_start:.1} ms |");
+    println!("| start of the program to success with a copy, p50 | {to_success:.1} ms |");
+    println!("| resident memory of an idle runner | {} |", memory.trim());
+    Ok(())
+}
+
+fn print_rate(cluster: &Cluster) -> Result<()> {
+    create_queues(cluster, CLIENTS)?;
+    let leader = cluster.leader();
+    let context = cluster.context();
     let rate = cluster.beside(async {
         let channels: Vec<Channel> = (0..8).map(|_| connect(&context, leader)).collect();
         let submitter = |number: usize| Submitter {
@@ -99,11 +120,28 @@ pub(crate) fn run(binary: &Path) -> Result<()> {
         };
         load::run(CLIENTS, 2, submitter).await
     })?;
+    let note: &str = if cfg!(debug_assertions) { " without optimisation" } else { "" };
+    println!("| submissions a second from {CLIENTS} clients{note} | {:.0} |", rate.rate);
+    Ok(())
+}
+
+/// Prints the figures of tasks. Each row gets a new cluster of three nodes.
+pub(crate) fn run(binary: &Path, options: &Options) -> Result<()> {
+    use_binary(binary);
     println!("\ntasks on three nodes; fsync on, mutual TLS\n");
     println!("| figure | value |\n|---|---|");
-    println!("| submission to the start of the program, p50 | {to_start:.1} ms |");
-    println!("| start of the program to success with a copy, p50 | {to_success:.1} ms |");
-    println!("| submissions a second from {CLIENTS} clients | {:.0} |", rate.rate);
-    println!("| resident memory of an idle runner | {} |", memory.trim());
+    let rows: &[Row] = if options.rows.is_empty() { Row::value_variants() } else { &options.rows };
+    let count = |default: usize| options.task_count.map_or(default, usize::from);
+    for row in rows {
+        let cluster: Cluster = Cluster::formed(3, "default");
+        match row {
+            Row::Delays => print_delays(&cluster),
+            Row::Rate => print_rate(&cluster),
+            Row::Broken => task_queues::broken_member(&cluster, count(20)),
+            Row::Outage => task_queues::outage(&cluster, count(30), options.outage_seconds),
+            Row::Mixed => task_queues::mixed(&cluster, count(200), options.members.into()),
+            Row::Apply => task_queues::longest_apply(&cluster, count(50_000)),
+        }?;
+    }
     Ok(())
 }
