@@ -1,6 +1,6 @@
 //! People and programs reach agents through any node.
 
-use std::fs;
+use std::{fs, thread};
 
 use cluster_tests::{CALM, Cluster, binary, host_of, until};
 
@@ -197,28 +197,24 @@ fn agents_take_messages_and_offer_tools_as_their_runtime_defines() {
     cluster.ok(&["agent", "create", "f/t", "--runtime", "talker"]);
     cluster.point_at(&[3 - host_of(&cluster.agent("f/t"))]);
     let send = |args: &[&str]| cluster.cli(&[&["agent", "send", "f/t"], args].concat());
-    assert_eq!(send(&["one"]).out, "I heard one\n\nnobody\n");
-    assert_eq!(
-        send(&["two {x}"]).out,
-        "I heard one, two {x}\n\nnobody\n",
-        "the text stays as it is"
-    );
-    assert_eq!(send(&["three", "--session", "s2", "--to", "b"]).out, "I heard three\n\nb\n");
+    assert_eq!(send(&["one"]).out, "I heard one\n\nnobody");
+    assert_eq!(send(&["two {x}"]).out, "I heard one, two {x}\n\nnobody", "the text stays as it is");
+    assert_eq!(send(&["three", "--session", "s2", "--to", "b"]).out, "I heard three\n\nb");
     let json = cluster.json(&["agent", "send", "f/t", "four", "--session", "s3"]);
     assert_eq!(json["reply"], "I heard four\n\nnobody");
     let piped = cluster.cli_with(&["agent", "send", "f/t", "--session", "s4"], "five\nsix");
-    assert_eq!(piped.out, "I heard five\nsix\n\nnobody\n");
+    assert_eq!(piped.out, "I heard five\nsix\n\nnobody");
     let refused = send(&["no"]);
     assert!(refused.code == 5 && refused.err.contains("I would rather not"), "{refused:?}");
     let begun = send(&["half"]);
     assert!(begun.code == 5 && begun.err.contains("AGENT_REFUSED"), "no repeat: {begun:?}");
-    assert_eq!(send(&["break"]).out, "done\n");
+    assert_eq!(send(&["break"]).out, "done");
     let repeated = send(&["six", "--timeout", "60s"]);
-    assert_eq!(repeated.out, "I heard six\n\nnobody\n", "after a restart: {repeated:?}");
+    assert_eq!(repeated.out, "I heard six\n\nnobody", "after a restart: {repeated:?}");
     let lost = send(&["die"]);
     assert!(lost.code == 5 && lost.err.contains("REPLY_LOST"), "{lost:?}");
     let again = send(&["seven", "--session", "s5"]);
-    assert_eq!(again.out, "I heard seven\n\nnobody\n", "the command waits for the agent");
+    assert_eq!(again.out, "I heard seven\n\nnobody", "the command waits for the agent");
     let tools = |args: &[&str]| cluster.cli(&[&["agent", "tools", "f/t"], args].concat());
     assert!(tools(&[]).out.contains("add"));
     assert_eq!(tools(&["add", r#"{"numbers": [1, 2]}"#]).out, "3\n");
@@ -227,4 +223,40 @@ fn agents_take_messages_and_offer_tools_as_their_runtime_defines() {
     cluster.ok(&["agent", "create", "f/s", "--runtime", "exec", "--", "/bin/sleep", "infinity"]);
     let silent = cluster.cli(&["agent", "send", "f/s", "hello"]);
     assert!(silent.code == 5 && silent.err.contains("NOT_SUPPORTED"), "{silent:?}");
+
+    cluster.ok(&["agent", "create", "f/sh", "--runtime", "command", "--", "sh"]);
+    cluster.point_at(&[3 - host_of(&cluster.agent("f/sh"))]);
+    assert_task_waits_behind_message(&cluster);
+    assert_bytes_travel_unchanged(&cluster);
+}
+
+fn assert_task_waits_behind_message(cluster: &Cluster) {
+    let (operator, begun) = (cluster.operator(), cluster.shared().join("begun"));
+    let script = format!("touch {begun:?}; sleep 7");
+    let chat = thread::spawn(move || operator.run(&["agent", "send", "f/sh", &script], ""));
+    until(30, "the message", || begun.exists().then_some(()));
+    let submit = ["task", "submit", "f/sh", "--attempts=1", "--attempt-timeout=5s", "--wait"];
+    assert_eq!(cluster.ok(&[&submit[..], &["echo hi"]].concat()), "hi\n");
+    assert_eq!(chat.join().unwrap().code, 0);
+}
+
+fn assert_bytes_travel_unchanged(cluster: &Cluster) {
+    let send = |args: &[&str]| cluster.cli(&[&["agent", "send", "f/sh"], args].concat());
+    assert_eq!(send(&[r"printf ' a\f\033\r\n\n'"]).out, " a\x0c\x1b\r\n\n");
+    let long = cluster.json(&["agent", "send", "f/sh", "seq 30000"]);
+    assert_eq!(long["reply"].as_str().unwrap().lines().count(), 30_000);
+    let altered = send(&[r"printf '\351'", "-o", "json"]);
+    assert!(altered.code == 1 && altered.err.contains("no UTF-8"), "{altered:?}");
+
+    let path = cluster.shared().join("all bytes");
+    let content = (0..=255).collect::<Vec<u8>>().repeat(40 << 10);
+    fs::write(&path, &content).unwrap();
+    let (file, echo) = (format!("--file={}", path.display()), "cat $FLEET_TASK_DIR/in/1-all_bytes");
+    let mut command = cluster.command_at_switch(binary());
+    command.env("FLEET_CLUSTER_CONTEXT", cluster.context());
+    let back = command.args(["agent", "send", "f/sh", echo, &file]).output().unwrap();
+    let why = String::from_utf8_lossy(&back.stderr);
+    assert!(back.status.success() && back.stdout == content, "{why}");
+    let refused = send(&[echo, &file, &file]);
+    assert!(refused.code == 2 && refused.err.contains("10 MiB"), "{refused:?}");
 }

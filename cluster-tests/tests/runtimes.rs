@@ -276,3 +276,44 @@ fn a_gateway_with_http_and_yaml_needs_only_a_file_and_the_doctor_tries_that_file
     assert_eq!(cluster.agent("f/a")["pid"], pid, "a trial leaves the real node alone");
     assert!(!cluster.folder(1, "fleets").join("trial").exists());
 }
+
+/// A gateway that never replies and has no cancel. After SIGTERM it drains for longer than the 15 s
+/// that a cancel may take.
+const DEAF_GATEWAY: &str = r#"exec python3 -c '
+import os, signal, socket, time
+def drain(*_):
+    time.sleep(20)
+    print("drained", flush=True)
+    os._exit(0)
+signal.signal(signal.SIGTERM, drain)
+listener, kept = socket.create_server(("127.0.0.1", {port})), []
+while True:
+    kept.append(listener.accept()[0])
+    print(kept[-1].recv(4), flush=True)
+'"#;
+
+#[test]
+fn slow_a_cancel_lets_a_gateway_drain() {
+    let more =
+        "probe.kind = 'tcp'\n[conversation]\nkind = 'openai'\nurl = 'http://127.0.0.1:{port}/'";
+    let cluster = cluster(DEAF_GATEWAY, more);
+    cluster.ok(&["agent", "create", "f/stopping", "--runtime", "custom"]);
+    let logs = |agent: &str, text: &str| {
+        until(30, text, || cluster.cli(&["agent", "logs", agent]).out.contains(text).then_some(()));
+    };
+    let tasks = ["f/stopping", "f/a"].map(|agent| {
+        let task = cluster.ok(&["task", "submit", agent, "work"]);
+        logs(agent, "POST");
+        task
+    });
+    cluster.ok(&["agent", "stop", "f/stopping", "--no-wait"]);
+    for task in &tasks {
+        cluster.ok(&["task", "cancel", task.trim()]);
+    }
+    logs("f/stopping", "drained");
+    logs("f/a", "drained");
+    for task in &tasks {
+        let state = || cluster.json(&["task", "get", task.trim()])["state"].clone();
+        until(30, "the task's end", || (state() == "STATE_CANCELLED").then_some(()));
+    }
+}

@@ -75,6 +75,17 @@ pub fn assert_nodes_work_together(cluster: &Cluster, agent: &str) {
     cluster.ok(&["agent", "delete", agent]);
 }
 
+/// Checks that no old node drops the files of a message, while only n1 is new.
+fn assert_old_nodes_refuse_files(cluster: &Cluster, agents: &[String]) {
+    let agent = agents.iter().find(|it| host_of(&cluster.agent(it)) != 1).unwrap();
+    for entry in [1, 2] {
+        cluster.point_at(&[entry]);
+        let said = cluster.cli(&["agent", "send", agent, "look", "--file=/dev/null"]);
+        assert!(said.err.contains("BUILD_TOO_OLD"), "{said:?}");
+    }
+    cluster.point_at(&[1, 2, 3]);
+}
+
 #[test]
 fn a_running_cluster_is_upgraded_node_by_node() {
     let hosts = Cluster::hosts(NODES).timers("change_trial_ms = 500");
@@ -94,6 +105,7 @@ pub fn upgrade_node_by_node(mut cluster: Cluster, commit: &str, old_version: &st
 
     // An operator may go back as long as a voter has the old version.
     install(&mut cluster, 1, &binary(), version);
+    assert_old_nodes_refuse_files(&cluster, &agents);
     install(&mut cluster, 1, &old, old_version);
     assert_eq!(processes(&cluster, &agents), before, "after going back");
     for host in [1, NODES, 2, 3] {

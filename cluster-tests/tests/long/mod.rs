@@ -1,5 +1,6 @@
 //! Tests that are too slow for every run. `scripts/test --long` runs them.
 
+mod attachments;
 mod backup_faults;
 mod backup_servers;
 mod backups;
@@ -12,7 +13,7 @@ pub mod moving_in;
 mod overview;
 mod page;
 mod parity;
-mod programs;
+pub mod programs;
 mod resting_gateways;
 mod sticky;
 mod stolen;

@@ -1,5 +1,8 @@
 //! Everything that the HTTP listeners need from their node.
 
+use std::sync::Arc;
+
+use fleet_core::model::{Price, TokenCounts};
 use fleet_proto::{host::Addressee, v1::Member};
 use fleet_types::AgentId;
 use futures::future::BoxFuture;
@@ -14,6 +17,9 @@ pub trait Connection: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Connection for T {}
 
+/// Books a call to a model, with the price of the model, on the turn that has caused the call.
+pub type BookUsage = Arc<dyn Fn(TokenCounts, Option<Price>) + Send + Sync>;
+
 /// An agent of this node that has shown its key.
 pub struct KeyHolder {
     /// Name of the agent.
@@ -23,6 +29,8 @@ pub struct KeyHolder {
     /// Waits for a copy of the agent's HOME once it is polled. Returns whether a keeper has the
     /// copy; none if the node has lost the agent.
     pub copied: BoxFuture<'static, Option<bool>>,
+    /// The turn waits a moment for its usage while this function exists.
+    pub book_usage: BookUsage,
 }
 
 /// The node behind the listeners.

@@ -24,7 +24,13 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
 
 use super::delivery::Delivery;
-use crate::{host::Host, node::task_logs::TaskLogs};
+use crate::{
+    host::Host,
+    node::{
+        task_files::{TaskFiles, TaskFolder},
+        task_logs::TaskLogs,
+    },
+};
 
 /// Longest time for which a call waits for the end of an attempt.
 pub const POLL: Duration = Duration::from_secs(20);
@@ -41,6 +47,7 @@ struct Slot {
 pub struct Attempts {
     host: Host,
     logs: Arc<TaskLogs>,
+    files: TaskFiles,
     slots: Mutex<BTreeMap<AgentId, Slot>>,
     /// Time at which the latest successful sync of each file system began.
     synced: Arc<tokio::sync::Mutex<BTreeMap<u64, Instant>>>,
@@ -56,10 +63,11 @@ fn unavailable(why: impl ToString) -> Status {
 
 impl Attempts {
     /// Serves the agents of `host`, and keeps their output below `data_dir`.
-    pub fn new(host: Host, data_dir: &Path) -> Self {
+    pub fn new(host: Host, data_dir: &Path, files: TaskFiles) -> Self {
         Self {
             host,
             logs: TaskLogs::open(data_dir),
+            files,
             slots: Mutex::default(),
             synced: Arc::default(),
         }
@@ -104,7 +112,8 @@ impl Attempts {
         }
         slots.insert(id.clone(), slot.clone());
         let log = self.logs.of(&id.fleet, TaskId(request.task), request.number);
-        let delivery = Delivery::new(self.host.clone(), id, request, log);
+        let folder: TaskFolder = self.files.folder(&id, &request);
+        let delivery = Delivery::new(self.host.clone(), id, request, log, folder);
         let stop = slot.stop.clone();
         tokio::spawn(async move {
             // An agent that outlasts the lease of its node may still work on the previous attempt.

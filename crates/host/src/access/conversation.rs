@@ -1,6 +1,6 @@
-//! Sends messages to agents and calls their tools, as their runtimes define.
+//! Logs in at agents and calls their tools, as their runtimes define.
 
-use std::{future::Future, sync::Arc, time::Duration};
+use std::sync::Arc;
 
 use fleet_definition::{
     conversation::{Conversation, Exchange},
@@ -9,36 +9,24 @@ use fleet_definition::{
 use fleet_proto::{
     error::invalid_field,
     host::Assignment,
-    v1::{
-        InvokeToolRequest, ListToolsRequest, SendMessageRequest, SendMessageResponse, Tool,
-        send_message_response::Part,
-    },
+    v1::{InvokeToolRequest, ListToolsRequest, Tool},
 };
 use fleet_types::AgentId;
 use serde_json::Value;
-use tokio::sync::{OwnedSemaphorePermit, mpsc};
-use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Status};
 
-use super::{Answers, CopyBarrier, Target, open_calls::OpenCalls, refused};
+use super::{CopyBarrier, Target, message::MESSAGE_SECONDS_MAX, refused};
 use crate::{
-    agent::exchange::{LoggedIn, Unanswered, as_text},
+    agent::exchange::{LoggedIn, Unanswered},
     homes::demands::Outcome,
     host::Host,
     node::rest::Visit,
 };
 
-/// Longest text or list of arguments that a caller may send, in bytes.
-const TEXT_BYTES_MAX: usize = 256 * 1024;
+/// Longest list of arguments that a caller may send, in bytes.
+const ARGUMENTS_BYTES_MAX: usize = 256 * 1024;
 /// Longest name of a conversation, of an inner agent or of a tool, in bytes.
 const NAME_BYTES_MAX: usize = 128;
-/// Longest time for which a runner works on a message that is no task, in seconds.
-const MESSAGE_SECONDS_MAX: u64 = 3_600;
-/// Parts of a reply that wait for the network.
-const PARTS_WAITING: usize = 64;
-
-/// Counts only messages without commands, so that customers cannot lock a deployer out.
-static MESSAGES: OpenCalls = OpenCalls::new(512, "messages");
 
 /// Checks a name that the agent will interpret.
 pub(super) fn check_name(field: &str, name: &str) -> Result<(), Status> {
@@ -52,30 +40,17 @@ pub(super) fn check_name(field: &str, name: &str) -> Result<(), Status> {
     Err(invalid_field("INVALID_NAME", field, name, why))
 }
 
-fn check_size(field: &str, text: &str) -> Result<(), Status> {
-    if text.len() <= TEXT_BYTES_MAX {
+pub(super) fn check_size(field: &str, text: &str, bytes_max: usize) -> Result<(), Status> {
+    if text.len() <= bytes_max {
         return Ok(());
     }
-    let why = format!("{} bytes are too many; {TEXT_BYTES_MAX} are allowed", text.len());
+    let why = format!("{} bytes are too many; {bytes_max} are allowed", text.len());
     Err(invalid_field("TOO_LONG", field, text, why))
-}
-
-/// Checks a message for an agent.
-///
-/// # Errors
-/// If the text is empty or too long, or a name is not valid.
-pub fn check_message(message: &SendMessageRequest) -> Result<(), Status> {
-    if message.text.trim().is_empty() {
-        return Err(invalid_field("MESSAGE_EMPTY", "text", "", "the message is empty"));
-    }
-    check_size("text", &message.text)?;
-    check_name("session", &message.session)?;
-    check_name("to", &message.to)
 }
 
 /// The exchanges that a runtime can define.
 #[derive(Clone, Copy)]
-enum Kind {
+pub(super) enum Kind {
     Message,
     ListTools,
     InvokeTool,
@@ -100,12 +75,17 @@ impl Kind {
 }
 
 /// An exchange that is ready to begin.
-struct Ready {
+pub(super) struct Ready {
+    pub(super) logged_in: LoggedIn,
+    pub(super) ending: Ending,
+}
+
+/// The step between the answer of an agent and its caller.
+pub(super) struct Ending {
     id: AgentId,
     assignment: Arc<Assignment>,
     /// True if the agent acts only once on one request id.
     is_repeatable: bool,
-    logged_in: LoggedIn,
     /// None if the exchange changes no file.
     barrier: Option<CopyBarrier>,
     _visit: Option<Visit>,
@@ -113,12 +93,18 @@ struct Ready {
 
 impl Ready {
     /// Sends the request, and returns the values of the reply.
-    async fn run<F>(self, on_delta: impl FnMut(String) -> F) -> Result<Vec<Value>, Status>
-    where
-        F: Future<Output = ()>,
-    {
+    async fn run(self) -> Result<Vec<Value>, Status> {
+        self.ending.secure(self.logged_in.run(|_| async {}).await).await
+    }
+}
+
+impl Ending {
+    /// Waits until a copy of HOME has the files behind a reply, or explains the missing reply.
+    pub(super) async fn secure(
+        self,
+        mut reply: Result<Vec<Value>, Unanswered>,
+    ) -> Result<Vec<Value>, Status> {
         let id = &self.id;
-        let mut reply: Result<Vec<Value>, Unanswered> = self.logged_in.run(on_delta).await;
         if let Some(barrier) = self.barrier.filter(|_| reply.is_ok())
             && barrier.pass().await == Outcome::Lost
         {
@@ -147,7 +133,7 @@ impl Ready {
 
 impl Host {
     /// Logs in at an agent, and prepares the exchange `kind`. `add` adds the request's variables.
-    async fn converse(
+    pub(super) async fn converse(
         &self,
         target: Target,
         kind: Kind,
@@ -176,60 +162,9 @@ impl Host {
             .then(|| CopyBarrier::new(self, &id, &target.assignment));
         let is_repeatable: bool = conversation.is_repeatable();
         let assignment: Arc<Assignment> = Arc::clone(&target.assignment);
-        Ok(Ready { id, assignment, is_repeatable, logged_in, barrier, _visit: target.visit })
-    }
-
-    /// Sends a message to an agent on this node, and streams the reply.
-    ///
-    /// # Errors
-    /// If the agent does not run here, takes no messages, or the request is not valid. The
-    /// agent has not seen the message then.
-    pub async fn send_message(
-        &self,
-        id: &AgentId,
-        message: SendMessageRequest,
-    ) -> Result<Answers<SendMessageResponse>, Status> {
-        check_message(&message)?;
-        let SendMessageRequest { name: _, text, session, to, request_id, no_commands } = message;
-        let session = if session.is_empty() { "main".into() } else { session };
-        let target: Target = self.reach(id).await?;
-        let text: String = match &self.definition(&target)?.0.conversation {
-            Some(conversation) if no_commands => conversation.without_command("Message:", &text),
-            _ => text,
-        };
-        let add = |variables: Variables| {
-            let variables = variables.with("text", text).with_session(&session);
-            let variables = variables.with("to", to).with("request", request_id);
-            variables.with_json("log", false.into())
-        };
-        let permit: Option<OwnedSemaphorePermit> =
-            no_commands.then(|| MESSAGES.permit(id)).transpose()?;
-        let ready = self.converse(target, Kind::Message, add).await?;
-        let (answers, receiver) = mpsc::channel(PARTS_WAITING);
-        tokio::spawn(async move {
-            let part = |part| Ok(SendMessageResponse { part: Some(part) });
-            let on_delta = |text| {
-                let sent = answers.send(part(Part::Delta(text)));
-                // The caller may have gone. The agent completes its reply all the same.
-                async move { drop(sent.await) }
-            };
-            // A turn without an end must not hold a connection and keep its agent awake for ever.
-            let abandoned = async {
-                answers.closed().await;
-                tokio::time::sleep(Duration::from_secs(MESSAGE_SECONDS_MAX)).await;
-            };
-            let replied: Result<Vec<Value>, Status> = tokio::select! {
-                replied = ready.run(on_delta) => replied,
-                () = abandoned => return,
-            };
-            drop(permit);
-            let text = |found: Vec<Value>| {
-                let texts: Vec<String> = found.iter().map(as_text).collect();
-                Part::Reply(texts.join("\n\n"))
-            };
-            let _ = answers.send(replied.map(text).and_then(part)).await;
-        });
-        Ok(Box::pin(ReceiverStream::new(receiver)))
+        let ending: Ending =
+            Ending { id, assignment, is_repeatable, barrier, _visit: target.visit };
+        Ok(Ready { logged_in, ending })
     }
 
     /// Lists the tools of an agent on this node.
@@ -244,7 +179,7 @@ impl Host {
         check_name("to", &request.to)?;
         let add = |variables: Variables| variables.with("to", request.to);
         let ready = self.converse(self.reach(id).await?, Kind::ListTools, add).await?;
-        let found = ready.run(|_| async {}).await?;
+        let found = ready.run().await?;
         let text = |tool: &Value, names: [&str; 2]| {
             let value = names.into_iter().find_map(|name| tool.get(name)?.as_str());
             value.unwrap_or_default().to_owned()
@@ -279,7 +214,7 @@ impl Host {
         check_name("tool", &tool)?;
         check_name("session", &session)?;
         check_name("to", &to)?;
-        check_size("arguments_json", &arguments_json)?;
+        check_size("arguments_json", &arguments_json, ARGUMENTS_BYTES_MAX)?;
         let arguments = if arguments_json.is_empty() { "{}" } else { &arguments_json };
         let arguments = serde_json::from_str::<Value>(arguments);
         let arguments = arguments.map_err(|error| error.to_string()).and_then(|arguments| {
@@ -294,7 +229,7 @@ impl Host {
             variables.with_session(&session).with("to", to).with("request", request_id)
         };
         let ready = self.converse(self.reach(id).await?, Kind::InvokeTool, add).await?;
-        let found = ready.run(|_| async {}).await?;
+        let found = ready.run().await?;
         Ok(found.first().map_or_else(|| "null".into(), ToString::to_string))
     }
 }

@@ -5,32 +5,43 @@
 //! An agent that would do the work twice is not asked again. The host stops its work instead.
 
 use std::{
-    sync::atomic::{AtomicBool, AtomicU32, Ordering},
+    sync::{
+        Mutex, OnceLock,
+        atomic::{AtomicBool, AtomicU32, Ordering},
+    },
     time::Duration,
 };
 
-use fleet_definition::{conversation::Conversation, template::Variables};
+use fleet_definition::{
+    conversation::{Conversation, ReplyDetails, TaskOptions},
+    definition::Definition,
+    template::Variables,
+};
 use fleet_proto::{
     host::{RunAttemptRequest, RunAttemptResponse, run_attempt_response::End},
-    v1::agent::State,
+    v1::{TokenCounts, agent::State},
 };
-use fleet_types::{AgentId, RuntimeName, TaskId, limits::TASK_TEXT_BYTES_MAX};
+use fleet_types::{AgentId, RuntimeName, SessionName, TaskId, limits::TASK_TEXT_BYTES_MAX};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use super::Target;
+use super::{
+    Target,
+    halting::{self, CONFIRM_MAX, Process},
+};
 use crate::{
-    agent::exchange::{LoggedIn, Unanswered, as_text},
+    agent::{
+        exchange::{LoggedIn, Unanswered, joined},
+        turns::{Turn, TurnKind, Turns},
+    },
     host::Host,
-    node::task_logs::TaskLog,
+    node::{rest::Visit, task_files::TaskFolder, task_logs::TaskLog},
 };
 
 /// Pause before the host asks an agent again, or looks at its process again.
 const PAUSE: Duration = Duration::from_millis(200);
 /// Pause between two looks at the epoch of the node.
 const EPOCH_PAUSE: Duration = Duration::from_secs(2);
-/// Time in which an agent must confirm that it has stopped. The host kills the agent afterwards.
-const STOP_MAX: Duration = Duration::from_secs(15);
 /// Most passing refusals in one attempt. An agent may answer one id with the same refusal for ever.
 const REFUSALS_MAX: u32 = 100;
 /// Time by which the agent's own limit exceeds that of the attempt, so that the leader acts first.
@@ -46,51 +57,87 @@ pub(super) struct Delivery {
     id: AgentId,
     request: RunAttemptRequest,
     log: TaskLog,
+    folder: TaskFolder,
+    /// Open from the first sending of the prompt.
+    turn: OnceLock<Turn>,
+    /// Details of the agent's latest answer.
+    details: Mutex<ReplyDetails>,
     /// True if the agent may have got the prompt.
     may_have_acted: AtomicBool,
     /// Number of times that the agent has refused the prompt for now.
     refusals: AtomicU32,
 }
 
-/// Returns the end of an attempt, with its text cut to the limit.
-pub fn ended(end: End, mut text: String) -> RunAttemptResponse {
-    let is_cut = text.len() > TASK_TEXT_BYTES_MAX;
-    text.truncate(text.floor_char_boundary(TASK_TEXT_BYTES_MAX));
-    text.shrink_to_fit();
-    RunAttemptResponse { end: end.into(), text, is_cut }
+impl Process for Delivery {
+    fn lives(&self) -> bool {
+        self.host.may_have_process(&self.id, self.request.pid)
+    }
+
+    fn runs_freely(&self) -> bool {
+        !self.is_ending() && !self.host.is_held_back(&self.id)
+    }
+
+    fn terminate(&self) {
+        tracing::warn!(agent = %self.id, "terminating an agent that does not stop its task");
+        self.host.terminate_process(&self.id, self.request.pid);
+    }
+
+    fn kill(&self) {
+        tracing::warn!(agent = %self.id, "killing an agent that does not stop its task");
+        self.host.kill_processes(&self.id);
+    }
 }
 
 impl Delivery {
-    pub(super) fn new(host: Host, id: AgentId, request: RunAttemptRequest, log: TaskLog) -> Self {
-        let may_have_acted = AtomicBool::new(!request.is_first_call);
-        Self { host, id, request, log, may_have_acted, refusals: AtomicU32::new(0) }
+    pub(super) fn new(
+        host: Host,
+        id: AgentId,
+        request: RunAttemptRequest,
+        log: TaskLog,
+        folder: TaskFolder,
+    ) -> Self {
+        Self {
+            may_have_acted: AtomicBool::new(!request.is_first_call),
+            host,
+            id,
+            request,
+            log,
+            folder,
+            turn: OnceLock::new(),
+            details: Mutex::default(),
+            refusals: AtomicU32::new(0),
+        }
     }
 
     /// Returns once the agent no longer works on the attempt.
     pub(super) async fn run(self, stop: &CancellationToken) -> RunAttemptResponse {
         let (end, text) = tokio::select! {
-                    biased;
-                    // The leader counts the attempt as lost, and an agent may outlast the lease of
-                    // its node.
-        () = self.epoch_ended() => (self.halt().await, String::new()),
-        () = stop.cancelled() => (self.halt().await, String::new()),
-                    answer = self.deliver() => answer,
-                };
+            biased;
+            // The leader counts the attempt as lost, and an agent may outlast the lease of its node.
+            () = self.epoch_ended() => (self.halt().await, String::new()),
+            () = stop.cancelled() => (self.halt().await, String::new()),
+            answer = self.deliver() => answer,
+        };
+        let details: ReplyDetails = self.details.into_inner().expect("no holder panics");
+        let usage: Option<TokenCounts> = match self.turn.into_inner() {
+            Some(turn) => turn.close(details.usage.as_ref()).await.map(Into::into),
+            None => None,
+        };
         match end {
             End::Replied => self.log.finish(&text, text.len() > TASK_TEXT_BYTES_MAX).await,
             End::Failed => self.log.finish(&text, true).await,
             _ => {}
         }
-        ended(end, text)
+        let mut answer: RunAttemptResponse = self.folder.finish(end, text).await;
+        let lacks_file: bool = details.is_in_file && answer.archive.is_none();
+        if answer.end() == End::Replied && (details.is_altered || lacks_file) {
+            (answer.is_cut, answer.archive) = (true, None);
+        }
+        RunAttemptResponse { usage, ..answer }
     }
 
     fn may_have_acted(&self) -> bool {
         self.may_have_acted.load(Ordering::Relaxed)
-    }
-
-    /// Returns whether the process of the attempt may still run.
-    fn lives(&self) -> bool {
-        self.host.may_have_process(&self.id, self.request.pid)
     }
 
     async fn epoch_ended(&self) {
@@ -127,15 +174,29 @@ impl Delivery {
 
     /// Adds the variables that name the conversation.
     fn addressed(&self, variables: Variables) -> Variables {
-        let session = match self.request.session.as_str() {
-            "" => format!("task-{}.once", TaskId(self.request.task)),
-            named => named.to_owned(),
-        };
-        variables.with_session(&session).with("to", "")
+        let session: SessionName =
+            SessionName::of_task(&self.request.session, TaskId(self.request.task));
+        variables.with_session(session.as_str()).with("to", "")
     }
 
     fn request_id(&self) -> String {
         format!("{}-{}", TaskId(self.request.task), self.request.revision)
+    }
+
+    /// Opens the turn of the attempt, unless the prompt would wait behind a message.
+    ///
+    /// The time limit of an attempt runs from its start, so the task must wait in the leader's queue.
+    fn open_turn(&self, definition: &Definition) -> Result<(), Unanswered> {
+        let turns: &Turns = &self.host.observed().turns;
+        if !self.may_have_acted() && turns.is_in_chat(&self.id) {
+            return Err(Unanswered::NotNow("the agent answers a message".into()));
+        }
+        let kind: TurnKind = TurnKind { is_chat: false, is_serial: definition.turn.is_some() };
+        let turn: &Turn = self.turn.get_or_init(|| turns.open(&self.id, &self.request_id(), kind));
+        if !self.request.is_first_call {
+            turn.note_late_start();
+        }
+        Ok(())
     }
 
     /// Sends the prompt once, and returns the reply.
@@ -154,28 +215,36 @@ impl Delivery {
         let is_own_session = self.request.session.is_empty() && definition.turn.is_none();
         if self.request.number > 1 && is_own_session && !self.may_have_acted() {
             // A restarted gateway resumes an interrupted turn by itself, beside the next attempt.
-            let _ = timeout(STOP_MAX, self.cancel("")).await;
+            let _ = timeout(CONFIRM_MAX, self.cancel("")).await;
         }
+        let mut text: String = conversation.without_command(HARMLESS_START, &self.request.text);
+        // The input of a plain command may be a script.
+        if definition.turn.as_ref().is_none_or(|turn| turn.reply.is_some()) {
+            text.push_str(self.folder.note());
+        }
+        let options: TaskOptions = TaskOptions {
+            folder: self.folder.path(),
+            clean_workspace: self.request.clean_workspace,
+            attempt: self.request.number,
+        };
         let variables = self
             .addressed(variables)
-            .with("text", conversation.without_command(HARMLESS_START, &self.request.text))
+            .with_task(&options)
+            .with("text", text)
             .with("request", self.request_id())
             .with_json("log", true.into())
             .with_json("seconds_max", (self.request.seconds_max + MARGIN_SECONDS).into());
         let logged_in = LoggedIn::new(conversation, message, &variables).await;
         let logged_in = logged_in.map_err(Unanswered::NotNow)?;
+        self.open_turn(definition)?;
         let had_acted = self.may_have_acted.swap(true, Ordering::Relaxed);
-        let answer = logged_in.run(|part| self.log.add(part)).await;
+        let (answer, details) = logged_in.run_turn(|part| self.log.add(part)).await;
+        *self.details.lock().expect("no holder panics") = details;
         if matches!(answer, Err(Unanswered::NotNow(_))) {
             self.may_have_acted.store(had_acted, Ordering::Relaxed);
             self.refusals.fetch_add(1, Ordering::Relaxed);
         }
-        Ok(answer
-            .map_err(|why| why.masked(&target.assignment))?
-            .iter()
-            .map(as_text)
-            .collect::<Vec<_>>()
-            .join("\n\n"))
+        Ok(joined(&answer.map_err(|why| why.masked(&target.assignment))?))
     }
 
     fn conversation(&self) -> Option<&Conversation> {
@@ -195,6 +264,10 @@ impl Delivery {
     }
 
     async fn deliver(&self) -> (End, String) {
+        if let Err(why) = self.folder.open().await {
+            self.halt().await;
+            return (End::Failed, why);
+        }
         while self.lives() {
             if self.may_have_acted() && self.conversation().is_some_and(|it| !it.is_repeatable()) {
                 return self.abandon().await;
@@ -237,15 +310,13 @@ impl Delivery {
         }
         let request_id = self.request_id();
         let confirmed = async {
-            while self.lives() && self.cancel(&request_id).await.is_none() {
+            while self.cancel(&request_id).await.is_none() {
                 sleep(PAUSE).await;
             }
         };
-        if timeout(STOP_MAX, confirmed).await.is_err() && self.lives() {
-            tracing::warn!(agent = %self.id, "killing an agent that does not stop its task");
-            self.host.kill_processes(&self.id);
-            self.await_exit().await;
-        }
+        // An agent that fell asleep would never use up its running time.
+        let _awake: Option<Visit> = self.host.visit(&self.id);
+        halting::enforce(self, confirmed).await;
         End::Stopped
     }
 }

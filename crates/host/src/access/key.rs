@@ -7,6 +7,7 @@ use sha2::{Digest, Sha256};
 
 use super::CopyBarrier;
 use crate::{
+    agent::turns::ModelCall,
     host::{Host, class_of},
     lease::guard::Guard,
     node::rest::Visit,
@@ -37,6 +38,11 @@ impl KeyHolder {
 }
 
 impl Host {
+    /// Begins a call of an agent to a model, whose usage belongs to the agent's present turn.
+    pub fn begin_model_call(&self, id: &AgentId) -> ModelCall {
+        self.observed().turns.begin_call(id)
+    }
+
     /// Returns the barrier for the acknowledgements of an agent; none if the agent is not here.
     pub fn copy_barrier(&self, id: &AgentId) -> Option<CopyBarrier> {
         Some(CopyBarrier::new(self, id, &self.assigned(id)?))

@@ -21,6 +21,7 @@ use fleet_types::AgentId;
 use tokio::sync::broadcast;
 
 use crate::{
+    agent::turns::Turns,
     homes::table::NodeHomes,
     lease::guard::Guard,
     node::{
@@ -142,19 +143,38 @@ impl NodeState {
 pub struct Observed {
     all: Mutex<BTreeMap<AgentId, Arc<Observation>>>,
     changes: broadcast::Sender<Arc<Observation>>,
+    /// The source of `is_in_chat`.
+    pub(crate) turns: Turns,
 }
 
 impl Default for Observed {
     fn default() -> Self {
         let (changes, _) = broadcast::channel(OBSERVATIONS_BUFFERED);
-        Self { all: Mutex::new(BTreeMap::new()), changes }
+        Self { all: Mutex::new(BTreeMap::new()), changes, turns: Turns::default() }
     }
 }
 
 impl Observed {
     /// Stores an observation, and sends it to the watchers if it is new.
     pub fn report(&self, id: &AgentId, observation: Observation) {
+        self.store(&mut self.all.lock().expect("no holder panics"), id, observation);
+    }
+
+    /// Updates the observation of an agent after one of its messages has begun or ended.
+    pub(crate) fn report_chats(&self, id: &AgentId) {
         let mut all = self.all.lock().expect("no holder panics");
+        if let Some(known) = all.get(id).map(|it| Observation::clone(it)) {
+            self.store(&mut all, id, Observation { is_in_chat: false, ..known });
+        }
+    }
+
+    fn store(
+        &self,
+        all: &mut BTreeMap<AgentId, Arc<Observation>>,
+        id: &AgentId,
+        mut observation: Observation,
+    ) {
+        observation.is_in_chat |= self.turns.is_in_chat(id);
         if all.get(id).is_none_or(|known| **known != observation) {
             let observation = Arc::new(observation);
             all.insert(id.clone(), observation.clone());

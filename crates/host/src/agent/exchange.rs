@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, future::Future, time::Duration};
 pub(crate) use fleet_definition::reply::as_text;
 use fleet_definition::{
     channels::one_line,
-    conversation::{Conversation, Exchange, Transport},
+    conversation::{Conversation, Exchange, ReplyDetails, Transport},
     definition::Step,
     masking::without_secrets,
     reply::{Progress, Reply},
@@ -49,6 +49,11 @@ impl Unanswered {
         *why = without_secrets(why, assignment);
         self
     }
+}
+
+/// Returns the values of a reply as one text.
+pub(crate) fn joined(values: &[Value]) -> String {
+    values.iter().map(as_text).collect::<Vec<String>>().join("\n\n")
 }
 
 /// An open connection to an agent.
@@ -102,12 +107,22 @@ impl LoggedIn {
         self,
         on_delta: impl FnMut(String) -> F,
     ) -> Result<Vec<Value>, Unanswered> {
+        self.run_turn(on_delta).await.0
+    }
+
+    /// Like [`Self::run`], and also returns the usage and the other details of the turn.
+    pub(crate) async fn run_turn<F: Future<Output = ()>>(
+        self,
+        on_delta: impl FnMut(String) -> F,
+    ) -> (Result<Vec<Value>, Unanswered>, ReplyDetails) {
         let exchange: &Exchange = &self.exchange;
-        let running = Running { exchange, reply: Reply::to(exchange), has_acted: false, on_delta };
-        match self.link {
+        let mut running =
+            Running { exchange, reply: Reply::to(exchange), has_acted: false, on_delta };
+        let reply: Result<Vec<Value>, Unanswered> = match self.link {
             Link::WebSocket(mut socket) => running.over_websocket(&mut socket).await,
             Link::Http(connection) => running.over_http(*connection).await,
-        }
+        };
+        (reply, running.reply.details())
     }
 }
 
@@ -140,7 +155,7 @@ impl<F: Future<Output = ()>, D: FnMut(String) -> F> Running<'_, D> {
         }
     }
 
-    async fn over_websocket(mut self, socket: &mut Socket) -> Result<Vec<Value>, Unanswered> {
+    async fn over_websocket(&mut self, socket: &mut Socket) -> Result<Vec<Value>, Unanswered> {
         let lost =
             |error: tokio_tungstenite::tungstenite::Error| Unanswered::Lost(error.to_string());
         let request: Message = Message::text(self.exchange.send.to_string());
@@ -159,7 +174,7 @@ impl<F: Future<Output = ()>, D: FnMut(String) -> F> Running<'_, D> {
         }
     }
 
-    async fn over_http(mut self, connection: Connection) -> Result<Vec<Value>, Unanswered> {
+    async fn over_http(&mut self, connection: Connection) -> Result<Vec<Value>, Unanswered> {
         let mut answer: Answer =
             connection.send(Some(&self.exchange.send)).await.map_err(Unanswered::Lost)?;
         if !answer.status().is_success() {

@@ -73,6 +73,8 @@ impl Task {
             model_properties: self.model_properties(),
             own_config_keys: self.edits.keys.clone(),
             config_notice: self.edits.notice.clone(),
+            // `report` adds the open messages.
+            is_in_chat: false,
         };
         self.node.observed.report(&self.id, observation);
     }

@@ -12,6 +12,7 @@ use fleet_proto::{
     host::{Assignment, SyncHomesRequest, SyncHomesResponse},
 };
 use fleet_types::{AgentId, Epoch, FleetName, NodeId};
+use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 
@@ -119,6 +120,24 @@ impl Host {
             let group = Freezer::new(self.agent_group(class, agent), self.shared.thawer.clone());
             group.processes().map_or(true, |ids| ids.contains(&pid))
         })
+    }
+
+    /// Returns whether an agent is frozen, because it sleeps or waits for a permit.
+    pub(crate) fn is_held_back(&self, agent: &AgentId) -> bool {
+        let state = self.shared.rests.of(agent).map(|rest| rest.state());
+        state.is_some_and(|it| it.waits() || !it.takes_calls())
+    }
+
+    /// Sends SIGTERM to a process of an agent.
+    pub(crate) fn terminate_process(&self, agent: &AgentId, pid: u32) {
+        // The handle comes before the check, so that no later process with this id gets the signal.
+        if let Some(process) = i32::try_from(pid).ok().and_then(Pid::from_raw)
+            && let Ok(handle) = pidfd_open(process, PidfdFlags::empty())
+            && self.may_have_process(agent, pid)
+            && let Err(error) = pidfd_send_signal(handle, Signal::TERM)
+        {
+            tracing::warn!(%agent, %error, "an agent did not get SIGTERM");
+        }
     }
 
     /// Kills the processes of an agent. The agent's task then starts the agent again.

@@ -31,6 +31,7 @@ use tokio::{
 };
 
 use super::{answer::Refusal, counters::Counters, request::Facts};
+use crate::backend::BookUsage;
 
 /// Longest time for which a call waits for open calls.
 const WAIT_MAX: Duration = Duration::from_secs(300);
@@ -94,6 +95,7 @@ pub(super) struct Permit {
     prices: Prices,
     /// True under a budget in money.
     needs_price: bool,
+    book_usage: BookUsage,
 }
 
 fn too_many(why: String, pause: Duration) -> Refusal {
@@ -244,6 +246,7 @@ impl Budgets {
         agent: &AgentId,
         facts: &Facts,
         targets: &[(&str, &str)],
+        book_usage: &BookUsage,
     ) -> Result<Option<Permit>, Refusal> {
         let unavailable = |code: &'static str, why: String| {
             Refusal::new(StatusCode::SERVICE_UNAVAILABLE, code, why)
@@ -298,6 +301,7 @@ impl Budgets {
             facts: facts.clone(),
             prices,
             needs_price,
+            book_usage: book_usage.clone(),
         }))
     }
 
@@ -309,13 +313,14 @@ impl Budgets {
         agent: &AgentId,
         facts: &Facts,
         targets: &[(&str, &str)],
+        book_usage: &BookUsage,
     ) -> Result<Arc<Permit>, Refusal> {
         let began: Instant = Instant::now();
         while began.elapsed() < WAIT_MAX {
             let ended: Arc<Notify> =
                 self.calls().entry(agent.fleet.clone()).or_default().ended.clone();
             let next_end: Notified<'_> = ended.notified();
-            if let Some(permit) = self.try_admit(agent, facts, targets)? {
+            if let Some(permit) = self.try_admit(agent, facts, targets, book_usage)? {
                 return Ok(Arc::new(permit));
             }
             let _ = timeout(RECHECK, next_end).await;
@@ -344,6 +349,7 @@ impl Permit {
     /// Adds a call to the counters, and returns its counts with their cost.
     pub(super) fn charge(&self, route: &str, model: &str, counts: TokenCounts) -> TokenCounts {
         let counts: TokenCounts = counts.priced(self.prices.of(route, model));
+        (self.book_usage)(counts, self.prices.of(route, model).copied());
         self.budgets.counters.add(&self.agent, route, model, counts);
         if let Some(calls) = self.budgets.calls().get_mut(&self.agent.fleet) {
             let used: Reserved = Reserved { tokens: counts.tokens(), cost: counts.cost };

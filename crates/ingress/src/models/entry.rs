@@ -33,7 +33,7 @@ use super::{
     target::Target,
     upstream::Upstream,
 };
-use crate::backend::Backend;
+use crate::backend::{Backend, BookUsage};
 
 /// Longest time for which a call waits for its route, which the leader sends every second.
 const ROUTE_WAIT: Duration = Duration::from_secs(5);
@@ -61,6 +61,7 @@ pub struct Entry {
 struct OpenCall {
     all: Arc<Mutex<BTreeMap<AgentId, usize>>>,
     agent: AgentId,
+    book_usage: BookUsage,
     /// Closes the agent's connection when the agent's lease ends.
     _watcher: AbortOnDropHandle<()>,
 }
@@ -171,6 +172,7 @@ impl Entry {
         Ok(OpenCall {
             all: self.open_calls.clone(),
             agent,
+            book_usage: holder.book_usage,
             _watcher: AbortOnDropHandle::new(watcher),
         })
     }
@@ -227,7 +229,7 @@ impl Entry {
         let names: Vec<(&str, &str)> = targets.iter().map(Target::names).collect();
         let permit: Option<Arc<Permit>> = match call.kind {
             Kind::Free => None,
-            _ => Some(self.budgets.admit(agent, &facts, &names).await?),
+            _ => Some(self.budgets.admit(agent, &facts, &names, &open.book_usage).await?),
         };
         if let Some(permit) = &permit {
             targets.retain(|it| {

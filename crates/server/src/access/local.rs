@@ -1,5 +1,7 @@
 //! Everything that the listeners need from the host of their own node.
 
+use std::sync::Arc;
+
 use fleet_host::{Answers, Connection, CopyOutcome, Host, Running};
 use fleet_ingress::KeyHolder;
 use fleet_proto::{
@@ -89,7 +91,9 @@ impl LocalHost for Host {
             let outcome: CopyOutcome = host.copy_barrier(&id)?.pass().await;
             (outcome != CopyOutcome::Lost).then_some(outcome == CopyOutcome::Copied)
         };
+        let call: fleet_host::ModelCall = self.begin_model_call(&holder.id);
         Some(KeyHolder {
+            book_usage: Arc::new(move |counts, price| call.book(counts, price)),
             id: holder.id.clone(),
             copied: copied.boxed(),
             lease_ended: holder.lease_ended().boxed(),

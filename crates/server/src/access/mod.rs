@@ -17,7 +17,7 @@ mod local;
 mod open;
 mod route;
 
-use std::{sync::Arc, time::Duration};
+use std::{mem, sync::Arc, time::Duration};
 
 use fleet_control::auth::{
     caller::Caller,
@@ -30,9 +30,9 @@ use fleet_proto::{
     host::route_service_server::RouteServiceServer,
     resource,
     v1::{
-        AdmitPersonRequest, AdmitPersonResponse, ExecRequest, ExecResponse, InvokeToolRequest,
-        InvokeToolResponse, LinkChannelRequest, LinkChannelResponse, ListToolsRequest,
-        ListToolsResponse, ListWaitingPersonsRequest, ListWaitingPersonsResponse,
+        AdmitPersonRequest, AdmitPersonResponse, Attachment, ExecRequest, ExecResponse,
+        InvokeToolRequest, InvokeToolResponse, LinkChannelRequest, LinkChannelResponse,
+        ListToolsRequest, ListToolsResponse, ListWaitingPersonsRequest, ListWaitingPersonsResponse,
         OpenConnectionRequest, OpenConnectionResponse, ResetConfigRequest, ResetConfigResponse,
         SendMessageRequest, SendMessageResponse, WaitingPerson,
         access_service_client::AccessServiceClient,
@@ -40,7 +40,7 @@ use fleet_proto::{
         exec_request, open_connection_request,
     },
 };
-use fleet_types::{AgentId, NodeId, limits};
+use fleet_types::{AgentId, NodeId, SessionName, limits};
 use futures::{FutureExt, Stream, StreamExt, future::BoxFuture, stream};
 pub use local::{Command, LocalHost};
 pub use route::Routes;
@@ -217,7 +217,7 @@ pub fn add_services(listener: &mut RoutesBuilder, agents: &Agents) {
     listener.add_service(
         AccessServiceServer::new(agents.clone())
             .accept_compressed(CompressionEncoding::Gzip)
-            .max_decoding_message_size(limits::MESSAGE_BYTES_MAX)
+            .max_decoding_message_size(limits::MESSAGE_BYTES_MAX + limits::ATTACHMENTS_BYTES_MAX)
             .max_encoding_message_size(4 * limits::MESSAGE_BYTES_MAX),
     );
     listener.add_service(RouteServiceServer::new(RouteAnswers(agents.routes.clone())));
@@ -275,8 +275,7 @@ fn may_be_command(text: &str, role: GrantRole) -> bool {
 /// Keeps a message of the role caller or owner out of the sessions and replies of others, and from
 /// being read as a command.
 fn set_apart(message: &mut SendMessageRequest, caller: &str, role: GrantRole) {
-    let session = if message.session.is_empty() { "main" } else { &message.session };
-    message.session = format!("grant.{caller}.{session}");
+    message.session = SessionName::of_message(&message.session).within_grant(caller).into();
     message.request_id =
         const_hex::encode(Sha256::digest(format!("{caller} {}", message.request_id)));
     message.no_commands = true;
@@ -284,6 +283,20 @@ fn set_apart(message: &mut SendMessageRequest, caller: &str, role: GrantRole) {
     if may_be_command(&message.text, role) {
         message.text = format!("Message from {caller}:\n{}", message.text);
     }
+}
+
+/// Moves the caption of a message with files to `text`, where the checks and the host expect it.
+fn take_caption(message: &mut SendMessageRequest) -> Result<(), Status> {
+    let has_files: bool = !message.attachments.is_empty();
+    if has_files {
+        mem::swap(&mut message.text, &mut message.caption);
+    }
+    if message.caption.is_empty() {
+        return Ok(());
+    }
+    let field: &str = if has_files { "text" } else { "caption" };
+    let why: &str = "use `caption` for a message with attachments, and otherwise `text`";
+    Err(invalid_field("INVALID_ARGUMENTS", field, &message.caption, why))
 }
 
 fn no_start() -> Status {
@@ -388,6 +401,7 @@ impl AccessService for Agents {
     ) -> Result<Response<Self::SendMessageStream>, Status> {
         let (headers, extensions, mut message) = request.into_parts();
         message.request_id = request_id(message.request_id)?;
+        take_caption(&mut message)?;
         if let Some(caller) = extensions.get::<Caller>()
             && matches!(caller.role(), GrantRole::Caller | GrantRole::Owner)
         {
@@ -399,8 +413,14 @@ impl AccessService for Agents {
                 let Answering::There(mut client, place) = answering else {
                     return self.host.send_message(&id, message.clone()).await;
                 };
-                let answers: Response<Streaming<SendMessageResponse>> =
-                    client.send_message(forwarded(message.clone())).await.map_err(repeatable)?;
+                let mut packed: SendMessageRequest = message.clone();
+                let files: Vec<Attachment> = mem::take(&mut packed.attachments);
+                packed.attach(files);
+                let node: String = format!("node {}", place.node_display_name);
+                let answers: Response<Streaming<SendMessageResponse>> = client
+                    .send_message(forwarded(packed))
+                    .await
+                    .map_err(|refusal| message.explain_refusal(repeatable(refusal), &node))?;
                 Ok(self.relay_reply(id, place, answers.into_inner()))
             };
             sent.boxed()

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use fleet_proto::v1::{
-    AdmitPersonRequest, CreateGrantRequest, GetCallerRequest, GetClusterStatusRequest,
+    AdmitPersonRequest, Attachment, CreateGrantRequest, GetCallerRequest, GetClusterStatusRequest,
     GetTaskRequest, GrantRole, LinkChannelRequest, ListAuditEntriesRequest,
     ListWaitingPersonsRequest, Role, SendMessageRequest,
     access_service_client::AccessServiceClient, audit_service_client::AuditServiceClient,
@@ -118,5 +118,34 @@ fn an_owner_has_a_fleet_reads_its_results_and_sees_no_nodes() {
         assert!(tools.post("/mcp", &list).await.body.contains("\"usage\""));
         let other_site = tools.with_header("origin", "https://other.example");
         assert_eq!(other_site.post("/mcp", &list).await.status, 403);
+    });
+}
+
+#[test]
+fn a_caption_is_no_command_and_files_have_limits() {
+    run(async |bed| {
+        bed.create_fleet("f").await;
+        bed.create_agent("f/a").await;
+        let token = bed.grant("maria", GrantRole::Owner, &["f"]).await;
+        let mut access = AccessServiceClient::new(bed.node(1).with_token(&token));
+        let message = |name: &str, bytes: usize, count: usize| SendMessageRequest {
+            name: agent_name("f/a"),
+            caption: "/restart".into(),
+            attachments: vec![Attachment { name: name.into(), data: vec![0; bytes] }; count],
+            ..Default::default()
+        };
+        let mut reply = access.send_message(message("a", 1, 16)).await.unwrap().into_inner();
+        while reply.message().await.unwrap().is_some() {}
+        assert_eq!(bed.received("f/a").pop().unwrap().text, "Message from maria:\n/restart");
+        for (wrong, reason) in [
+            (message("a", 1, 17), "TOO_LONG"),
+            (message("a", (5 << 20) + 1, 2), "TOO_LONG"),
+            (message("../a", 1, 1), "INVALID_NAME"),
+            (message("a", 1, 0), "INVALID_ARGUMENTS"),
+            (SendMessageRequest { text: "hi".into(), ..message("a", 1, 1) }, "INVALID_ARGUMENTS"),
+        ] {
+            let refused = access.send_message(wrong).await.unwrap_err();
+            assert_refused(&refused, Code::InvalidArgument, reason);
+        }
     });
 }

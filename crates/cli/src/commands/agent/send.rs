@@ -1,37 +1,39 @@
 //! The commands `agent send` and `agent tools`, which talk to agents.
 
 use std::{
-    io::{self, IsTerminal, Write},
-    path::Path,
+    fs::File,
+    io::{self, IsTerminal, Read, Write},
+    path::{Path, PathBuf},
     sync::Mutex,
     time::Duration,
 };
 
-use anyhow::{Result, bail};
+use anyhow::{Context, Result, bail};
 use clap::Args;
 use fleet_client::Client;
 use fleet_proto::{
     error::reason,
     v1::{
-        InvokeToolRequest, ListToolsRequest, SendMessageRequest, SendMessageResponse,
+        Attachment, InvokeToolRequest, ListToolsRequest, SendMessageRequest, SendMessageResponse,
         access_service_client::AccessServiceClient, send_message_response::Part,
     },
 };
 use fleet_text::Text;
+use fleet_types::limits::{self, ATTACHMENTS_BYTES_MAX, ATTACHMENTS_MAX};
 use tonic::{Code, Status, Streaming};
 
 use crate::{
     args::{Format, Global, seconds},
     client::{call, request_id, wait_for},
-    exit::{REFUSED, Refused},
+    exit::{REFUSED, Refused, USAGE},
     lookup::parse_agent,
-    output::{columns, print},
+    output::{columns, escape::LogFilter, print},
 };
 
-/// Longest message, in bytes.
-const MESSAGE_BYTES_MAX: usize = 256 * 1024;
 /// Pause before a message is sent again to an agent that has refused the message for now.
 const REFUSAL_PAUSE: Duration = Duration::from_secs(2);
+/// Longest time in which one node must have taken a message with files.
+const UPLOAD_MAX: Duration = Duration::from_secs(120);
 
 /// Arguments of `agent send`.
 #[derive(Args)]
@@ -41,6 +43,9 @@ pub struct Send {
     agent: String,
     /// The message [default: read from standard input]
     text: Option<String>,
+    /// Image or document to send with the message; repeat for more files, up to 10 MiB together
+    #[arg(long, value_name = "PATH")]
+    file: Vec<PathBuf>,
     /// Name of the conversation to continue or to begin [default: the agent's main conversation]
     #[arg(long, value_name = "NAME", default_value = "", hide_default_value = true)]
     session: String,
@@ -75,7 +80,31 @@ fn read_text() -> Result<String> {
     if io::stdin().is_terminal() {
         eprintln!("type the message, and end it with Ctrl+D");
     }
-    Ok(Text::read(Path::new("-"), MESSAGE_BYTES_MAX)?.text)
+    Ok(Text::read(Path::new("-"), limits::MESSAGE_TEXT_BYTES_MAX)?.text)
+}
+
+fn read_files(paths: &[PathBuf]) -> Result<Vec<Attachment>> {
+    let mut room: usize = ATTACHMENTS_BYTES_MAX;
+    let mut files: Vec<Attachment> = Vec::new();
+    for path in paths {
+        let mut data: Vec<u8> = Vec::new();
+        File::open(path)
+            .and_then(|file| file.take(room as u64 + 1).read_to_end(&mut data))
+            .with_context(|| format!("reading --file {}", path.display()))?;
+        if data.len() > room || files.len() == ATTACHMENTS_MAX {
+            let text: String = format!(
+                "--file {}: a message takes {ATTACHMENTS_MAX} files with {} MiB together; \
+                 `task submit --file` takes more",
+                path.display(),
+                ATTACHMENTS_BYTES_MAX >> 20
+            );
+            bail!(Refused { text, exit: USAGE });
+        }
+        room -= data.len();
+        let name: String = path.file_name().unwrap_or_default().to_string_lossy().into();
+        files.push(Attachment { name, data });
+    }
+    Ok(files)
 }
 
 /// Sends a message once the agent takes it. Returns the first answer, and the further answers.
@@ -87,13 +116,19 @@ async fn begin(
     let current = Mutex::new(request.clone());
     let look = || async {
         let request = current.lock().expect("no holder panics").clone();
-        let mut answers = match call!(client, AccessServiceClient::send_message, request).await {
+        let sending = client.change(|channel| {
+            let request: SendMessageRequest = request.clone();
+            let mut service = AccessServiceClient::new(channel)
+                .max_decoding_message_size(4 * limits::MESSAGE_BYTES_MAX);
+            async move { service.send_message(request).await }
+        });
+        let mut answers = match sending.await {
             Ok(answers) => answers,
             // The agent may be on its way to another node. The repeat has the same request id.
             Err(status) if status.code() == Code::Unavailable => {
                 return Ok(Err(status.message().into()));
             }
-            Err(status) => return Err(status.into()),
+            Err(status) => return Err(request.explain_refusal(status, "the called node").into()),
         };
         match answers.message().await {
             Ok(first) => Ok(Ok((first, answers))),
@@ -123,39 +158,100 @@ fn lost(agent: &str, error: Status) -> anyhow::Error {
     Refused { text, exit: REFUSED }.into()
 }
 
+/// Prints a reply: its exact bytes into a file or a pipe, and harmless lines to a terminal.
+struct Printer {
+    /// None unless the output is a terminal.
+    filter: Option<LogFilter>,
+    /// The printed deltas, without white space.
+    shown: String,
+    /// The `data` of the reply, held back because the deltas may have shown the same text.
+    held: Vec<u8>,
+    has_data: bool,
+    is_line_open: bool,
+}
+
+impl Printer {
+    fn new() -> Self {
+        let filter: Option<LogFilter> = io::stdout().is_terminal().then(LogFilter::default);
+        Self {
+            filter,
+            shown: String::new(),
+            held: Vec::new(),
+            has_data: false,
+            is_line_open: false,
+        }
+    }
+
+    fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
+        let filtered: Option<Vec<u8>> = self.filter.as_mut().map(|it| it.pass(bytes));
+        self.is_line_open = bytes.last().map_or(self.is_line_open, |last| *last != b'\n');
+        io::stdout().write_all(filtered.as_deref().unwrap_or(bytes))?;
+        io::stdout().flush()
+    }
+
+    fn end_line(&mut self) -> io::Result<()> {
+        if self.filter.is_some() && self.is_line_open { self.write(b"\n") } else { Ok(()) }
+    }
+
+    fn print(&mut self, answer: &SendMessageResponse) -> io::Result<()> {
+        match &answer.part {
+            // A script gets the final text only, because an agent may revise what it wrote first.
+            Some(Part::Delta(_)) if self.filter.is_none() => Ok(()),
+            Some(Part::Delta(text)) => {
+                self.shown.extend(text.split_whitespace());
+                self.write(text.as_bytes())
+            }
+            None if self.shown.is_empty() => self.write(&answer.data),
+            None => self.held.write_all(&answer.data),
+            Some(Part::Reply(text)) => {
+                let rest: String = if self.has_data {
+                    String::from_utf8_lossy(&self.held).into()
+                } else {
+                    text.clone()
+                };
+                self.end_line()?;
+                // An agent may stream a note, and then send its reply in one piece.
+                let words: String = rest.split_whitespace().collect();
+                if self.shown.is_empty() || !self.shown.contains(&words) {
+                    self.write(rest.as_bytes())?;
+                }
+                self.end_line()
+            }
+        }
+    }
+}
+
 /// Sends a message and prints the reply as the agent writes it.
 pub async fn send(global: &Global, client: &Client, args: Send) -> Result<()> {
     let (_, name) = parse_agent(&args.agent)?;
+    let files: Vec<Attachment> = read_files(&args.file)?;
     let text = match &args.text {
         Some(text) if text != "-" => text.clone(),
         _ => read_text()?,
     };
+    let is_plain: bool = !matches!(global.output, Format::Json | Format::Yaml);
     let (session, to, request_id) = (args.session.clone(), args.to.clone(), request_id());
-    let request = SendMessageRequest { name, text, session, to, request_id, no_commands: false };
+    let mut request: SendMessageRequest =
+        SendMessageRequest { name, text, session, to, request_id, ..Default::default() };
+    let client: &Client = if files.is_empty() { client } else { &client.with_attempt(UPLOAD_MAX) };
+    request.accepts_data = is_plain;
+    request.attach(files);
     let (mut next, mut answers) = begin(client, &request, &args).await?;
-    // A script gets the final text only, because an agent may revise what it wrote first.
-    let is_for_people = matches!(global.output, Format::Table | Format::Wide);
-    let shows_parts = io::stdout().is_terminal() && is_for_people;
-    let mut shown: String = String::new();
+    let mut printer: Printer = Printer::new();
     while let Some(answer) = next {
-        match &answer.part {
-            Some(Part::Delta(text)) if shows_parts => {
-                shown.extend(text.split_whitespace());
-                print!("{text}");
-                io::stdout().flush()?;
-            }
-            Some(Part::Reply(text)) if !shown.is_empty() => {
-                println!();
-                // An agent may stream a note, and then send its reply in one piece.
-                if !shown.contains(&text.split_whitespace().collect::<String>()) {
-                    println!("{text}");
-                }
-                return Ok(());
-            }
-            Some(Part::Reply(text)) => {
-                return print(global.output, "SendMessageResponse", &answer, |_| text.clone());
-            }
-            _ => {}
+        let is_last: bool = matches!(answer.part, Some(Part::Reply(_)));
+        printer.has_data |= !answer.data.is_empty();
+        if is_plain {
+            printer.print(&answer)?;
+        } else if is_last {
+            print(global.output, "SendMessageResponse", &answer, |_| String::new())?;
+        }
+        if answer.is_inexact && !printer.has_data {
+            let advice: &str = if is_plain { "restart the agent" } else { "leave out -o" };
+            bail!("bytes of the reply that are no UTF-8 were replaced; {advice} for exact replies");
+        }
+        if is_last {
+            return Ok(());
         }
         next = answers.message().await.map_err(|error| lost(&args.agent, error))?;
     }
