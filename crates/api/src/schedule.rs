@@ -8,7 +8,7 @@ use fleet_control::{
         sealing::{keyed_number, open_text, seal_text},
     },
     leader::tasks::{
-        cron::{Times, invalid_line},
+        cron::{Times, invalid_line, warnings},
         schedules::task_of,
     },
     proposer::SMALL,
@@ -16,8 +16,7 @@ use fleet_control::{
 use fleet_core::{
     Operation, Rejection, State, TaskRejection,
     commands::{DeleteSchedule, PauseSchedule, SetSchedule},
-    model::{Schedule, ScheduleKey, ScheduleTerms},
-    rules::RULES_OF_TASKS,
+    model::{Schedule, ScheduleKey, ScheduleTerms, TaskTerms},
 };
 use fleet_proto::{
     convert::tasks as convert,
@@ -34,7 +33,7 @@ use super::{
     paging::Page,
     task::{
         check_fleet, parse_parent,
-        submit::{check_session, check_text, parse_group, parse_time},
+        submit::{check_attempts, check_session, check_text, parse_group, parse_time},
     },
 };
 
@@ -64,6 +63,9 @@ impl Api {
         let key = parse_name("schedule.name", &stated.name)?;
         check_text("schedule.text", &stated.text, SCHEDULE_TEXT_BYTES_MAX)?;
         check_session("schedule.session", &stated.session)?;
+        check_attempts("schedule.attempts_max", stated.attempts_max)?;
+        // A stated default is stored as absent, so that stating a default is no change.
+        let usual: TaskTerms = TaskTerms::new(String::new());
         let terms = ScheduleTerms {
             recipient: parse_group("schedule.recipient", &key.0, &stated.recipient)?,
             cron: stated.cron.split_whitespace().collect::<Vec<_>>().join(" "),
@@ -73,6 +75,10 @@ impl Api {
             allows_overlap: stated.allow_overlap,
             catch_up_ms: parse_time("schedule.catch_up", stated.catch_up, 60)?
                 .unwrap_or(CATCH_UP_MS),
+            failures_max: Some(stated.attempts_max)
+                .filter(|it| ![0, usual.failures_max].contains(it)),
+            attempt_ms: parse_time("schedule.attempt_timeout", stated.attempt_timeout, 1)?
+                .filter(|ms| *ms != usual.attempt_ms),
         };
         Ok((key, terms))
     }
@@ -100,7 +106,7 @@ impl ScheduleService for Api {
         stated.text =
             keyed_number(&self.secrets.agent_token_key, stated.text.as_bytes()).to_string();
         let (times, next) = next_time(&terms)?;
-        self.check_node_rules(RULES_OF_TASKS)?;
+        self.check_node_rules(terms.min_rules())?;
         let is_done = self.is_done(&request.request_id, &request).await?;
         let old = self.read(|state| state.schedules().get(&key).map(|it| it.terms.clone())).await?;
         let old = old.filter(|_| !(is_done && request.only_new));
@@ -112,6 +118,8 @@ impl ScheduleService for Api {
         let next_times = std::iter::successors(Some(next), |time| times.after(*time));
         let response = v1::SetScheduleResponse {
             next_times: next_times.take(3).map(|time| times.show(time)).collect(),
+            warnings: warnings(&terms.cron),
+            attempts_max: terms.of_task(&key.1).failures_max,
             existed: old.is_some(),
             changed: is_done || !old.is_some_and(|old| self.has_same_terms(&old, &terms)),
         };
@@ -140,6 +148,7 @@ impl ScheduleService for Api {
             v1::Schedule {
                 text: text.unwrap_or_default(),
                 text_hidden,
+                warnings: warnings(&schedule.terms.cron),
                 ..convert::schedule(schedule)
             }
         };

@@ -11,6 +11,7 @@ pub fn key_of(field: &str) -> String {
     match field.split('.').next().unwrap_or_default() {
         "agent_id" | "fleet_id" => String::new(),
         "recipient" => "agent".into(),
+        "attempts_max" => "attempts".into(),
         "requests" => field.replacen("requests", "wants", 1),
         "models" => field.replace("target_agent", "agent"),
         "home" => field.replace("copy_age_max_seconds", "copy_age_max"),

@@ -2,18 +2,21 @@
 
 use std::process::ExitCode;
 
-use anyhow::{Result, anyhow, bail};
-use clap::{Parser, Subcommand};
+use anyhow::{Result, anyhow, bail, ensure};
+use clap::{Parser, Subcommand, value_parser};
 use fleet_client::Client;
 use fleet_proto::{
     resource::{self, shortened},
     v1::{
         self, DeleteScheduleRequest, DeleteScheduleResponse, ListSchedulesRequest,
         ListSchedulesResponse, PauseScheduleRequest, PauseScheduleResponse, RunScheduleRequest,
-        SetScheduleRequest, schedule_service_client::ScheduleServiceClient,
+        SetScheduleRequest, SetScheduleResponse, schedule_service_client::ScheduleServiceClient,
     },
 };
-use fleet_types::{FleetName, Group, ScheduleName, limits::SCHEDULE_TEXT_BYTES_MAX};
+use fleet_types::{
+    FleetName, Group, ScheduleName,
+    limits::{SCHEDULE_TEXT_BYTES_MAX, TASK_ATTEMPTS_MAX},
+};
 use tonic::Status;
 
 use crate::{
@@ -100,6 +103,13 @@ pub struct Create {
     /// Longest delay with which a missed time still fires, from 1m to 7d [default: 1h]
     #[arg(long, value_parser = seconds, value_name = "TIME")]
     catch_up: Option<u64>,
+    /// Most attempts of each task that may fail; with 1, no task runs twice [default: 3]
+    #[arg(long, value_parser = value_parser!(u32).range(1..=i64::from(TASK_ATTEMPTS_MAX)))]
+    #[arg(value_name = "COUNT")]
+    attempts: Option<u32>,
+    /// Longest time for one attempt, like 2h [default: 1h]
+    #[arg(long, value_parser = seconds, value_name = "TIME")]
+    attempt_timeout: Option<u64>,
     /// Replace the schedule of this name, if there is one
     #[arg(long)]
     replace: bool,
@@ -145,6 +155,37 @@ pub fn recipient(fleet: &str, typed: &str) -> Result<Group> {
 /// Returns seconds as a duration of the API. The cluster refuses a number that is too large.
 pub fn span(seconds: u64) -> prost_types::Duration {
     prost_types::Duration { seconds: i64::try_from(seconds).unwrap_or(i64::MAX), nanos: 0 }
+}
+
+/// Sets or checks a schedule.
+///
+/// # Errors
+/// When the cluster refuses the schedule, or would ignore its attempts or its timeout.
+pub async fn set(
+    client: &Client,
+    request: SetScheduleRequest,
+) -> Result<SetScheduleResponse, Status> {
+    let has_limits = |it: &v1::Schedule| it.attempts_max > 0 || it.attempt_timeout.is_some();
+    if request.schedule.as_ref().is_some_and(has_limits) {
+        let trial: SetScheduleRequest =
+            SetScheduleRequest { validate_only: true, ..request.clone() };
+        let answer: SetScheduleResponse =
+            call!(client, ScheduleServiceClient::set_schedule, trial).await?;
+        if answer.attempts_max == 0 {
+            return Err(Status::unimplemented("the leader knows no attempts of schedules"));
+        }
+        if request.validate_only {
+            return Ok(answer);
+        }
+    }
+    call!(client, ScheduleServiceClient::set_schedule, request).await
+}
+
+/// Prints the warnings about the cron line of a schedule.
+pub fn warn(fleet: &str, id: &str, answer: &SetScheduleResponse) {
+    for warning in &answer.warnings {
+        eprintln!("warning: schedule {fleet}/{id}: cron: {warning}");
+    }
 }
 
 /// Returns all schedules, or the schedules of one fleet.
@@ -227,6 +268,9 @@ fn table(schedules: &[v1::Schedule]) -> String {
 /// Returns a line for each known fact about a schedule.
 fn sheet(schedule: &v1::Schedule) -> String {
     let catch_up = schedule.catch_up.and_then(|it| u64::try_from(it.seconds).ok());
+    let timeout: Option<u64> = schedule.attempt_timeout.and_then(|it| it.seconds.try_into().ok());
+    let attempts: Option<String> =
+        timeout.map(|it| format!("{}, of at most {}", schedule.attempts_max, output::duration(it)));
     let prompt = match schedule.text_hidden {
         true => "hidden; it needs the role deployer".into(),
         false => indented(&schedule.text),
@@ -235,6 +279,7 @@ fn sheet(schedule: &v1::Schedule) -> String {
         ("schedule", shortened(&schedule.name)),
         ("agent", schedule.recipient.clone()),
         ("cron", schedule.cron.clone()),
+        ("warning", schedule.warnings.join("; ")),
         ("zone", schedule.zone.clone()),
         ("state", if schedule.paused { "paused" } else { "active" }.into()),
         ("next", moment(schedule.next_time.as_ref())),
@@ -243,6 +288,7 @@ fn sheet(schedule: &v1::Schedule) -> String {
         ("session", schedule.session.clone()),
         ("overlap", if schedule.allow_overlap { "allowed".into() } else { String::new() }),
         ("catch up", catch_up.map(output::duration).unwrap_or_default()),
+        ("attempts", attempts.unwrap_or_default()),
         ("prompt", prompt),
     ])
 }
@@ -254,6 +300,7 @@ async fn create(global: &Global, client: &Client, args: Create) -> Result<()> {
         _ => args.name,
     };
     let (fleet, id) = parse(&typed)?;
+    ensure!(args.attempt_timeout != Some(0), "--attempt-timeout is 0: state from 1s to 7d");
     let schedule = v1::Schedule {
         name: resource::schedule(&fleet, &id),
         recipient: recipient(fleet.as_str(), &args.agent)?.pattern().into(),
@@ -263,6 +310,8 @@ async fn create(global: &Global, client: &Client, args: Create) -> Result<()> {
         session: args.session.unwrap_or_default(),
         allow_overlap: args.allow_overlap,
         catch_up: args.catch_up.map(span),
+        attempts_max: args.attempts.unwrap_or_default(),
+        attempt_timeout: args.attempt_timeout.map(span),
         ..v1::Schedule::default()
     };
     let request = SetScheduleRequest {
@@ -271,7 +320,8 @@ async fn create(global: &Global, client: &Client, args: Create) -> Result<()> {
         validate_only: args.dry_run,
         request_id: request_id(),
     };
-    let answer = call!(client, ScheduleServiceClient::set_schedule, request).await?;
+    let answer: SetScheduleResponse = set(client, request).await?;
+    warn(fleet.as_str(), id.as_str(), &answer);
     let done = match (answer.existed, args.dry_run) {
         (true, _) if !answer.changed => "is so already",
         (true, true) => "would be replaced",

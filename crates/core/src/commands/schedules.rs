@@ -27,7 +27,7 @@ pub struct SetSchedule {
 
 impl Apply for SetSchedule {
     fn min_rules(&self) -> u32 {
-        RULES_OF_TASKS
+        self.terms.min_rules()
     }
 
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
@@ -127,7 +127,7 @@ pub struct FireSchedule {
 
 impl Apply for FireSchedule {
     fn min_rules(&self) -> u32 {
-        RULES_OF_TASKS
+        self.submit.as_ref().map_or(RULES_OF_TASKS, Apply::min_rules)
     }
 
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {

@@ -2,9 +2,14 @@
 //!
 //! The leader computes the times, because builds with other data about time zones would disagree.
 
-use alloc::{string::String, vec::Vec};
+use alloc::{format, string::String, vec::Vec};
 
-use fleet_types::{FleetName, Group, Revision, ScheduleName, TaskId, Timestamp};
+use fleet_types::{
+    FleetName, Group, Revision, ScheduleName, TaskId, Timestamp, limits::TASK_SECONDS_MAX,
+};
+
+use super::TaskTerms;
+use crate::rules::{RULES_OF_SCHEDULE_LIMITS, RULES_OF_TASKS};
 
 /// Identifies a schedule.
 pub type ScheduleKey = (FleetName, ScheduleName);
@@ -26,6 +31,29 @@ pub struct ScheduleTerms {
     pub allows_overlap: bool,
     /// Longest delay with which a time still fires, in milliseconds.
     pub catch_up_ms: u64,
+    /// Most attempts of each task that may fail; none for the default of tasks.
+    pub failures_max: Option<u32>,
+    /// Longest time for one attempt, in milliseconds; none for the default of tasks.
+    pub attempt_ms: Option<u64>,
+}
+
+impl ScheduleTerms {
+    /// Returns the first version of the apply rules that stores these terms.
+    pub fn min_rules(&self) -> u32 {
+        let has_limits: bool = self.failures_max.is_some() || self.attempt_ms.is_some();
+        if has_limits { RULES_OF_SCHEDULE_LIMITS } else { RULES_OF_TASKS }
+    }
+
+    /// Returns the terms of each task of the schedule `name`.
+    pub fn of_task(&self, name: &ScheduleName) -> TaskTerms {
+        let usual: TaskTerms = TaskTerms::new(format!("schedule:{name}"));
+        let failures_max: u32 = self.failures_max.unwrap_or(usual.failures_max);
+        let attempt_ms: u64 = self.attempt_ms.unwrap_or(usual.attempt_ms);
+        // The deadline leaves as much time for waiting as for the attempts.
+        let needed_ms: u64 = attempt_ms.saturating_mul(2 * u64::from(failures_max));
+        let lifetime_ms: u64 = needed_ms.clamp(usual.lifetime_ms, TASK_SECONDS_MAX * 1_000);
+        TaskTerms { session: self.session.clone(), failures_max, attempt_ms, lifetime_ms, ..usual }
+    }
 }
 
 /// A schedule.

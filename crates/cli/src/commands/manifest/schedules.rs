@@ -8,10 +8,7 @@ use anyhow::Result;
 use fleet_client::Client;
 use fleet_proto::{
     resource::shortened,
-    v1::{
-        Schedule, SetScheduleRequest, SetScheduleResponse,
-        schedule_service_client::ScheduleServiceClient,
-    },
+    v1::{Schedule, SetScheduleRequest, SetScheduleResponse},
 };
 use fleet_text::amount;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -21,7 +18,7 @@ use super::{
     Stated, diff::Compared, file::FleetEntry, lines::Line, parts::is_default, update::why,
 };
 use crate::{
-    client::{call, request_id},
+    client::request_id,
     commands::schedule::{self, recipient, span},
     exit::{REFUSED, Refused, code_of, is_unanswered},
     output::{duration, last},
@@ -29,6 +26,10 @@ use crate::{
 
 /// Longest delay of a missed time unless a schedule states one, in seconds.
 const CATCH_UP_S: u64 = 3_600;
+/// Most attempts unless a schedule states a number.
+const ATTEMPTS: u32 = 3;
+/// Longest time for one attempt unless a schedule states a time, in seconds.
+const ATTEMPT_S: u64 = 3_600;
 
 /// A schedule in a manifest.
 #[derive(Clone, Default, Deserialize, PartialEq, Serialize)]
@@ -47,6 +48,11 @@ pub struct ScheduleEntry {
     #[serde(default, deserialize_with = "stated_seconds", serialize_with = "written_seconds")]
     #[serde(skip_serializing_if = "is_default")]
     catch_up: Option<u64>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    attempts: Option<u32>,
+    #[serde(default, deserialize_with = "stated_seconds", serialize_with = "written_seconds")]
+    #[serde(skip_serializing_if = "is_default")]
+    attempt_timeout: Option<u64>,
     /// Absent if the manifest does not say whether the schedule should fire.
     #[serde(default, skip_serializing_if = "is_default")]
     paused: Option<bool>,
@@ -61,7 +67,7 @@ fn stated_seconds<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u64>, D::
 
 #[allow(clippy::ref_option, reason = "serde passes a reference to the field")]
 fn written_seconds<S: Serializer>(seconds: &Option<u64>, to: S) -> Result<S::Ok, S::Error> {
-    to.serialize_str(&duration(seconds.unwrap_or(CATCH_UP_S)))
+    seconds.map(duration).serialize(to)
 }
 
 impl From<Schedule> for ScheduleEntry {
@@ -75,6 +81,11 @@ impl From<Schedule> for ScheduleEntry {
             session: schedule.session,
             allow_overlap: schedule.allow_overlap,
             catch_up: catch_up.filter(|seconds| *seconds != CATCH_UP_S),
+            attempts: Some(schedule.attempts_max).filter(|it| ![0, ATTEMPTS].contains(it)),
+            attempt_timeout: schedule
+                .attempt_timeout
+                .and_then(|it| u64::try_from(it.seconds).ok())
+                .filter(|seconds| *seconds != ATTEMPT_S),
             paused: schedule.paused.then_some(true),
             line: None,
         }
@@ -106,7 +117,7 @@ async fn set(
     let schedule = Some(schedule.clone());
     let request =
         SetScheduleRequest { schedule, validate_only, only_new: false, request_id: request_id() };
-    call!(client, ScheduleServiceClient::set_schedule, request).await
+    schedule::set(client, request).await
 }
 
 /// Returns the keys in which two schedules differ.
@@ -121,6 +132,8 @@ fn differences(stated: &Schedule, there: &Schedule) -> String {
         ("session", stated.session != there.session),
         ("allow_overlap", stated.allow_overlap != there.allow_overlap),
         ("catch_up", stated.catch_up != there.catch_up),
+        ("attempts", stated.attempts != there.attempts),
+        ("attempt_timeout", stated.attempt_timeout != there.attempt_timeout),
     ];
     let keys: Vec<&str> =
         keys.iter().filter(|(_, differs)| *differs).map(|(key, _)| *key).collect();
@@ -142,6 +155,12 @@ impl Comparison<'_> {
     async fn add(&mut self, id: &str, entry: &ScheduleEntry) -> Result<()> {
         let there = self.there.remove(id);
         let group = recipient(self.fleet, &entry.agent)?;
+        // The API would read 0 as the default.
+        anyhow::ensure!(entry.attempts != Some(0), "attempts is 0: state 1 for a single run");
+        anyhow::ensure!(
+            entry.attempt_timeout != Some(0),
+            "attempt_timeout is 0: state from 1s to 7d"
+        );
         let schedule = Schedule {
             name: format!("fleets/{}/schedules/{id}", self.fleet),
             recipient: group.pattern().into(),
@@ -151,9 +170,12 @@ impl Comparison<'_> {
             session: entry.session.clone(),
             allow_overlap: entry.allow_overlap,
             catch_up: entry.catch_up.map(span),
+            attempts_max: entry.attempts.unwrap_or_default(),
+            attempt_timeout: entry.attempt_timeout.map(span),
             ..Schedule::default()
         };
         let answer = set(self.client, &schedule, true).await?;
+        schedule::warn(self.fleet, id, &answer);
         // The dry run cannot know the agents that the manifest creates and deletes.
         if !self.agents.iter().any(|name| name.parse().is_ok_and(|name| group.contains(&name))) {
             let text = format!(

@@ -1,4 +1,7 @@
 //! Computes the times of a cron line in a time zone.
+//!
+//! A line never changes its meaning, because stored schedules must keep their times. A line that
+//! crontab reads differently gets a warning instead.
 
 use croner::{
     Cron,
@@ -11,14 +14,52 @@ use tonic::Status;
 
 /// Longest cron line or name of a zone, in bytes.
 const LINE_BYTES_MAX: usize = 256;
-/// The fields of a line, with their values.
-const FIELDS: [&str; 5] = [
-    "minute from 0 to 59",
-    "hour from 0 to 23",
-    "day from 1 to 31",
-    "month from 1 to 12",
-    "weekday from 0 to 7, or MON to SUN",
+/// The fields of a line.
+const FIELDS: [Field; 5] = [
+    Field { values: "minute from 0 to 59", period: "hour", first: 0, last: 59 },
+    Field { values: "hour from 0 to 23", period: "day", first: 0, last: 23 },
+    Field { values: "day from 1 to 31", period: "month", first: 1, last: 31 },
+    Field { values: "month from 1 to 12", period: "year", first: 1, last: 12 },
+    Field { values: "weekday from 0 to 7, or MON to SUN", period: "week", first: 0, last: 6 },
 ];
+/// Advice for a mistake without a more specific remedy.
+const USUAL_ADVICE: &str = "write minute, hour, day, month and weekday, such as \"0 8 * * 1-5\"";
+
+/// A field of a line.
+struct Field {
+    values: &'static str,
+    /// The time after which the values repeat.
+    period: &'static str,
+    first: u32,
+    last: u32,
+}
+
+impl Field {
+    /// Rewrites the forms `5/15` and `22-6` of other programs in the syntax of crontab.
+    fn rewritten(&self, item: &str) -> String {
+        let Self { first, last, .. } = self;
+        match (item.split_once('-'), item.split_once('/')) {
+            (None, Some((start, step))) => format!("{start}-{last}/{step}"),
+            (Some((start, end)), None) => format!("{start}-{last},{first}-{end}"),
+            _ => item.into(),
+        }
+    }
+
+    /// Warns of a step that is longer than the period of the field.
+    fn long_step(&self, item: &str) -> Option<String> {
+        let (range, step): (&str, &str) = item.split_once('/')?;
+        let step: u32 = step.parse().ok()?;
+        let start: String =
+            range.split_once('-').map_or_else(|| self.first.to_string(), |it| it.0.into());
+        (step > self.last - self.first + 1).then(|| {
+            format!(
+                "{item:?} means the same as {start:?}, because a step begins anew each {}, as in \
+                 crontab: put the step into a larger field, or list the times",
+                self.period
+            )
+        })
+    }
+}
 
 /// The times of a schedule.
 pub struct Times {
@@ -26,27 +67,77 @@ pub struct Times {
     zone: TimeZone,
 }
 
-/// Returns the refusal of a cron line.
-pub fn invalid_line(line: &str, why: impl std::fmt::Display) -> Status {
-    let why = format!(
-        "{line:.80?} is no cron line ({why}): write minute, hour, day, month and weekday, such as \
-         \"0 8 * * 1-5\""
-    );
+fn refusal(line: &str, why: impl std::fmt::Display, advice: &str) -> Status {
+    let why: String = format!("{line:.80?} is no cron line ({why}): {advice}");
     invalid_field("CRON_INVALID", "schedule.cron", line, why)
 }
 
+/// Returns the refusal of a cron line.
+pub fn invalid_line(line: &str, why: impl std::fmt::Display) -> Status {
+    refusal(line, why, USUAL_ADVICE)
+}
+
 /// Names the field that makes a line invalid, because the parser's own errors name none.
-fn fault(parser: &CronParser, line: &str) -> Option<String> {
-    let fields: Vec<&str> = line.split_whitespace().collect();
-    if fields.len() != FIELDS.len() {
-        return Some(format!("{} fields instead of {}", fields.len(), FIELDS.len()));
+fn fault(parser: &CronParser, line: &str) -> Option<Status> {
+    if line.starts_with("CRON_TZ=") || line.starts_with("TZ=") {
+        let advice: &str = "state the zone with --zone, or with the key `zone`";
+        return Some(refusal(line, "the line names a time zone", advice));
     }
-    let mut named = fields.iter().zip(FIELDS).enumerate();
-    named.find_map(|(position, (field, name))| {
-        let mut alone = ["*"; FIELDS.len()];
-        alone[position] = field;
-        parser.parse(&alone.join(" ")).is_err().then(|| format!("{field:?} is no {name}"))
+    if line.starts_with('@') {
+        let advice: &str = "write @hourly, @daily, @weekly, @monthly or @yearly, or a step such as \
+                            \"*/15 * * * *\" or \"0 */2 * * *\"";
+        return Some(refusal(line, "a schedule fires at times of the clock", advice));
+    }
+    let texts: Vec<&str> = line.split_whitespace().collect();
+    if texts.len() != FIELDS.len() {
+        let why: String = format!("{} fields instead of {}", texts.len(), FIELDS.len());
+        return Some(invalid_line(line, why));
+    }
+    texts.iter().zip(&FIELDS).enumerate().find_map(|(position, (text, field))| {
+        let is_valid = |text: &str| -> bool {
+            let mut alone: [&str; 5] = ["*"; FIELDS.len()];
+            alone[position] = text;
+            parser.parse(&alone.join(" ")).is_ok()
+        };
+        if is_valid(text) {
+            return None;
+        }
+        let mend = |item: &str| if is_valid(item) { item.into() } else { field.rewritten(item) };
+        let mended: String = text.split(',').map(mend).collect::<Vec<String>>().join(",");
+        Some(if is_valid(&mended) {
+            let why: &str = "a range must ascend, and a step needs a range";
+            refusal(line, why, &format!("write {mended:?} instead of {text:?}"))
+        } else {
+            invalid_line(line, format!("{text:?} is no {}", field.values))
+        })
     })
+}
+
+/// Warns of a line whose days crontab combines differently.
+///
+/// Crontab needs both the day and the weekday if either field begins with `*`. The parser does so
+/// only for a `*` without a step, or for a `+` before the weekday.
+fn other_days(texts: &[&str]) -> Option<String> {
+    let [minute, hour, day, month, weekday] = *texts else { return None };
+    let is_any = |text: &str| matches!(text.split(',').next(), Some("*" | "?"));
+    let needs_both: bool = is_any(day) || is_any(weekday) || weekday.starts_with('+');
+    (!needs_both && (day.starts_with('*') || weekday.starts_with('*'))).then(|| {
+        format!(
+            "the line fires when the day fits {day:?} or the weekday fits {weekday:?}, but crontab \
+             needs both: write \"{minute} {hour} {day} {month} +{weekday}\" for crontab's times"
+        )
+    })
+}
+
+/// Returns the ways in which a valid line differs from crontab, or from its apparent meaning.
+pub fn warnings(line: &str) -> Vec<String> {
+    let texts: Vec<&str> = line.split_whitespace().collect();
+    texts
+        .iter()
+        .zip(&FIELDS)
+        .filter_map(|(text, field)| text.split(',').find_map(|item| field.long_step(item)))
+        .chain(other_days(&texts))
+        .collect()
 }
 
 fn timestamp(time: &ZonedDateTime) -> Option<Timestamp> {
@@ -61,9 +152,9 @@ impl Times {
         }
         let parser = CronParser::builder().seconds(Seconds::Disallowed).year(Year::Disallowed);
         let parser = parser.fixed_time_rule(FixedTimeRule::NoWildcard).build();
-        let cron = parser.parse(line).map_err(|error| {
-            invalid_line(line, fault(&parser, line).unwrap_or_else(|| error.to_string()))
-        })?;
+        let cron = parser
+            .parse(line)
+            .map_err(|error| fault(&parser, line).unwrap_or_else(|| invalid_line(line, error)))?;
         let found = (zone.len() <= LINE_BYTES_MAX).then(|| TimeZone::get(zone).ok()).flatten();
         let zone = found.ok_or_else(|| {
             let why =

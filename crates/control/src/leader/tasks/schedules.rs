@@ -13,11 +13,13 @@ use fleet_runtime::clock;
 use fleet_types::{TaskId, Timestamp};
 use futures::future::join_all;
 
-use super::{cron::Times, members};
+use super::{cron::Times, group_of, members};
 use crate::{auth::sealing::keyed_number, leader::Leader, proposer::SMALL};
 
 /// Pause between two looks at the schedules.
 const POLL: Duration = Duration::from_millis(250);
+/// Pause after a sweep, which is short because a long queue takes many sweeps.
+const SWEEP_PAUSE: Duration = Duration::from_millis(10);
 /// Most schedules that one look fires, because a look blocks apply.
 const FIRED_MAX: usize = 256;
 
@@ -31,16 +33,19 @@ pub fn task_of(
 ) -> SubmitTasks {
     let recipient = &schedule.terms.recipient;
     let purpose = format!("schedule\0{}/{}\0{occasion}", recipient.fleet, schedule.name);
-    let session = schedule.terms.session.clone();
     let mut agents = members(state, runtimes, recipient);
-    keep_session(&session, &mut agents);
+    keep_session(&schedule.terms.session, &mut agents);
     SubmitTasks {
         id: TaskId(keyed_number(key, purpose.as_bytes())).submission(),
         fleet: recipient.fleet.clone(),
         agents,
-        terms: TaskTerms { session, ..TaskTerms::new(format!("schedule:{}", schedule.name)) },
+        terms: TaskTerms {
+            group: group_of(state, recipient),
+            ..schedule.terms.of_task(&schedule.name)
+        },
         sealed: schedule.terms.sealed.clone(),
         caller: None,
+        idle_callers: Vec::new(),
     }
 }
 
@@ -86,10 +91,9 @@ pub(in crate::leader) async fn run(leader: Leader) {
             leader.proposer.commit(None, bytes, Box::new(|_| Ok(Operation::FireSchedule(fire))))
         });
         pulse.wait(join_all(fired)).await;
-        if needs_sweep {
-            let _ = pulse.wait(leader.proposer.submit(Operation::SweepTasks(SweepTasks))).await;
-        }
+        let has_swept: bool = needs_sweep
+            && pulse.wait(leader.proposer.submit(Operation::SweepTasks(SweepTasks))).await.is_ok();
         leader.observed.turns.forget_old_wishes();
-        tokio::time::sleep(POLL).await;
+        tokio::time::sleep(if has_swept { SWEEP_PAUSE } else { POLL }).await;
     }
 }
