@@ -2,20 +2,21 @@
 
 use std::collections::BTreeMap;
 
-use fleet_control::auth::caller::Caller;
+use fleet_control::{auth::caller::Caller, leader::tasks::takes_messages};
 use fleet_core::{
     Agent, Desired, State,
-    model::{Schedule, Task, TaskState},
+    model::{Schedule, ScheduleKey, Streak, Task, TaskState},
 };
+use fleet_definition::Runtimes;
 use fleet_proto::{
-    convert::tasks as convert,
+    convert::{api::timestamp, tasks as convert},
     resource,
     v1::{self, Problem},
 };
 use fleet_runtime::clock;
-use fleet_types::{FleetName, Timestamp};
+use fleet_types::{FleetName, Group, Timestamp};
 
-use crate::status::problems::problem;
+use crate::status::problems::{about, problem};
 
 /// Number of tasks in the status.
 const NEWEST: usize = 20;
@@ -23,8 +24,14 @@ const NEWEST: usize = 20;
 const SEARCHED_MAX: usize = 5_000;
 /// Most schedules in the status.
 const SCHEDULES_MAX: usize = 50;
-/// Time for which the status names a time that a schedule has missed, in milliseconds.
-const MISSED_SHOWN_MS: u64 = 24 * 3_600 * 1_000;
+/// Time for which the status names a schedule's skipped time or failed task, in milliseconds.
+const SCHEDULE_SHOWN_MS: u64 = 24 * 3_600 * 1_000;
+/// Time for which the status counts a failed task, in milliseconds.
+const FAILED_SHOWN_MS: u64 = 3_600 * 1_000;
+/// Time after which a task has waited too long for its turn, in milliseconds.
+const LONG_WAIT_MS: u64 = 3_600 * 1_000;
+/// Number of the oldest waiting tasks that the status examines in each queue.
+const EXAMINED_MAX: usize = 8;
 
 pub(crate) fn counts(state: &State, caller: &Caller) -> BTreeMap<String, v1::TaskCounts> {
     let seen = state.task_counts().iter().filter(|(fleet, _)| caller.sees(fleet));
@@ -46,81 +53,203 @@ pub(crate) fn next_schedules(state: &State, caller: &Caller) -> Vec<v1::Schedule
 
 /// Describes an agent whose attempts keep failing, without the words of the agent.
 fn of_failing_tasks(state: &State, agent: &Agent, now: Timestamp) -> Option<Problem> {
-    let Task { id, agent, agent_failures, reason, .. } = state.failing_task(agent, now)?;
-    let fleet: &FleetName = &agent.fleet;
-    let why = reason.map_or("", |reason| convert::task_reason(reason).1);
-    let message = format!("the last {agent_failures} attempts of agent {agent} have failed: {why}");
-    let subject = resource::agent(agent);
-    let action = format!(
-        "`fleet-cluster task get {fleet}/{id}` has the error; if a change is the cause, \
-         `fleet-cluster change undo {fleet}` takes it back"
+    let Streak { failures, task, reason, .. } = state.failing(agent, now)?;
+    let Agent { id, .. } = agent;
+    let fleet: &FleetName = &id.fleet;
+    let why: &str = convert::task_reason(reason).1;
+    let message: String = format!(
+        "the last {failures} attempts of agent {id} have failed, so its queue pauses between \
+         attempts: {why}"
     );
-    Some(Problem { subject, ..problem("TASKS_FAILING", message, &action) })
-}
-
-/// Returns the oldest waiting task of an agent if the task may miss its deadline, and the reason.
-fn endangered_task<'a>(
-    state: &'a State,
-    agent: &Agent,
-    now: Timestamp,
-) -> Option<(&'a Task, &'static str)> {
-    let task = state.open_tasks(&agent.id).find(|task| task.state == TaskState::Waiting)?;
-    if agent.desired != Desired::Running {
-        return Some((task, "waits for an agent that is stopped"));
-    }
-    // A retry renews the deadline, and not the time of the submission.
-    let is_old = task.created.plus_ms(task.terms.lifetime_ms / 2) <= now
-        && now.plus_ms(task.terms.lifetime_ms / 2) >= task.deadline;
-    is_old.then_some((task, "still waits after half of the time until its deadline"))
-}
-
-/// Describes an agent whose tasks may miss their deadline.
-fn of_waiting_tasks(state: &State, agent: &Agent, now: Timestamp) -> Option<Problem> {
-    let (Task { id, agent, .. }, why) = endangered_task(state, agent, now)?;
-    let fleet: &FleetName = &agent.fleet;
-    let message = format!("task {fleet}/{id} of agent {agent} {why}");
-    let action = format!(
-        "`fleet-cluster task get {fleet}/{id}` says why the task waits; start its agent, give the \
-         work to more agents, or cancel the task"
+    let action: String = format!(
+        "`fleet-cluster task get {fleet}/{task}` has the error; a success or `fleet-cluster agent \
+         restart {id}` ends the pause; if a change is the cause, `fleet-cluster change undo \
+         {fleet}` takes it back"
     );
-    Some(Problem { subject: resource::agent(agent), ..problem("TASKS_WAITING", message, &action) })
+    Some(about(resource::agent(id), problem("TASKS_FAILING", message, &action)))
 }
 
-/// Describes a schedule whose latest time has no task, unless the previous task was still open.
-fn of_schedule(schedule: &Schedule) -> Option<Problem> {
-    let (fleet, name) = schedule.key();
-    let (_, skipped_at) = schedule.last.filter(|_| schedule.next.is_some())?;
-    let is_recent = skipped_at.plus_ms(MISSED_SHOWN_MS) > clock::now();
-    let run = format!("`fleet-cluster schedule run {fleet}/{name}`");
-    let (message, action) = if schedule.was_refused() {
-        let message = format!(
-            "the latest task of schedule {fleet}/{name} for {} was refused with {}",
-            schedule.terms.recipient, schedule.skip_reason
-        );
-        (message, format!("{run} explains the refusal; mend its cause, or pause the schedule"))
-    } else if schedule.skip_reason == Schedule::MISSED && is_recent {
-        let message = format!("schedule {fleet}/{name} has missed its latest time");
-        (
-            message,
-            format!(
-                "{run} submits the task now; the problem ends at the next time, or after a day"
-            ),
-        )
-    } else {
-        return None;
+fn cause_of(task: &Task) -> &'static str {
+    task.reason.map_or("", |reason| convert::task_reason(reason).1)
+}
+
+/// Describes the tasks of a fleet that have recently failed for good.
+fn of_failed_tasks(state: &State, fleet: &FleetName, now: Timestamp) -> Option<Problem> {
+    let since: Timestamp = Timestamp(now.0.saturating_sub(FAILED_SHOWN_MS));
+    let latest: &Task = state.task(state.failed_tasks(fleet, since).next_back()?)?;
+    let name: String = format!("{fleet}/{}", latest.id);
+    let others: String = match state.failed_tasks(fleet, since).count() - 1 {
+        0 => String::new(),
+        count => format!(", after {count} more within the last hour"),
     };
-    let subject = resource::schedule(&fleet, &name);
-    Some(Problem { subject, ..problem("SCHEDULE_FAILING", message, &action) })
+    let message: String = format!("task {name} has failed for good{others}: {}", cause_of(latest));
+    let action: String = format!(
+        "`fleet-cluster task get {name}` has the error, and `fleet-cluster task retry {fleet}` \
+         runs all failed tasks of the fleet again; otherwise the problem ends after an hour"
+    );
+    let found: Problem = about(resource::fleet(fleet), problem("TASKS_FAILED", message, &action));
+    Some(Problem { last_time: Some(timestamp(latest.ended)), ..found })
+}
+
+/// Says how a task has waited for too long, if it has.
+fn long_wait(state: &State, task: &Task, now: Timestamp) -> Option<&'static str> {
+    // A retry renews the deadline, and not the time of the submission.
+    let renewed: Timestamp = Timestamp(task.deadline.0.saturating_sub(task.terms.lifetime_ms));
+    let queued: Timestamp = task.created.max(renewed);
+    if queued.plus_ms(task.terms.lifetime_ms / 2) <= now {
+        return Some("still waits after half of the time until its deadline");
+    }
+    let is_long_ago = |time: Timestamp| time.plus_ms(LONG_WAIT_MS) <= now;
+    let is_long: bool = is_long_ago(queued.max(task.not_before))
+        && state.obstacle_of(task, now).is_none()
+        && task.terms.after.iter().filter_map(|id| state.task(*id)).all(|it| is_long_ago(it.ended));
+    is_long.then_some("has waited for its turn for over an hour")
+}
+
+/// Describes a queue whose tasks wait for too long. `standstill` says why no task can begin.
+fn of_queue<'a>(
+    state: &State,
+    owner: std::fmt::Arguments<'_>,
+    tasks: impl Iterator<Item = &'a Task>,
+    standstill: Option<&str>,
+    now: Timestamp,
+) -> Option<Problem> {
+    let (task, why): (&Task, &str) = tasks
+        .filter(|task| task.state == TaskState::Waiting)
+        .take(EXAMINED_MAX)
+        .find_map(|task| Some((task, standstill.or_else(|| long_wait(state, task, now))?)))?;
+    let name: String = format!("{}/{}", task.agent.fleet, task.id);
+    let action: String = format!(
+        "`fleet-cluster task get {name}` says why the task waits; start its agent, give the work \
+         to more agents, or cancel the task"
+    );
+    Some(problem("TASKS_WAITING", format!("task {name} of {owner} {why}"), &action))
+}
+
+fn of_agent_queue(state: &State, agent: &Agent, now: Timestamp) -> Option<Problem> {
+    let Agent { id, desired, .. } = agent;
+    let standstill: Option<&str> =
+        (*desired != Desired::Running).then_some("waits for an agent that is stopped");
+    of_queue(state, format_args!("agent {id}"), state.open_tasks(id), standstill, now)
+        .map(|found| about(resource::agent(id), found))
+}
+
+/// Returns the members of a group that can get tasks.
+fn recipients<'a>(
+    state: &'a State,
+    runtimes: &'a Runtimes,
+    group: &'a Group,
+) -> impl Iterator<Item = &'a Agent> {
+    state.members_of(group).filter(|it| takes_messages(runtimes, it))
+}
+
+/// Describes the queue of a group. The subject is the fleet, because a group is no resource.
+fn of_group_queue(
+    state: &State,
+    runtimes: &Runtimes,
+    group: &Group,
+    now: Timestamp,
+) -> Option<Problem> {
+    let standstill: Option<&str> = recipients(state, runtimes, group)
+        .all(|member| member.desired != Desired::Running)
+        .then_some("waits because no member runs");
+    of_queue(state, format_args!("group {group}"), state.group_tasks(group), standstill, now)
+        .map(|found| about(resource::fleet(&group.fleet), found))
+}
+
+/// Returns why the latest time of a schedule has no task, and the advice.
+fn skipped_time(state: &State, schedule: &Schedule, now: Timestamp) -> Option<(String, String)> {
+    let (_, skipped_at) = schedule.last.filter(|_| !schedule.skip_reason.is_empty())?;
+    let (fleet, name): ScheduleKey = schedule.key();
+    let previous: Option<&Task> = schedule.last_task.and_then(|id| state.task(id));
+    let why: String = match (schedule.skip_reason.as_str(), previous) {
+        (Schedule::OVERLAP, Some(task)) if task.is_open() => {
+            let task: String = format!("{fleet}/{}", task.id);
+            let action: String = format!(
+                "`fleet-cluster task get {task}` shows the task; cancel it, or give the schedule \
+                 a shorter attempt timeout or fewer times"
+            );
+            return Some((format!("skips its times while its task {task} is open"), action));
+        }
+        _ if skipped_at.plus_ms(SCHEDULE_SHOWN_MS) <= now => return None,
+        (Schedule::OVERLAP, _) => "has skipped its latest time, because its task was open".into(),
+        (Schedule::MISSED, _) => "has missed its latest time".into(),
+        (reason, _) => format!("had its latest task refused with {reason}"),
+    };
+    let action: String = format!(
+        "`fleet-cluster schedule run {fleet}/{name}` submits the task now, or explains a refusal; \
+         the problem ends when a time fires, or after a day"
+    );
+    Some((why, action))
+}
+
+/// Describes a schedule that lacks its agent, or whose latest time has no task.
+fn of_schedule(
+    state: &State,
+    runtimes: &Runtimes,
+    schedule: &Schedule,
+    now: Timestamp,
+) -> Option<Problem> {
+    let Schedule { name, terms, .. } = schedule;
+    let fleet: &FleetName = &terms.recipient.fleet;
+    let (why, action): (String, String) = match recipients(state, runtimes, &terms.recipient).next()
+    {
+        Some(_) => skipped_time(state, schedule, now)?,
+        None => (
+            format!("has no agent {} that takes tasks", terms.recipient),
+            format!(
+                "create the agent, name another agent in the schedule, or run `fleet-cluster \
+                 schedule pause {fleet}/{name}`"
+            ),
+        ),
+    };
+    let message: String = format!("schedule {fleet}/{name} {why}");
+    Some(about(resource::schedule(fleet, name), problem("SCHEDULE_FAILING", message, &action)))
+}
+
+/// Describes a schedule whose latest task has failed, so that a night's failure shows by day.
+fn of_scheduled_task(state: &State, schedule: &Schedule, now: Timestamp) -> Option<Problem> {
+    let task: &Task = state.task(schedule.last_task?).filter(|task| {
+        task.state == TaskState::Failed && task.ended.plus_ms(SCHEDULE_SHOWN_MS) > now
+    })?;
+    let (fleet, name): ScheduleKey = schedule.key();
+    let Task { id, .. } = task;
+    let message: String =
+        format!("the latest task of schedule {fleet}/{name} has failed: {}", cause_of(task));
+    let action: String = format!(
+        "`fleet-cluster task get {fleet}/{id}` has the error, and `fleet-cluster task retry \
+         {fleet}/{id}` runs the task again"
+    );
+    Some(about(
+        resource::schedule(&fleet, &name),
+        problem("SCHEDULE_TASK_FAILED", message, &action),
+    ))
 }
 
 /// Returns the problems with the tasks and the schedules that a caller sees.
-pub(crate) fn problems(state: &State, caller: &Caller) -> Vec<Problem> {
-    let fleets = state.task_counts().keys().filter(|fleet| caller.sees(fleet));
+pub(crate) fn problems(state: &State, runtimes: &Runtimes, caller: &Caller) -> Vec<Problem> {
     let now: Timestamp = clock::now();
-    let agents = fleets.flat_map(|fleet| state.fleet_agents(fleet));
-    let of_tasks =
-        agents.flat_map(|it| [of_failing_tasks(state, it, now), of_waiting_tasks(state, it, now)]);
-    let schedules = state.schedules().iter().filter(|((fleet, _), _)| caller.sees(fleet));
-    let of_schedules = schedules.filter_map(|(_, it)| of_schedule(it));
-    of_tasks.flatten().chain(of_schedules).collect()
+    // The tasks of a deleted fleet stay until they expire.
+    let is_shown = |fleet: &FleetName| caller.sees(fleet) && state.fleets().contains_key(fleet);
+    let mut found: Vec<Problem> = state
+        .groups_with_tasks()
+        .filter(|group| is_shown(&group.fleet))
+        .filter_map(|group| of_group_queue(state, runtimes, group, now))
+        .collect();
+    // Reason and subject identify a problem, so one group stands for its fleet.
+    found.dedup_by(|a, b| a.subject == b.subject);
+    for fleet in state.task_counts().keys().filter(|fleet| is_shown(fleet)) {
+        for agent in state.fleet_agents(fleet) {
+            found.extend(of_failing_tasks(state, agent, now));
+            found.extend(of_agent_queue(state, agent, now));
+        }
+        found.extend(of_failed_tasks(state, fleet, now));
+    }
+    for ((fleet, _), schedule) in state.schedules() {
+        if schedule.next.is_some() && is_shown(fleet) {
+            found.extend(of_schedule(state, runtimes, schedule, now));
+            found.extend(of_scheduled_task(state, schedule, now));
+        }
+    }
+    found
 }

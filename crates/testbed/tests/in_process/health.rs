@@ -16,7 +16,7 @@ use hyper::Response;
 use serde_json::Value;
 use tokio::time::sleep;
 
-async fn pass(seconds: u64) {
+pub async fn pass(seconds: u64) {
     sleep(Duration::from_secs(seconds)).await;
 }
 
@@ -37,7 +37,7 @@ async fn restart(bed: &Testbed, agent: &str, amend: fn(&mut Observation)) {
     bed.agents().restart_agent(request).await.unwrap();
 }
 
-async fn add_notifier(bed: &Testbed) -> Server {
+pub async fn add_notifier(bed: &Testbed) -> Server {
     let server = Server::start(|_| Response::new(String::new())).await;
     let url = format!("http://{}/", server.address);
     let target = Some(NotifierTarget { kind: Kind::Webhook.into(), url, ..Default::default() });
@@ -48,13 +48,13 @@ async fn add_notifier(bed: &Testbed) -> Server {
 }
 
 /// Returns the titles in the list `open` or `over` of all messages so far.
-fn titles(target: &Server, list: &str) -> Vec<String> {
+pub fn titles(target: &Server, list: &str) -> Vec<String> {
     let bodies = target.requests().into_iter().map(|it| serde_json::from_str::<Value>(it.body()));
     let entries = bodies.flat_map(|body| body.unwrap()[list].as_array().unwrap().clone());
     entries.map(|it| it["title"].as_str().unwrap().to_owned()).collect()
 }
 
-fn notify_soon(config: &mut fleet_runtime::Config) {
+pub fn notify_soon(config: &mut fleet_runtime::Config) {
     config.timers.notify_after_ms = 4_000;
     config.timers.notify_calm_ms = 10_000;
 }

@@ -105,7 +105,10 @@ impl Message {
         let identities = [&open, &over].map(|list| list.iter().map(identity).collect::<String>());
         // Each test is a message of its own.
         let salt: u64 = if open.is_empty() && over.is_empty() { rand::random() } else { 0 };
-        let id = const_hex::encode(&Sha256::digest(format!("{identities:?}{salt}"))[..8]);
+        // A receiver that drops repeated ids must still hear of a further failure.
+        let latest: String =
+            self.open.iter().filter_map(|it| it.last_time).map(|it| it.to_string()).collect();
+        let id = const_hex::encode(&Sha256::digest(format!("{identities:?}{salt}{latest}"))[..8]);
         json!({
             "id": id,
             "cluster": self.cluster,

@@ -20,6 +20,10 @@ const FIRST_REMINDER_MS: u64 = 4 * HOUR_MS;
 /// Time between other reminders, in milliseconds.
 const REMINDER_MS: u64 = 24 * HOUR_MS;
 
+/// Longest time between two messages about failed tasks, in milliseconds. It is shorter than the
+/// hour for which the status counts a failed task, so that no failure goes untold.
+const RECURRENCE_MAX_MS: u64 = 45 * 60_000;
+
 /// The reason and the subject of a problem.
 pub(super) type Key = (String, String);
 
@@ -48,10 +52,13 @@ pub(super) struct Editor {
     gone: BTreeMap<Key, Timestamp>,
 }
 
-pub(super) fn start_of(problem: &Problem) -> Timestamp {
-    let start = problem.start_time.unwrap_or_default();
-    let milliseconds = start.seconds * 1_000 + i64::from(start.nanos) / 1_000_000;
+fn time_of(time: prost_types::Timestamp) -> Timestamp {
+    let milliseconds: i64 = time.seconds * 1_000 + i64::from(time.nanos) / 1_000_000;
     Timestamp(u64::try_from(milliseconds).unwrap_or(0))
+}
+
+pub(super) fn start_of(problem: &Problem) -> Timestamp {
+    time_of(problem.start_time.unwrap_or_default())
 }
 
 pub(super) fn key(told: &ToldProblem) -> Key {
@@ -67,14 +74,24 @@ pub(super) fn identity(told: &ToldProblem) -> (&str, &str) {
 fn wait(
     problem: &Problem,
     told: Option<&ToldProblem>,
-    after_ms: u64,
+    patience: Patience,
     now: Timestamp,
 ) -> (u64, u64) {
     let Some(told) = told else {
-        // Two live copies of a session harm each other with every message.
-        let needed_ms = if problem.reason == "AGENT_RUNS_TWICE" { 0 } else { after_ms };
+        let needed_ms: u64 = match problem.reason.as_str() {
+            // Two live copies of a session harm each other with every message.
+            "AGENT_RUNS_TWICE" => 0,
+            // The next time may hide a skipped time after a minute.
+            "SCHEDULE_FAILING" => patience.after_ms / 2,
+            _ => patience.after_ms,
+        };
         return (now.0.saturating_sub(start_of(problem).0), needed_ms);
     };
+    if problem.last_time.is_some_and(|last| time_of(last) > told.told) {
+        // The pause doubles with each message, so that steady failures flood no chat.
+        let pause_ms: u64 = told.told.0.saturating_sub(told.since.0).max(patience.calm_ms);
+        return (now.0.saturating_sub(told.told.0), pause_ms.min(RECURRENCE_MAX_MS));
+    }
     let is_first = told.told < told.since.plus_ms(FIRST_REMINDER_MS);
     let is_urgent = is_first && problem.severity() == Severity::Critical;
     (now.0.saturating_sub(told.told.0), if is_urgent { FIRST_REMINDER_MS } else { REMINDER_MS })
@@ -112,7 +129,7 @@ impl Editor {
             told.iter().map(|it| (identity(it), it)).collect();
         let known = |problem: &Problem| by_key.get(&problems::key(problem)).copied();
         let serious = problems.iter().filter(|it| it.severity() != Severity::Hint);
-        let waiting = serious.map(|it| (*it, wait(it, known(it), patience.after_ms, now)));
+        let waiting = serious.map(|it| (*it, wait(it, known(it), patience, now)));
         let mut open: Vec<Problem> = due(waiting.collect()).into_iter().cloned().collect();
         // The problems of a fleet have no description in a message, so two of them look the same.
         open.dedup_by(|a, b| {
