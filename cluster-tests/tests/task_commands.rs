@@ -2,7 +2,11 @@
 
 use cluster_tests::{CALM, Cluster, Said};
 
-use crate::grants::grant;
+use crate::{
+    grants::grant,
+    long::programs::Workshop,
+    models::{KEY, URL},
+};
 
 /// `echo` repeats its prompt, `moody` fails until its HOME has a file, and `slow` never replies.
 const AGENTS: &str = r#"
@@ -33,7 +37,8 @@ fleets:
         text: |
           write the digest
           - briefly
-      spare: {agent: 'b*', cron: 0 9 1 1 *, text: rest, catch_up: 5m, paused: true}
+      spare: {agent: 'b*', cron: 0 9 */2 1 1, text: rest, catch_up: 5m, paused: true,
+        attempts: 1, attempt_timeout: 90m}
 ";
 
 /// Runs a command whose words have no spaces, and checks its exit code.
@@ -62,12 +67,12 @@ fn the_command_line_takes_tasks_to_their_end() {
     assert_eq!(name("task submit dev/echo-1 --key k", "a\x1b[2Jb"), first);
     has(&run("task submit dev/echo-1 --key k other", "", 1).err, &["REQUEST_ID_REUSED"]);
     let waited = run(&format!("task wait {first}"), "", 0);
-    assert_eq!(waited.out, "a\\u001b[2Jb\n");
+    assert_eq!(waited.out, "a\x1b[2Jb");
     has(&waited.err, &["no other node had a copy"]);
     has(&run(&format!("task get {first}"), "", 0).out, &["succeeded", "result\n  a\\u001b"]);
     has(&run(&format!("task logs -f {first}"), "", 0).out, &["a\\u001b[2Jb"]);
     let review = run(&format!("task submit dev/echo-* --after {first} --wait -- -review"), "", 0);
-    has(&review.out, &["-review", "a\\u001b[2Jb"]);
+    has(&review.out, &["-review", "a\x1b[2Jb"]);
 
     let batch = name("task submit --each dev/echo-* --at-once 1 hello", "");
     has(&run(&format!("task wait {batch}"), "", 0).out, &["dev/echo-1", "dev/echo-2", "hello"]);
@@ -83,10 +88,93 @@ fn the_command_line_takes_tasks_to_their_end() {
 
     let endless = name("task submit dev/slow go", "");
     has(&run(&format!("task wait {endless} --timeout 1"), "", 7).err, &["waits again"]);
+    has(
+        &run(&format!("task cancel {endless} --chain --dry-run"), "", 0).out,
+        &["would cancel 1 task"],
+    );
     has(&run(&format!("task cancel {endless}"), "", 0).out, &["is cancelled"]);
+    has(&run("task retry --state cancelled --dry-run", "", 0).out, &["would retry 1 task"]);
     has(&cluster.cli(&["status"]).out, &["tasks: 5 succeeded, 1 cancelled"]);
     run("task get dev/0000000000000400", "", 4);
     has(&run("task submit dev/echo-1", &"x".repeat(70_000), 1).err, &["standard input"]);
+}
+
+/// Runs a script of the operator in a folder of its own, and stops at the first failure.
+#[track_caller]
+fn script(cluster: &Cluster, text: &str) {
+    let folder = cluster.shared().join("desk");
+    std::fs::create_dir_all(&folder).unwrap();
+    let programs = cluster_tests::binary().parent().unwrap().display().to_string();
+    let ended = cluster
+        .command_at_switch("bash")
+        .args(["-euxo", "pipefail", "-c", text])
+        .env("PATH", format!("{programs}:{}", std::env::var("PATH").unwrap()))
+        .env("FLEET_CLUSTER_CONTEXT", cluster.context())
+        .envs([("TMPDIR", &folder), ("HOME", &folder)])
+        .current_dir(&folder)
+        .output()
+        .unwrap();
+    assert!(ended.status.success(), "{}", String::from_utf8_lossy(&ended.stderr));
+}
+
+/// Applies `examples/review.yaml` with a shell in the place of each model.
+fn apply_review_without_models(cluster: &Cluster) {
+    let example = cluster_tests::read_checkout("examples/review.yaml");
+    let (_, check) = example.split_once("      check:").unwrap();
+    let obey = r#"[/bin/sh, -c, 'sed -n "s/^..shell \(.*\)]]/\1/p" | sh -e']"#;
+    let agents = ["coder", "gemini", "qwen", "kilo"]
+        .map(|name| format!("      {name}: {{runtime: command, command: {obey}}}\n"));
+    let manifest = format!("fleets:\n  dev:\n    agents:\n{}      check:{check}", agents.concat());
+    run(cluster, "apply -", &manifest, 0);
+}
+
+/// Follows the steps of `examples/review.yaml`. The coder gets the commands of its prompt as an
+/// order for `agents/tool_model.py`.
+fn the_review_gives_a_patch_that_applies(cluster: &Cluster) {
+    let example = cluster_tests::read_checkout("examples/review.yaml");
+    let steps = example.split_once("# Then").unwrap().1.lines();
+    let steps = steps.filter_map(|line| line.strip_prefix("#   ")).collect::<Vec<_>>().join("\n");
+    let order = "[[shell $(cut -d'`' -f2 <<<$clone); seq 30000 >>repo/old; \
+                 gzip -n <repo/old >repo/new.gz; $(cut -d'`' -f2 <<<$save)]]";
+    let steps = steps.replace("$clone Write a parser for dates. $save", order);
+    let text = format!(
+        r"git init -q project; cd project; printf 'caf\351\f\r\n' >old; git add old
+        git -c user.name=a -c user.email=a@example.com commit -qm first
+        {steps}
+        zcat new.gz | cmp - old"
+    );
+    script(cluster, &text);
+}
+
+#[test]
+fn results_and_files_arrive_exactly_or_the_command_fails() {
+    let cluster = Cluster::formed(1, CALM);
+    let shells = "fleets: {f: {agents: {sh: {runtime: command, command: [/bin/sh], count: 2}}}}";
+    run(&cluster, "apply -", shells, 0);
+    let viewer = grant(&cluster, "viewer", &["--role", "viewer"]);
+    let steps = cluster_tests::read_checkout("cluster-tests/tests/task_commands.sh");
+    script(&cluster, &format!("VIEWER={}\n{steps}", viewer.display()));
+    apply_review_without_models(&cluster);
+    the_review_gives_a_patch_that_applies(&cluster);
+}
+
+#[test]
+fn slow_the_real_programs_of_the_review_give_a_patch_with_its_cost() {
+    let workshop = Workshop::new(1, false);
+    let cluster = &workshop.cluster;
+    let mut example = cluster_tests::read_checkout("examples/review.yaml");
+    example.drain(example.find("      lead:").unwrap()..example.find("      coder:").unwrap());
+    for provider in ["anthropic", "gemini", "openai"] {
+        example = example.replace(&format!("https://{provider}.example.com"), URL);
+        run(cluster, &format!("secret set dev/{provider}"), KEY, 0);
+    }
+    run(cluster, "apply -", &example, 0);
+    run(cluster, "fleet update dev --price anthropic/large,input=10000,output=10000", "", 0);
+    the_review_gives_a_patch_that_applies(cluster);
+    has(
+        &cluster.ok(&["task", "list", "dev/coder", "-o", "wide"]),
+        &["Parse dates", " 20 ", "0.20"],
+    );
 }
 
 #[test]
@@ -97,10 +185,12 @@ fn a_manifest_states_schedules_callers_and_descriptions() {
     let said = run("apply -", &wrong, 1).err;
     has(&said, &["line 8: schedule shop/digest: zone", "no agent nobody", "nothing was created"]);
     has(&run("plan -", SCHEDULES, 1).out, &["create schedule  shop/digest", "pause schedule"]);
-    run("apply -", SCHEDULES, 0);
-    run("plan -", SCHEDULES, 0);
+    for line in ["apply -", "plan -"] {
+        has(&run(line, SCHEDULES, 0).err, &["warning: schedule shop/spare", "crontab"]);
+    }
     let exported = run("export", "", 0).out;
     has(&exported, &["description: sums up", "callers:", "- briefly", "paused: true"]);
+    has(&exported, &["attempts: 1", "attempt_timeout: '90m'"]);
     run("plan -", &exported, 0);
     assert_eq!(run("schedule run shop/digest --wait", "", 0).out, "write the digest\n- briefly\n");
     let viewer = grant(&cluster, "viewer", &["--role", "viewer"]);

@@ -27,6 +27,8 @@ const PROBLEMS = {
   ROUTE_BROKEN: "An AI model does not answer",
   SCHEDULE_FAILING: "A scheduled task did not start",
   SECRET_MISSING: "A password or key is missing",
+  SCHEDULE_TASK_FAILED: "A scheduled task has failed",
+  TASKS_FAILED: "A task has failed",
   TASKS_FAILING: "Tasks keep failing",
   TASKS_WAITING: "Tasks are waiting for too long",
   WEBHOOKS_FAILING: "Incoming messages keep failing",

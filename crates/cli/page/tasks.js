@@ -1,10 +1,11 @@
 // Lists the newest tasks of a fleet. A tap on a task shows its prompt and its result.
 
-import { clock, element, refill } from "./dom.js";
+import { clock, count, element, refill } from "./dom.js";
 import { square } from "./parts.js";
 import { explain, read, visitor } from "./server.js";
+import { amount } from "./usage.js";
 
-/** @typedef {{name: string, agent: string, state: string, created: string}} Task */
+/** @typedef {{name: string, title: string, agent: string, state: string, created: string, usage: import("./usage.js").Day}} Task */
 
 /** @type {Record<string, [string, string]>} Look and words for each state. */
 const STATES = {
@@ -14,13 +15,22 @@ const STATES = {
 
 /** @type {(name: string) => Promise<(HTMLElement | string | false)[]>} */
 async function texts(name) {
-  const { text, result, isCut, isGone, isHidden } = visitor.readsResults ? await read("task", name) : { isHidden: true };
+  const { text, result, files, isCut, isGone, isHidden } = visitor.readsResults ? await read("task", name) : { isHidden: true };
   if (isHidden) return [element("p.dim", "Your link does not show the texts of tasks.")];
   return [
     text && element("p.bubble.own", { dir: "auto" }, text),
-    result ? element("p.bubble", { dir: "auto" }, result) : element("p.dim", isGone ? "The result is no longer stored." : "There is no result."),
-    isCut && element("p.dim", "The result is shortened."),
+    result && element("p.bubble", { dir: "auto" }, result),
+    isGone && element("p.dim", "The result is no longer stored."),
+    !isGone && !result && !isCut && !files && element("p.dim", "There is no result."),
+    !isGone && isCut && element("p.dim", "This page cannot show the whole result."),
+    !isGone && files > 0 && element("p.dim", `The result has ${count(files, "file")}, which this page cannot show.`),
   ];
+}
+
+/** @type {(task: Task) => string} */
+function facts({ agent, created, usage: { tokens, cost, unpriced } }) {
+  const costs = cost > 0 && `cost ${amount(cost, "cost")}${unpriced > 0 ? " + unpriced calls" : ""}`;
+  return [agent, clock(Date.parse(created)), tokens > 0 && `${amount(tokens, "tokens")} tokens`, costs].filter(Boolean).join(" · ");
 }
 
 // Keeps the element of each task, so that an open task stays open.
@@ -31,12 +41,15 @@ export class TaskList {
   #rows = new Map();
 
   /** @type {(task: Task) => HTMLDetailsElement} */
-  #row({ name, agent, state, created }) {
+  #row(task) {
+    const { name, title, state } = task;
     const row = this.#rows.get(name) ?? element("details", element("summary.entry"), element("div.talk"));
-    if (row.dataset.state === state) return row;
-    row.dataset.state = state;
+    const line = facts(task);
+    if (row.dataset.state === state && row.dataset.line === line) return row;
+    Object.assign(row.dataset, { state, line });
     const [look, words] = STATES[state] ?? ["stopped", state];
-    refill(row.firstChild, square(look), element("span", element("b", words), element("span.dim", ` · ${agent} · ${clock(Date.parse(created))}`)));
+    refill(row.firstChild, square(look), element("span", element("b", words), element("span.dim", ` · ${line}`),
+      title && element("br"), title && element("bdi", title)));
     row.ontoggle = async () => {
       if (row.open) refill(row.lastChild, await texts(name).catch((error) => element("p.bad", explain(error))));
     };

@@ -14,7 +14,7 @@ const BUDGETS_MAX = 8;
 const LOW_SHARE = 0.8;
 
 /** @type {(value: number, unit: string) => string} A cost comes in billionths of the currency. */
-function amount(value, unit) {
+export function amount(value, unit) {
   if (unit === "tokens") return value.toLocaleString("en", { notation: "compact", maximumSignificantDigits: 3 });
   if (value > 0 && value < 1e7) return "< 0.01";
   return (value / 1e9).toLocaleString("en", { minimumFractionDigits: 2, maximumFractionDigits: 2 });

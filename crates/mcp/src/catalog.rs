@@ -74,7 +74,7 @@ const TOOLS: &[Entry] = &[
         description: "Lists the agents that you can reach, each with its name, a description of \
                       its work, and whether it is ready now.",
         required: &[],
-        optional: &[("group", "string", "Lists only these agents, like shop/* or shop/web-*.")],
+        optional: &[("group", "string", "A fleet or a pattern, like shop or shop/web-*.")],
     },
     Entry {
         name: "ask",
@@ -89,25 +89,35 @@ const TOOLS: &[Entry] = &[
                 "agent",
                 "string",
                 "A name from list_agents, like shop/support. With a pattern like shop/web-*, the \
-                 member with the least work gets the task.",
+                 next free member gets the task.",
             ),
             ("text", "string", "The whole task in words, at most 64 KiB."),
         ],
-        optional: &[(
-            "session",
-            "string",
-            "Name of a conversation, of letters, digits and dashes. An agent remembers earlier \
+        optional: &[
+            (
+                "session",
+                "string",
+                "Name of a conversation, of letters, digits and dashes. An agent remembers earlier \
              tasks with the same name. Default: a new conversation.",
-        )],
+            ),
+            (
+                "after",
+                "string",
+                "Name of an earlier task, FLEET/ID, whose whole reply and files the agent gets.",
+            ),
+        ],
     },
     Entry {
         name: "get_task",
         kind: Kind::GetTask,
         roles: &[Viewer, Caller, Owner, Operator, Deployer],
         description: "Waits up to 45 seconds for a task, and returns its reply or its state. Call \
-                      it again while the task waits or runs.",
+                      it again while the task waits or runs. Long texts come in parts of 64 KiB.",
         required: &[TASK],
-        optional: &[],
+        optional: &[
+            ("file", "string", "Name of a file of the result, to read instead of the reply."),
+            ("offset", "integer", "Byte at which the part begins, as the previous part says."),
+        ],
     },
     Entry {
         name: "cancel_task",

@@ -5,13 +5,14 @@ use std::time::Duration;
 use fleet_client::Client;
 use fleet_proto::{
     resource::shortened,
-    v1::{SubmitTaskRequest, Task, task::State},
+    v1::{SubmitTaskRequest, SubmitTaskResponse, Task, task::State},
 };
 use serde_json::json;
 use tokio::time::{Instant, timeout_at};
 
 use crate::{
     catalog::{Arguments, Audience},
+    results::{self, Place},
     server::{Outcome, Refusal},
     tasks,
 };
@@ -20,12 +21,17 @@ use crate::{
 const WAIT: Duration = Duration::from_secs(45);
 /// Time after the wait at which a tool answers even if the cluster has not.
 const GRACE: Duration = Duration::from_secs(5);
+/// Notice for a question that has started no work.
+const REPLAYED: &str = "Nothing new was started, because your earlier attempt at your own task has \
+    asked the same. If things have changed since, ask again for a new run.\n";
 /// Most agents in a list, which takes room in a model's context.
 const LISTED_MAX: usize = 200;
 
 pub(crate) async fn list_agents(client: &Client, arguments: &Arguments) -> Outcome {
     let group = Some(arguments.text("group")).filter(|text| !text.is_empty());
-    let group = group.map(|text| tasks::parse_group("group", text)).transpose()?;
+    let group: Option<String> = group
+        .map(|text| if text.contains('/') { text.into() } else { format!("{}/*", text.trim()) });
+    let group = group.map(|text| tasks::parse_group("group", &text)).transpose()?;
     let agents = tasks::recipients(client, group.as_ref(), LISTED_MAX).await?;
     if agents.is_empty() {
         return Ok("There is no such agent that you may call. The owner of a fleet decides who \
@@ -47,27 +53,37 @@ pub(crate) async fn list_agents(client: &Client, arguments: &Arguments) -> Outco
 pub(crate) async fn ask(client: &Client, audience: Audience, arguments: &Arguments) -> Outcome {
     let end = Instant::now() + WAIT;
     let to = tasks::parse_group("agent", arguments.text("agent"))?;
+    let after: Option<&str> = Some(arguments.text("after")).filter(|text| !text.is_empty());
     let rest = SubmitTaskRequest {
+        after: after.iter().map(|it| tasks::parse_task("after", it)).collect::<Result<_, _>>()?,
         text: arguments.text("text").into(),
         session: arguments.text("session").into(),
         request_id: audience.default_key(),
         ..Default::default()
     };
-    let name = tasks::submit(client, &to, rest).await?.name;
-    let waiting = tasks::wait(client, &name, end.saturating_duration_since(Instant::now()));
-    match timeout_at(end + GRACE, waiting).await {
-        Ok(Ok(task)) => report(&task),
-        // An error would make the model ask again, although the task is stored.
-        _ => Ok(format!("Task {} is stored. {}", shortened(&name), go_on(&name))),
+    let SubmitTaskResponse { name, replayed, .. } = tasks::submit(client, &to, rest).await?;
+    let waiting = async {
+        let left: Duration = end.saturating_duration_since(Instant::now());
+        let task: Task = tasks::wait(client, &name, left).await.ok()?;
+        Some(report(client, &task, Place::default()).await)
+    };
+    // An error would make the model ask again, although the task is stored.
+    let stored = || Ok(format!("Task {} is stored. {}", shortened(&name), go_on(&name)));
+    let notice: &str = if replayed { REPLAYED } else { "" };
+    match timeout_at(end + GRACE, waiting).await.ok().flatten().unwrap_or_else(stored) {
+        Ok(text) => Ok(format!("{notice}{text}")),
+        Err(Refusal(why)) => Err(Refusal(format!("{notice}{why}"))),
     }
 }
 
 pub(crate) async fn get_task(client: &Client, arguments: &Arguments) -> Outcome {
     let name = tasks::parse_task("task", arguments.text("task"))?;
-    match timeout_at(Instant::now() + WAIT + GRACE, tasks::wait(client, &name, WAIT)).await {
-        Ok(task) => report(&task?),
-        Err(_) => Err(Refusal(format!("The cluster has not answered. {}", go_on(&name)))),
-    }
+    let place: Place<'_> =
+        Place { file: arguments.text("file"), offset: arguments.number("offset") as usize };
+    let waiting = async { report(client, &tasks::wait(client, &name, WAIT).await?, place).await };
+    timeout_at(Instant::now() + WAIT + GRACE, waiting)
+        .await
+        .unwrap_or_else(|_| Err(Refusal(format!("The cluster has not answered. {}", go_on(&name)))))
 }
 
 pub(crate) async fn cancel_task(client: &Client, arguments: &Arguments) -> Outcome {
@@ -88,7 +104,7 @@ fn go_on(name: &str) -> String {
 }
 
 /// Returns the reply or the state of a task in words. A task without hope of a reply is an error.
-fn report(task: &Task) -> Outcome {
+async fn report(client: &Client, task: &Task, place: Place<'_>) -> Outcome {
     let subject = format!("Task {} of {}", shortened(&task.name), shortened(&task.agent));
     let why = match task.state_message.as_str() {
         "" => String::new(),
@@ -99,13 +115,13 @@ fn report(task: &Task) -> Outcome {
         State::Succeeded if task.texts_hidden => {
             Ok(format!("{subject} has succeeded. Your role may not read the reply."))
         }
-        State::Succeeded if task.result_gone => {
-            Ok(format!("{subject} has succeeded. The cluster no longer has the reply."))
-        }
-        State::Succeeded if task.result_cut => {
-            Ok(format!("{subject} has succeeded. The first 64 KiB of the reply:\n\n{result}"))
-        }
-        State::Succeeded => Ok(format!("{subject} has succeeded. The reply:\n\n{result}")),
+        State::Succeeded => match results::show(client, task, place).await.map_err(Refusal::from) {
+            Ok(shown) => Ok(format!("{subject} has succeeded. {shown}")),
+            Err(Refusal(why)) => Err(Refusal(format!(
+                "{subject} has succeeded, so asking again would repeat the work. But get_task \
+                 cannot read the result: {why}"
+            ))),
+        },
         State::Failed => {
             let text = format!(
                 "{subject} has failed{why}. Do the work in another way, or report the failure.\
@@ -115,20 +131,5 @@ fn report(task: &Task) -> Outcome {
         }
         State::Cancelled => Err(Refusal(format!("{subject} was cancelled{why}."))),
         _ => Ok(format!("{subject} is still {}{why}. {}", tasks::state(task), go_on(&task.name))),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn an_open_task_names_the_next_call() {
-        let name = "fleets/dev/tasks/0000000000000400".into();
-        let agent = "fleets/dev/agents/coder".into();
-        let task = Task { name, agent, state: State::Running.into(), ..Task::default() };
-        let said = report(&task).unwrap();
-        assert!(said.contains(r#"running. Call get_task with {"task":"dev/0000000000000400"}"#));
-        assert!(report(&Task { state: State::Failed.into(), ..task }).is_err());
     }
 }

@@ -6,6 +6,7 @@
 //! Read `catalog.rs` first, which lists the tools and says who gets them.
 //!
 //! - `delegating.rs` has the tools that hand work to agents.
+//! - `results.rs` shows replies and result files in parts that fit a model's context.
 //! - `looking.rs` has the tools that show the cluster to an operator's assistant.
 //! - `server.rs` speaks the protocol, over HTTP and over standard input and output.
 //! - [`tasks`] makes the calls about tasks, also for the HTTP entry of a node.
@@ -25,8 +26,9 @@ macro_rules! call {
 mod catalog;
 mod delegating;
 mod looking;
+mod results;
 mod server;
 pub mod tasks;
 
 pub use catalog::Audience;
-pub use server::Tools;
+pub use server::{Tools, widen_accept};

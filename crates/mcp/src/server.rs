@@ -18,7 +18,10 @@ use rmcp::{
         StreamableHttpServerConfig, StreamableHttpService, session::never::NeverSessionManager,
     },
 };
-use tonic::{Code, Status};
+use tonic::{
+    Code, Status,
+    codegen::http::{HeaderMap, HeaderValue, header::ACCEPT},
+};
 
 use crate::{
     catalog::{Audience, Entry, Kind},
@@ -44,11 +47,28 @@ impl From<Status> for Refusal {
             Code::PermissionDenied | Code::Unauthenticated => {
                 "\nDo not try again: only a person can allow this."
             }
-            Code::NotFound if reason != " [TASK_NOT_FOUND]" => "\nlist_agents shows the names.",
+            Code::NotFound if !reason.contains("TASK_") && !reason.contains("RESULT_") => {
+                "\nlist_agents shows the names."
+            }
             Code::Unimplemented => "\nThe voters run an older version, which lacks this call.",
             _ => "",
         };
         Self(format!("{}{reason}{advice}", status.message()))
+    }
+}
+
+/// Lets a request pass the library's check of `Accept` if its sender takes JSON.
+///
+/// The library also demands `text/event-stream`, although these tools answer only in JSON.
+pub fn widen_accept(headers: &mut HeaderMap) {
+    let is_json = |range: &str| {
+        let kind: String = range.split(';').next().unwrap_or_default().trim().to_lowercase();
+        matches!(kind.as_str(), "*/*" | "application/*" | "application/json")
+    };
+    let takes_json =
+        |value: &HeaderValue| value.to_str().is_ok_and(|it| it.split(',').any(is_json));
+    if !headers.contains_key(ACCEPT) || headers.get_all(ACCEPT).iter().any(takes_json) {
+        headers.insert(ACCEPT, HeaderValue::from_static("application/json, text/event-stream"));
     }
 }
 

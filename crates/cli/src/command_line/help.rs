@@ -81,10 +81,14 @@ fn option_groups(path: &str) -> &'static [Group] {
             DEFINITION
         }
         "task submit" => &[
-            ("Order and batches", "after even-if-failed each at-once"),
+            ("Files", "file clean-workspace keep-result save overwrite"),
+            ("Order and batches", "priority after even-if-failed each at-once"),
             ("Limits", "attempts attempt-timeout deadline"),
             WAITING,
         ],
+        "schedule create" => {
+            &[("Times", "cron zone catch-up allow-overlap"), ("Limits", "attempts attempt-timeout")]
+        }
         "backup check" => &[CREDENTIALS],
         "backup to" => {
             &[("Retention", "keep-last keep-hourly keep-daily keep-weekly"), CREDENTIALS, WAITING]

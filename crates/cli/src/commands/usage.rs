@@ -88,6 +88,18 @@ fn sum<'a>(agents: impl IntoIterator<Item = &'a AgentUsage>) -> Numbers {
     })
 }
 
+/// Returns the tokens that count towards a budget.
+pub(super) fn tokens(it: &TokenCounts) -> u64 {
+    let kinds: [u64; 4] =
+        [it.input_tokens, it.cached_input_tokens, it.output_tokens, it.estimated_tokens];
+    kinds.into_iter().fold(0, u64::saturating_add)
+}
+
+/// Returns a cost as the table of usage shows it.
+pub(super) fn cost(counts: TokenCounts) -> String {
+    cells(numbers(Some(counts))).pop().unwrap_or_default()
+}
+
 /// Returns the cells for [`COUNTS`].
 fn cells([counts @ .., estimated_calls, unpriced, cost]: Numbers) -> Vec<String> {
     let about: &str = if estimated_calls > 0 { "~" } else { "" };

@@ -2,8 +2,11 @@
 //!
 //! The name of a batch has the same form as the name of a task, so each command takes both.
 
+mod inputs;
 mod logs;
+mod result;
 pub mod show;
+mod steer;
 mod submit;
 pub mod wait;
 
@@ -15,8 +18,8 @@ use fleet_client::Client;
 use fleet_proto::{
     resource::{self, shortened},
     v1::{
-        self, CancelTaskRequest, GetTaskRequest, GetTaskResponse, ListTasksRequest,
-        ListTasksResponse, RetryTaskRequest, task::State, task_service_client::TaskServiceClient,
+        self, GetTaskRequest, GetTaskResponse, ListTasksRequest, ListTasksResponse, task::State,
+        task_service_client::TaskServiceClient,
     },
 };
 use fleet_types::{FleetName, Group, TaskId};
@@ -25,12 +28,13 @@ use tonic::{Code, Status};
 pub use self::submit::Prompt;
 use self::{
     logs::Logs,
+    result::Saving,
     submit::Submit,
-    wait::{Outcome, Patience},
+    wait::{Patience, Wanted},
 };
 use crate::{
-    args::{Global, Wait},
-    client::{call, client, request_id},
+    args::Global,
+    client::{call, client},
     exit::{NOT_FOUND, REFUSED, Refused},
     output::print,
 };
@@ -66,7 +70,8 @@ pub enum Task {
     },
     /// Wait until a task or a batch has ended, and print the results
     ///
-    /// Exits with 1 unless every task has succeeded. The tasks go on when you end the command.
+    /// A file or a pipe gets the exact bytes of a result. Exits with 0 only if every task has
+    /// succeeded and its result is whole. The tasks go on when you end the command.
     Wait {
         /// Name of the task or the batch
         #[arg(value_name = "FLEET/ID")]
@@ -74,32 +79,18 @@ pub enum Task {
         /// The limit of the waiting.
         #[command(flatten)]
         patience: Patience,
+        /// The place for the files of the result.
+        #[command(flatten)]
+        saving: Saving,
+        /// Print no result, so that the exit code tells only whether the tasks have succeeded
+        #[arg(long)]
+        no_result: bool,
     },
-    /// Show the output of a task's attempts, on the node of its latest attempt
+    /// Show the progress of a task's attempts, on the node of its latest attempt
     #[command(alias = "log")]
     Logs(Logs),
-    /// Cancel a task or a batch, and the tasks that they have delegated
-    ///
-    /// Waits until the agents have stopped working on the tasks. What they have done stays done.
-    Cancel {
-        /// Name of the task or the batch
-        #[arg(value_name = "FLEET/ID")]
-        task: String,
-        /// Waiting for the end.
-        #[command(flatten)]
-        wait: Wait,
-    },
-    /// Run a failed or cancelled task again, or all such tasks of a batch
-    ///
-    /// The task keeps its name, and gets all its attempts and a new deadline.
-    Retry {
-        /// Name of the task or the batch
-        #[arg(value_name = "FLEET/ID")]
-        task: String,
-        /// Waiting for the result.
-        #[command(flatten)]
-        outcome: Outcome,
-    },
+    Cancel(steer::Cancel),
+    Retry(steer::Retry),
 }
 
 /// States that `task list` chooses by.
@@ -267,42 +258,12 @@ async fn get(global: &Global, client: &Client, name: &str) -> Result<()> {
     print(global.output, "GetTaskResponse", &answer, |_| show::sheet(&task))
 }
 
-async fn cancel(global: &Global, client: &Client, name: &str, wait: Wait) -> Result<()> {
-    let request = CancelTaskRequest { name: name.into(), request_id: request_id() };
-    let answer = call!(client, TaskServiceClient::cancel_task, request).await?;
-    let tasks = match wait.no_wait {
-        true => members(client, name).await?,
-        false => wait::until_ended(client, name, Some(wait.timeout)).await?,
-    };
-    let shown = shortened(name);
-    print(global.output, "CancelTaskResponse", &answer, |_| match tasks.first() {
-        Some(task) if !is_batch(name, &tasks) => match task.state() {
-            State::Cancelled => format!("task {shown} is cancelled"),
-            State::Succeeded | State::Failed => {
-                format!("task {shown} had {} already", show::state(task))
-            }
-            _ => format!("task {shown} will be cancelled"),
-        },
-        _ => format!("batch {shown}: {}", show::summary(&tasks)),
-    })
-}
-
-async fn retry(global: &Global, client: &Client, name: &str, outcome: Outcome) -> Result<()> {
-    let request = RetryTaskRequest { name: name.into(), request_id: request_id() };
-    let answer = call!(client, TaskServiceClient::retry_task, request).await?;
-    if outcome.wait {
-        return wait::report(global, client, name, outcome.timeout).await;
-    }
-    let text = format!("{} will run again", shortened(name));
-    print(global.output, "RetryTaskResponse", &answer, |_| text)
-}
-
-/// Explains the error of a cluster that has neither tasks nor schedules.
+/// Explains the error of a cluster that is too old for a call about tasks or schedules.
 pub fn explain_older(error: anyhow::Error) -> anyhow::Error {
     if error.downcast_ref::<Status>().is_none_or(|it| it.code() != Code::Unimplemented) {
         return error;
     }
-    let text = "a node runs an older version without tasks and schedules: upgrade all nodes first; \
+    let text = "a node runs an older version without this feature: upgrade all nodes first; \
                 `fleet-cluster node list -o wide` shows their versions [Unimplemented]";
     Refused { text: text.into(), exit: REFUSED }.into()
 }
@@ -319,12 +280,14 @@ async fn carry_out(global: &Global, client: &Client, command: Task) -> Result<()
             Ok(())
         }
         Task::Get { task } => get(global, client, &parse_task(&task)?).await,
-        Task::Wait { task, patience } => {
-            wait::report(global, client, &parse_task(&task)?, patience.timeout).await
+        Task::Wait { task, patience, saving, no_result } => {
+            let wanted: Wanted = if no_result { Wanted::End } else { Wanted::Result };
+            let name: String = parse_task(&task)?;
+            wait::deliver(global, client, &name, patience.timeout, wanted, &saving).await
         }
         Task::Logs(args) => logs::show(client, &args).await,
-        Task::Cancel { task, wait } => cancel(global, client, &parse_task(&task)?, wait).await,
-        Task::Retry { task, outcome } => retry(global, client, &parse_task(&task)?, outcome).await,
+        Task::Cancel(args) => steer::cancel(global, client, args).await,
+        Task::Retry(args) => steer::retry(global, client, args).await,
     }
 }
 

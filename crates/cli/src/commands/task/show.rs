@@ -2,20 +2,35 @@
 
 use fleet_proto::{
     resource::shortened,
-    v1::{Task, TaskCounts, task::State},
+    v1::{Task, TaskCounts, TokenCounts, task::State},
 };
 use prost_types::Timestamp;
 
-use crate::output::{self, age, columns, passed, short, since};
+use crate::{
+    commands::usage,
+    output::{self, age, columns, number_of, passed, short, since},
+};
 
 /// Returns the state of a task as one word.
 pub fn state(task: &Task) -> String {
     short(task.state().as_str_name())
 }
 
+/// Returns the agent of a task, or its group while any member may still get the task.
+fn recipient(task: &Task) -> String {
+    let agent: String = shortened(&task.agent);
+    let is_unassigned: bool = task.state() == State::Waiting && task.session.is_empty();
+    match agent.split_once('/') {
+        Some((fleet, _)) if is_unassigned && !task.group.is_empty() => {
+            format!("{fleet}/{}", task.group)
+        }
+        _ => agent,
+    }
+}
+
 /// Returns what a task does or how it has ended, as the rest of a sentence about the task.
 pub(super) fn progress(task: &Task) -> String {
-    let agent = shortened(&task.agent);
+    let agent = recipient(task);
     let doing = match task.state() {
         State::Running => {
             format!("runs at {agent} on {}, attempt {}", task.node_display_name, task.attempts)
@@ -73,20 +88,45 @@ pub fn indented(text: &str) -> String {
 
 /// Returns what a reader must know before relying on the result of a task.
 pub(super) fn notes(task: &Task) -> Vec<String> {
-    let cut = format!(
-        "the result is cut at 64 KiB; `fleet-cluster task logs {}` has the whole reply",
-        shortened(&task.name)
-    );
     let notes = [
         (task.texts_hidden, "the texts are hidden; they need the role deployer"),
-        (task.result_gone, "the cluster no longer has the result; it keeps texts for 24 hours"),
-        (task.result_cut && !task.result.is_empty(), &cut),
         (
             task.state() == State::Succeeded && !task.copied,
             "no other node had a copy of the agent's files when the task succeeded",
         ),
     ];
     notes.into_iter().filter(|(applies, _)| *applies).map(|(_, note)| note.into()).collect()
+}
+
+/// Returns what `task.result` lacks; empty if the text is the whole result.
+fn lack(task: &Task) -> String {
+    match task.state() {
+        _ if task.result_gone => "the cluster no longer has the result".into(),
+        State::Succeeded if task.result_cut => format!(
+            "the result is not whole here; `fleet-cluster task wait {}` prints all of it",
+            shortened(&task.name)
+        ),
+        _ if task.result_cut => "the error is shortened".into(),
+        _ => String::new(),
+    }
+}
+
+/// Returns the number of the files of a result, and the command that saves them.
+pub(super) fn result_files(task: &Task) -> String {
+    let files: String = number_of(task.result_file_count as usize, "file");
+    format!("{files}; use `fleet-cluster task wait {} --save FOLDER`", shortened(&task.name))
+}
+
+/// Returns the tokens of a task by their kind, like `120 input, 30 output`.
+fn tokens_by_kind(usage: TokenCounts) -> String {
+    let kinds: [(u64, &str); 4] = [
+        (usage.input_tokens, "input"),
+        (usage.cached_input_tokens, "cached"),
+        (usage.output_tokens, "output"),
+        (usage.estimated_tokens, "estimated"),
+    ];
+    let used = kinds.iter().filter(|(count, _)| *count > 0);
+    used.map(|(count, kind)| format!("{count} {kind}")).collect::<Vec<String>>().join(", ")
 }
 
 /// Returns a time with its distance from now, like `2026-12-24T18:00:00Z (in 5m)`.
@@ -116,13 +156,13 @@ fn took(task: &Task) -> String {
 pub(super) fn table(tasks: &[Task], wide: bool) -> String {
     let mut header = vec!["TASK", "AGENT", "STATE", "ATTEMPTS", "AGE", "TOOK"];
     if wide {
-        header.extend(["NODE", "SUBMITTER", "BATCH", "PARENT"]);
+        header.extend(["NODE", "SUBMITTER", "BATCH", "PARENT", "PRIORITY", "TOKENS", "COST"]);
     }
-    header.push("MESSAGE");
+    header.extend(["TITLE", "MESSAGE"]);
     let row = |task: &Task| {
         let mut row = vec![
             shortened(&task.name),
-            shortened(&task.agent),
+            recipient(task),
             state(task),
             task.attempts.to_string(),
             age(task.create_time.as_ref()),
@@ -134,9 +174,13 @@ pub(super) fn table(tasks: &[Task], wide: bool) -> String {
                 task.submitter.clone(),
                 shortened(&task.batch),
                 shortened(&task.parent_task),
+                task.priority.to_string(),
+                task.usage.map(|it| usage::tokens(&it).to_string()).unwrap_or_default(),
+                task.usage.map(usage::cost).unwrap_or_default(),
             ];
             row.extend(more.map(|cell| if cell.is_empty() { "-".into() } else { cell }));
         }
+        row.push(if task.title.is_empty() { "-".into() } else { task.title.clone() });
         row.push(task.state_message.clone());
         row
     };
@@ -148,12 +192,18 @@ pub(super) fn sheet(task: &Task) -> String {
     let after: Vec<String> = task.after.iter().map(|name| shortened(name)).collect();
     let has_succeeded = task.state() == State::Succeeded;
     let deadline = task.deadline_time.as_ref().filter(|_| task.end_time.is_none());
+    let only_if = |applies: bool, fact: String| if applies { fact } else { String::new() };
+    let inputs: usize = task.input_file_count as usize;
     let mut lines = vec![
         ("task", shortened(&task.name)),
-        ("agent", shortened(&task.agent)),
+        ("title", task.title.clone()),
+        ("agent", recipient(task)),
         ("state", state(task)),
         ("message", task.state_message.clone()),
         ("attempts", format!("{}, and at most {} may fail", task.attempts, task.attempts_max)),
+        ("priority", only_if(task.priority != 0, task.priority.to_string())),
+        ("tokens", task.usage.map(tokens_by_kind).unwrap_or_default()),
+        ("cost", task.usage.map(usage::cost).unwrap_or_default()),
         ("node", task.node_display_name.clone()),
         ("submitter", task.submitter.clone()),
         ("session", task.session.clone()),
@@ -164,7 +214,11 @@ pub(super) fn sheet(task: &Task) -> String {
         ("started", moment(task.start_time.as_ref())),
         ("ended", moment(task.end_time.as_ref())),
         ("deadline", moment(deadline)),
-        ("files", if task.copied { "copied to another node".into() } else { String::new() }),
+        ("kept until", moment(task.result_expire_time.as_ref())),
+        ("input", only_if(inputs > 0, number_of(inputs, "file"))),
+        ("output", only_if(task.result_file_count > 0, result_files(task))),
+        ("files", only_if(task.copied, "copied to another node".into())),
+        ("note", lack(task)),
     ];
     lines.extend(notes(task).into_iter().map(|note| ("note", note)));
     lines.push(("prompt", indented(&task.text)));
@@ -196,12 +250,12 @@ mod tests {
     fn each_doubt_about_a_result_is_named() {
         assert!(notes(&succeeded()).is_empty());
         for (task, expected) in [
-            (Task { result_cut: true, ..succeeded() }, "task logs f/0000000000000400"),
+            (Task { result_cut: true, ..succeeded() }, "task wait f/0000000000000400"),
             (Task { texts_hidden: true, ..succeeded() }, "role deployer"),
             (Task { result_gone: true, ..succeeded() }, "no longer has"),
             (Task { copied: false, ..succeeded() }, "no other node"),
         ] {
-            assert!(notes(&task).concat().contains(expected), "{expected}");
+            assert!(sheet(&task).contains(expected), "{expected}");
         }
     }
 

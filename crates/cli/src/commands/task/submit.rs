@@ -10,19 +10,23 @@ use clap::{Parser, value_parser};
 use fleet_client::Client;
 use fleet_proto::{
     resource::shortened,
-    v1::{SubmitTaskRequest, task_service_client::TaskServiceClient},
+    v1::{ListTaskFilesRequest, SubmitTaskRequest, task_service_client::TaskServiceClient},
 };
 use fleet_text::Text;
 use fleet_types::limits::{TASK_ATTEMPTS_MAX, TASK_SECONDS_MAX, TASK_TEXT_BYTES_MAX};
 use prost_types::Duration;
+use tonic::Code;
 
 use super::{
+    inputs::Inputs,
     parse_group, parse_task,
-    wait::{self, Outcome},
+    result::Saving,
+    wait::{self, Outcome, Wanted},
 };
 use crate::{
     args::{Global, seconds},
     client::{call, request_id},
+    exit::is_unanswered,
     output::{number_of, print},
 };
 
@@ -59,17 +63,36 @@ impl Prompt {
 
 /// Arguments of `task submit`.
 #[derive(Parser)]
+#[command(mut_arg("save", |save| save.requires("wait")))]
 pub struct Submit {
     /// Name of the agent, like dev/coder, or of a group, like 'shop/web-*'
     ///
-    /// A task for a group goes to the member with the fewest open tasks.
+    /// Each attempt at a task for a group goes to a free member.
     #[arg(value_name = "FLEET/AGENT")]
     recipient: String,
-    /// The prompt.
+    /// The prompt; write -- before a prompt that begins with - [default: read from standard input]
+    text: Option<String>,
+    /// File or folder for the agent; may be repeated. Without TEXT, a single file is the prompt
+    ///
+    /// Write - as TEXT to send a single file with a prompt from standard input.
+    #[arg(short, long, value_name = "PATH")]
+    file: Vec<PathBuf>,
+    /// Let a command-line agent work in an empty folder, which is removed afterwards
+    #[arg(long, conflicts_with = "session")]
+    clean_workspace: bool,
+    /// Time for which the cluster keeps the result and its files, like 30d [default: 7d]
+    #[arg(long, value_parser = lifetime, value_name = "TIME")]
+    keep_result: Option<Duration>,
+    /// The place for the files of the result.
     #[command(flatten)]
-    prompt: Prompt,
-    /// Run after this task or batch has succeeded, with its results below the prompt; may be
-    /// repeated
+    saving: Saving,
+    /// Title in lists, which viewers see, too [default: the prompt's beginning, for its readers]
+    #[arg(long, value_name = "TEXT")]
+    title: Option<String>,
+    /// Waiting tasks with a higher number begin first, from -100 to 100 [default: 0]
+    #[arg(long, allow_negative_numbers = true, value_name = "NUMBER")]
+    priority: Option<i32>,
+    /// Run after this task or batch has succeeded, with its results and files; may be repeated
     #[arg(long, value_name = "FLEET/ID", value_delimiter = ',')]
     after: Vec<String>,
     /// Run when the tasks of --after have ended, even if they have not succeeded
@@ -111,6 +134,13 @@ fn span(text: &str) -> Result<Duration, String> {
     Ok(Duration { seconds: seconds.ok_or("expected a time from 1s to 7d")?, nanos: 0 })
 }
 
+/// Parses the time for which a result is kept. The cluster checks the upper limit.
+fn lifetime(text: &str) -> Result<Duration, String> {
+    let seconds: u64 = seconds(text).map_err(|error| error.to_string())?;
+    let seconds: Option<i64> = i64::try_from(seconds).ok().filter(|seconds| *seconds > 0);
+    Ok(Duration { seconds: seconds.ok_or("expected a time of at least 1s")?, nanos: 0 })
+}
+
 /// Parses an idempotency key. An empty key, as from an unset variable, would protect nothing.
 fn key(text: &str) -> Result<String, &'static str> {
     let is_key = (1..=64).contains(&text.len()) && text.bytes().all(|it| it.is_ascii_graphic());
@@ -118,13 +148,23 @@ fn key(text: &str) -> Result<String, &'static str> {
 }
 
 impl Submit {
+    /// Returns the source of the prompt, and the files and folders for the agent.
+    fn sources(&self) -> (Prompt, &[PathBuf]) {
+        match (&self.text, &self.file[..]) {
+            (None, [lone]) if !lone.is_dir() => {
+                (Prompt { text: None, file: Some(lone.clone()) }, &[])
+            }
+            (text, files) => (Prompt { text: text.clone(), file: None }, files),
+        }
+    }
+
     fn request(&self) -> Result<SubmitTaskRequest> {
         let group = parse_group(&self.recipient, self.each)?;
         Ok(SubmitTaskRequest {
             parent: format!("fleets/{}", group.fleet),
             recipient: group.pattern().into(),
             after: self.after.iter().map(|name| parse_task(name)).collect::<Result<_>>()?,
-            text: self.prompt.read(TASK_TEXT_BYTES_MAX)?,
+            text: self.sources().0.read(TASK_TEXT_BYTES_MAX)?,
             request_id: self.key.clone().unwrap_or_else(request_id),
             session: self.session.clone().unwrap_or_default(),
             even_if_failed: self.even_if_failed,
@@ -133,13 +173,38 @@ impl Submit {
             attempts_max: self.attempts.unwrap_or_default(),
             attempt_timeout: self.attempt_timeout,
             ttl: self.deadline,
+            title: self.title.clone().unwrap_or_default(),
+            priority: self.priority.unwrap_or_default(),
+            clean_workspace: self.clean_workspace,
+            result_ttl: self.keep_result,
+            ..SubmitTaskRequest::default()
         })
+    }
+}
+
+/// Refuses options that a leader of an earlier release would ignore.
+async fn check_leader(client: &Client, request: &SubmitTaskRequest) -> Result<()> {
+    let SubmitTaskRequest { title, priority, clean_workspace, result_ttl, parent, .. } = request;
+    if title.is_empty() && *priority == 0 && !clean_workspace && result_ttl.is_none() {
+        return Ok(());
+    }
+    // This call is as new as the options. A new leader answers that the task does not exist.
+    let probe: ListTaskFilesRequest =
+        ListTaskFilesRequest { name: format!("{parent}/tasks/{:016x}", 0) };
+    match call!(client, TaskServiceClient::list_task_files, probe).await {
+        Err(status) if status.code() == Code::Unimplemented || is_unanswered(&status) => {
+            Err(status.into())
+        }
+        _ => Ok(()),
     }
 }
 
 /// Submits a task, and prints its name or its result.
 pub(super) async fn run(global: &Global, client: &Client, args: Submit) -> Result<()> {
-    let request = args.request()?;
+    let inputs: Inputs = Inputs::find(args.sources().1)?;
+    let mut request: SubmitTaskRequest = args.request()?;
+    check_leader(client, &request).await?;
+    inputs.send(client, &mut request).await?;
     let answer = call!(client, TaskServiceClient::submit_task, request).await?;
     let name = shortened(&answer.name);
     // A random key repeats only when the client has repeated the call.
@@ -151,7 +216,9 @@ pub(super) async fn run(global: &Global, client: &Client, args: Submit) -> Resul
         eprintln!("task {name} submitted");
     }
     if args.outcome.wait {
-        return wait::report(global, client, &answer.name, args.outcome.timeout).await;
+        let timeout: Option<u64> = args.outcome.timeout;
+        return wait::deliver(global, client, &answer.name, timeout, Wanted::Result, &args.saving)
+            .await;
     }
     print(global.output, "SubmitTaskResponse", &answer, |_| name)
 }
@@ -181,6 +248,8 @@ mod tests {
             ("--deadline", "0"),
             ("--attempt-timeout", "8d"),
             ("--key", ""),
+            ("--keep-result", "0"),
+            ("--save", "out"),
             ("--at-once", "2"),
             ("--timeout", "5m"),
         ] {

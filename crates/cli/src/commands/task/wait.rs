@@ -1,6 +1,9 @@
 //! Waits for the end of tasks, and prints their results.
 
-use std::time::{Duration, Instant};
+use std::{
+    path::{Path, PathBuf},
+    time::{Duration, Instant},
+};
 
 use anyhow::Result;
 use clap::Parser;
@@ -8,18 +11,23 @@ use fleet_client::Client;
 use fleet_proto::{
     resource::shortened,
     v1::{
-        ListTasksResponse, Task, WaitForTaskRequest, WaitForTaskResponse, task::State,
+        ListTasksResponse, Task, WaitForTaskRequest, WaitForTaskResponse,
+        task::{Reason, State},
         task_service_client::TaskServiceClient,
     },
 };
 use futures::{StreamExt, TryStreamExt, stream};
 use tonic::Status;
 
-use super::{is_batch, members, show};
+use super::{
+    is_batch, members,
+    result::{self, EMBEDDED_BYTES_MAX, Saving},
+    show,
+};
 use crate::{
     args::{Format, Global, seconds},
-    exit::{Refused, TimedOut, describe, is_unanswered},
-    output::{print, some_of},
+    exit::{REFUSED, Refused, TimedOut, code_of, describe, is_unanswered},
+    output::{last, number_of, print, some_of},
 };
 
 /// Longest time for which one call waits. Progress is shown between the calls.
@@ -43,7 +51,7 @@ pub struct Patience {
 /// Options of a command that may wait for the result of a task.
 #[derive(Parser, Clone, Copy)]
 pub struct Outcome {
-    /// Wait for the end and print the result; exit with 1 unless every task has succeeded
+    /// Wait for the end and print the result; exit with 0 only for a success with a whole result
     #[arg(short, long)]
     pub wait: bool,
     /// Longest time to wait, like 90s or 5m; the task goes on afterwards [default: until its end]
@@ -160,93 +168,188 @@ async fn with_result(client: &Client, name: String) -> Result<Task> {
     }
 }
 
-/// Returns the result of a task as whole lines. The words about a failure are no result.
-fn result_lines(task: &Task) -> String {
-    match task.result.as_str() {
-        result if result.is_empty() || task.state() != State::Succeeded => String::new(),
-        result if result.ends_with('\n') => result.into(),
-        result => format!("{result}\n"),
-    }
-}
-
 /// Returns why a task has not succeeded, with the agent's words indented below.
 fn failure(task: &Task) -> String {
     let name = shortened(&task.name);
     format!("task {name} {}{}", show::progress(task), show::indented(&task.result))
 }
 
-fn warn(task: &Task) {
-    for note in show::notes(task) {
-        eprintln!("note: task {}: {note}", shortened(&task.name));
-    }
-}
-
-fn report_single(global: &Global, task: Task) -> Result<()> {
-    match global.output {
-        Format::Table | Format::Wide => print!("{}", result_lines(&task)),
-        format => {
-            let answer = WaitForTaskResponse { task: Some(task.clone()) };
-            print(format, "WaitForTaskResponse", &answer, |_| String::new())?;
-        }
-    }
-    warn(&task);
-    if task.state() == State::Succeeded {
-        return Ok(());
-    }
+/// Returns the error for a single task that has not succeeded.
+fn refusal(task: &Task) -> Refused {
+    let name: String = shortened(&task.name);
     let reason = task.reason().as_str_name().trim_start_matches("REASON_");
-    let advice = match task.reason() {
-        fleet_proto::v1::task::Reason::AgentDeleted => "submit the task to another agent".into(),
-        _ => format!("`fleet-cluster task retry {}` runs the task again", shortened(&task.name)),
-    };
-    let text = format!("{}\n{advice} [{reason}]", failure(&task));
-    Err(Refused { text, exit: 1 }.into())
-}
-
-fn report_batch(global: &Global, name: &str, tasks: Vec<Task>) -> Result<()> {
-    let all = ListTasksResponse { tasks, ..ListTasksResponse::default() };
-    let is_for_people = matches!(global.output, Format::Table | Format::Wide);
-    if !is_for_people {
-        print(global.output, "ListTasksResponse", &all, |_| String::new())?;
-    }
-    let mut failed = Vec::new();
-    for task in &all.tasks {
-        if task.state() != State::Succeeded {
-            eprintln!("{}", failure(task));
-            failed.push(shortened(&task.agent));
-        } else if is_for_people {
-            print!("{}\n{}", show::heading(task), result_lines(task));
+    let advice: String = match task.reason() {
+        Reason::AgentDeleted => "submit the task to another agent".into(),
+        Reason::PredecessorFailed => {
+            format!("`fleet-cluster task retry {name} --chain` runs the chain again")
         }
-        warn(task);
-    }
-    let summary = progress(name, &all.tasks);
-    if failed.is_empty() {
-        eprintln!("{summary}");
-        return Ok(());
-    }
-    let text = format!(
-        "{summary}\n`fleet-cluster task retry {}` runs the tasks of {} again",
-        shortened(name),
-        some_of(&failed)
-    );
-    Err(Refused { text, exit: 1 }.into())
+        _ => format!("`fleet-cluster task retry {name}` runs the task again"),
+    };
+    Refused { text: format!("{}\n{advice} [{reason}]", failure(task)), exit: 1 }
 }
 
-/// Waits for a task or a batch, and prints the results.
+/// The output that a command owes its caller.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Wanted {
+    /// The whole result.
+    Result,
+    /// The whole result, unless the caller's role may read no results.
+    ResultIfAllowed,
+    /// Only the end of the task.
+    End,
+}
+
+/// Hands the results of tasks to the caller.
+struct Courier<'a> {
+    client: &'a Client,
+    wanted: Wanted,
+    saving: &'a Saving,
+    is_batch: bool,
+    /// Bytes that JSON or YAML may still take; none for plain output.
+    room: Option<usize>,
+}
+
+impl Courier<'_> {
+    /// Prints the result of a successful task or puts the result into `task`, and saves its files.
+    async fn hand_over(&mut self, task: &mut Task) -> Result<()> {
+        let name: String = shortened(&task.name);
+        if task.texts_hidden && self.wanted == Wanted::Result {
+            let text: String = format!(
+                "your role may not read it; `fleet-cluster task wait {name} --no-result` waits \
+                 only for the end [NOT_ALLOWED]"
+            );
+            return Err(Refused { text, exit: REFUSED }.into());
+        }
+        let prints: bool = self.wanted != Wanted::End && !task.texts_hidden;
+        // The files come first, because a reader like `head` ends the command.
+        if let Some(folder) = &self.saving.save {
+            let below: PathBuf = if self.is_batch { last(&task.agent) } else { "" }.into();
+            let place: (&Path, &Path) = (folder, &below);
+            result::save(self.client, task, place, self.saving.overwrite).await?;
+        } else if prints && task.result_file_count > 0 {
+            eprintln!("note: the result has {}", show::result_files(task));
+        }
+        match &mut self.room {
+            _ if !prints => Ok(()),
+            Some(room) => result::embed(self.client, task, room).await,
+            None => {
+                if self.is_batch {
+                    println!("{}", show::heading(task));
+                }
+                result::print(self.client, task, self.is_batch).await
+            }
+        }
+    }
+
+    /// Hands a result over, and returns the reason if the caller has not got all of the result.
+    ///
+    /// # Errors
+    /// When the caller's own disk or pipe fails, which would also stop the next result.
+    async fn bring(&mut self, task: &mut Task) -> Result<Option<Refused>> {
+        let name: String = shortened(&task.name);
+        for note in show::notes(task) {
+            eprintln!("note: task {name}: {note}");
+        }
+        if task.state() != State::Succeeded {
+            return Ok(None);
+        }
+        match self.hand_over(task).await {
+            Ok(()) => Ok(None),
+            Err(error) if error.is::<std::io::Error>() => Err(error),
+            Err(error) => {
+                let why: String = describe(&error);
+                let text: String =
+                    format!("task {name} has succeeded, but you lack its whole result: {why}");
+                Ok(Some(Refused { text, exit: code_of(&error) }))
+            }
+        }
+    }
+
+    async fn report_single(&mut self, global: &Global, mut task: Task) -> Result<()> {
+        let lack: Option<Refused> = self.bring(&mut task).await?;
+        let failed: Option<Refused> = (task.state() != State::Succeeded).then(|| refusal(&task));
+        if self.room.is_some() {
+            let answer = WaitForTaskResponse { task: Some(task) };
+            print(global.output, "WaitForTaskResponse", &answer, |_| String::new())?;
+        }
+        failed.or(lack).map_or(Ok(()), |refused| Err(refused.into()))
+    }
+
+    async fn report_batch(&mut self, global: &Global, name: &str, tasks: Vec<Task>) -> Result<()> {
+        let mut all = ListTasksResponse { tasks, ..ListTasksResponse::default() };
+        let mut failed: Vec<String> = Vec::new();
+        let mut exits: Vec<u8> = Vec::new();
+        for task in &mut all.tasks {
+            if task.state() != State::Succeeded {
+                eprintln!("{}", failure(task));
+                failed.push(shortened(&task.agent));
+            }
+            if let Some(lack) = self.bring(task).await? {
+                eprintln!("{lack}");
+                exits.push(lack.exit);
+            }
+        }
+        if self.room.is_some() {
+            print(global.output, "ListTasksResponse", &all, |_| String::new())?;
+        }
+        let mut text: String = progress(name, &all.tasks);
+        if !exits.is_empty() {
+            text = format!("{text}; {} incomplete", number_of(exits.len(), "result"));
+        }
+        if !failed.is_empty() {
+            let is_chain: bool =
+                all.tasks.iter().any(|it| it.reason() == Reason::PredecessorFailed);
+            text = format!(
+                "{text}\n`fleet-cluster task retry {}{}` runs the tasks of {} again",
+                shortened(name),
+                if is_chain { " --chain" } else { "" },
+                some_of(&failed)
+            );
+            exits.push(1);
+        }
+        let Some(exit) = exits.pop() else {
+            eprintln!("{text}");
+            return Ok(());
+        };
+        Err(Refused { text, exit }.into())
+    }
+}
+
+/// Waits for a task or a batch, prints the results, and saves their files.
 ///
 /// # Errors
-/// When a task has not succeeded, or has not ended after `timeout` seconds.
+/// When a task has not succeeded, has not ended after `timeout` seconds, or has no whole result.
+pub(super) async fn deliver(
+    global: &Global,
+    client: &Client,
+    name: &str,
+    timeout: Option<u64>,
+    wanted: Wanted,
+    saving: &Saving,
+) -> Result<()> {
+    let tasks = until_ended(client, name, timeout).await?;
+    let is_plain: bool = matches!(global.output, Format::Table | Format::Wide);
+    let room: Option<usize> = (!is_plain).then_some(EMBEDDED_BYTES_MAX);
+    let mut courier: Courier<'_> =
+        Courier { client, wanted, saving, is_batch: is_batch(name, &tasks), room };
+    if !courier.is_batch {
+        return courier.report_single(global, with_result(client, name.into()).await?).await;
+    }
+    let fetched = stream::iter(tasks).map(|task| with_result(client, task.name));
+    courier.report_batch(global, name, fetched.buffered(FETCHED_AT_ONCE).try_collect().await?).await
+}
+
+/// Waits and prints the results, for commands that operators may run without seeing any result.
+///
+/// # Errors
+/// When a task has not succeeded, has not ended after `timeout` seconds, or has no whole result.
 pub async fn report(
     global: &Global,
     client: &Client,
     name: &str,
     timeout: Option<u64>,
 ) -> Result<()> {
-    let tasks = until_ended(client, name, timeout).await?;
-    if !is_batch(name, &tasks) {
-        return report_single(global, with_result(client, name.into()).await?);
-    }
-    let fetched = stream::iter(tasks).map(|task| with_result(client, task.name));
-    report_batch(global, name, fetched.buffered(FETCHED_AT_ONCE).try_collect().await?)
+    deliver(global, client, name, timeout, Wanted::ResultIfAllowed, &Saving::default()).await
 }
 
 #[cfg(test)]
@@ -254,16 +357,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_words_about_a_failure_are_no_result() {
-        let task = |state: State, result: &str| Task {
-            state: state.into(),
-            result: result.into(),
-            ..Task::default()
-        };
-        assert_eq!(result_lines(&task(State::Succeeded, "done")), "done\n");
-        assert_eq!(result_lines(&task(State::Succeeded, "done\n")), "done\n");
-        assert_eq!(result_lines(&task(State::Failed, "no key")), "");
-        assert!(failure(&task(State::Failed, "no key\nat all")).ends_with("\n  no key\n  at all"));
+    fn the_words_about_a_failure_are_indented() {
+        let task = Task { result: "no key\nat all".into(), ..Task::default() };
+        assert!(failure(&task).ends_with("\n  no key\n  at all"));
     }
 
     #[tokio::test]

@@ -25,6 +25,7 @@ use tonic::{Code, Status};
 use super::{answers::Parts, data::LOG_LINES, visitors::Visitor};
 use crate::{
     client::call,
+    commands::usage::tokens,
     lookup::{cluster_status, get_agent, list_agents, list_fleets},
     output::{escape::LogFilter, last, short},
 };
@@ -90,7 +91,7 @@ fn agent_row(agent: &Agent) -> Value {
     })
 }
 
-/// The usage of all agents of a fleet on one day.
+/// The usage of all agents of a fleet on one day, or the usage of a task.
 #[derive(Default, Serialize)]
 struct DayUsage {
     tokens: u64,
@@ -102,9 +103,7 @@ struct DayUsage {
 
 impl DayUsage {
     fn add(&mut self, it: &TokenCounts) {
-        let tokens: [u64; 4] =
-            [it.input_tokens, it.cached_input_tokens, it.output_tokens, it.estimated_tokens];
-        self.tokens = tokens.into_iter().fold(self.tokens, u64::saturating_add);
+        self.tokens = self.tokens.saturating_add(tokens(it));
         self.cost = self.cost.saturating_add(it.cost_nanos);
         self.unpriced = self.unpriced.saturating_add(it.calls.saturating_sub(it.priced_calls));
     }
@@ -144,8 +143,12 @@ async fn tasks(client: &Client, parent: &str) -> Result<Value, Status> {
     let request: ListTasksRequest =
         ListTasksRequest { parent: parent.into(), page_size: TASKS, ..Default::default() };
     let row = |task: &Task| -> Value {
+        let mut usage: DayUsage = DayUsage::default();
+        usage.add(&task.usage.unwrap_or_default());
         json!({
             "name": task.name,
+            "title": task.title,
+            "usage": usage,
             "agent": last(&task.agent),
             "state": short(task.state().as_str_name()),
             "created": task.create_time.map(|it| it.to_string()),
@@ -217,6 +220,7 @@ pub(super) async fn task(client: &Client, name: &str) -> Result<Value, Status> {
         "text": task.text,
         "result": task.result,
         "isCut": task.result_cut,
+        "files": task.result_file_count,
         "isGone": task.result_gone,
         "isHidden": task.texts_hidden,
     }))

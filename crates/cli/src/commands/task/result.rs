@@ -1,0 +1,168 @@
+//! Prints the whole result of a task, and saves its files.
+
+use std::{
+    fs::{self, Permissions},
+    io::{self, ErrorKind, IsTerminal, Stdout, Write},
+    os::unix::fs::PermissionsExt,
+    path::{Component, Path, PathBuf},
+};
+
+use anyhow::{Context, Result, bail, ensure};
+use clap::Parser;
+use fleet_client::{
+    Client,
+    task_files::{Download, list_files},
+};
+use fleet_proto::{
+    resource::shortened,
+    v1::{Task, TaskFile},
+};
+use tempfile::{Builder, NamedTempFile, TempDir};
+
+use super::wait::Silence;
+use crate::output::{escape::LogFilter, file::directory_of, number_of};
+
+/// Most bytes of large results in one output as JSON or YAML, which is built in memory.
+pub(super) const EMBEDDED_BYTES_MAX: usize = 16 << 20;
+
+/// Options for the files of a result.
+#[derive(Parser, Default)]
+pub struct Saving {
+    /// Save the files of the result in this folder; each task of a batch gets a subfolder
+    #[arg(long, value_name = "FOLDER")]
+    pub(super) save: Option<PathBuf>,
+    /// Replace files that exist in the folder of --save
+    #[arg(long, requires = "save")]
+    pub(super) overwrite: bool,
+}
+
+/// Returns the next block. Waits for a node that is away, because the HOME may be moving.
+async fn next_block(download: &mut Download) -> Result<Option<Vec<u8>>> {
+    let mut silence: Silence = Silence::default();
+    loop {
+        if let Some(block) = silence.bear(download.next().await.map_err(Into::into)).await? {
+            return Ok(block);
+        }
+    }
+}
+
+/// Prints a result: its exact bytes into a file or a pipe, and harmless lines to a terminal.
+///
+/// With `ends_line`, the output always ends with a line break.
+pub(super) async fn print(client: &Client, task: &Task, ends_line: bool) -> Result<()> {
+    let mut out: Stdout = io::stdout();
+    let mut filter: Option<LogFilter> = out.is_terminal().then(LogFilter::default);
+    let ends_line: bool = ends_line || filter.is_some();
+    let mut write = |block: &[u8]| match &mut filter {
+        Some(filter) => out.write_all(&filter.pass(block)),
+        None => out.write_all(block),
+    };
+    let mut download: Download = Download::result(client, task);
+    let mut last: u8 = b'\n';
+    while let Some(block) = next_block(&mut download).await? {
+        last = block.last().copied().unwrap_or(last);
+        write(&block)?;
+    }
+    if ends_line && last != b'\n' {
+        write(b"\n")?;
+    }
+    Ok(out.flush()?)
+}
+
+/// Puts the whole result into `task.result`, and takes the added bytes from `room`.
+pub(super) async fn embed(client: &Client, task: &mut Task, room: &mut usize) -> Result<()> {
+    let advice: String =
+        format!("`fleet-cluster task wait {} >FILE` saves the result", shortened(&task.name));
+    let mut download: Download = Download::result(client, task);
+    let mut whole: Vec<u8> = Vec::new();
+    while let Some(block) = next_block(&mut download).await? {
+        whole.extend(block);
+        ensure!(whole.len() <= task.result.len() + *room, "it is too large for -o; {advice}");
+    }
+    let Ok(whole) = String::from_utf8(whole) else { bail!("it is not UTF-8; {advice}") };
+    *room -= whole.len().saturating_sub(task.result.len());
+    task.result = whole;
+    task.result_cut = false;
+    Ok(())
+}
+
+/// Refuses a name that would lead out of `folder`, or that would replace a file unasked.
+fn check_place(folder: &Path, name: &Path, overwrites: bool) -> Result<()> {
+    let target: PathBuf = folder.join(name);
+    let mut path: PathBuf = folder.into();
+    for part in name.components() {
+        ensure!(matches!(part, Component::Normal(_)), "{} leaves the folder", name.display());
+        path.push(part);
+        let found: fs::Metadata = match path.symlink_metadata() {
+            Err(error) if error.kind() == ErrorKind::NotFound => continue,
+            found => found.with_context(|| format!("examining {}", path.display()))?,
+        };
+        let shown: String = path.display().to_string();
+        let fits: bool = if path == target { found.is_file() } else { found.is_dir() };
+        // A new hook in the user's repository would run the agent's code.
+        let is_git: bool = part.as_os_str().eq_ignore_ascii_case(".git");
+        ensure!(fits && !is_git, "{shown} is in the way: name an empty folder with --save");
+        ensure!(path != target || overwrites, "{shown} exists: --overwrite replaces the file");
+    }
+    Ok(())
+}
+
+/// Saves the files of a result in `folder/below`. No file appears before all have arrived.
+pub(super) async fn save(
+    client: &Client,
+    task: &Task,
+    (folder, below): (&Path, &Path),
+    overwrites: bool,
+) -> Result<()> {
+    let mut silence: Silence = Silence::default();
+    let files: Vec<TaskFile> = loop {
+        let answer: Result<Vec<TaskFile>> = list_files(client, task).await.map_err(Into::into);
+        if let Some(files) = silence.bear(answer).await? {
+            break files;
+        }
+    };
+    for file in &files {
+        check_place(folder, &below.join(&file.name), overwrites)?;
+    }
+    let writing = || format!("writing into {}", folder.display());
+    fs::create_dir_all(folder).with_context(writing)?;
+    let staging: TempDir =
+        Builder::new().prefix(".incomplete-").tempdir_in(folder).with_context(writing)?;
+    let mut arrived: Vec<tempfile::TempPath> = Vec::new();
+    for file in &files {
+        let mut new: NamedTempFile =
+            Builder::new().permissions(Permissions::from_mode(0o666)).tempfile_in(&staging)?;
+        let mut download: Download = Download::file(client, &task.name, &file.name);
+        while let Some(block) = next_block(&mut download).await? {
+            new.write_all(&block).with_context(writing)?;
+        }
+        new.as_file().sync_all().with_context(writing)?;
+        arrived.push(new.into_temp_path());
+    }
+    let folder: PathBuf = folder.join(below);
+    for (file, new) in files.iter().zip(arrived) {
+        let path: PathBuf = folder.join(&file.name);
+        let writing = || format!("writing {}", path.display());
+        fs::create_dir_all(directory_of(&path)).with_context(writing)?;
+        if overwrites { new.persist(&path) } else { new.persist_noclobber(&path) }
+            .with_context(writing)?;
+    }
+    eprintln!("saved {} in {}", number_of(files.len(), "file"), folder.display());
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_name_leads_out_of_the_folder() {
+        let folder = tempfile::tempdir().unwrap();
+        fs::create_dir(folder.path().join(".git")).unwrap();
+        std::os::unix::fs::symlink("..", folder.path().join("up")).unwrap();
+        for name in ["../a", "/a", "new/../../a", "up", "up/a", ".git/config"] {
+            assert!(check_place(folder.path(), Path::new(name), true).is_err(), "{name}");
+        }
+        check_place(folder.path(), Path::new("new/a"), false).unwrap();
+    }
+}
