@@ -106,6 +106,56 @@ fn a_succeeded_task_keeps_its_files_and_a_running_task_moves_on() {
     assert_end(&ended(&cluster, &task), "SUCCEEDED", "UNSPECIFIED", 2);
 }
 
+/// Sends a file through two tasks, while the leader is lost with the first task's agent.
+fn assert_files_survive(mib: usize) {
+    let mut cluster = with_rare_copies();
+    let host = cluster.leader();
+    for name in ["f/a", "f/b-1", "f/b-2"] {
+        create_shell(&cluster, name);
+    }
+    if cluster.wait_ready_anywhere("f/a", 60) != host {
+        cluster.ok(&["agent", "move", "f/a", &format!("n{host}")]);
+        until(60, "the move", || (cluster.wait_ready_anywhere("f/a", 60) == host).then_some(()));
+    }
+    cluster.ok(&["agent", "stop", "f/b-1"]);
+    cluster.ok(&["agent", "stop", "f/b-2"]);
+    let (input, saved) = (cluster.shared().join("data"), cluster.shared().join("saved"));
+    let data = (0..=250).collect::<Vec<u8>>().repeat((mib << 20) / 251);
+    fs::write(&input, &data).unwrap();
+    let file = ["--file", input.to_str().unwrap()];
+    let first = submit(&cluster, "f/a", "cd $FLEET_TASK_DIR; mv in/data out; seq 30000", &file);
+    let script = "set -e; cd $FLEET_TASK_DIR; cmp in/data after/1/out/data; \
+                  seq 30000 | cmp after/1/result; exit";
+    let second = submit(&cluster, "f/b-*", script, &[file, ["--after", &first]].concat());
+    assert_end(&ended(&cluster, &first), "SUCCEEDED", "UNSPECIFIED", 1);
+    let status = fs::read_to_string(format!("/proc/{}/status", cluster.daemon_pid(host))).unwrap();
+    println!("the leader's {}", status.lines().find(|it| it.starts_with("VmHWM")).unwrap());
+    cluster.power_off(host);
+    until(60, "another node", || (cluster.wait_ready_anywhere("f/a", 60) != host).then_some(()));
+    cluster.ok(&["agent", "stop", "f/a"]);
+    cluster.ok(&["agent", "delete", "f/b-1"]);
+    cluster.ok(&["agent", "start", "f/b-2"]);
+    assert_end(&ended(&cluster, &second), "SUCCEEDED", "UNSPECIFIED", 1);
+    let reply = cluster.ok(&["task", "wait", &first, "--save", saved.to_str().unwrap()]);
+    assert!(reply.lines().count() == 30_000 && fs::read(saved.join("data")).unwrap() == data);
+
+    let inputs = cluster.folder(cluster.leader(), "data").join("task-inputs/f");
+    assert!(inputs.exists());
+    revive(&mut cluster, host);
+    cluster.ok(&["fleet", "delete", "f", "--with-agents", "2", "--purge"]);
+    assert!(!inputs.exists());
+}
+
+#[test]
+fn inputs_and_results_survive_the_loss_of_a_node() {
+    assert_files_survive(2);
+}
+
+#[test]
+fn slow_the_largest_files_survive_the_loss_of_a_node() {
+    assert_files_survive(99);
+}
+
 #[test]
 fn slow_a_task_gets_its_copy_from_the_next_keeper_when_its_keeper_is_dead() {
     let mut cluster = Cluster::formed(3, "fast");
@@ -133,14 +183,19 @@ fn texts_stay_sealed_on_disks_and_in_logs() {
     cluster.ok(&["schedule", "create", "f/s", "f/a", "--cron", "0 0 1 1 *", marker]);
     assert!(ended(&cluster, &secret)["result"].as_str().unwrap().contains(marker));
     let found = on_disks(&cluster, marker);
-    assert!(found.iter().all(|path| path.parent().unwrap().ends_with("task-logs")), "{found:?}");
+    // HOMEs and their copies have the results.
+    let may_have = |path: &Path| {
+        path.parent().unwrap().ends_with("task-logs")
+            || (1..=2).any(|host| path.starts_with(cluster.folder(host, "fleets")))
+    };
+    assert!(found.iter().all(|path| may_have(path)), "{found:?}");
     let told = [cluster.log(1), cluster.log(2), cluster.ok(&["events"]), cluster.ok(&["audit"])];
     assert!(!told.concat().contains(marker));
 }
 
 #[test]
 fn each_misbehaviour_has_a_clear_end() {
-    let cluster = Cluster::formed(1, CALM);
+    let mut cluster = Cluster::formed(1, CALM);
     for name in ["f/hangs", "f/floods", "f/fails", "f/goes", "f/dies"] {
         create_shell(&cluster, name);
     }
@@ -175,6 +230,21 @@ fn each_misbehaviour_has_a_clear_end() {
     cluster.ok(&["task", "submit", "f/hangs", "--wait", "--attempts", "1", "! kill -0 $(cat pid)"]);
     let long = cluster.cli_with(&["task", "submit", "f/hangs"], &"x".repeat(65_537));
     assert!(long.code != 0 && long.err.contains("65"), "{long:?}");
+
+    let linked = submit(&cluster, "f/hangs", "ln -s ../in $FLEET_TASK_DIR/out/link", &once);
+    assert!(ended(&cluster, &linked)["result"].as_str().unwrap().contains("only regular files"));
+    // A new leader must not fill the folder of a running attempt again.
+    let go = cluster.shared().join("go");
+    let script = format!("cd $FLEET_TASK_DIR; mv in/* out; {}; ls in", gated(&runs, &go));
+    let running = submit(&cluster, "f/hangs", &script, &["--file", runs.to_str().unwrap()]);
+    until(30, "the attempt", || (lines(&runs) == 2).then_some(()));
+    cluster.end(1, "KILL");
+    cluster.start(1);
+    cluster.wait_active(1);
+    fs::write(go, "").unwrap();
+    let task = ended(&cluster, &running);
+    assert_end(&task, "SUCCEEDED", "UNSPECIFIED", 1);
+    assert!(task["resultFileCount"] == 1 && task["result"].as_str().is_none_or(str::is_empty));
 }
 
 #[test]

@@ -293,7 +293,7 @@ impl HomeStore {
     }
 
     /// Returns the directory of `home`, of `copy` or of the point with this name.
-    fn state_path(&self, state: &str) -> PathBuf {
+    pub fn state_path(&self, state: &str) -> PathBuf {
         match state {
             "home" => self.home.clone(),
             "copy" => self.path("copy"),

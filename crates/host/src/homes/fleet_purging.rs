@@ -8,15 +8,17 @@ use std::{
     sync::{Arc, Mutex, MutexGuard},
 };
 
+use fleet_home::task_inputs;
 use fleet_types::FleetName;
 
 use crate::{
     homes::{backup_files::mirrors, table::NodeHomes},
-    node::task_logs,
+    node::{task_files, task_logs},
 };
 
 /// Directories below the data directory that have a folder for each fleet.
-const BY_FLEET: [&str; 3] = ["logs", "starts", "history"];
+const BY_FLEET: [&str; 5] =
+    ["logs", "starts", "history", task_inputs::DIRECTORY, task_files::MARKS];
 
 /// The purges that have begun, by fleet and uid limit. The value is true once a purge has ended.
 type Begun = BTreeMap<(FleetName, u32), bool>;

@@ -1,17 +1,20 @@
 //! The host's part of the listeners.
 
-use std::sync::Arc;
+use std::{path::Path, sync::Arc};
 
 use fleet_control::auth::membership::Membership;
 use fleet_host::{
     Attempts, Host, Logs, Readiness, home_service::HomeService, service::Service as HostService,
+    task_files::TaskFiles,
 };
 use fleet_proto::{
+    convert::api::HOMES,
     home::home_copy_service_server::HomeCopyServiceServer,
     host::{
         agent_host_service_server::AgentHostServiceServer,
         attempt_service_server::AttemptServiceServer, log_service_server::LogServiceServer,
         machine_service_server::MachineServiceServer,
+        task_file_service_server::TaskFileServiceServer,
     },
 };
 use fleet_types::limits;
@@ -59,7 +62,13 @@ impl Daemon {
             HomeCopyServiceServer::new(HomeService::new(host.clone()))
                 .max_decoding_message_size(limits::ASSIGNMENT_BYTES_MAX),
         );
-        api.add_service(AttemptServiceServer::new(Attempts::new(host.clone(), self.data.path())));
+        let files: TaskFiles = TaskFiles::open(self.data.path(), Path::new(HOMES));
+        api.add_service(TaskFileServiceServer::new(files.clone()));
+        api.add_service(AttemptServiceServer::new(Attempts::new(
+            host.clone(),
+            self.data.path(),
+            files,
+        )));
         api.add_service(LogServiceServer::new(Logs {
             host: host.clone(),
             runtime: Handle::current(),

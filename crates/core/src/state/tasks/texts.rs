@@ -89,6 +89,11 @@ impl State {
         self.tables.texts.get(&key)
     }
 
+    /// Returns the tasks that were submitted with files.
+    pub fn tasks_with_inputs(&self) -> impl Iterator<Item = &Task> {
+        self.tables.tasks.values().map(AsRef::as_ref).filter(|it: &&Task| it.terms.inputs.is_some())
+    }
+
     /// Returns how many bytes the result of a task may have without exceeding the limits of texts.
     ///
     /// A result that no open task needs is spare at once, and so has no such limit.

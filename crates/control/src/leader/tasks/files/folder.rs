@@ -1,0 +1,127 @@
+//! Fills the folder of an attempt with the task's inputs and the results of earlier tasks.
+
+use std::time::Duration;
+
+use fleet_core::model::{Attempt, Task};
+use fleet_home::task_archive::REPLY;
+use fleet_proto::{host::FillFolderRequest, v1::TaskFile};
+use fleet_types::NodeId;
+use tokio::time::{Instant, sleep};
+use tonic::{Code, Status};
+
+use super::{Client, Source, Transfer};
+use crate::leader::{Leader, RETRY};
+
+/// Time for which a step waits for a node. The cluster replaces a lost node meanwhile.
+const PATIENCE: Duration = Duration::from_secs(120);
+
+/// A part of a folder's content.
+pub(in crate::leader::tasks) enum Content {
+    /// The submitted files.
+    Inputs(Source),
+    /// The result of an earlier task, with its directory.
+    Result(String, Source),
+    /// A result without files that the log has whole, with its directory.
+    Text(String, String),
+    /// Content that cannot be handed on, with the reason.
+    Missing(String),
+}
+
+/// The folder of an attempt on the agent's node.
+pub(in crate::leader::tasks) struct Folder {
+    transfer: Transfer,
+    node: NodeId,
+    /// The request that writes nothing.
+    empty: FillFolderRequest,
+}
+
+/// Repeats a step while nodes do not answer.
+async fn patiently<T, F>(step: impl Fn() -> F) -> Result<T, Status>
+where
+    F: Future<Output = Result<T, Status>>,
+{
+    let began: Instant = Instant::now();
+    loop {
+        match step().await {
+            Err(error) if error.code() == Code::Unavailable && began.elapsed() < PATIENCE => {}
+            result => return result,
+        }
+        sleep(RETRY).await;
+    }
+}
+
+impl Folder {
+    pub(in crate::leader::tasks) fn of(leader: &Leader, task: &Task, attempt: Attempt) -> Self {
+        let empty: FillFolderRequest = FillFolderRequest {
+            agent: task.agent.to_string(),
+            task: task.id.0,
+            revision: attempt.revision.0,
+            ..FillFolderRequest::default()
+        };
+        Self { transfer: Transfer::of(leader), node: attempt.node, empty }
+    }
+
+    async fn send(&self, request: FillFolderRequest) -> Result<bool, Status> {
+        let send = || {
+            let request: FillFolderRequest = request.clone();
+            self.transfer
+                .call(self.node, |mut it: Client| async move { it.fill_folder(request).await })
+        };
+        Ok(patiently(send).await?.was_filled)
+    }
+
+    /// Returns whether an earlier leader has filled the folder, and so may have sent the prompt.
+    /// Waits until the node answers.
+    pub(in crate::leader::tasks) async fn is_filled(&self) -> bool {
+        loop {
+            match self.send(self.empty.clone()).await {
+                Err(error) if error.code() == Code::Unavailable => {}
+                // A node refuses only a folder that is not filled, and `fill` reports the refusal.
+                answer => return answer.unwrap_or(false),
+            }
+        }
+    }
+
+    async fn write(&self, path: String, offset: u64, data: Vec<u8>) -> Result<(), Status> {
+        self.send(FillFolderRequest { path, offset, data, ..self.empty.clone() }).await.map(drop)
+    }
+
+    async fn copy(&self, source: &Source, path: impl Fn(&str) -> String) -> Result<(), Status> {
+        let files: Vec<TaskFile> = patiently(|| self.transfer.read(source, None, 0)).await?.files;
+        for TaskFile { name, size_bytes, .. } in files {
+            let mut offset: u64 = 0;
+            loop {
+                let data: Vec<u8> =
+                    patiently(|| self.transfer.read(source, Some(&name), offset)).await?.data;
+                let bytes: u64 = data.len() as u64;
+                self.write(path(&name), offset, data).await?;
+                offset += bytes;
+                if offset >= size_bytes || bytes == 0 {
+                    break;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Writes all content, and marks the folder as filled.
+    pub(in crate::leader::tasks) async fn fill(&self, content: Vec<Content>) -> Result<(), Status> {
+        for part in content {
+            match part {
+                Content::Inputs(source) => self.copy(&source, |name| format!("in/{name}")).await?,
+                Content::Result(directory, source) => {
+                    let path = |name: &str| match name {
+                        REPLY => format!("{directory}/result"),
+                        _ => format!("{directory}/out/{name}"),
+                    };
+                    self.copy(&source, path).await?;
+                }
+                Content::Text(directory, text) => {
+                    self.write(format!("{directory}/result"), 0, text.into_bytes()).await?;
+                }
+                Content::Missing(why) => return Err(Status::not_found(why)),
+            }
+        }
+        self.send(FillFolderRequest { is_last: true, ..self.empty.clone() }).await.map(drop)
+    }
+}

@@ -1,0 +1,144 @@
+//! The file that holds the inputs or the result of a task.
+//!
+//! An archive has the bytes of all files, an `ArchiveIndex`, and the length of the index in four
+//! big-endian bytes. The index has a digest for each block, and the replicated state has the digest
+//! of the index. A reader therefore verifies each block before it hands the block out.
+
+use std::{
+    fs::File,
+    io::{self, ErrorKind, Read, Write},
+    os::unix::fs::FileExt,
+};
+
+use fleet_proto::{
+    storage::{ArchiveEntry, ArchiveIndex, TaskArchive},
+    v1::TaskFile,
+};
+use fleet_types::{
+    check_file_name,
+    limits::{TASK_FILES_BYTES_MAX, TASK_FILES_MAX},
+};
+use prost::Message;
+use sha2::{Digest, Sha256};
+
+/// Name of the entry with the agent's reply. No file can have this name.
+pub const REPLY: &str = "";
+/// Size of a block, in bytes. This size is part of the format.
+const BLOCK_BYTES: u64 = 512 << 10;
+/// Largest index, in bytes.
+const INDEX_BYTES_MAX: u64 = 1 << 20;
+
+fn altered() -> io::Error {
+    io::Error::new(ErrorKind::InvalidData, "the stored bytes do not fit their digest")
+}
+
+fn read_at(file: &File, offset: u64, bytes: u64) -> io::Result<Vec<u8>> {
+    let mut data: Vec<u8> = vec![0; usize::try_from(bytes).map_err(io::Error::other)?];
+    match file.read_exact_at(&mut data, offset) {
+        Err(error) if error.kind() == ErrorKind::UnexpectedEof => Err(altered()),
+        read => read.map(|()| data),
+    }
+}
+
+/// Copies a file to `sink`, and returns the file's entry for the index.
+pub(crate) fn copy_entry(
+    name: &str,
+    mut source: impl Read,
+    mut sink: impl Write,
+) -> io::Result<ArchiveEntry> {
+    let mut entry: ArchiveEntry = ArchiveEntry { name: name.into(), ..ArchiveEntry::default() };
+    let mut whole: Sha256 = Sha256::new();
+    let mut block: Vec<u8> = Vec::new();
+    while source.by_ref().take(BLOCK_BYTES).read_to_end(&mut block)? > 0 {
+        sink.write_all(&block)?;
+        whole.update(&block);
+        entry.blocks.push(Sha256::digest(&block).to_vec());
+        entry.size += block.len() as u64;
+        block.clear();
+    }
+    entry.sha256 = format!("{:x}", whole.finalize());
+    Ok(entry)
+}
+
+/// An open archive. Errors of the kind `InvalidData` mean that somebody has changed the archive.
+#[derive(Debug)]
+pub struct Archive {
+    file: File,
+    entries: Vec<ArchiveEntry>,
+    digest: Vec<u8>,
+}
+
+impl Archive {
+    /// Adds the index to a file that has the bytes of `entries`.
+    pub(crate) fn finish(file: File, entries: Vec<ArchiveEntry>) -> io::Result<Self> {
+        let start: u64 = entries.iter().map(|it| it.size).sum();
+        let index: ArchiveIndex = ArchiveIndex { entries };
+        let mut bytes: Vec<u8> = index.encode_to_vec();
+        let digest: Vec<u8> = Sha256::digest(&bytes).to_vec();
+        bytes.extend(u32::try_from(bytes.len()).map_err(io::Error::other)?.to_be_bytes());
+        file.set_len(start)?;
+        file.write_all_at(&bytes, start)?;
+        Ok(Self { file, entries: index.entries, digest })
+    }
+
+    /// Reads the index, which an agent may have written.
+    pub(crate) fn open(file: File) -> io::Result<Self> {
+        let end: u64 = file.metadata()?.len().checked_sub(4).ok_or_else(altered)?;
+        let length: [u8; 4] = read_at(&file, end, 4)?.try_into().map_err(|_| altered())?;
+        let length: u64 = u32::from_be_bytes(length).into();
+        if length > end.min(INDEX_BYTES_MAX) {
+            return Err(altered());
+        }
+        let bytes: Vec<u8> = read_at(&file, end - length, length)?;
+        let ArchiveIndex { entries } = ArchiveIndex::decode(&*bytes).map_err(|_| altered())?;
+        let size: u64 = entries.iter().map(|it| it.size).fold(0, u64::saturating_add);
+        let is_valid: bool = size <= TASK_FILES_BYTES_MAX
+            && entries.len() <= TASK_FILES_MAX + 1
+            && entries.iter().all(|it| it.name == REPLY || check_file_name(&it.name).is_ok());
+        let digest: Vec<u8> = Sha256::digest(&bytes).to_vec();
+        is_valid.then_some(Self { file, entries, digest }).ok_or_else(altered)
+    }
+
+    /// Fails unless this is the archive that the replicated state describes.
+    pub fn verified(self, expected: &TaskArchive) -> io::Result<Self> {
+        (self.digest == expected.digest).then_some(self).ok_or_else(altered)
+    }
+
+    /// Returns the description for the replicated state.
+    pub fn describe(&self, key: u64) -> TaskArchive {
+        TaskArchive {
+            key,
+            size: self.entries.iter().map(|it| it.size).sum(),
+            result_bytes: self.entries.iter().find(|it| it.name == REPLY).map_or(0, |it| it.size),
+            files: self.entries.iter().map(|it| u32::from(it.name != REPLY)).sum(),
+            digest: self.digest.clone(),
+        }
+    }
+
+    /// Lists the files and the reply.
+    pub fn files(&self) -> impl Iterator<Item = TaskFile> {
+        self.entries.iter().map(|it| TaskFile {
+            name: it.name.clone(),
+            size_bytes: it.size,
+            sha256: it.sha256.clone(),
+        })
+    }
+
+    /// Returns the bytes of a file from `offset` to the end of their block; none beyond the file.
+    pub fn read(&self, name: &str, offset: u64) -> io::Result<Vec<u8>> {
+        let found: Option<&ArchiveEntry> = self.entries.iter().find(|it| it.name == name);
+        let Some(entry) = found.filter(|it| offset < it.size) else { return Ok(Vec::new()) };
+        let start: u64 =
+            self.entries.iter().take_while(|it| it.name != name).map(|it| it.size).sum();
+        let skipped: u64 = offset % BLOCK_BYTES;
+        let first: u64 = offset - skipped;
+        let mut block: Vec<u8> =
+            read_at(&self.file, start + first, BLOCK_BYTES.min(entry.size - first))?;
+        let number: usize = usize::try_from(offset / BLOCK_BYTES).map_err(io::Error::other)?;
+        if entry.blocks.get(number) != Some(&Sha256::digest(&block).to_vec()) {
+            return Err(altered());
+        }
+        block.drain(..usize::try_from(skipped).map_err(io::Error::other)?);
+        Ok(block)
+    }
+}

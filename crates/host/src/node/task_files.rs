@@ -1,0 +1,413 @@
+//! `TaskFileService`, and the folder of an attempt from its creation to the stored result.
+
+use std::{
+    collections::BTreeMap,
+    fs,
+    io::{self, ErrorKind},
+    path::{Path, PathBuf},
+    str::FromStr,
+    sync::{Arc, Mutex, MutexGuard},
+    time::{Duration, SystemTime},
+};
+
+use fleet_home::{
+    Homes,
+    task_archive::{Archive, REPLY},
+    task_folder::{DIRECTORY, Output, TaskFolders, result_name},
+    task_inputs::TaskInputs,
+};
+use fleet_proto::{
+    host::{
+        CommitUploadRequest, CommitUploadResponse, FillFolderRequest, FillFolderResponse,
+        ListInputsRequest, ListInputsResponse, ReadArchiveRequest, ReadArchiveResponse,
+        RetainInputsRequest, RetainInputsResponse, RunAttemptRequest, RunAttemptResponse,
+        WriteUploadRequest, WriteUploadResponse, run_attempt_response::End,
+        task_file_service_server::TaskFileService,
+    },
+    storage::TaskArchive,
+};
+use fleet_types::{AgentId, TaskId, limits::TASK_TEXT_BYTES_MAX};
+use tokio::{task::spawn_blocking, time::sleep};
+use tonic::{Code, Request, Response, Status};
+
+/// Directory below the data directory that says for each agent how far its folder is filled. A new
+/// leader relies on these marks, so they lie where the agent cannot change them.
+pub(crate) const MARKS: &str = "task-folders";
+/// Pause between two sweeps.
+const SWEEP_PAUSE: Duration = Duration::from_secs(600);
+
+type Answer<T> = Result<Response<T>, Status>;
+
+/// The latest attempt of an agent.
+#[derive(Default)]
+struct Latest {
+    revision: u64,
+    folder: String,
+}
+
+/// The blocking part of [`TaskFiles`].
+struct Disk {
+    inputs: TaskInputs,
+    homes: Homes,
+    marks: PathBuf,
+    /// The inner lock orders the changes of an agent's folders.
+    latest: Mutex<BTreeMap<AgentId, Arc<Mutex<Latest>>>>,
+}
+
+/// The files of tasks on this node.
+#[derive(Clone)]
+pub struct TaskFiles(Arc<Disk>);
+
+/// The folder of one attempt.
+#[derive(Clone)]
+pub struct TaskFolder {
+    files: TaskFiles,
+    agent: AgentId,
+    task: TaskId,
+    revision: u64,
+    /// 0 if the voters are too old to remember an archive.
+    keep_seconds: u64,
+    /// True if the folder's content can only stem from an earlier attempt.
+    is_stale: bool,
+    has_session: bool,
+    note: String,
+}
+
+fn parse<T: FromStr>(name: &str) -> io::Result<T> {
+    name.parse().map_err(|_| io::Error::other(format!("{name:?} is no valid name")))
+}
+
+/// Returns the end of an attempt without an archive, with its text cut to the limit.
+pub fn ended(end: End, mut text: String) -> RunAttemptResponse {
+    let is_cut: bool = text.len() > TASK_TEXT_BYTES_MAX;
+    text.truncate(text.floor_char_boundary(TASK_TEXT_BYTES_MAX));
+    text.shrink_to_fit();
+    RunAttemptResponse { end: end.into(), text, is_cut, ..RunAttemptResponse::default() }
+}
+
+impl Disk {
+    fn latest(&self, agent: &AgentId) -> Arc<Mutex<Latest>> {
+        self.latest.lock().expect("no holder panics").entry(agent.clone()).or_default().clone()
+    }
+
+    /// Changes the folder of an attempt, unless the agent has begun a later attempt.
+    fn change<T>(
+        &self,
+        (agent, task, revision): (&AgentId, TaskId, u64),
+        change: impl FnOnce(&TaskFolders, &str) -> io::Result<T>,
+    ) -> io::Result<T> {
+        let latest: Arc<Mutex<Latest>> = self.latest(agent);
+        let mut latest: MutexGuard<'_, Latest> = latest.lock().expect("no holder panics");
+        if latest.revision > revision {
+            return Err(io::Error::other("the agent has begun a later attempt"));
+        }
+        *latest = Latest { revision, folder: task.to_string() };
+        change(&TaskFolders::open(self.homes.of(agent).home())?, &latest.folder)
+    }
+
+    fn fill(&self, request: &FillFolderRequest) -> io::Result<FillFolderResponse> {
+        let agent: AgentId = parse(&request.agent)?;
+        self.change((&agent, TaskId(request.task), request.revision), |folders, folder| {
+            let path: PathBuf = self.marks.join(agent.to_string());
+            let mark = |text: &str| -> io::Result<()> {
+                fs::create_dir_all(self.marks.join(agent.fleet.as_str()))?;
+                fs::write(path.with_extension("new"), text)?;
+                fs::rename(path.with_extension("new"), &path)
+            };
+            let begun: String = format!("{folder}-{}", request.revision);
+            let filled: String = format!("{begun} filled");
+            match fs::read(&path) {
+                Ok(known) if known == filled.as_bytes() => {
+                    return Ok(FillFolderResponse { was_filled: true });
+                }
+                Ok(known) if known == begun.as_bytes() => {}
+                Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
+                _ => {
+                    folders.remove(folder)?;
+                    folders.prepare(folder)?;
+                    mark(&begun)?;
+                }
+            }
+            if !request.path.is_empty() {
+                folders.write(folder, &request.path, request.offset, &request.data)?;
+            }
+            if request.is_last {
+                mark(&filled)?;
+            }
+            Ok(FillFolderResponse { was_filled: false })
+        })
+    }
+
+    fn read(&self, request: &ReadArchiveRequest) -> io::Result<ReadArchiveResponse> {
+        let expected: TaskArchive = request.archive.clone().unwrap_or_default();
+        let wanted: Option<&str> = request.file.as_deref();
+        let read = |archive: Archive| -> io::Result<ReadArchiveResponse> {
+            let archive: Archive = archive.verified(&expected)?;
+            Ok(ReadArchiveResponse {
+                files: archive
+                    .files()
+                    .filter(|it| wanted.is_none_or(|name| name == it.name))
+                    .collect(),
+                data: wanted.map_or(Ok(Vec::new()), |name| archive.read(name, request.offset))?,
+            })
+        };
+        if request.agent.is_empty() {
+            return read(self.inputs.open(&parse(&request.fleet)?, expected.key)?);
+        }
+        let agent: AgentId =
+            AgentId { fleet: parse(&request.fleet)?, agent: parse(&request.agent)? };
+        let name: String = result_name(TaskId(request.task), expected.key, request.keep_seconds);
+        let mut failure: io::Error = ErrorKind::NotFound.into();
+        // The digests make a lock needless, although a round may be changing the copy.
+        for state in ["home", "copy"].map(|state| self.homes.of(&agent).state_path(state)) {
+            match TaskFolders::open(&state).and_then(|it| read(it.result(&name)?)) {
+                Ok(response) => return Ok(response),
+                Err(error) if error.kind() == ErrorKind::NotFound => {}
+                Err(error) => failure = error,
+            }
+        }
+        Err(failure)
+    }
+
+    fn sweep(&self) -> io::Result<()> {
+        let now: SystemTime = SystemTime::now();
+        for agent in self.homes.all() {
+            let Ok(folders) = TaskFolders::open(self.homes.of(&agent).home()) else { continue };
+            let latest: Arc<Mutex<Latest>> = self.latest(&agent);
+            if let Ok(latest) = latest.try_lock()
+                && let Err(error) = folders.sweep(now, &latest.folder)
+            {
+                tracing::warn!(%agent, %error, "old results of tasks are not deleted");
+            }
+        }
+        let has_home = |agent: &AgentId| self.homes.of(agent).home().exists();
+        self.latest.lock().expect("no holder panics").retain(|agent, _| has_home(agent));
+        self.inputs.sweep(now)
+    }
+}
+
+impl TaskFiles {
+    /// Opens the files below a data directory and the directory of all HOMEs, and sweeps both.
+    pub fn open(data_dir: &Path, homes: &Path) -> Self {
+        let files: Self = Self(Arc::new(Disk {
+            inputs: TaskInputs::new(data_dir),
+            homes: Homes::new(homes),
+            marks: data_dir.join(MARKS),
+            latest: Mutex::default(),
+        }));
+        let swept: Self = files.clone();
+        tokio::spawn(async move {
+            loop {
+                // The pause comes first, so that the leader names the running attempts meanwhile.
+                sleep(SWEEP_PAUSE).await;
+                if let Err(error) = swept.on_disk(Disk::sweep).await {
+                    tracing::warn!(%error, "old input files of tasks are not deleted");
+                }
+            }
+        });
+        files
+    }
+
+    /// Returns the path of an agent's HOME.
+    pub fn home(&self, agent: &AgentId) -> PathBuf {
+        self.0.homes.of(agent).home().to_owned()
+    }
+
+    /// Returns the folder of an attempt, which need not exist yet.
+    pub fn folder(&self, agent: &AgentId, request: &RunAttemptRequest) -> TaskFolder {
+        let mut folder: TaskFolder = TaskFolder {
+            files: self.clone(),
+            agent: agent.clone(),
+            task: TaskId(request.task),
+            revision: request.revision,
+            keep_seconds: request.keep_seconds,
+            is_stale: request.is_first_call && !request.is_filled,
+            has_session: !request.session.is_empty(),
+            note: String::new(),
+        };
+        let is_named: bool = request.text.contains("FLEET_TASK_DIR");
+        if request.has_inputs || is_named {
+            let name: &str = if is_named { "$FLEET_TASK_DIR" } else { "The folder of this task" };
+            let path: String = folder.path();
+            let inputs: Option<String> =
+                request.has_inputs.then(|| format!(" The input files are in {path}/in."));
+            folder.note = format!(
+                "\n\n{name} is {path}.{} Write the files that \
+                 belong to your result into {path}/out.",
+                inputs.unwrap_or_default()
+            );
+        }
+        folder
+    }
+
+    async fn on_disk<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Disk) -> io::Result<T> + Send + 'static,
+    ) -> io::Result<T> {
+        let disk: Arc<Disk> = self.0.clone();
+        spawn_blocking(move || work(&disk)).await?
+    }
+
+    async fn answer<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Disk) -> io::Result<T> + Send + 'static,
+    ) -> Answer<T> {
+        self.on_disk(work).await.map(Response::new).map_err(|error| {
+            let code: Code = match error.kind() {
+                ErrorKind::NotFound => Code::NotFound,
+                ErrorKind::InvalidData => Code::DataLoss,
+                ErrorKind::StorageFull | ErrorKind::QuotaExceeded => Code::ResourceExhausted,
+                _ => Code::Unavailable,
+            };
+            Status::new(code, error.to_string())
+        })
+    }
+}
+
+impl TaskFolder {
+    /// Returns the absolute path of the folder.
+    pub fn path(&self) -> String {
+        format!("{}/{DIRECTORY}/{}", self.files.home(&self.agent).display(), self.task)
+    }
+
+    /// Returns the words that tell a model of the folder; none for a task that needs no files.
+    pub fn note(&self) -> &str {
+        &self.note
+    }
+
+    async fn change<T: Send + 'static>(
+        &self,
+        change: impl FnOnce(&Self, &TaskFolders, &str) -> io::Result<T> + Send + 'static,
+    ) -> io::Result<T> {
+        let own: Self = self.clone();
+        let work = move |disk: &Disk| {
+            disk.change((&own.agent, own.task, own.revision), |all, name| change(&own, all, name))
+        };
+        self.files.on_disk(work).await
+    }
+
+    /// Creates the folder, without the files of earlier attempts.
+    ///
+    /// # Errors
+    /// Returns the reason for the failure of the attempt.
+    pub async fn open(&self) -> Result<(), String> {
+        let opened: io::Result<()> = self
+            .change(|own, folders, name| {
+                if own.is_stale {
+                    folders.remove(name)?;
+                }
+                folders.prepare(name)
+            })
+            .await;
+        opened.map_err(|error| format!("the task's folder cannot be created: {error}"))
+    }
+
+    fn store(
+        &self,
+        folders: &TaskFolders,
+        folder: &str,
+        text: String,
+    ) -> io::Result<RunAttemptResponse> {
+        let name: String = result_name(self.task, self.revision, self.keep_seconds);
+        // A restarted daemon may have stored the result and deleted the folder before.
+        let archive: Archive = if let Ok(stored) = folders.result(&name) {
+            stored
+        } else {
+            let outputs: Vec<Output> = folders.outputs(folder)?;
+            if self.keep_seconds == 0 {
+                let mut answer: RunAttemptResponse = ended(End::Replied, text);
+                answer.is_cut |= !outputs.is_empty();
+                return Ok(answer);
+            }
+            match folders.store_result(&name, &text, &outputs) {
+                Err(error) if outputs.is_empty() && text.len() <= TASK_TEXT_BYTES_MAX => {
+                    tracing::warn!(agent = %self.agent, %error, "only the log keeps a result");
+                    return Ok(ended(End::Replied, text));
+                }
+                stored => stored?,
+            }
+        };
+        let start: Vec<u8> = archive.read(REPLY, 0)?;
+        let start: &str = start.utf8_chunks().next().map_or("", |it| it.valid());
+        let archive: TaskArchive = archive.describe(self.revision);
+        let mut answer: RunAttemptResponse = ended(End::Replied, start.to_owned());
+        answer.is_cut = answer.text.len() as u64 != archive.result_bytes;
+        answer.archive = Some(archive);
+        Ok(answer)
+    }
+
+    /// Stores a reply with its files, deletes the folder, and returns the answer for the leader.
+    ///
+    /// The attempt fails if its result cannot be stored whole.
+    pub async fn finish(&self, end: End, text: String) -> RunAttemptResponse {
+        let answer: RunAttemptResponse = if end == End::Replied {
+            self.change(|own, folders, name| own.store(folders, name, text)).await.unwrap_or_else(
+                |error| ended(End::Failed, format!("the result cannot be stored: {error}")),
+            )
+        } else {
+            ended(end, text)
+        };
+        // A restarted daemon gets the reply again, and must not take missing files for no files.
+        let is_unstored: bool = end == End::Replied && answer.archive.is_none();
+        if !self.has_session && !is_unstored {
+            // The sweep deletes a folder that remains.
+            let _ = self.change(|_, folders, name| folders.remove(name)).await;
+        }
+        answer
+    }
+}
+
+#[tonic::async_trait]
+impl TaskFileService for TaskFiles {
+    async fn write_upload(
+        &self,
+        request: Request<WriteUploadRequest>,
+    ) -> Answer<WriteUploadResponse> {
+        let WriteUploadRequest { fleet, upload, offset, data } = request.into_inner();
+        self.answer(move |disk| {
+            disk.inputs.write(&parse(&fleet)?, upload, offset, &data)?;
+            Ok(WriteUploadResponse {})
+        })
+        .await
+    }
+
+    async fn commit_upload(
+        &self,
+        request: Request<CommitUploadRequest>,
+    ) -> Answer<CommitUploadResponse> {
+        let CommitUploadRequest { fleet, upload, key, files } = request.into_inner();
+        self.answer(move |disk| {
+            let archive: Archive = disk.inputs.commit(&parse(&fleet)?, upload, key, &files)?;
+            Ok(CommitUploadResponse { archive: Some(archive.describe(key)) })
+        })
+        .await
+    }
+
+    async fn list_inputs(&self, _: Request<ListInputsRequest>) -> Answer<ListInputsResponse> {
+        self.answer(|disk| Ok(ListInputsResponse { keys: disk.inputs.keys()? })).await
+    }
+
+    async fn retain_inputs(
+        &self,
+        request: Request<RetainInputsRequest>,
+    ) -> Answer<RetainInputsResponse> {
+        let RetainInputsRequest { needed, spare } = request.into_inner();
+        let now: SystemTime = SystemTime::now();
+        self.answer(move |disk| {
+            disk.inputs.retain(&needed.into_iter().collect(), &spare.into_iter().collect(), now)?;
+            Ok(RetainInputsResponse {})
+        })
+        .await
+    }
+
+    async fn read_archive(
+        &self,
+        request: Request<ReadArchiveRequest>,
+    ) -> Answer<ReadArchiveResponse> {
+        self.answer(move |disk| disk.read(request.get_ref())).await
+    }
+
+    async fn fill_folder(&self, request: Request<FillFolderRequest>) -> Answer<FillFolderResponse> {
+        self.answer(move |disk| disk.fill(request.get_ref())).await
+    }
+}

@@ -1,0 +1,158 @@
+//! Files and results arrive whole, or the caller gets an error.
+
+use std::{fs, time::Duration};
+
+use fleet_client::{
+    Client,
+    task_files::{Download, Upload, list_files},
+};
+use fleet_proto::{
+    error::reason,
+    v1::{
+        GrantRole, Role, SubmitTaskRequest, UploadTaskFilesRequest, task::State,
+        task_service_client::TaskServiceClient,
+    },
+};
+use fleet_testbed::{Message, Outcome, Testbed, run, task_request, within};
+use tokio::time::sleep;
+
+/// Creates the agent `f/a`, and returns the client of a caller.
+async fn prepare(bed: &Testbed) -> Client {
+    bed.create_fleet("f").await;
+    bed.create_agent("f/a").await;
+    bed.node(1).client(&bed.grant("app", GrantRole::Caller, &["f"]).await)
+}
+
+async fn with_files(client: &Client, files: &[(&str, &[u8])]) -> SubmitTaskRequest {
+    let mut request = task_request("f/a", "hi");
+    let mut upload = Upload::new(client, "fleets/f");
+    for (name, data) in files {
+        upload.begin_file(name).unwrap();
+        upload.write(data).await.unwrap();
+    }
+    upload.attach(&mut request).await.unwrap();
+    request
+}
+
+/// Returns the name of the task, or the reason of the refusal.
+async fn submit(client: &Client, request: SubmitTaskRequest) -> String {
+    let answer = TaskServiceClient::new(client.channel().unwrap()).submit_task(request).await;
+    answer.map_or_else(|it| reason(&it).unwrap(), |it| it.into_inner().name)
+}
+
+async fn read(mut download: Download) -> Result<Vec<u8>, String> {
+    let mut all = Vec::new();
+    while let Some(block) = download.next().await.map_err(|it| reason(&it).unwrap())? {
+        all.extend(block);
+    }
+    Ok(all)
+}
+
+#[test]
+fn files_go_in_and_out_and_a_changed_or_expired_result_is_an_error() {
+    run(async |bed| {
+        let client = prepare(bed).await;
+        let data = b"\xff\0abc".repeat(220_000);
+        let mut request = with_files(&client, &[("empty", b""), ("a/b", &data)]).await;
+        request.result_ttl = Duration::from_secs(60).try_into().ok();
+        let task = bed.wait_ended(&submit(&client, request).await).await;
+        let files = list_files(&client, &task).await.unwrap();
+        assert_eq!(files.iter().map(|it| &it.name).collect::<Vec<_>>(), ["a/b", "empty"]);
+        let file = |name| read(Download::file(&client, &task.name, name));
+        assert!(file("a/b").await.unwrap() == data && file("empty").await.unwrap().is_empty());
+        assert_eq!(file("../a").await.unwrap_err(), "TASK_FILE_NOT_FOUND");
+        for (role, refusal) in
+            [(GrantRole::Caller, "TASK_NOT_FOUND"), (GrantRole::Viewer, "NOT_ALLOWED")]
+        {
+            let other =
+                bed.node(1).client(&bed.grant(&format!("g{}", role as i32), role, &["f"]).await);
+            assert_eq!(read(Download::file(&other, &task.name, "a/b")).await.unwrap_err(), refusal);
+        }
+
+        let mut results = fs::read_dir(bed.node(1).home("f/a").join(".tasks/results")).unwrap();
+        let path = results.next().unwrap().unwrap().path();
+        fs::write(&path, "changed").unwrap();
+        assert_eq!(file("a/b").await.unwrap_err(), "RESULT_ALTERED");
+        let after = vec![task.name.clone()];
+        let next = SubmitTaskRequest { after, attempts_max: 1, ..task_request("f/a", "next") };
+        let failed = bed.wait_ended(&submit(&client, next.clone()).await).await;
+        assert!(failed.state() == State::Failed && failed.result.contains("changed"), "{failed:?}");
+        fs::remove_file(path).unwrap();
+        assert_eq!(file("a/b").await.unwrap_err(), "RESULT_GONE");
+        assert_eq!(file("").await.unwrap(), b"HI");
+        sleep(Duration::from_secs(60)).await;
+        let expired = Download::result(&client, &bed.get_task(&task.name).await);
+        assert_eq!(read(expired).await.unwrap_err(), "RESULT_GONE");
+        assert_eq!(submit(&client, next).await, "TASK_TEXT_GONE");
+    });
+}
+
+#[test]
+fn a_result_outlasts_its_text_in_the_log() {
+    run(async |bed| {
+        let client = prepare(bed).await;
+        let first = bed.wait_ended(&submit(&client, task_request("f/a", "hi")).await).await.name;
+        bed.create_agent("f/b").await;
+        bed.stop_agent("f/b").await;
+        while !bed.get_task(&first).await.result_cut {
+            let name = bed.submit(task_request("f/b", &"x".repeat(65_000))).await;
+            let cancel = fleet_proto::v1::CancelTaskRequest { name, ..Default::default() };
+            bed.tasks().cancel_task(cancel).await.unwrap();
+        }
+        assert_eq!(
+            read(Download::result(&client, &bed.get_task(&first).await)).await.unwrap(),
+            b"HI"
+        );
+        let home = bed.node(1).home("f/a");
+        bed.script("f/a", move |message: Message| {
+            let path = message.text.split_once("/f/a/").unwrap().1.trim_end_matches(']');
+            std::future::ready(Outcome::Reply(fs::read_to_string(home.join(path)).unwrap()))
+        });
+        let next = SubmitTaskRequest { after: vec![first], ..task_request("f/a", "next") };
+        assert_eq!(bed.wait_ended(&bed.submit(next).await).await.result, "HI");
+    });
+}
+
+#[test]
+fn uploads_are_checked_and_reach_new_voters() {
+    run(async |bed| {
+        let client = prepare(bed).await;
+        bed.stop_agent("f/a").await;
+        let good = with_files(&client, &[("a", b"1"), ("b", b"2")]).await;
+        let with = |change: fn(&mut SubmitTaskRequest)| {
+            let mut request = good.clone();
+            change(&mut request);
+            submit(&client, request)
+        };
+        assert_eq!(with(|it| it.files[0].name = "../a".into()).await, "INVALID_NAME");
+        assert_eq!(with(|it| it.files[0].name = "b/c".into()).await, "INVALID_NAME");
+        assert_eq!(with(|it| it.files[0].size_bytes = u64::MAX).await, "TASK_FILES_TOO_LARGE");
+        assert_eq!(with(|it| it.files.reverse()).await, "UPLOAD_INCOMPLETE");
+        let by_another = bed.tasks().submit_task(good.clone()).await.unwrap_err();
+        assert_eq!(reason(&by_another).unwrap(), "UPLOAD_INCOMPLETE");
+        for (offset, refusal) in [(5, "UPLOAD_INCOMPLETE"), (u64::MAX, "TASK_FILES_TOO_LARGE")] {
+            let (parent, upload_id) = ("fleets/f".into(), "u".into());
+            let request = UploadTaskFilesRequest { parent, upload_id, offset, data: vec![1] };
+            let error = bed.tasks().upload_task_files(request).await.unwrap_err();
+            assert_eq!(reason(&error).unwrap(), refusal);
+        }
+        let name = with(|it| it.request_id = "key".into()).await;
+        for (data, answer) in [(b"2", name.as_str()), (b"3", "REQUEST_ID_REUSED")] {
+            let mut again = with_files(&client, &[("a", b"1"), ("b", data)]).await;
+            again.request_id = "key".into();
+            assert_eq!(submit(&client, again).await, answer);
+        }
+
+        bed.join(Role::Voter).await;
+        let inputs =
+            |node| bed.node(node).home("f/a").ancestors().nth(3).unwrap().join("task-inputs/f");
+        within(60, "the inputs on the new voter", async || {
+            fs::read_dir(inputs(2)).ok()?.flatten().find(|it| it.path().extension().is_none())
+        })
+        .await;
+        fs::remove_dir_all(inputs(1)).unwrap();
+        bed.start_agent("f/a").await;
+        bed.wait_ended(&name).await;
+        assert_eq!(read(Download::file(&client, &name, "b")).await.unwrap(), b"2");
+    });
+}
