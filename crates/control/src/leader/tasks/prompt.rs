@@ -1,4 +1,4 @@
-//! Puts together everything that an agent gets: the prompt, files, and the results of earlier tasks.
+//! Puts together the prompt of a task, its files, and the results of earlier tasks.
 
 use std::sync::Arc;
 
@@ -42,7 +42,7 @@ fn heading(task: &Task) -> String {
     format!("\n\n--- Result of task {}/{id} by agent {agent}{end} ---\n", agent.fleet)
 }
 
-/// Returns the content for the directory of an earlier task. `whole` is the whole text of its result.
+/// Returns the content for the directory of an earlier task. `whole` is its uncut reply.
 fn content_of(task: &Task, directory: String, whole: Option<String>) -> Content {
     match whole.filter(|_| task.count_result_files() == 0) {
         Some(text) => Content::Text(directory, text),
