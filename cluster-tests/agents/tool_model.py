@@ -3,6 +3,7 @@
 Orders are `[[shell COMMAND]]`, `[[list agents]]`, `[[ask AGENT COMMAND]]` and `[[fail now]]`. The answer has the
 tool's result, and every word like `patch-42` that the conversation has shown to the model.
 `[[background COMMAND]]` leaves a command running, and the answer to `[[long answer]]` exceeds the limit of tokens once.
+`[[view image]]` reads the last attached image.
 """
 
 import json
@@ -11,9 +12,10 @@ import sys
 import uuid
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
-ORDER = re.compile(r"\[\[(shell|background|list|ask|fail|long) (.*?)\]\]")
+ORDER = re.compile(r"\[\[(shell|background|list|ask|fail|long|view) (.*?)\]\]")
 WORD = re.compile(r"\b[a-z]+-42\b")
 TOOLS = {"shell": "[Bb]ash|run_shell_command|exec|exec_command", "list": ".*fleet.*list_agents", "ask": ".*fleet.*[_/]ask"}
+TOOLS["view"] = "read_file"
 TOOLS["get"] = ".*fleet.*get_task"
 TOOLS["background"] = TOOLS["shell"]
 # The part of a long answer that fits into the limit of tokens.
@@ -65,6 +67,7 @@ def decide(request):
     arguments = {
         "shell": {"command": rest, "description": "does the job"},
         "background": {"command": rest, "description": "serves", "run_in_background": True},
+        "view": {"file_path": "".join(re.findall(r"Attached file: (\S+\.png)", strings(request))[-1:])},
         "list": {},
         "ask": {"agent": agent, "text": f"[[shell {command}]]"},
     }
