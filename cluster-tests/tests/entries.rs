@@ -200,14 +200,13 @@ fn use_a_shell_with_curl(cluster: &Cluster, token: &str) {
         call() {
           path=$1; shift
           curl -sSN --noproxy '*' --max-time 60 --cacert certificate.pem \
-            -H "Authorization: Bearer $TOKEN" "https://10.87.0.1:8443/v1/$path" "$@"
+            -H @token "https://10.87.0.1:8443/v1/$path" "$@"
         }
         say() { echo '{"model": "dev/sh", "stream": true, "input": "'"$1"'"}'; }
         turn="echo >>$PWD/turns; echo early; until [ -e $PWD/go ]; do sleep 0.1; done; echo late"
-        for _ in 1 2; do
-          call responses -H 'Idempotency-Key: k' -d "$(say "$turn")" |
-            { grep -m 1 early; touch go; grep completed; }
-        done
+        call responses -H 'Idempotency-Key: k' -d "$(say "$turn")" |
+          { grep -m 1 early; touch go; grep completed; }
+        call responses -H 'Idempotency-Key: k' -d "$(say "$turn")" | grep late
         [ "$(wc -l <turns)" = 1 ]
 
         head -c 1500000 /dev/urandom >data
@@ -219,9 +218,11 @@ fn use_a_shell_with_curl(cluster: &Cluster, token: &str) {
         call "tasks/$id" | grep -c '"result_cut":true'
         call "tasks/$id/log" | grep -ac copying
         truncate -s 200M huge
-        call tasks --form-string "$task" -F file=@huge | grep TASK_FILES_TOO_LARGE"#;
+        call tasks --form-string "$task" -F file=@huge --expect100-timeout 50 \
+          -w ' sent %{size_upload}' | grep 'TASK_FILES_TOO_LARGE.* sent 0'"#;
+    fs::write(cluster.shared().join("token"), format!("Authorization: Bearer {token}")).unwrap();
     let mut shell = cluster.command_at_switch("sh");
-    shell.args(["-c", &format!("cd {:?}; {script}", cluster.shared())]).env("TOKEN", token);
+    shell.args(["-c", &format!("cd {:?}; {script}", cluster.shared())]);
     let output = shell.output().unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use http::StatusCode;
+use http::{StatusCode, header::EXPECT, request::Parts};
 use http_body_util::BodyExt;
 use hyper::body::{Body, Bytes, Incoming};
 use tokio::time::{Instant, timeout, timeout_at};
@@ -22,6 +22,8 @@ const DISCARDING_MAX: Duration = Duration::from_secs(2);
 /// The body of a request.
 pub(super) struct Arriving {
     body: Incoming,
+    /// False while the caller waits for `100 Continue`, which the first read sends.
+    is_sending: bool,
     bytes_of_step: usize,
     /// Time for which the node will still wait for the caller in this step.
     time_left: Duration,
@@ -32,8 +34,9 @@ pub(super) fn too_large(why: String) -> Refusal {
 }
 
 impl Arriving {
-    pub(super) fn new(body: Incoming) -> Self {
-        Self { body, bytes_of_step: 0, time_left: STEP_TIME }
+    pub(super) fn new(head: &Parts, body: Incoming) -> Self {
+        let is_sending: bool = !head.headers.contains_key(EXPECT);
+        Self { body, is_sending, bytes_of_step: 0, time_left: STEP_TIME }
     }
 
     /// Returns the number of unread bytes that the caller has announced; 0 for a chunked body.
@@ -43,6 +46,7 @@ impl Arriving {
 
     /// Returns the next bytes; none at the end.
     pub(super) async fn next(&mut self) -> Result<Option<Bytes>, Refusal> {
+        self.is_sending = true;
         let end: Instant = Instant::now() + self.time_left;
         let data: Bytes = match timeout_at(end, self.body.frame()).await {
             Ok(Some(Ok(frame))) => frame.into_data().unwrap_or_default(),
@@ -80,6 +84,9 @@ impl Arriving {
 
     /// Reads the rest, because a client that is still sending would see only a broken connection.
     pub(super) async fn discard(mut self) {
+        if !self.is_sending {
+            return;
+        }
         let discarding = async { while let Some(Ok(_)) = self.body.frame().await {} };
         let _ = timeout(DISCARDING_MAX, discarding).await;
     }

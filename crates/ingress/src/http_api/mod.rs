@@ -178,7 +178,7 @@ impl HttpApi {
         head: Parts,
         body: Incoming,
     ) -> Response<Body> {
-        let mut body: Arriving = Arriving::new(body);
+        let mut body: Arriving = Arriving::new(&head, body);
         let answer: Answer = match &sender {
             Ok(sender) => Box::pin(self.route(sender, head, &mut body)).await,
             Err(refusal) => Err(refusal.clone()),

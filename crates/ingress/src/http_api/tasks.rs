@@ -183,7 +183,7 @@ async fn upload(
         }
     }
     let (to, mut request): (Group, SubmitTaskRequest) = parse(&stated, request_id)?;
-    let mut upload: Upload = Upload::new(client, &resource::fleet(&to.fleet));
+    let mut upload: Upload = Upload::new(client, resource::fleet(&to.fleet));
     while let Some(Field { name, file_name }) = form.field().await? {
         let why: &str = "this part of the form has no filename: state settings in the field `task`";
         let refused = || -> Refusal { Refusal::invalid_field(&format!("{name:.60}"), why) };

@@ -184,13 +184,15 @@ fn histories_tools_and_files_of_common_clients_arrive() {
                 json!([user(json!("x".repeat(300_000))), {"role": role, "content": "go"}]);
             assert!(send(CHAT, json!({"messages": messages})).await.text.len() > 300_000);
         }
-        let file = json!({"type": "input_file", "filename": "../a b.pdf", "file_data": "A".repeat(2_000_000)});
+        let data = "A".repeat(2_000_000);
+        let file = json!({"type": "input_file", "filename": "../a b.pdf", "file_data": data});
         let items = json!({"instructions": "be brief", "tools": [{"type": "web_search"}], "input": [
             user(json!(vec![&png; 16])),
             {"type": "reasoning", "summary": []},
             {"type": "function_call", "name": "time", "arguments": "{}"},
             {"type": "function_call_output", "output": "noon"},
-            {"type": "message", "role": "assistant", "content": [{"type": "output_text", "text": "so"}]},
+            {"type": "message", "role": "assistant",
+             "content": [{"type": "output_text", "text": "so"}]},
             user(json!([file])),
         ]});
         let got = send("/v1/responses", items).await.text;
