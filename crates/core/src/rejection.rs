@@ -36,6 +36,8 @@ pub enum Kind {
     Aborted,
     /// The credential does not allow the command.
     PermissionDenied,
+    /// The obstacle ends by itself within seconds. The caller should repeat the call.
+    Unavailable,
 }
 
 /// Reason why a command changed nothing.

@@ -129,6 +129,24 @@ pub const RULES_OF_OWNERS: u32 = 10;
 /// First version that stores the bounds and defaults of fleets, and whose hosts purge fleets.
 pub const RULES_OF_BOUNDS: u32 = 10;
 
+/// First version that stores the titles, the usage and the questions of tasks.
+pub const RULES_OF_TASK_DETAILS: u32 = 10;
+
+/// First version in which an entry leaves work beyond its allowance to later sweeps.
+pub const RULES_OF_ALLOWANCE: u32 = 10;
+
+/// First version in which fleets with few waiting tasks may exceed the cluster's limit.
+pub(crate) const RULES_OF_TASK_RESERVE: u32 = 10;
+
+/// First version whose tasks have files, and whose hosts keep results in HOMEs.
+pub const RULES_OF_TASK_FILES: u32 = 10;
+
+/// First version that stores the attempts and the timeout of a schedule.
+pub const RULES_OF_SCHEDULE_LIMITS: u32 = 10;
+
+/// First version with queues of groups, priorities of tasks, and pauses of failing agents.
+pub const RULES_OF_QUEUES: u32 = 10;
+
 /// Returns the version that content needs: `rules` if the content `is_used`, and otherwise the
 /// version of the first release.
 pub(crate) fn needed_if(is_used: bool, rules: u32) -> u32 {

@@ -138,6 +138,7 @@ fn with_message(rejection: &Rejection, message: String) -> Status {
         Kind::AlreadyExists => Code::AlreadyExists,
         Kind::FailedPrecondition => Code::FailedPrecondition,
         Kind::ResourceExhausted => Code::ResourceExhausted,
+        Kind::Unavailable => Code::Unavailable,
         Kind::Aborted => Code::Aborted,
         Kind::PermissionDenied => Code::PermissionDenied,
     };

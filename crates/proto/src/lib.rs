@@ -8,6 +8,7 @@
 //! [`storage`] is the disk format.
 #![forbid(unsafe_code)]
 
+mod attachments;
 pub mod convert;
 pub mod error;
 pub mod inspect;

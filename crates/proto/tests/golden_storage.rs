@@ -252,6 +252,7 @@ fn records() -> Vec<core::Record> {
         placement: Some(placement),
         pending: None,
         evidence: core::Evidence::First,
+        streak: None,
         former: Some((NodeId(4), Generation(2))),
         left: Timestamp(7),
         takes_any_home: true,
@@ -467,6 +468,9 @@ fn stored_bytes_stay_what_they_are() {
         .chain(bills::changed_record())
         .chain(separation::changed_record())
         .chain(tasks::changed_records())
+        .chain(tasks::with_queues().0)
+        .chain([tasks::limited_schedule().0])
+        .chain([tasks::with_details().0])
     {
         let bytes = encode_record(&record);
         assert_eq!(decode_record(&bytes).unwrap(), record);
@@ -482,6 +486,9 @@ fn stored_bytes_stay_what_they_are() {
     let all = all.chain(reseal::operations().into_iter().enumerate());
     let all = all.chain(bills::operations().into_iter().enumerate());
     let all = all.chain(bounds::operations().into_iter().enumerate());
+    let all = all.chain(tasks::with_details().1.into_iter().enumerate());
+    let all = all.chain([(0, tasks::limited_schedule().1)]);
+    let all = all.chain(tasks::with_queues().1.into_iter().enumerate());
     let choice = core::EvictAgents { agents: Vec::new(), cause: core::Cause::Choice };
     let all = all.chain([(0, Op::EvictAgents(choice))]);
     for (number, operation) in all.chain(operations_with_bundles().into_iter().enumerate()) {
@@ -654,6 +661,7 @@ fn a_command_needs_newer_rules_exactly_if_a_release_cannot_read_it() {
             .chain(bills::operations())
             .chain(bounds::operations())
             .chain(tasks::operations())
+            .chain(tasks::with_queues().1)
             .chain(webhooks::operations())
             .chain(separation::operations())
             .chain(reseal::operations())

@@ -24,6 +24,8 @@ const PUBLIC_ERRORS: &[&str] = &[
     "crates/control/src/network",
     "crates/control/src/leader/keys.rs",
     "crates/control/src/leader/tasks/cron.rs",
+    "crates/control/src/leader/tasks/files",
+    "crates/client/src/task_files.rs",
     "crates/control/src/proposer.rs",
 ];
 /// Reasons in [`PUBLIC_ERRORS`] that only commands of the cluster itself can get.
@@ -271,6 +273,8 @@ fn the_page_of_limits_has_the_numbers_of_the_code() {
         row("changes of a fleet that run or have stopped", &[UNFINISHED_CHANGES_MAX]),
         row("time of trial of a change", &[TRIAL_SECONDS_MAX as usize]),
         row("size of a call", &[MESSAGE_BYTES_MAX]),
+        row("text of a message to an agent", &[MESSAGE_TEXT_BYTES_MAX]),
+        row("files of a message, their size together", &[ATTACHMENTS_MAX, ATTACHMENTS_BYTES_MAX]),
         row("length of a request id", &[REQUEST_ID_BYTES_MAX]),
         row(
             "value of a secret, all values of a fleet",
@@ -309,6 +313,7 @@ fn the_page_of_limits_has_the_numbers_of_the_code() {
         ),
         row("notifiers, address of a notifier", &[NOTIFIERS_MAX, NOTIFIER_URL_BYTES_MAX]),
         row("open streams of `Watch`", &[WATCHERS_MAX]),
+        row("title of a task", &[TASK_TITLE_BYTES_MAX]),
         row(
             "prompt of a task, prompt of a schedule",
             &[TASK_TEXT_BYTES_MAX, SCHEDULE_TEXT_BYTES_MAX],
@@ -321,6 +326,8 @@ fn the_page_of_limits_has_the_numbers_of_the_code() {
             "texts of the open tasks of a fleet, and of a cluster",
             &[FLEET_TASK_TEXTS_BYTES_MAX, TASK_TEXTS_BYTES_MAX],
         ),
+        row("groups of a fleet with open tasks", &[FLEET_GROUP_QUEUES_MAX]),
+        row("priority of a task, above or below zero", &[TASK_PRIORITY_MAX]),
         row(
             "agents of a group, tasks that a task follows, tasks that a batch follows",
             &[GROUP_MEMBERS_MAX, GROUP_MEMBERS_MAX, BATCH_PREDECESSORS_MAX],
@@ -376,8 +383,17 @@ fn the_page_of_limits_has_the_numbers_of_the_code() {
             &[TASKS_REMEMBERED_MAX as u64, TASKS_REMEMBERED_MS / 1_000],
         ),
         row(
-            "stored result of a task, time for which the cluster keeps texts",
+            "text of a result in the log, time for which the cluster keeps texts",
             &[TASK_TEXT_BYTES_MAX as u64, TASK_TEXTS_KEPT_MS / 1_000],
+        ),
+        row(
+            "time for which a HOME keeps a result: default and longest",
+            &[TASKS_REMEMBERED_MS / 1_000, TASK_RESULT_SECONDS_MAX],
+        ),
+        row("inputs of a task, and its result", &[TASK_FILES_BYTES_MAX, TASK_FILES_MAX as u64]),
+        row(
+            "results that a task follows, inputs of a fleet",
+            &[TASK_FILES_BYTES_MAX, FLEET_TASK_INPUTS_BYTES_MAX],
         ),
     ];
     let page = read("docs/reference/limits.md");

@@ -56,10 +56,20 @@ pub const SHARED_VALUES_MAX: usize = 1_000_000;
 pub const NESTING_MAX: usize = 100;
 /// Maximum number of commands in one log entry.
 pub const BATCH_COMMANDS_MAX: usize = 1_024;
+/// Estimated number of changed records from which on a log entry takes no further command.
+pub const ENTRY_WEIGHT_MAX: usize = 1_000;
+/// Number of records that one log entry changes beside the records that its commands name.
+pub const ENTRY_ALLOWANCE: usize = 500;
 /// Maximum size of the encoded commands in one log entry, in bytes.
 pub const BATCH_BYTES_MAX: usize = 1024 * 1024;
 /// Maximum size of a message that the gRPC services accept, in bytes.
 pub const MESSAGE_BYTES_MAX: usize = 4 * 1024 * 1024;
+/// Longest text of a message to an agent, in bytes. A chat sends its whole history as one text.
+pub const MESSAGE_TEXT_BYTES_MAX: usize = 1 << 20;
+/// Most files in one message to an agent.
+pub const ATTACHMENTS_MAX: usize = 16;
+/// Largest size of all files of one message to an agent, in bytes.
+pub const ATTACHMENTS_BYTES_MAX: usize = 10 << 20;
 /// Maximum size of the message that sends a host its complete assignment, in bytes. This is enough
 /// for 4,000 agents with specifications of the maximum size.
 pub const ASSIGNMENT_BYTES_MAX: usize = 1 << 30;
@@ -214,6 +224,16 @@ pub const RESTING_REQUESTS_MAX: u64 = 3;
 
 /// Maximum length of a prompt or of a stored result, in bytes.
 pub const TASK_TEXT_BYTES_MAX: usize = 64 << 10;
+/// Maximum size of a task's inputs, of its result, and of the results that it follows, in bytes.
+pub const TASK_FILES_BYTES_MAX: u64 = 100 << 20;
+/// Maximum number of files in the inputs or in the result of a task.
+pub const TASK_FILES_MAX: usize = 1_000;
+/// Maximum size of the inputs of one fleet on a voter, in bytes.
+pub const FLEET_TASK_INPUTS_BYTES_MAX: u64 = 2 << 30;
+/// Maximum time for which a result stays, in seconds.
+pub const TASK_RESULT_SECONDS_MAX: u64 = 90 * 24 * 3_600;
+/// Maximum length of the title of a task, in bytes.
+pub const TASK_TITLE_BYTES_MAX: usize = 200;
 /// Maximum size of all prompts and results, in bytes.
 pub const TASK_TEXTS_BYTES_MAX: usize = 64 << 20;
 /// Maximum size of the prompts and results of one fleet, in bytes.
@@ -224,6 +244,10 @@ pub const OPEN_TASKS_MAX: usize = 50_000;
 pub const AGENT_OPEN_TASKS_MAX: usize = 1_000;
 /// Maximum number of members of a group, and of tasks that one task waits for.
 pub const GROUP_MEMBERS_MAX: usize = 1_000;
+/// Most groups of one fleet that have open tasks.
+pub const FLEET_GROUP_QUEUES_MAX: usize = 256;
+/// Highest priority of a task. The lowest priority is its negative.
+pub const TASK_PRIORITY_MAX: u32 = 100;
 /// Maximum number of tasks that each task of a batch waits for.
 pub const BATCH_PREDECESSORS_MAX: usize = 16;
 /// Maximum number of attempts at a task that may fail.

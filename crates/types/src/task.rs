@@ -67,7 +67,7 @@ impl fmt::Display for TaskId {
 }
 
 /// One agent of a fleet, or the agents whose names fit a pattern with one `*`.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Group {
     /// Fleet of the agents.
     pub fleet: FleetName,
@@ -87,6 +87,11 @@ impl fmt::Display for InvalidGroup {
 impl core::error::Error for InvalidGroup {}
 
 impl Group {
+    /// Returns the group of all agents of a fleet, which sorts before the fleet's other groups.
+    pub fn all_of(fleet: FleetName) -> Self {
+        Self { fleet, pattern: "*".into() }
+    }
+
     /// Returns the name or the pattern, without the fleet.
     pub fn pattern(&self) -> &str {
         &self.pattern

@@ -71,6 +71,7 @@ pub fn apply_by(
     if !command.by_admin {
         commands::check_authority(state, &command.operation)?;
     }
+    state.begin_command(rules, revision);
     let context = Context { rules, revision, at: command.at };
     let outcome = command.operation.behaviour().apply(state, context)?;
     state.forget_events();

@@ -68,7 +68,9 @@ pub(crate) mod steer_change;
 pub(crate) mod steer_tasks;
 pub(crate) mod store_bundles;
 pub(crate) mod submit_tasks;
+mod waits;
 pub(crate) mod webhooks;
+mod weight;
 
 pub use accept_home::AcceptHome;
 pub use access::{CreateGrant, EndCertificates, RecordAccess, RevokeGrant};

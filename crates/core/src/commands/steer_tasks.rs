@@ -1,17 +1,19 @@
 //! Begins and ends attempts, cancels and retries tasks, and sweeps old tasks away.
 
-use alloc::vec::Vec;
+use alloc::{boxed::Box, vec::Vec};
 
-use fleet_types::{AgentId, FleetName, Generation, Revision, TaskId, Timestamp};
+use fleet_types::{AgentId, AgentName, FleetName, Generation, Revision, TaskId, Timestamp};
 
 use crate::{
     commands::{
         Apply, Context, Outcome,
         submit_tasks::{check_predecessors, check_queues, live_agent},
     },
-    model::{Attempt, AttemptEnd, Task, TaskReason, TaskState, TextKey},
+    model::{
+        Agent, Attempt, AttemptEnd, Task, TaskArchive, TaskReason, TaskState, TextKey, TokenCounts,
+    },
     rejection::{Rejection, TaskRejection},
-    rules::RULES_OF_TASKS,
+    rules::{RULES_OF_QUEUES, RULES_OF_TASKS},
     state::State,
 };
 
@@ -24,11 +26,15 @@ pub struct StartAttempt {
     pub generation: Generation,
     /// Process id that the host has reported for this generation.
     pub pid: u32,
+    /// The member that takes the task of a group.
+    pub member: Option<AgentName>,
+    /// See [`Attempt::is_probe`].
+    pub is_probe: bool,
 }
 
 impl Apply for StartAttempt {
     fn min_rules(&self) -> u32 {
-        RULES_OF_TASKS
+        if self.member.is_some() || self.is_probe { RULES_OF_QUEUES } else { RULES_OF_TASKS }
     }
 
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
@@ -37,9 +43,13 @@ impl Apply for StartAttempt {
             task.state == TaskState::Waiting && state.obstacle_of(task, context.at).is_none()
         });
         let task = task.ok_or_else(changed)?;
-        let agent = state.require_agent(&task.agent)?;
+        let name: AgentName = self.member.as_ref().unwrap_or(&task.agent.agent).clone();
+        let agent: &Agent =
+            state.require_agent(&AgentId { fleet: task.agent.fleet.clone(), agent: name })?;
+        let has_streaks: bool = context.rules >= RULES_OF_QUEUES;
         let is_free = agent.generation == self.generation
             && state.takes_tasks(agent)
+            && state.may_take(&agent.id, task)
             && state.running_task(&agent.id).is_none();
         let node = agent.placement.as_ref().filter(|_| is_free).ok_or_else(changed)?.node;
         let attempt = Attempt {
@@ -50,12 +60,15 @@ impl Apply for StartAttempt {
             restarts: agent.restarts,
             revision: context.revision,
             started: context.at,
+            is_probe: self.is_probe,
+            is_unconfirmed: state.may_still_run(task),
         };
         let task = Task {
             state: TaskState::Running,
             attempt: Some(attempt),
             attempts: task.attempts + 1,
-            agent_failures: state.count_failures_of(agent),
+            agent: agent.id.clone(),
+            agent_failures: if has_streaks { 0 } else { state.count_failures_of(agent) },
             ..task.clone()
         };
         state.put_task(task, context.at);
@@ -79,10 +92,20 @@ pub struct EndAttempt {
     pub is_copied: bool,
     /// True if the reply was longer.
     pub is_cut: bool,
+    /// The whole reply and its files in the HOME of the agent.
+    pub result: Option<Box<TaskArchive>>,
+    /// Tokens and cost of the attempt; none if unknown.
+    pub usage: Option<TokenCounts>,
 }
 
 impl Apply for EndAttempt {
     fn min_rules(&self) -> u32 {
+        if self.result.is_some() {
+            return crate::rules::RULES_OF_TASK_FILES;
+        }
+        if self.usage.is_some() {
+            return crate::rules::RULES_OF_TASK_DETAILS;
+        }
         RULES_OF_TASKS
     }
 
@@ -95,8 +118,23 @@ impl Apply for EndAttempt {
         if !self.sealed.is_empty() {
             state.put_text(TextKey::Result(task.id), &task.agent.fleet, &self.sealed, context.at);
         }
-        let task = Task { is_copied: self.is_copied, is_cut: self.is_cut, ..task };
-        state.end_attempt(task, self.end, context.at);
+        let task = Task {
+            is_copied: self.is_copied,
+            is_cut: self.is_cut,
+            result: self.result.clone(),
+            ..task
+        };
+        let usage: Option<TokenCounts> =
+            task.usage.as_deref().copied().into_iter().chain(self.usage).reduce(TokenCounts::plus);
+        let task: Task = Task { usage: usage.map(Into::into), ..task };
+        let has_queues: bool = context.rules >= RULES_OF_QUEUES;
+        let is_lost: bool = has_queues && self.end == AttemptEnd::NodeLost;
+        let attempt: Option<Attempt> =
+            task.attempt.map(|it| Attempt { is_unconfirmed: it.is_unconfirmed || is_lost, ..it });
+        state.end_attempt(Task { attempt, ..task }, self.end, context.at);
+        if has_queues {
+            state.update_streak(self.task, context.at);
+        }
         Ok(Outcome::Done(context.revision))
     }
 }
@@ -146,10 +184,14 @@ impl Apply for RetryTasks {
             return Err(TaskRejection::TextGone(fleet.clone(), *id).into());
         }
         check_predecessors(state, fleet, &first.terms)?;
-        let agents = tasks.iter().map(|task| Ok(live_agent(state, &task.agent)?.id.clone()));
+        let agents = tasks.iter().map(|task| {
+            let member: Option<&Agent> =
+                task.shared_by().and_then(|group| state.members_of(group).next());
+            Ok(member.map_or_else(|| live_agent(state, &task.agent), Ok)?.id.clone())
+        });
         let agents: Vec<AgentId> = agents.collect::<Result<_, Rejection>>()?;
         super::bounds::check_tasks(state, &self.fleet, agents.len())?;
-        check_queues(state, &agents)?;
+        check_queues(state, &first.terms, &agents, context.rules)?;
 
         for task in tasks {
             state.remove_text(TextKey::Result(task.id));
@@ -157,9 +199,11 @@ impl Apply for RetryTasks {
                 state: TaskState::Waiting,
                 reason: None,
                 failures: 0,
+                excused: 0,
                 not_before: Timestamp(0),
                 deadline: context.at.plus_ms(task.terms.lifetime_ms),
                 ended: Timestamp(0),
+                is_cascading: false,
                 ..task
             };
             state.put_task(task, context.at);

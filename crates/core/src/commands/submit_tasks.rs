@@ -5,8 +5,8 @@
 use alloc::{sync::Arc, vec::Vec};
 
 use fleet_types::{
-    AgentId, AgentName, FleetName, TaskId, Timestamp,
-    limits::{AGENT_OPEN_TASKS_MAX, GROUP_MEMBERS_MAX, OPEN_TASKS_MAX},
+    AgentId, AgentName, FleetName, Group, TaskId, Timestamp,
+    limits::{AGENT_OPEN_TASKS_MAX, FLEET_GROUP_QUEUES_MAX, GROUP_MEMBERS_MAX, OPEN_TASKS_MAX},
 };
 
 use crate::{
@@ -24,7 +24,7 @@ pub struct SubmitTasks {
     pub id: TaskId,
     /// Fleet of the agents.
     pub fleet: FleetName,
-    /// The agents of the batch, or else the agents of which the least busy gets the task.
+    /// The agents of the batch, or else the present members of the group.
     pub agents: Vec<AgentName>,
     /// The terms. The command stores a batch if `at_once` is not 0.
     pub terms: TaskTerms,
@@ -32,15 +32,44 @@ pub struct SubmitTasks {
     pub sealed: Vec<u8>,
     /// The agent that delegates the task, if an agent submits it.
     pub caller: Option<AgentId>,
+    /// Agents that are in no chat, and so do not wait for the tasks of earlier chats; sorted.
+    pub idle_callers: Vec<AgentId>,
 }
 
+/// Refuses a task that the queue of a group cannot hold.
+fn check_group_queue(state: &State, group: &Group) -> Result<(), TaskRejection> {
+    let open: usize = state.count_group_tasks(group);
+    if open == 0 && state.groups_of(&group.fleet).count() >= FLEET_GROUP_QUEUES_MAX {
+        return Err(TaskRejection::TooManyGroups(group.fleet.clone()));
+    }
+    let has_room: bool = state.members_of(group).nth(open / AGENT_OPEN_TASKS_MAX).is_some();
+    if has_room { Ok(()) } else { Err(TaskRejection::GroupFull(group.clone())) }
+}
+
+/// Number of open tasks beyond the cluster's limit, so that a full fleet blocks no other fleet.
+const RESERVE: usize = 5_000;
+/// Number of waiting tasks up to which a fleet may use the reserve.
+const RESERVE_PER_FLEET: usize = 10;
+
 /// Refuses more tasks for these agents than the queues hold.
-pub(super) fn check_queues(state: &State, agents: &[AgentId]) -> Result<(), TaskRejection> {
-    if let Some(full) = agents.iter().find(|it| state.count_open_tasks(it) >= AGENT_OPEN_TASKS_MAX)
-    {
+pub(super) fn check_queues(
+    state: &State,
+    terms: &TaskTerms,
+    agents: &[AgentId],
+    rules: u32,
+) -> Result<(), TaskRejection> {
+    let is_full = |agent: &&AgentId| state.count_open_tasks(agent) >= AGENT_OPEN_TASKS_MAX;
+    if let Some(group) = terms.shared_by() {
+        check_group_queue(state, group)?;
+    } else if let Some(full) = agents.iter().find(is_full) {
         return Err(TaskRejection::QueueFull(full.clone()));
     }
-    if state.count_all_open_tasks() + agents.len() > OPEN_TASKS_MAX {
+    let waiting: usize =
+        agents.first().map_or(0, |it| state.count_waiting_tasks(&it.fleet) as usize);
+    let has_reserve: bool =
+        rules >= crate::rules::RULES_OF_TASK_RESERVE && waiting + agents.len() <= RESERVE_PER_FLEET;
+    let most: usize = OPEN_TASKS_MAX + if has_reserve { RESERVE } else { 0 };
+    if state.count_all_open_tasks() + agents.len() > most {
         return Err(TaskRejection::ClusterFull);
     }
     Ok(())
@@ -54,7 +83,10 @@ pub(super) fn check_predecessors(
 ) -> Result<(), TaskRejection> {
     for id in &terms.after {
         let task = state.task(*id).ok_or_else(|| TaskRejection::Unknown(fleet.clone(), *id))?;
-        if task.state == TaskState::Succeeded && state.task_text(TextKey::Result(*id)).is_none() {
+        if task.state == TaskState::Succeeded
+            && task.result.is_none()
+            && state.task_text(TextKey::Result(*id)).is_none()
+        {
             return Err(TaskRejection::TextGone(task.agent.fleet.clone(), *id));
         }
     }
@@ -114,15 +146,19 @@ impl SubmitTasks {
                 terms: terms.clone(),
                 delegation: delegation.cloned(),
                 descendants: 0,
+                is_cascading: false,
+                usage: None,
                 state: TaskState::Waiting,
                 reason: None,
                 cancel_reason: None,
                 attempt: None,
                 attempts: 0,
                 failures: 0,
+                excused: 0,
                 agent_failures: 0,
                 is_copied: false,
                 is_cut: false,
+                result: None,
                 created: at,
                 not_before: Timestamp(0),
                 deadline,
@@ -137,12 +173,29 @@ impl SubmitTasks {
 
 impl Apply for SubmitTasks {
     fn min_rules(&self) -> u32 {
+        if self.terms.group.is_some() || self.terms.priority != 0 || !self.idle_callers.is_empty() {
+            return crate::rules::RULES_OF_QUEUES;
+        }
+        if self.terms.inputs.is_some() || self.terms.clean_workspace || self.terms.keep_ms > 0 {
+            return crate::rules::RULES_OF_TASK_FILES;
+        }
+        if !self.terms.title.is_empty() || self.terms.question.is_some() {
+            return crate::rules::RULES_OF_TASK_DETAILS;
+        }
         RULES_OF_TASKS
     }
 
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
-        if let Some(known) = state.tasks_named(self.id.submission()).next() {
+        let known: Option<&Task> = state.tasks_named(self.id.submission()).next();
+        if let Some(known) = known {
             let is_same = known.terms.fingerprint == self.terms.fingerprint;
+            let attempt_of = |terms: &TaskTerms| terms.question.map(|it| it.attempt);
+            if is_same && attempt_of(&known.terms) < attempt_of(&self.terms) {
+                // The next equal question of this attempt must not get the same task.
+                let mut task: Task = known.clone();
+                Arc::make_mut(&mut task.terms).question = self.terms.question;
+                state.put_task(task, context.at);
+            }
             let reused = TaskRejection::KeyReused(self.fleet.clone(), self.id).into();
             return if is_same { Ok(Outcome::Repeated(context.revision)) } else { Err(reused) };
         }
@@ -150,11 +203,11 @@ impl Apply for SubmitTasks {
             return Err(Rejection::TooOld(node));
         }
         let agents = self.recipients(state)?;
-        let delegate = |caller| delegation::check(state, caller, &agents[0], self.id, context.at);
+        let delegate = |caller| delegation::check(state, caller, &agents[0], self, context);
         let delegation = self.caller.as_ref().map(delegate).transpose()?;
         check_predecessors(state, &self.fleet, &self.terms)?;
         super::bounds::check_tasks(state, &self.fleet, agents.len())?;
-        check_queues(state, &agents)?;
+        check_queues(state, &self.terms, &agents, context.rules)?;
         state.check_text_room(&self.fleet, self.sealed.len())?;
 
         if let Some(root) = delegation.as_ref().and_then(|it| state.task(it.root)).cloned() {

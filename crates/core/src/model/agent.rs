@@ -378,6 +378,8 @@ pub struct Agent {
     pub created: Timestamp,
     /// Revision of its last change.
     pub revision: Revision,
+    /// Its latest attempts at tasks, if they have failed. `State::streak_of` drops an old streak.
+    pub streak: Option<Box<super::Streak>>,
 }
 
 impl Agent {

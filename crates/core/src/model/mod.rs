@@ -27,6 +27,7 @@ mod route_options;
 mod schedule;
 mod secret;
 mod spec_fields;
+mod streak;
 mod tally;
 mod task;
 mod tenancy;
@@ -67,9 +68,11 @@ pub use route_options::{RouteOptions, allows_model, split_fallback};
 pub use schedule::{Schedule, ScheduleKey, ScheduleTerms};
 pub use secret::{Secret, SecretValue};
 pub(crate) use spec_fields::FieldCost;
+pub use streak::Streak;
 pub use tally::{Tally, UsageLine};
 pub use task::{
-    Attempt, AttemptEnd, Delegation, Task, TaskReason, TaskState, TaskTerms, TaskText, TextKey,
+    Attempt, AttemptEnd, Delegation, Question, Task, TaskArchive, TaskReason, TaskState, TaskTerms,
+    TaskText, TextKey,
 };
 pub use tenancy::{PurgeStage, Tenancy};
 pub use token::JoinToken;

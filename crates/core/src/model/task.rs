@@ -1,8 +1,14 @@
 //! Tasks: stored messages that the cluster delivers until they have an answer.
 
-use alloc::{string::String, sync::Arc, vec::Vec};
+use alloc::{boxed::Box, string::String, sync::Arc, vec::Vec};
+use core::cmp::Reverse;
 
-use fleet_types::{AgentId, Epoch, FleetName, Generation, NodeId, Revision, TaskId, Timestamp};
+use fleet_types::{
+    AgentId, Epoch, FleetName, Generation, Group, NodeId, Revision, TaskId, Timestamp,
+    limits::TASKS_REMEMBERED_MS,
+};
+
+use super::TokenCounts;
 
 /// State of a task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -46,6 +52,30 @@ pub enum TaskReason {
     Recovered,
 }
 
+/// A call with which an attempt delegates a task without a key of its own.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Question {
+    /// Number of the delegating attempt, from 1.
+    pub attempt: u32,
+    /// Identifies the call and its repetitions.
+    pub call: u64,
+}
+
+/// Describes the inputs or the result of a task, whose bytes lie outside the log.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TaskArchive {
+    /// Part of the name of the archive's file.
+    pub key: u64,
+    /// Size of the reply and all files, in bytes.
+    pub size: u64,
+    /// Size of the reply, in bytes.
+    pub result_bytes: u64,
+    /// Number of files, without the reply.
+    pub files: u32,
+    /// SHA-256 of the archive's index, which has the digests of all bytes.
+    pub digest: [u8; 32],
+}
+
 /// The terms of a task, as its submitter stated them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TaskTerms {
@@ -67,14 +97,42 @@ pub struct TaskTerms {
     pub attempt_ms: u64,
     /// Time from the submission until the deadline, in milliseconds.
     pub lifetime_ms: u64,
+    /// The input files.
+    pub inputs: Option<Box<TaskArchive>>,
+    /// True if each attempt begins in an empty directory.
+    pub clean_workspace: bool,
+    /// Time for which the result stays, in milliseconds; 0 for the default.
+    pub keep_ms: u64,
+    /// Title for lists; empty for none.
+    pub title: Box<str>,
+    /// The latest question that has got this delegated task.
+    pub question: Option<Question>,
+    /// The group that the submitter has named; none for a single agent and for a batch.
+    pub group: Option<Box<Group>>,
+    /// Tasks with a higher priority begin first.
+    pub priority: i32,
 }
 
 impl TaskTerms {
+    /// Returns the time for which the result stays, in seconds.
+    pub fn keep_seconds(&self) -> u64 {
+        (if self.keep_ms == 0 { TASKS_REMEMBERED_MS } else { self.keep_ms }) / 1_000
+    }
+
+    /// Returns the cost of a task's change in records, which includes the index of predecessors.
+    pub(crate) fn weight(&self) -> usize {
+        1 + self.after.len() / 4
+    }
+
     /// Returns the default terms.
     pub fn new(submitter: String) -> Self {
         Self {
             submitter,
             fingerprint: 0,
+            group: None,
+            priority: 0,
+            title: Box::default(),
+            question: None,
             session: String::new(),
             after: Vec::new(),
             even_if_failed: false,
@@ -82,7 +140,15 @@ impl TaskTerms {
             failures_max: 3,
             attempt_ms: 3_600 * 1_000,
             lifetime_ms: 24 * 3_600 * 1_000,
+            inputs: None,
+            clean_workspace: false,
+            keep_ms: 0,
         }
+    }
+
+    /// Returns the group of which any member may do the task.
+    pub fn shared_by(&self) -> Option<&Group> {
+        self.group.as_deref().filter(|_| self.session.is_empty())
     }
 }
 
@@ -103,9 +169,13 @@ pub struct Attempt {
     pub revision: Revision,
     /// Time at which the attempt began.
     pub started: Timestamp,
+    /// True if a failure does not count against the task, because an outage is likely.
+    pub is_probe: bool,
+    /// True if an attempt of this generation has ended without proof that the agent has stopped.
+    pub is_unconfirmed: bool,
 }
 
-/// The end of an attempt. The agent no longer works on the task after any of these.
+/// The end of an attempt. Only after `NodeLost` may the agent still work on the task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AttemptEnd {
     /// The agent has replied.
@@ -114,7 +184,7 @@ pub enum AttemptEnd {
     Failed,
     /// The agent's process has ended.
     ProcessGone,
-    /// The agent's node has lost its lease.
+    /// The agent's node has lost its lease, or takes no calls.
     NodeLost,
     /// The agent has stopped because the task was cancelled or took too long.
     Stopped,
@@ -142,7 +212,7 @@ pub struct Task {
     pub id: TaskId,
     /// Its position among all submissions. Later tasks have higher numbers.
     pub serial: u64,
-    /// The agent that does the task.
+    /// The agent that does the task. While the task waits for a group, only the fleet counts.
     pub agent: AgentId,
     /// Its terms, which the tasks of a batch share.
     pub terms: Arc<TaskTerms>,
@@ -150,6 +220,8 @@ pub struct Task {
     pub delegation: Option<Delegation>,
     /// Number of delegated tasks with this task as their root.
     pub descendants: u32,
+    /// True if the task has ended, and a sweep must still end the tasks that depend on it.
+    pub is_cascading: bool,
     /// Its state.
     pub state: TaskState,
     /// Reason why the task has not succeeded, or why its latest attempt has not.
@@ -162,12 +234,17 @@ pub struct Task {
     pub attempts: u32,
     /// Number of attempts that count as failed.
     pub failures: u32,
+    /// Number of probes that have failed.
+    pub excused: u32,
     /// Number of the agent's attempts in a row that had failed, up to this task's latest attempt.
+    /// From `RULES_OF_QUEUES` on, only that attempt counts here, and the agent has the sum.
     pub agent_failures: u32,
     /// True if another node has the files of the successful attempt.
     pub is_copied: bool,
     /// True if the reply was longer than the stored result.
     pub is_cut: bool,
+    /// The whole reply and its files in the HOME of the agent.
+    pub result: Option<Box<TaskArchive>>,
     /// Time of the submission.
     pub created: Timestamp,
     /// Earliest time for the next attempt.
@@ -176,12 +253,34 @@ pub struct Task {
     pub deadline: Timestamp,
     /// Time of its end; 0 while it is open.
     pub ended: Timestamp,
+    /// Tokens and cost of the attempts that have ended; none if unknown.
+    pub usage: Option<Box<TokenCounts>>,
 }
 
 impl Task {
     /// Returns whether the task waits or runs.
     pub fn is_open(&self) -> bool {
         matches!(self.state, TaskState::Waiting | TaskState::Running)
+    }
+
+    /// Returns the time at which the result of a succeeded task expires.
+    pub fn result_expiry(&self) -> Timestamp {
+        self.ended.plus_ms(self.terms.keep_seconds() * 1_000)
+    }
+
+    /// Returns whether the task has a result that has expired at the time `now`.
+    pub fn is_result_expired(&self, now: Timestamp) -> bool {
+        self.state == TaskState::Succeeded && self.result_expiry() <= now
+    }
+
+    /// Returns the number of files in the result.
+    pub fn count_result_files(&self) -> u32 {
+        self.result.as_ref().map_or(0, |it| it.files)
+    }
+
+    /// Returns the time from which the record ages, so that the record lasts as long as the result.
+    pub fn remembered_from(&self) -> Timestamp {
+        self.ended.plus_ms(self.terms.keep_ms.saturating_sub(TASKS_REMEMBERED_MS))
     }
 
     /// Returns the task that has delegated this task.
@@ -193,6 +292,36 @@ impl Task {
     pub fn must_stop(&self, now: Timestamp) -> bool {
         let is_overdue = |attempt: Attempt| attempt.started.plus_ms(self.terms.attempt_ms) <= now;
         self.cancel_reason.is_some() || self.deadline <= now || self.attempt.is_some_and(is_overdue)
+    }
+
+    /// Returns the group that the submitter has named.
+    pub fn group(&self) -> Option<&Group> {
+        self.terms.group.as_deref()
+    }
+
+    /// Returns the group of which any member may do the task.
+    pub fn shared_by(&self) -> Option<&Group> {
+        self.terms.shared_by()
+    }
+
+    /// Returns the group for whose next free member the task waits.
+    pub fn waits_in(&self) -> Option<&Group> {
+        self.shared_by().filter(|_| self.state == TaskState::Waiting)
+    }
+
+    /// Returns whether a filter covers the task. The fleet of the filter does not count.
+    ///
+    /// A task that waits for a group needs a filter that covers the whole group.
+    pub fn is_for(&self, filter: &Group) -> bool {
+        let Some(group) = self.waits_in() else { return filter.contains(&self.agent.agent) };
+        filter.pattern().split_once('*').is_some_and(|(start, end)| {
+            group.pattern().starts_with(start) && group.pattern().ends_with(end)
+        })
+    }
+
+    /// Returns the place of the task in its queue. The lowest rank begins first.
+    pub fn rank(&self) -> (Reverse<i32>, u64) {
+        (Reverse(self.terms.priority), self.serial)
     }
 }
 

@@ -7,7 +7,7 @@ use alloc::{
 };
 use core::fmt;
 
-use fleet_types::{AgentId, FleetName, ScheduleName, TaskId, limits};
+use fleet_types::{AgentId, FleetName, Group, ScheduleName, TaskId, limits};
 
 use super::Kind;
 
@@ -20,6 +20,10 @@ pub enum TaskRejection {
     KeyReused(FleetName, TaskId),
     /// The agent has too many open tasks.
     QueueFull(AgentId),
+    /// The group has too many open tasks.
+    GroupFull(Group),
+    /// Too many groups of the fleet have open tasks.
+    TooManyGroups(FleetName),
     /// The open tasks of the cluster are too many, or their texts too large.
     ClusterFull,
     /// The texts of the fleet's open tasks are too large.
@@ -32,6 +36,8 @@ pub enum TaskRejection {
     PredecessorFailed(FleetName, TaskId),
     /// The task is no longer in the state that the leader has read.
     Changed(TaskId),
+    /// A deleted agent of this name still has open tasks or webhooks.
+    Clearing(AgentId),
     /// The fleet does not name the fleet of the agent among its callers.
     NotCaller(AgentId, FleetName),
     /// The chain of delegations is too long.
@@ -55,12 +61,15 @@ impl TaskRejection {
         match self {
             Self::Unknown(..) => (Kind::NotFound, "TASK_NOT_FOUND"),
             Self::KeyReused(..) => (Kind::InvalidArgument, "REQUEST_ID_REUSED"),
-            Self::QueueFull(_) | Self::ClusterFull | Self::FleetFull(_) => {
-                (ResourceExhausted, "QUEUE_FULL")
-            }
+            Self::QueueFull(_)
+            | Self::GroupFull(_)
+            | Self::TooManyGroups(_)
+            | Self::ClusterFull
+            | Self::FleetFull(_) => (ResourceExhausted, "QUEUE_FULL"),
             Self::TextGone(..) => (FailedPrecondition, "TASK_TEXT_GONE"),
             Self::NotFailed(..) => (FailedPrecondition, "TASK_NOT_FAILED"),
             Self::PredecessorFailed(..) => (FailedPrecondition, "PREDECESSOR_FAILED"),
+            Self::Clearing(_) => (Kind::Unavailable, "OVERLOADED"),
             Self::Changed(_) => (Kind::Aborted, "STALE_GENERATION"),
             Self::NotCaller(..) => (Kind::PermissionDenied, "NOT_ALLOWED"),
             Self::TooDeep | Self::TooMany | Self::TooOften(_) => {
@@ -86,6 +95,7 @@ impl TaskRejection {
             Self::ScheduleExists(fleet, name) | Self::ScheduleUnknown(fleet, name) => {
                 format!("{fleet}/{name}")
             }
+            Self::GroupFull(group) => group.to_string(),
             _ => String::new(),
         }
     }
@@ -104,6 +114,14 @@ impl fmt::Display for TaskRejection {
             Self::QueueFull(_) => {
                 format!("agent {name} has {} open tasks: {WAIT}", limits::AGENT_OPEN_TASKS_MAX)
             }
+            Self::GroupFull(_) => format!(
+                "group {name} has {} open tasks for each member: {WAIT}",
+                limits::AGENT_OPEN_TASKS_MAX
+            ),
+            Self::TooManyGroups(fleet) => format!(
+                "{} groups of fleet {fleet} have open tasks: {WAIT}",
+                limits::FLEET_GROUP_QUEUES_MAX
+            ),
             Self::ClusterFull => format!(
                 "the cluster holds at most {} open tasks with {} MiB of texts: {WAIT}",
                 limits::OPEN_TASKS_MAX,
@@ -120,9 +138,10 @@ impl fmt::Display for TaskRejection {
                 format!("{name} has no failed or cancelled task, so there is nothing to retry")
             }
             Self::PredecessorFailed(..) => format!(
-                "task {name} must succeed first, and has not: retry that task, or submit with \
-                 --even-if-failed (even_if_failed)"
+                "task {name} must succeed first, and has not: run `fleet-cluster task retry \
+                 --chain {name}`, or submit with --even-if-failed (even_if_failed)"
             ),
+            Self::Clearing(id) => format!("the queues of the deleted agent {id} remain; try again"),
             Self::Changed(id) => format!("task {id} has changed meanwhile"),
             Self::NotCaller(agent, fleet) => format!(
                 "agent {agent} may not call fleet {fleet}: its owner can allow that with \

@@ -9,7 +9,8 @@
 //! `loss_check.rs` refuses agents that the cluster could not keep running, `explain.rs`
 //! gives reasons to users, `versions.rs` chooses the version of a runtime for new agents, and
 //! `voters.rs` chooses voters.
-//! `change` decides the next step of a change that is being rolled out.
+//! `change` decides the next step of a change that is being rolled out, and `tasks` which agent
+//! begins which task.
 //!
 //! May import: everything.
 
@@ -26,6 +27,7 @@ pub mod planner;
 pub mod rebalance;
 pub mod shutdown;
 pub(crate) mod spread;
+pub mod tasks;
 pub mod versions;
 pub mod voters;
 

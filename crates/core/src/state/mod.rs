@@ -22,6 +22,7 @@ pub(crate) mod fleet_draft;
 pub mod headroom;
 pub(crate) mod home_source;
 pub(crate) mod homes;
+mod leftovers;
 mod notifiers;
 pub mod placing;
 mod purges;
@@ -58,7 +59,7 @@ use crate::{
     },
     rejection::Rejection,
     rules::{RULES, RULES_OF_DESCENT, RULES_OF_HOMES},
-    state::{tables::Tables, tasks::TaskIndex, webhooks::WebhookSizes},
+    state::{leftovers::Leftovers, tables::Tables, tasks::TaskIndex, webhooks::WebhookSizes},
 };
 
 /// The replicated state. Anyone may read it, but only commands change it.
@@ -73,6 +74,7 @@ pub struct State {
     purging: BTreeSet<FleetName>,
     task_index: TaskIndex,
     webhook_sizes: WebhookSizes,
+    leftovers: Leftovers,
     index: Index,
     #[cfg(feature = "planted")]
     accepts_stale_epochs: bool,
@@ -102,6 +104,7 @@ impl State {
         state.purging = purges.map(|it| it.fleet.clone()).collect();
         state.task_index = TaskIndex::of(&state.tables);
         state.tables.webhooks.values().for_each(|it| state.webhook_sizes.note(it, true));
+        state.leftovers = Leftovers::of(&state);
         let policy = state.placement_policy();
         for node in state.tables.nodes.values() {
             state.index.put_node(None, node, &policy);
@@ -247,7 +250,7 @@ impl State {
         match self.agent(id) {
             Some(Agent { placement: Some(placement), .. }) => Some(placement.node),
             Some(agent) => agent.former.map(|(node, _)| node),
-            None => self.tables.homes.get(id).map(|home| home.node),
+            None => self.deleted_home(id).map(|home| home.node),
         }
     }
 
@@ -330,8 +333,7 @@ impl State {
         for base in kept {
             self.forget_quarantine(id, base);
         }
-        self.forget_homes_on(id);
-        self.forget_purges_on(id);
+        self.clear_node(id);
     }
 
     pub(crate) fn put_fleet(&mut self, fleet: Fleet) {
@@ -370,6 +372,11 @@ impl State {
         while self.has_old_request(now) {
             let Some((_, oldest)) = self.request_order.pop_first() else { break };
             self.tables.requests.remove(&oldest);
+            // The first removal needs no allowance, because it makes room for the new request.
+            if self.allowance() == 0 || !self.has_old_request(now) {
+                break;
+            }
+            self.spend(1);
         }
     }
 
@@ -400,8 +407,7 @@ impl State {
     pub(crate) fn remove_agent(&mut self, rules: u32, id: &AgentId, now: Moment) {
         self.index.unplaced.remove(id);
         if let Some(agent) = self.tables.agents.remove(id) {
-            self.cancel_tasks_of(id, now.at);
-            self.forget_webhooks_of(id);
+            self.clear_agent(id, now.at);
             self.index.remove_agent(&id.fleet, &agent.spec);
             let home =
                 agent.former.filter(|_| rules >= RULES_OF_HOMES && !self.is_purged(id, agent.uid));

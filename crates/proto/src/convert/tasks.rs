@@ -92,7 +92,13 @@ pub fn task(state: &State, task: &Task) -> v1::Task {
         reason: reason.into(),
         state_message: words.into(),
         submitter: task.terms.submitter.clone(),
+        title: task.terms.title.to_string(),
+        usage: task.usage.as_deref().copied().map(Into::into),
         result_cut: task.is_cut,
+        result_size_bytes: task.result.as_ref().map_or(0, |it| it.result_bytes),
+        result_file_count: task.count_result_files(),
+        input_file_count: task.terms.inputs.as_ref().map_or(0, |it| it.files),
+        result_expire_time: task.result.as_ref().map(|_| timestamp(task.result_expiry())),
         copied: task.is_copied,
         attempts: task.attempts,
         attempts_max: task.terms.failures_max,
@@ -100,6 +106,8 @@ pub fn task(state: &State, task: &Task) -> v1::Task {
         batch: task.id.batch().map(|batch| resource::task(fleet, batch)).unwrap_or_default(),
         parent_task: task.parent().and_then(|id| name_of(state, id)).unwrap_or_default(),
         session: task.terms.session.clone(),
+        group: task.group().map(|group| group.pattern().into()).unwrap_or_default(),
+        priority: task.terms.priority,
         create_time: Some(timestamp(task.created)),
         start_time: task.attempt.map(|attempt| timestamp(attempt.started)),
         end_time: (!task.is_open()).then(|| timestamp(task.ended)),
@@ -124,6 +132,7 @@ pub fn task_counts(counts: &TaskCounts) -> v1::TaskCounts {
 pub fn schedule(schedule: &Schedule) -> v1::Schedule {
     let terms = &schedule.terms;
     let fleet = &terms.recipient.fleet;
+    let of_task: fleet_core::model::TaskTerms = terms.of_task(&schedule.name);
     v1::Schedule {
         name: resource::schedule(fleet, &schedule.name),
         recipient: terms.recipient.pattern().into(),
@@ -133,6 +142,9 @@ pub fn schedule(schedule: &Schedule) -> v1::Schedule {
         session: terms.session.clone(),
         allow_overlap: terms.allows_overlap,
         catch_up: Duration::from_millis(terms.catch_up_ms).try_into().ok(),
+        attempts_max: of_task.failures_max,
+        attempt_timeout: Duration::from_millis(of_task.attempt_ms).try_into().ok(),
+        warnings: Vec::new(),
         paused: schedule.next.is_none(),
         next_time: schedule.next.map(timestamp),
         last_time: schedule.last.map(|(due, _)| timestamp(due)),

@@ -703,6 +703,18 @@ pub struct RunAttemptRequest {
     /// True if the agent must stop working on the task.
     #[prost(bool, tag = "12")]
     pub must_stop: bool,
+    /// True if the task has input files.
+    #[prost(bool, tag = "50")]
+    pub has_inputs: bool,
+    /// True if the attempt begins in an empty directory.
+    #[prost(bool, tag = "51")]
+    pub clean_workspace: bool,
+    /// Time for which the HOME keeps the result, in seconds; 0 to store no result.
+    #[prost(uint64, tag = "52")]
+    pub keep_seconds: u64,
+    /// True if the leader has filled the folder of the attempt.
+    #[prost(bool, tag = "53")]
+    pub is_filled: bool,
 }
 impl ::prost::Name for RunAttemptRequest {
     const NAME: &'static str = "RunAttemptRequest";
@@ -726,6 +738,12 @@ pub struct RunAttemptResponse {
     /// True if the reply was longer.
     #[prost(bool, tag = "3")]
     pub is_cut: bool,
+    /// The whole reply and its files in the HOME; absent for none.
+    #[prost(message, optional, tag = "50")]
+    pub archive: ::core::option::Option<super::super::storage::v1::TaskArchive>,
+    /// Tokens and cost of the attempt. Absent if the host does not know them.
+    #[prost(message, optional, tag = "60")]
+    pub usage: ::core::option::Option<super::super::super::v1::TokenCounts>,
 }
 /// Nested message and enum types in `RunAttemptResponse`.
 pub mod run_attempt_response {
@@ -2130,6 +2148,9 @@ pub struct Observation {
     /// True if the agent is gone, and the host has not fetched its HOME from `home_source` yet.
     #[prost(bool, tag = "30")]
     pub has_not_arrived: bool,
+    /// True while an agent that does one turn at a time has an open message.
+    #[prost(bool, tag = "60")]
+    pub is_in_chat: bool,
 }
 /// Nested message and enum types in `Observation`.
 pub mod observation {
@@ -8113,6 +8134,981 @@ pub mod machine_service_server {
     /// Generated gRPC service name
     pub const SERVICE_NAME: &str = "fleet.internal.host.v1.MachineService";
     impl<T> tonic::server::NamedService for MachineServiceServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
+    }
+}
+/// Request for TaskFileService.WriteUpload.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct WriteUploadRequest {
+    /// Name of the fleet.
+    #[prost(string, tag = "1")]
+    pub fleet: ::prost::alloc::string::String,
+    /// Id of the upload.
+    #[prost(fixed64, tag = "2")]
+    pub upload: u64,
+    /// Position of the bytes. The node must have all earlier bytes.
+    #[prost(uint64, tag = "3")]
+    pub offset: u64,
+    /// The bytes.
+    #[prost(bytes = "vec", tag = "4")]
+    pub data: ::prost::alloc::vec::Vec<u8>,
+}
+impl ::prost::Name for WriteUploadRequest {
+    const NAME: &'static str = "WriteUploadRequest";
+    const PACKAGE: &'static str = "fleet.internal.host.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.host.v1.WriteUploadRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.host.v1.WriteUploadRequest".into()
+    }
+}
+/// Response of TaskFileService.WriteUpload.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct WriteUploadResponse {}
+impl ::prost::Name for WriteUploadResponse {
+    const NAME: &'static str = "WriteUploadResponse";
+    const PACKAGE: &'static str = "fleet.internal.host.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.host.v1.WriteUploadResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.host.v1.WriteUploadResponse".into()
+    }
+}
+/// Request for TaskFileService.CommitUpload.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct CommitUploadRequest {
+    /// Name of the fleet.
+    #[prost(string, tag = "1")]
+    pub fleet: ::prost::alloc::string::String,
+    /// Id of the upload.
+    #[prost(fixed64, tag = "2")]
+    pub upload: u64,
+    /// Key of the archive.
+    #[prost(fixed64, tag = "3")]
+    pub key: u64,
+    /// The files, in the order of their bytes.
+    #[prost(message, repeated, tag = "4")]
+    pub files: ::prost::alloc::vec::Vec<super::super::super::v1::TaskFile>,
+}
+impl ::prost::Name for CommitUploadRequest {
+    const NAME: &'static str = "CommitUploadRequest";
+    const PACKAGE: &'static str = "fleet.internal.host.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.host.v1.CommitUploadRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.host.v1.CommitUploadRequest".into()
+    }
+}
+/// Response of TaskFileService.CommitUpload.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CommitUploadResponse {
+    /// The archive.
+    #[prost(message, optional, tag = "1")]
+    pub archive: ::core::option::Option<super::super::storage::v1::TaskArchive>,
+}
+impl ::prost::Name for CommitUploadResponse {
+    const NAME: &'static str = "CommitUploadResponse";
+    const PACKAGE: &'static str = "fleet.internal.host.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.host.v1.CommitUploadResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.host.v1.CommitUploadResponse".into()
+    }
+}
+/// Request for TaskFileService.ListInputs.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListInputsRequest {}
+impl ::prost::Name for ListInputsRequest {
+    const NAME: &'static str = "ListInputsRequest";
+    const PACKAGE: &'static str = "fleet.internal.host.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.host.v1.ListInputsRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.host.v1.ListInputsRequest".into()
+    }
+}
+/// Response of TaskFileService.ListInputs.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListInputsResponse {
+    /// Keys of the archives of all fleets.
+    #[prost(fixed64, repeated, tag = "1")]
+    pub keys: ::prost::alloc::vec::Vec<u64>,
+}
+impl ::prost::Name for ListInputsResponse {
+    const NAME: &'static str = "ListInputsResponse";
+    const PACKAGE: &'static str = "fleet.internal.host.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.host.v1.ListInputsResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.host.v1.ListInputsResponse".into()
+    }
+}
+/// Request for TaskFileService.RetainInputs.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RetainInputsRequest {
+    /// Keys of the archives that open tasks need.
+    #[prost(fixed64, repeated, tag = "1")]
+    pub needed: ::prost::alloc::vec::Vec<u64>,
+    /// Keys of the archives that a retry would need. These archives stay while there is room.
+    #[prost(fixed64, repeated, tag = "2")]
+    pub spare: ::prost::alloc::vec::Vec<u64>,
+}
+impl ::prost::Name for RetainInputsRequest {
+    const NAME: &'static str = "RetainInputsRequest";
+    const PACKAGE: &'static str = "fleet.internal.host.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.host.v1.RetainInputsRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.host.v1.RetainInputsRequest".into()
+    }
+}
+/// Response of TaskFileService.RetainInputs.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RetainInputsResponse {}
+impl ::prost::Name for RetainInputsResponse {
+    const NAME: &'static str = "RetainInputsResponse";
+    const PACKAGE: &'static str = "fleet.internal.host.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.host.v1.RetainInputsResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.host.v1.RetainInputsResponse".into()
+    }
+}
+/// Request for TaskFileService.ReadArchive.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReadArchiveRequest {
+    /// Name of the fleet.
+    #[prost(string, tag = "1")]
+    pub fleet: ::prost::alloc::string::String,
+    /// Name of the agent whose HOME has the result; empty for inputs.
+    #[prost(string, tag = "2")]
+    pub agent: ::prost::alloc::string::String,
+    /// Id of the task with the result.
+    #[prost(fixed64, tag = "3")]
+    pub task: u64,
+    /// Time for which the result stays, in seconds.
+    #[prost(uint64, tag = "4")]
+    pub keep_seconds: u64,
+    /// The archive.
+    #[prost(message, optional, tag = "5")]
+    pub archive: ::core::option::Option<super::super::storage::v1::TaskArchive>,
+    /// Name of the file; empty for the reply, and absent for the list of files.
+    #[prost(string, optional, tag = "6")]
+    pub file: ::core::option::Option<::prost::alloc::string::String>,
+    /// Number of bytes to skip.
+    #[prost(uint64, tag = "7")]
+    pub offset: u64,
+}
+impl ::prost::Name for ReadArchiveRequest {
+    const NAME: &'static str = "ReadArchiveRequest";
+    const PACKAGE: &'static str = "fleet.internal.host.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.host.v1.ReadArchiveRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.host.v1.ReadArchiveRequest".into()
+    }
+}
+/// Response of TaskFileService.ReadArchive.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ReadArchiveResponse {
+    /// All files with the reply, or else the requested file if the archive has that file.
+    #[prost(message, repeated, tag = "1")]
+    pub files: ::prost::alloc::vec::Vec<super::super::super::v1::TaskFile>,
+    /// The bytes from the offset to the end of their block.
+    #[prost(bytes = "vec", tag = "2")]
+    pub data: ::prost::alloc::vec::Vec<u8>,
+}
+impl ::prost::Name for ReadArchiveResponse {
+    const NAME: &'static str = "ReadArchiveResponse";
+    const PACKAGE: &'static str = "fleet.internal.host.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.host.v1.ReadArchiveResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.host.v1.ReadArchiveResponse".into()
+    }
+}
+/// Request for TaskFileService.FillFolder.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FillFolderRequest {
+    /// The agent, as "fleet/agent".
+    #[prost(string, tag = "1")]
+    pub agent: ::prost::alloc::string::String,
+    /// Id of the task.
+    #[prost(fixed64, tag = "2")]
+    pub task: u64,
+    /// Revision at which the attempt began.
+    #[prost(uint64, tag = "3")]
+    pub revision: u64,
+    /// Path of a file in the folder; empty to write nothing.
+    #[prost(string, tag = "4")]
+    pub path: ::prost::alloc::string::String,
+    /// Position of the bytes.
+    #[prost(uint64, tag = "5")]
+    pub offset: u64,
+    /// The bytes.
+    #[prost(bytes = "vec", tag = "6")]
+    pub data: ::prost::alloc::vec::Vec<u8>,
+    /// True if the folder has all files now.
+    #[prost(bool, tag = "7")]
+    pub is_last: bool,
+}
+impl ::prost::Name for FillFolderRequest {
+    const NAME: &'static str = "FillFolderRequest";
+    const PACKAGE: &'static str = "fleet.internal.host.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.host.v1.FillFolderRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.host.v1.FillFolderRequest".into()
+    }
+}
+/// Response of TaskFileService.FillFolder.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FillFolderResponse {
+    /// True if the folder had all files before the call, which has changed nothing then.
+    #[prost(bool, tag = "1")]
+    pub was_filled: bool,
+}
+impl ::prost::Name for FillFolderResponse {
+    const NAME: &'static str = "FillFolderResponse";
+    const PACKAGE: &'static str = "fleet.internal.host.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.host.v1.FillFolderResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.host.v1.FillFolderResponse".into()
+    }
+}
+/// Generated client implementations.
+pub mod task_file_service_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// Runs on every node, on the listener of the public API. Each call is safe to repeat.
+    #[derive(Debug, Clone)]
+    pub struct TaskFileServiceClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl TaskFileServiceClient<tonic::transport::Channel> {
+        /// Attempt to create a new client by connecting to a given endpoint.
+        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
+        where
+            D: TryInto<tonic::transport::Endpoint>,
+            D::Error: Into<StdError>,
+        {
+            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
+            Ok(Self::new(conn))
+        }
+    }
+    impl<T> TaskFileServiceClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> TaskFileServiceClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            TaskFileServiceClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// Adds bytes to an upload on a voter.
+        pub async fn write_upload(
+            &mut self,
+            request: impl tonic::IntoRequest<super::WriteUploadRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::WriteUploadResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.internal.host.v1.TaskFileService/WriteUpload",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new(
+                        "fleet.internal.host.v1.TaskFileService",
+                        "WriteUpload",
+                    ),
+                );
+            self.inner.unary(req, path, codec).await
+        }
+        /// Checks an upload, turns the upload into an archive, and syncs the archive.
+        pub async fn commit_upload(
+            &mut self,
+            request: impl tonic::IntoRequest<super::CommitUploadRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::CommitUploadResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.internal.host.v1.TaskFileService/CommitUpload",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new(
+                        "fleet.internal.host.v1.TaskFileService",
+                        "CommitUpload",
+                    ),
+                );
+            self.inner.unary(req, path, codec).await
+        }
+        /// Lists the archives with inputs.
+        pub async fn list_inputs(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListInputsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListInputsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.internal.host.v1.TaskFileService/ListInputs",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new(
+                        "fleet.internal.host.v1.TaskFileService",
+                        "ListInputs",
+                    ),
+                );
+            self.inner.unary(req, path, codec).await
+        }
+        /// Deletes the archives with inputs that no task needs.
+        pub async fn retain_inputs(
+            &mut self,
+            request: impl tonic::IntoRequest<super::RetainInputsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RetainInputsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.internal.host.v1.TaskFileService/RetainInputs",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new(
+                        "fleet.internal.host.v1.TaskFileService",
+                        "RetainInputs",
+                    ),
+                );
+            self.inner.unary(req, path, codec).await
+        }
+        /// Returns the list of an archive's files, or one verified block of a file.
+        pub async fn read_archive(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ReadArchiveRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ReadArchiveResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.internal.host.v1.TaskFileService/ReadArchive",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new(
+                        "fleet.internal.host.v1.TaskFileService",
+                        "ReadArchive",
+                    ),
+                );
+            self.inner.unary(req, path, codec).await
+        }
+        /// Writes into the folder of an attempt, before the agent gets the prompt.
+        pub async fn fill_folder(
+            &mut self,
+            request: impl tonic::IntoRequest<super::FillFolderRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::FillFolderResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.internal.host.v1.TaskFileService/FillFolder",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new(
+                        "fleet.internal.host.v1.TaskFileService",
+                        "FillFolder",
+                    ),
+                );
+            self.inner.unary(req, path, codec).await
+        }
+    }
+}
+/// Generated server implementations.
+pub mod task_file_service_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with TaskFileServiceServer.
+    #[async_trait]
+    pub trait TaskFileService: std::marker::Send + std::marker::Sync + 'static {
+        /// Adds bytes to an upload on a voter.
+        async fn write_upload(
+            &self,
+            request: tonic::Request<super::WriteUploadRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::WriteUploadResponse>,
+            tonic::Status,
+        >;
+        /// Checks an upload, turns the upload into an archive, and syncs the archive.
+        async fn commit_upload(
+            &self,
+            request: tonic::Request<super::CommitUploadRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::CommitUploadResponse>,
+            tonic::Status,
+        >;
+        /// Lists the archives with inputs.
+        async fn list_inputs(
+            &self,
+            request: tonic::Request<super::ListInputsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListInputsResponse>,
+            tonic::Status,
+        >;
+        /// Deletes the archives with inputs that no task needs.
+        async fn retain_inputs(
+            &self,
+            request: tonic::Request<super::RetainInputsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RetainInputsResponse>,
+            tonic::Status,
+        >;
+        /// Returns the list of an archive's files, or one verified block of a file.
+        async fn read_archive(
+            &self,
+            request: tonic::Request<super::ReadArchiveRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ReadArchiveResponse>,
+            tonic::Status,
+        >;
+        /// Writes into the folder of an attempt, before the agent gets the prompt.
+        async fn fill_folder(
+            &self,
+            request: tonic::Request<super::FillFolderRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::FillFolderResponse>,
+            tonic::Status,
+        >;
+    }
+    /// Runs on every node, on the listener of the public API. Each call is safe to repeat.
+    #[derive(Debug)]
+    pub struct TaskFileServiceServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> TaskFileServiceServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>> for TaskFileServiceServer<T>
+    where
+        T: TaskFileService,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/fleet.internal.host.v1.TaskFileService/WriteUpload" => {
+                    #[allow(non_camel_case_types)]
+                    struct WriteUploadSvc<T: TaskFileService>(pub Arc<T>);
+                    impl<
+                        T: TaskFileService,
+                    > tonic::server::UnaryService<super::WriteUploadRequest>
+                    for WriteUploadSvc<T> {
+                        type Response = super::WriteUploadResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::WriteUploadRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as TaskFileService>::write_upload(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = WriteUploadSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.internal.host.v1.TaskFileService/CommitUpload" => {
+                    #[allow(non_camel_case_types)]
+                    struct CommitUploadSvc<T: TaskFileService>(pub Arc<T>);
+                    impl<
+                        T: TaskFileService,
+                    > tonic::server::UnaryService<super::CommitUploadRequest>
+                    for CommitUploadSvc<T> {
+                        type Response = super::CommitUploadResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::CommitUploadRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as TaskFileService>::commit_upload(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = CommitUploadSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.internal.host.v1.TaskFileService/ListInputs" => {
+                    #[allow(non_camel_case_types)]
+                    struct ListInputsSvc<T: TaskFileService>(pub Arc<T>);
+                    impl<
+                        T: TaskFileService,
+                    > tonic::server::UnaryService<super::ListInputsRequest>
+                    for ListInputsSvc<T> {
+                        type Response = super::ListInputsResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ListInputsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as TaskFileService>::list_inputs(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ListInputsSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.internal.host.v1.TaskFileService/RetainInputs" => {
+                    #[allow(non_camel_case_types)]
+                    struct RetainInputsSvc<T: TaskFileService>(pub Arc<T>);
+                    impl<
+                        T: TaskFileService,
+                    > tonic::server::UnaryService<super::RetainInputsRequest>
+                    for RetainInputsSvc<T> {
+                        type Response = super::RetainInputsResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::RetainInputsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as TaskFileService>::retain_inputs(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = RetainInputsSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.internal.host.v1.TaskFileService/ReadArchive" => {
+                    #[allow(non_camel_case_types)]
+                    struct ReadArchiveSvc<T: TaskFileService>(pub Arc<T>);
+                    impl<
+                        T: TaskFileService,
+                    > tonic::server::UnaryService<super::ReadArchiveRequest>
+                    for ReadArchiveSvc<T> {
+                        type Response = super::ReadArchiveResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ReadArchiveRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as TaskFileService>::read_archive(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ReadArchiveSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.internal.host.v1.TaskFileService/FillFolder" => {
+                    #[allow(non_camel_case_types)]
+                    struct FillFolderSvc<T: TaskFileService>(pub Arc<T>);
+                    impl<
+                        T: TaskFileService,
+                    > tonic::server::UnaryService<super::FillFolderRequest>
+                    for FillFolderSvc<T> {
+                        type Response = super::FillFolderResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::FillFolderRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as TaskFileService>::fill_folder(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = FillFolderSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
+            }
+        }
+    }
+    impl<T> Clone for TaskFileServiceServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "fleet.internal.host.v1.TaskFileService";
+    impl<T> tonic::server::NamedService for TaskFileServiceServer<T> {
         const NAME: &'static str = SERVICE_NAME;
     }
 }

@@ -11331,6 +11331,2240 @@ pub mod node_service_server {
         const NAME: &'static str = SERVICE_NAME;
     }
 }
+/// A stored message for an agent. The server sets all fields.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Task {
+    /// Resource name: "fleets/{fleet}/tasks/{task}".
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// Resource name of the agent that does the task.
+    #[prost(string, tag = "2")]
+    pub agent: ::prost::alloc::string::String,
+    /// State of the task.
+    #[prost(enumeration = "task::State", tag = "3")]
+    pub state: i32,
+    /// Reason why the task has not succeeded, or why its latest attempt has not.
+    #[prost(enumeration = "task::Reason", tag = "4")]
+    pub reason: i32,
+    /// The reason, or the thing that the task waits for, in words. Empty if there is neither.
+    #[prost(string, tag = "5")]
+    pub state_message: ::prost::alloc::string::String,
+    /// Name of a grant, "root@NODE", "certificate", "agent:FLEET/AGENT" or "schedule:NAME".
+    #[prost(string, tag = "6")]
+    pub submitter: ::prost::alloc::string::String,
+    /// The prompt. Only GetTask sets this field.
+    #[prost(string, tag = "7")]
+    pub text: ::prost::alloc::string::String,
+    /// The agent's reply, or its words about a failed attempt: at most 64 KiB. Lists lack this field.
+    #[prost(string, tag = "8")]
+    pub result: ::prost::alloc::string::String,
+    /// True if `result` is only a beginning of the reply, or empty. GetTaskResult has the whole reply.
+    #[prost(bool, tag = "9")]
+    pub result_cut: bool,
+    /// True if the task has succeeded and another node has the agent's files from that moment.
+    #[prost(bool, tag = "10")]
+    pub copied: bool,
+    /// Number of attempts that have begun.
+    #[prost(uint32, tag = "11")]
+    pub attempts: u32,
+    /// Most attempts that may fail. An attempt that a move or a change interrupts does not count.
+    /// Neither do up to 20 further failures during an outage.
+    #[prost(uint32, tag = "12")]
+    pub attempts_max: u32,
+    /// Name that the operator gave the node of the latest attempt.
+    #[prost(string, tag = "13")]
+    pub node_display_name: ::prost::alloc::string::String,
+    /// Resource name of the task's batch; empty for a single task.
+    #[prost(string, tag = "14")]
+    pub batch: ::prost::alloc::string::String,
+    /// Resource name of the task whose agent has delegated this task; empty for none.
+    #[prost(string, tag = "15")]
+    pub parent_task: ::prost::alloc::string::String,
+    /// Resource names of the tasks that must end first. Lists lack this field.
+    #[prost(string, repeated, tag = "16")]
+    pub after: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Name of the conversation; empty if the task has a conversation of its own.
+    #[prost(string, tag = "17")]
+    pub session: ::prost::alloc::string::String,
+    /// Time of the submission.
+    #[prost(message, optional, tag = "18")]
+    pub create_time: ::core::option::Option<::prost_types::Timestamp>,
+    /// Time at which the latest attempt began.
+    #[prost(message, optional, tag = "19")]
+    pub start_time: ::core::option::Option<::prost_types::Timestamp>,
+    /// Time at which the task ended. Absent while the task waits or runs.
+    #[prost(message, optional, tag = "20")]
+    pub end_time: ::core::option::Option<::prost_types::Timestamp>,
+    /// Time at which the task fails unless it has ended.
+    #[prost(message, optional, tag = "21")]
+    pub deadline_time: ::core::option::Option<::prost_types::Timestamp>,
+    /// True if the caller's role may not read `text` and `result`, which are empty then.
+    #[prost(bool, tag = "22")]
+    pub texts_hidden: bool,
+    /// True if the task has succeeded and the cluster no longer has its result.
+    #[prost(bool, tag = "23")]
+    pub result_gone: bool,
+    /// The group that the submitter has named, such as "web-\*"; empty for an agent and for a batch.
+    ///
+    /// While a task without a session waits for a group, `agent` is only one of the candidates.
+    #[prost(string, tag = "40")]
+    pub group: ::prost::alloc::string::String,
+    /// Tasks with a higher priority begin first.
+    #[prost(int32, tag = "41")]
+    pub priority: i32,
+    /// Size of the whole reply; 0 if unknown.
+    #[prost(uint64, tag = "50")]
+    pub result_size_bytes: u64,
+    /// Number of files that ListTaskFiles returns.
+    #[prost(uint32, tag = "51")]
+    pub result_file_count: u32,
+    /// Number of submitted files.
+    #[prost(uint32, tag = "52")]
+    pub input_file_count: u32,
+    /// Time at which the result expires. Absent unless the agent's HOME has got the result.
+    #[prost(message, optional, tag = "53")]
+    pub result_expire_time: ::core::option::Option<::prost_types::Timestamp>,
+    /// The stated title, or else the beginning of the prompt if the caller may read the prompt.
+    #[prost(string, tag = "70")]
+    pub title: ::prost::alloc::string::String,
+    /// Tokens and cost of the attempts that have ended, without delegated tasks. Absent if unknown.
+    /// An attempt whose node was lost is missing.
+    #[prost(message, optional, tag = "71")]
+    pub usage: ::core::option::Option<TokenCounts>,
+}
+/// Nested message and enum types in `Task`.
+pub mod task {
+    /// State of a task.
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum State {
+        /// Not set.
+        Unspecified = 0,
+        /// The task waits for its agent, its turn or other tasks.
+        Waiting = 1,
+        /// An attempt is under way.
+        Running = 2,
+        /// The agent has replied.
+        Succeeded = 3,
+        /// The task has ended without a reply.
+        Failed = 4,
+        /// Somebody or something has cancelled the task.
+        Cancelled = 5,
+    }
+    impl State {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Unspecified => "STATE_UNSPECIFIED",
+                Self::Waiting => "STATE_WAITING",
+                Self::Running => "STATE_RUNNING",
+                Self::Succeeded => "STATE_SUCCEEDED",
+                Self::Failed => "STATE_FAILED",
+                Self::Cancelled => "STATE_CANCELLED",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "STATE_UNSPECIFIED" => Some(Self::Unspecified),
+                "STATE_WAITING" => Some(Self::Waiting),
+                "STATE_RUNNING" => Some(Self::Running),
+                "STATE_SUCCEEDED" => Some(Self::Succeeded),
+                "STATE_FAILED" => Some(Self::Failed),
+                "STATE_CANCELLED" => Some(Self::Cancelled),
+                _ => None,
+            }
+        }
+    }
+    /// Reason why a task or an attempt has no reply.
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Reason {
+        /// There is no such reason.
+        Unspecified = 0,
+        /// The agent reported an error, which `result` has.
+        AgentFailed = 1,
+        /// The agent's process ended during the attempt.
+        AgentEnded = 2,
+        /// The agent's node was lost during the attempt.
+        NodeLost = 3,
+        /// The attempt took longer than its limit.
+        TimedOut = 4,
+        /// A move, a stop or a restart of the agent ended the attempt.
+        Interrupted = 5,
+        /// The deadline of the task has passed.
+        DeadlinePassed = 6,
+        /// A task in `after` has not succeeded.
+        PredecessorFailed = 7,
+        /// A caller has cancelled the task.
+        Cancelled = 8,
+        /// The task that delegated this task has failed or was cancelled.
+        ParentFailed = 9,
+        /// The agent was deleted.
+        AgentDeleted = 10,
+        /// The cluster was recovered, so nobody knows whether the task had run.
+        Recovered = 11,
+    }
+    impl Reason {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Unspecified => "REASON_UNSPECIFIED",
+                Self::AgentFailed => "REASON_AGENT_FAILED",
+                Self::AgentEnded => "REASON_AGENT_ENDED",
+                Self::NodeLost => "REASON_NODE_LOST",
+                Self::TimedOut => "REASON_TIMED_OUT",
+                Self::Interrupted => "REASON_INTERRUPTED",
+                Self::DeadlinePassed => "REASON_DEADLINE_PASSED",
+                Self::PredecessorFailed => "REASON_PREDECESSOR_FAILED",
+                Self::Cancelled => "REASON_CANCELLED",
+                Self::ParentFailed => "REASON_PARENT_FAILED",
+                Self::AgentDeleted => "REASON_AGENT_DELETED",
+                Self::Recovered => "REASON_RECOVERED",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "REASON_UNSPECIFIED" => Some(Self::Unspecified),
+                "REASON_AGENT_FAILED" => Some(Self::AgentFailed),
+                "REASON_AGENT_ENDED" => Some(Self::AgentEnded),
+                "REASON_NODE_LOST" => Some(Self::NodeLost),
+                "REASON_TIMED_OUT" => Some(Self::TimedOut),
+                "REASON_INTERRUPTED" => Some(Self::Interrupted),
+                "REASON_DEADLINE_PASSED" => Some(Self::DeadlinePassed),
+                "REASON_PREDECESSOR_FAILED" => Some(Self::PredecessorFailed),
+                "REASON_CANCELLED" => Some(Self::Cancelled),
+                "REASON_PARENT_FAILED" => Some(Self::ParentFailed),
+                "REASON_AGENT_DELETED" => Some(Self::AgentDeleted),
+                "REASON_RECOVERED" => Some(Self::Recovered),
+                _ => None,
+            }
+        }
+    }
+}
+impl ::prost::Name for Task {
+    const NAME: &'static str = "Task";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.Task".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.Task".into()
+    }
+}
+/// Request for TaskService.SubmitTask.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SubmitTaskRequest {
+    /// Resource name of the fleet: "fleets/{fleet}". Required.
+    #[prost(string, tag = "1")]
+    pub parent: ::prost::alloc::string::String,
+    /// Name of an agent in that fleet, or a group: a name with one "*", such as "web-*". Required.
+    ///
+    /// Without a session, each attempt at a task for a group goes to a free, healthy member.
+    #[prost(string, tag = "2")]
+    pub recipient: ::prost::alloc::string::String,
+    /// The prompt: at most 64 KiB. Required.
+    #[prost(string, tag = "3")]
+    pub text: ::prost::alloc::string::String,
+    /// Idempotency key: 1 to 64 visible ASCII characters, or empty.
+    ///
+    /// The same key in the same fleet returns the same task for as long as the cluster has its record,
+    /// which is 7 days after its end. Each holder of the role caller has keys of its own.
+    #[prost(string, tag = "4")]
+    pub request_id: ::prost::alloc::string::String,
+    /// Name of the conversation to continue: at most 64 letters, digits, "-", "\_", ":" and ".".
+    /// Default: a conversation of the task's own.
+    #[prost(string, tag = "5")]
+    pub session: ::prost::alloc::string::String,
+    /// Resource names of tasks or batches that must succeed first. Their results follow the prompt.
+    #[prost(string, repeated, tag = "6")]
+    pub after: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// If true, the task runs when the tasks in `after` have ended in any way.
+    #[prost(bool, tag = "7")]
+    pub even_if_failed: bool,
+    /// If true, each member of the group gets a task. A group may have 1,000 members.
+    #[prost(bool, tag = "8")]
+    pub each: bool,
+    /// Most tasks of the batch that run at the same time. Default: 10.
+    #[prost(uint32, tag = "9")]
+    pub at_once: u32,
+    /// Most attempts that may fail, up to 20. With 1, the task never runs twice. Default: 3.
+    #[prost(uint32, tag = "10")]
+    pub attempts_max: u32,
+    /// Longest time for one attempt, from a second to 7 days. Default: 1 hour.
+    #[prost(message, optional, tag = "11")]
+    pub attempt_timeout: ::core::option::Option<::prost_types::Duration>,
+    /// Time from now until the deadline, from a second to 7 days. Default: 24 hours.
+    #[prost(message, optional, tag = "12")]
+    pub ttl: ::core::option::Option<::prost_types::Duration>,
+    /// The input files in the order of their uploaded bytes: at most 1,000, with 100 MiB in all.
+    #[prost(message, repeated, tag = "50")]
+    pub files: ::prost::alloc::vec::Vec<TaskFile>,
+    /// Id of the upload with the bytes of `files`. A repeated submission may name another upload.
+    #[prost(string, tag = "51")]
+    pub upload_id: ::prost::alloc::string::String,
+    /// If true, a command-line agent begins each attempt in an empty directory. Excludes `session`.
+    #[prost(bool, tag = "52")]
+    pub clean_workspace: bool,
+    /// Time from the success until the result expires, from a second to 90 days. Default: 7 days.
+    #[prost(message, optional, tag = "53")]
+    pub result_ttl: ::core::option::Option<::prost_types::Duration>,
+    /// Title for lists: at most 200 bytes. The title is not encrypted, and viewers see it.
+    #[prost(string, tag = "70")]
+    pub title: ::prost::alloc::string::String,
+    /// Tasks with a higher priority begin first, except within a session: -100 to 100. Default: 0.
+    #[prost(int32, tag = "40")]
+    pub priority: i32,
+}
+impl ::prost::Name for SubmitTaskRequest {
+    const NAME: &'static str = "SubmitTaskRequest";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.SubmitTaskRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.SubmitTaskRequest".into()
+    }
+}
+/// Response of TaskService.SubmitTask.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SubmitTaskResponse {
+    /// Resource name of the task, or of the batch.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// Number of tasks with that name: 1, or the size of the batch.
+    #[prost(uint32, tag = "2")]
+    pub task_count: u32,
+    /// True if an earlier call with the same `request_id` has stored the task.
+    #[prost(bool, tag = "3")]
+    pub repeated: bool,
+    /// True if an agent has delegated this task in an earlier attempt at its own task.
+    #[prost(bool, tag = "70")]
+    pub replayed: bool,
+}
+impl ::prost::Name for SubmitTaskResponse {
+    const NAME: &'static str = "SubmitTaskResponse";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.SubmitTaskResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.SubmitTaskResponse".into()
+    }
+}
+/// Request for TaskService.GetTask.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GetTaskRequest {
+    /// Resource name of the task. Required.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+}
+impl ::prost::Name for GetTaskRequest {
+    const NAME: &'static str = "GetTaskRequest";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.GetTaskRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.GetTaskRequest".into()
+    }
+}
+/// Response of TaskService.GetTask.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GetTaskResponse {
+    /// The task.
+    #[prost(message, optional, tag = "1")]
+    pub task: ::core::option::Option<Task>,
+}
+impl ::prost::Name for GetTaskResponse {
+    const NAME: &'static str = "GetTaskResponse";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.GetTaskResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.GetTaskResponse".into()
+    }
+}
+/// Request for TaskService.WaitForTask.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct WaitForTaskRequest {
+    /// Resource name of the task. Required.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// Longest time to wait. More than 60 seconds count as 60 seconds. Default: 30 seconds.
+    #[prost(message, optional, tag = "2")]
+    pub timeout: ::core::option::Option<::prost_types::Duration>,
+}
+impl ::prost::Name for WaitForTaskRequest {
+    const NAME: &'static str = "WaitForTaskRequest";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.WaitForTaskRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.WaitForTaskRequest".into()
+    }
+}
+/// Response of TaskService.WaitForTask.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct WaitForTaskResponse {
+    /// The task. It has no `end_time` if the time was over first.
+    #[prost(message, optional, tag = "1")]
+    pub task: ::core::option::Option<Task>,
+}
+impl ::prost::Name for WaitForTaskResponse {
+    const NAME: &'static str = "WaitForTaskResponse";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.WaitForTaskResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.WaitForTaskResponse".into()
+    }
+}
+/// Request for TaskService.ListTasks.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListTasksRequest {
+    /// The fleet, "fleets/{fleet}", or "fleets/-" for all fleets.
+    #[prost(string, tag = "1")]
+    pub parent: ::prost::alloc::string::String,
+    /// Name of an agent or of a group, as in SubmitTaskRequest. Default: all agents.
+    #[prost(string, tag = "2")]
+    pub recipient: ::prost::alloc::string::String,
+    /// Lists only tasks in these states. Default: all states.
+    #[prost(enumeration = "task::State", repeated, tag = "3")]
+    pub states: ::prost::alloc::vec::Vec<i32>,
+    /// Lists only the task or the batch with this resource name. Default: all tasks.
+    #[prost(string, tag = "4")]
+    pub name: ::prost::alloc::string::String,
+    /// Most tasks in the response, at most 1,000. Default: 500.
+    #[prost(int32, tag = "5")]
+    pub page_size: i32,
+    /// `next_page_token` of the previous response; empty for the first page.
+    #[prost(string, tag = "6")]
+    pub page_token: ::prost::alloc::string::String,
+}
+impl ::prost::Name for ListTasksRequest {
+    const NAME: &'static str = "ListTasksRequest";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.ListTasksRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.ListTasksRequest".into()
+    }
+}
+/// Response of TaskService.ListTasks.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListTasksResponse {
+    /// The tasks, the newest first.
+    #[prost(message, repeated, tag = "1")]
+    pub tasks: ::prost::alloc::vec::Vec<Task>,
+    /// Token for the next page; empty after the last page.
+    #[prost(string, tag = "2")]
+    pub next_page_token: ::prost::alloc::string::String,
+}
+impl ::prost::Name for ListTasksResponse {
+    const NAME: &'static str = "ListTasksResponse";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.ListTasksResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.ListTasksResponse".into()
+    }
+}
+/// Request for TaskService.GetTaskLog.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GetTaskLogRequest {
+    /// Resource name of the task. Required.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// Number of bytes to skip. Default: 0.
+    #[prost(uint64, tag = "2")]
+    pub offset: u64,
+}
+impl ::prost::Name for GetTaskLogRequest {
+    const NAME: &'static str = "GetTaskLogRequest";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.GetTaskLogRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.GetTaskLogRequest".into()
+    }
+}
+/// Response of TaskService.GetTaskLog.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GetTaskLogResponse {
+    /// The next bytes, at most 512 KiB. Empty at the end of the log.
+    #[prost(bytes = "vec", tag = "1")]
+    pub data: ::prost::alloc::vec::Vec<u8>,
+    /// Name of the node that has answered. Each node has its own log, so begin at offset 0 again when
+    /// this name changes. Empty before the first attempt.
+    #[prost(string, tag = "2")]
+    pub node_display_name: ::prost::alloc::string::String,
+}
+impl ::prost::Name for GetTaskLogResponse {
+    const NAME: &'static str = "GetTaskLogResponse";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.GetTaskLogResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.GetTaskLogResponse".into()
+    }
+}
+/// Request for TaskService.CancelTask.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CancelTaskRequest {
+    /// Resource name of the task or the batch. Required. A task that has ended stays as it is.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// Idempotency key.
+    #[prost(string, tag = "2")]
+    pub request_id: ::prost::alloc::string::String,
+}
+impl ::prost::Name for CancelTaskRequest {
+    const NAME: &'static str = "CancelTaskRequest";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.CancelTaskRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.CancelTaskRequest".into()
+    }
+}
+/// Response of TaskService.CancelTask.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CancelTaskResponse {}
+impl ::prost::Name for CancelTaskResponse {
+    const NAME: &'static str = "CancelTaskResponse";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.CancelTaskResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.CancelTaskResponse".into()
+    }
+}
+/// Request for TaskService.RetryTask.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RetryTaskRequest {
+    /// Resource name of the task, or of a batch whose failed and cancelled tasks are meant. Required.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// Idempotency key.
+    #[prost(string, tag = "2")]
+    pub request_id: ::prost::alloc::string::String,
+}
+impl ::prost::Name for RetryTaskRequest {
+    const NAME: &'static str = "RetryTaskRequest";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.RetryTaskRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.RetryTaskRequest".into()
+    }
+}
+/// Response of TaskService.RetryTask.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RetryTaskResponse {}
+impl ::prost::Name for RetryTaskResponse {
+    const NAME: &'static str = "RetryTaskResponse";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.RetryTaskResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.RetryTaskResponse".into()
+    }
+}
+/// Selects tasks as ListTasksRequest does. A task must fit all fields.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TaskFilter {
+    /// The fleet, "fleets/{fleet}", or "fleets/-" for all fleets that the caller sees. Required.
+    #[prost(string, tag = "1")]
+    pub parent: ::prost::alloc::string::String,
+    /// Name of an agent or of a group. Default: all agents.
+    #[prost(string, tag = "2")]
+    pub recipient: ::prost::alloc::string::String,
+    /// Default for a cancel: waiting and running. For a retry: failed, and with `name` also cancelled.
+    #[prost(enumeration = "task::State", repeated, tag = "3")]
+    pub states: ::prost::alloc::vec::Vec<i32>,
+    /// Resource name of a task or a batch. Default: all tasks.
+    #[prost(string, tag = "4")]
+    pub name: ::prost::alloc::string::String,
+    /// If true, `name` stands for its chain: the named tasks, their direct and indirect predecessors
+    /// that have not succeeded, and all direct and indirect successors of these tasks.
+    #[prost(bool, tag = "5")]
+    pub chain: bool,
+}
+impl ::prost::Name for TaskFilter {
+    const NAME: &'static str = "TaskFilter";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.TaskFilter".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.TaskFilter".into()
+    }
+}
+/// The effect of a call on the tasks of a filter.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct TaskReport {
+    /// Number of tasks that this call has cancelled or retried.
+    #[prost(uint32, tag = "1")]
+    pub task_count: u32,
+    /// Number of tasks that fit the filter, and that the cluster could not change.
+    #[prost(uint32, tag = "2")]
+    pub refused_count: u32,
+    /// The first 10 of the refused tasks.
+    #[prost(message, repeated, tag = "3")]
+    pub refusals: ::prost::alloc::vec::Vec<TaskRefusal>,
+    /// Resource names of the cancelled tasks whose agents have not stopped yet.
+    #[prost(string, repeated, tag = "4")]
+    pub stopping_tasks: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// True if an earlier call had the same `request_id`. The counts lack the work of that call.
+    #[prost(bool, tag = "5")]
+    pub repeated: bool,
+}
+impl ::prost::Name for TaskReport {
+    const NAME: &'static str = "TaskReport";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.TaskReport".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.TaskReport".into()
+    }
+}
+/// The error that a call for a single task would have got.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TaskRefusal {
+    /// Resource name of the task.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// Stable reason, such as "TASK_TEXT_GONE".
+    #[prost(string, tag = "2")]
+    pub reason: ::prost::alloc::string::String,
+    /// The reason in words, with the way out.
+    #[prost(string, tag = "3")]
+    pub message: ::prost::alloc::string::String,
+}
+impl ::prost::Name for TaskRefusal {
+    const NAME: &'static str = "TaskRefusal";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.TaskRefusal".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.TaskRefusal".into()
+    }
+}
+/// Request for TaskService.CancelTasks.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CancelTasksRequest {
+    /// The tasks. Required.
+    #[prost(message, optional, tag = "1")]
+    pub filter: ::core::option::Option<TaskFilter>,
+    /// If true, the call counts the tasks that fit, and changes nothing.
+    #[prost(bool, tag = "2")]
+    pub validate_only: bool,
+    /// Idempotency key. A repeated call finishes the work of an interrupted call, and leaves out the
+    /// tasks that were submitted since the first call.
+    #[prost(string, tag = "3")]
+    pub request_id: ::prost::alloc::string::String,
+}
+impl ::prost::Name for CancelTasksRequest {
+    const NAME: &'static str = "CancelTasksRequest";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.CancelTasksRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.CancelTasksRequest".into()
+    }
+}
+/// Response of TaskService.CancelTasks.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct CancelTasksResponse {
+    /// The effect of the call.
+    #[prost(message, optional, tag = "1")]
+    pub report: ::core::option::Option<TaskReport>,
+}
+impl ::prost::Name for CancelTasksResponse {
+    const NAME: &'static str = "CancelTasksResponse";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.CancelTasksResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.CancelTasksResponse".into()
+    }
+}
+/// Request for TaskService.RetryTasks.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RetryTasksRequest {
+    /// The tasks. Required.
+    #[prost(message, optional, tag = "1")]
+    pub filter: ::core::option::Option<TaskFilter>,
+    /// If true, the call counts the tasks that fit, and changes nothing.
+    #[prost(bool, tag = "2")]
+    pub validate_only: bool,
+    /// Idempotency key. A repeated call finishes the work of an interrupted call, and leaves out the
+    /// tasks that have ended since the first call.
+    #[prost(string, tag = "3")]
+    pub request_id: ::prost::alloc::string::String,
+}
+impl ::prost::Name for RetryTasksRequest {
+    const NAME: &'static str = "RetryTasksRequest";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.RetryTasksRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.RetryTasksRequest".into()
+    }
+}
+/// Response of TaskService.RetryTasks.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RetryTasksResponse {
+    /// The effect of the call.
+    #[prost(message, optional, tag = "1")]
+    pub report: ::core::option::Option<TaskReport>,
+}
+impl ::prost::Name for RetryTasksResponse {
+    const NAME: &'static str = "RetryTasksResponse";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.RetryTasksResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.RetryTasksResponse".into()
+    }
+}
+/// Request for TaskService.ListRecipients.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListRecipientsRequest {
+    /// The fleet, "fleets/{fleet}", or "fleets/-" for all fleets.
+    #[prost(string, tag = "1")]
+    pub parent: ::prost::alloc::string::String,
+    /// Name of an agent or of a group, as in SubmitTaskRequest. Default: all agents.
+    #[prost(string, tag = "2")]
+    pub recipient: ::prost::alloc::string::String,
+    /// Most agents in the response, at most 1,000. Default: 500.
+    #[prost(int32, tag = "3")]
+    pub page_size: i32,
+    /// `next_page_token` of the previous response; empty for the first page.
+    #[prost(string, tag = "4")]
+    pub page_token: ::prost::alloc::string::String,
+}
+impl ::prost::Name for ListRecipientsRequest {
+    const NAME: &'static str = "ListRecipientsRequest";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.ListRecipientsRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.ListRecipientsRequest".into()
+    }
+}
+/// Response of TaskService.ListRecipients.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListRecipientsResponse {
+    /// The agents, sorted by name.
+    #[prost(message, repeated, tag = "1")]
+    pub recipients: ::prost::alloc::vec::Vec<Recipient>,
+    /// Token for the next page; empty after the last page.
+    #[prost(string, tag = "2")]
+    pub next_page_token: ::prost::alloc::string::String,
+}
+impl ::prost::Name for ListRecipientsResponse {
+    const NAME: &'static str = "ListRecipientsResponse";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.ListRecipientsResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.ListRecipientsResponse".into()
+    }
+}
+/// An agent that takes messages and tasks.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Recipient {
+    /// Resource name: "fleets/{fleet}/agents/{agent}".
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// The owner's words about the work that the agent does.
+    #[prost(string, tag = "2")]
+    pub description: ::prost::alloc::string::String,
+    /// True if the agent is ready now. A sleeping agent is ready.
+    #[prost(bool, tag = "3")]
+    pub ready: bool,
+    /// Number of its tasks that wait or run.
+    #[prost(uint32, tag = "4")]
+    pub open_tasks: u32,
+}
+impl ::prost::Name for Recipient {
+    const NAME: &'static str = "Recipient";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.Recipient".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.Recipient".into()
+    }
+}
+/// Numbers of the tasks of a fleet that the cluster remembers.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TaskCounts {
+    /// Tasks that wait.
+    #[prost(uint32, tag = "1")]
+    pub waiting: u32,
+    /// Tasks that run.
+    #[prost(uint32, tag = "2")]
+    pub running: u32,
+    /// Tasks that have succeeded.
+    #[prost(uint32, tag = "3")]
+    pub succeeded: u32,
+    /// Tasks that have failed.
+    #[prost(uint32, tag = "4")]
+    pub failed: u32,
+    /// Tasks that were cancelled.
+    #[prost(uint32, tag = "5")]
+    pub cancelled: u32,
+}
+impl ::prost::Name for TaskCounts {
+    const NAME: &'static str = "TaskCounts";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.TaskCounts".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.TaskCounts".into()
+    }
+}
+/// A file that goes into a task or comes out of a task.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TaskFile {
+    /// Relative path of at most 255 bytes, without ".", "..", backslashes and control characters.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// Size of the file.
+    #[prost(uint64, tag = "2")]
+    pub size_bytes: u64,
+    /// SHA-256 of the file, in lower-case hexadecimal.
+    #[prost(string, tag = "3")]
+    pub sha256: ::prost::alloc::string::String,
+}
+impl ::prost::Name for TaskFile {
+    const NAME: &'static str = "TaskFile";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.TaskFile".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.TaskFile".into()
+    }
+}
+/// Request for TaskService.UploadTaskFiles.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct UploadTaskFilesRequest {
+    /// Resource name of the fleet: "fleets/{fleet}". Required.
+    #[prost(string, tag = "1")]
+    pub parent: ::prost::alloc::string::String,
+    /// A random text of 1 to 64 bytes. Required. An upload expires 10 minutes after its last call.
+    #[prost(string, tag = "2")]
+    pub upload_id: ::prost::alloc::string::String,
+    /// Number of bytes in the earlier calls.
+    #[prost(uint64, tag = "3")]
+    pub offset: u64,
+    /// The next bytes, at most 2 MiB. The files follow each other without a separator.
+    #[prost(bytes = "vec", tag = "4")]
+    pub data: ::prost::alloc::vec::Vec<u8>,
+}
+impl ::prost::Name for UploadTaskFilesRequest {
+    const NAME: &'static str = "UploadTaskFilesRequest";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.UploadTaskFilesRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.UploadTaskFilesRequest".into()
+    }
+}
+/// Response of TaskService.UploadTaskFiles.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct UploadTaskFilesResponse {}
+impl ::prost::Name for UploadTaskFilesResponse {
+    const NAME: &'static str = "UploadTaskFilesResponse";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.UploadTaskFilesResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.UploadTaskFilesResponse".into()
+    }
+}
+/// Request for TaskService.GetTaskResult.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GetTaskResultRequest {
+    /// Resource name of a task that has succeeded. Required.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// Name of a file of the result. Default: the reply.
+    #[prost(string, tag = "2")]
+    pub file: ::prost::alloc::string::String,
+    /// Number of bytes to skip. Default: 0.
+    #[prost(uint64, tag = "3")]
+    pub offset: u64,
+}
+impl ::prost::Name for GetTaskResultRequest {
+    const NAME: &'static str = "GetTaskResultRequest";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.GetTaskResultRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.GetTaskResultRequest".into()
+    }
+}
+/// Response of TaskService.GetTaskResult.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GetTaskResultResponse {
+    /// The next bytes, at most 512 KiB. Empty at the end.
+    #[prost(bytes = "vec", tag = "1")]
+    pub data: ::prost::alloc::vec::Vec<u8>,
+    /// Size of the whole reply or file.
+    #[prost(uint64, tag = "2")]
+    pub size_bytes: u64,
+}
+impl ::prost::Name for GetTaskResultResponse {
+    const NAME: &'static str = "GetTaskResultResponse";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.GetTaskResultResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.GetTaskResultResponse".into()
+    }
+}
+/// Request for TaskService.ListTaskFiles.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListTaskFilesRequest {
+    /// Resource name of a task that has succeeded. Required.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+}
+impl ::prost::Name for ListTaskFilesRequest {
+    const NAME: &'static str = "ListTaskFilesRequest";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.ListTaskFilesRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.ListTaskFilesRequest".into()
+    }
+}
+/// Response of TaskService.ListTaskFiles.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListTaskFilesResponse {
+    /// All files, sorted by name.
+    #[prost(message, repeated, tag = "1")]
+    pub files: ::prost::alloc::vec::Vec<TaskFile>,
+}
+impl ::prost::Name for ListTaskFilesResponse {
+    const NAME: &'static str = "ListTaskFilesResponse";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.ListTaskFilesResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.ListTaskFilesResponse".into()
+    }
+}
+/// Generated client implementations.
+pub mod task_service_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// Stores messages for agents, and delivers each message until it has an answer.
+    ///
+    /// A task is delivered at least once, and never has two attempts at a time. It succeeds only after
+    /// another node has a copy of the files that the agent wrote, unless `Task.copied` says otherwise.
+    ///
+    /// The role caller sees only the tasks that it has submitted. Viewers and operators see all tasks
+    /// without their texts.
+    #[derive(Debug, Clone)]
+    pub struct TaskServiceClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl TaskServiceClient<tonic::transport::Channel> {
+        /// Attempt to create a new client by connecting to a given endpoint.
+        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
+        where
+            D: TryInto<tonic::transport::Endpoint>,
+            D::Error: Into<StdError>,
+        {
+            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
+            Ok(Self::new(conn))
+        }
+    }
+    impl<T> TaskServiceClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> TaskServiceClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            TaskServiceClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// Stores a task for one agent, or a batch with a task for each agent of a group.
+        pub async fn submit_task(
+            &mut self,
+            request: impl tonic::IntoRequest<super::SubmitTaskRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::SubmitTaskResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.v1.TaskService/SubmitTask",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("fleet.v1.TaskService", "SubmitTask"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Returns a task with its prompt and its result.
+        pub async fn get_task(
+            &mut self,
+            request: impl tonic::IntoRequest<super::GetTaskRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::GetTaskResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.v1.TaskService/GetTask",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("fleet.v1.TaskService", "GetTask"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Returns a task with its result when the task has ended, or when the time is over.
+        pub async fn wait_for_task(
+            &mut self,
+            request: impl tonic::IntoRequest<super::WaitForTaskRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::WaitForTaskResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.v1.TaskService/WaitForTask",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("fleet.v1.TaskService", "WaitForTask"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Lists tasks without their texts, the newest first.
+        pub async fn list_tasks(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListTasksRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListTasksResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.v1.TaskService/ListTasks",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("fleet.v1.TaskService", "ListTasks"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Returns the output of a task's attempts on the node of its latest attempt.
+        pub async fn get_task_log(
+            &mut self,
+            request: impl tonic::IntoRequest<super::GetTaskLogRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::GetTaskLogResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.v1.TaskService/GetTaskLog",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("fleet.v1.TaskService", "GetTaskLog"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Takes the next bytes of the files for a submission. The call is safe to repeat.
+        pub async fn upload_task_files(
+            &mut self,
+            request: impl tonic::IntoRequest<super::UploadTaskFilesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::UploadTaskFilesResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.v1.TaskService/UploadTaskFiles",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("fleet.v1.TaskService", "UploadTaskFiles"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Returns the next bytes of the whole reply or of a result's file, verified by their digest.
+        pub async fn get_task_result(
+            &mut self,
+            request: impl tonic::IntoRequest<super::GetTaskResultRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::GetTaskResultResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.v1.TaskService/GetTaskResult",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("fleet.v1.TaskService", "GetTaskResult"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Lists the files of a task's result.
+        pub async fn list_task_files(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListTaskFilesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListTaskFilesResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.v1.TaskService/ListTaskFiles",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("fleet.v1.TaskService", "ListTaskFiles"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Cancels a task or a batch, and the tasks that they have delegated.
+        ///
+        /// A running task stays in STATE_RUNNING until its agent has stopped working on it.
+        pub async fn cancel_task(
+            &mut self,
+            request: impl tonic::IntoRequest<super::CancelTaskRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::CancelTaskResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.v1.TaskService/CancelTask",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("fleet.v1.TaskService", "CancelTask"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Lets a failed or cancelled task wait again, with all its attempts and a new deadline.
+        pub async fn retry_task(
+            &mut self,
+            request: impl tonic::IntoRequest<super::RetryTaskRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RetryTaskResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.v1.TaskService/RetryTask",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("fleet.v1.TaskService", "RetryTask"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Cancels each task that fits a filter, as CancelTask does. The call works in steps.
+        pub async fn cancel_tasks(
+            &mut self,
+            request: impl tonic::IntoRequest<super::CancelTasksRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::CancelTasksResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.v1.TaskService/CancelTasks",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("fleet.v1.TaskService", "CancelTasks"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Retries each task that fits a filter, as RetryTask does. The call works in steps.
+        pub async fn retry_tasks(
+            &mut self,
+            request: impl tonic::IntoRequest<super::RetryTasksRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RetryTasksResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.v1.TaskService/RetryTasks",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("fleet.v1.TaskService", "RetryTasks"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Lists the agents that take messages and tasks. Wakes no agent.
+        pub async fn list_recipients(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListRecipientsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListRecipientsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.v1.TaskService/ListRecipients",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("fleet.v1.TaskService", "ListRecipients"));
+            self.inner.unary(req, path, codec).await
+        }
+    }
+}
+/// Generated server implementations.
+pub mod task_service_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with TaskServiceServer.
+    #[async_trait]
+    pub trait TaskService: std::marker::Send + std::marker::Sync + 'static {
+        /// Stores a task for one agent, or a batch with a task for each agent of a group.
+        async fn submit_task(
+            &self,
+            request: tonic::Request<super::SubmitTaskRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::SubmitTaskResponse>,
+            tonic::Status,
+        >;
+        /// Returns a task with its prompt and its result.
+        async fn get_task(
+            &self,
+            request: tonic::Request<super::GetTaskRequest>,
+        ) -> std::result::Result<tonic::Response<super::GetTaskResponse>, tonic::Status>;
+        /// Returns a task with its result when the task has ended, or when the time is over.
+        async fn wait_for_task(
+            &self,
+            request: tonic::Request<super::WaitForTaskRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::WaitForTaskResponse>,
+            tonic::Status,
+        >;
+        /// Lists tasks without their texts, the newest first.
+        async fn list_tasks(
+            &self,
+            request: tonic::Request<super::ListTasksRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListTasksResponse>,
+            tonic::Status,
+        >;
+        /// Returns the output of a task's attempts on the node of its latest attempt.
+        async fn get_task_log(
+            &self,
+            request: tonic::Request<super::GetTaskLogRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::GetTaskLogResponse>,
+            tonic::Status,
+        >;
+        /// Takes the next bytes of the files for a submission. The call is safe to repeat.
+        async fn upload_task_files(
+            &self,
+            request: tonic::Request<super::UploadTaskFilesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::UploadTaskFilesResponse>,
+            tonic::Status,
+        >;
+        /// Returns the next bytes of the whole reply or of a result's file, verified by their digest.
+        async fn get_task_result(
+            &self,
+            request: tonic::Request<super::GetTaskResultRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::GetTaskResultResponse>,
+            tonic::Status,
+        >;
+        /// Lists the files of a task's result.
+        async fn list_task_files(
+            &self,
+            request: tonic::Request<super::ListTaskFilesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListTaskFilesResponse>,
+            tonic::Status,
+        >;
+        /// Cancels a task or a batch, and the tasks that they have delegated.
+        ///
+        /// A running task stays in STATE_RUNNING until its agent has stopped working on it.
+        async fn cancel_task(
+            &self,
+            request: tonic::Request<super::CancelTaskRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::CancelTaskResponse>,
+            tonic::Status,
+        >;
+        /// Lets a failed or cancelled task wait again, with all its attempts and a new deadline.
+        async fn retry_task(
+            &self,
+            request: tonic::Request<super::RetryTaskRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RetryTaskResponse>,
+            tonic::Status,
+        >;
+        /// Cancels each task that fits a filter, as CancelTask does. The call works in steps.
+        async fn cancel_tasks(
+            &self,
+            request: tonic::Request<super::CancelTasksRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::CancelTasksResponse>,
+            tonic::Status,
+        >;
+        /// Retries each task that fits a filter, as RetryTask does. The call works in steps.
+        async fn retry_tasks(
+            &self,
+            request: tonic::Request<super::RetryTasksRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RetryTasksResponse>,
+            tonic::Status,
+        >;
+        /// Lists the agents that take messages and tasks. Wakes no agent.
+        async fn list_recipients(
+            &self,
+            request: tonic::Request<super::ListRecipientsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListRecipientsResponse>,
+            tonic::Status,
+        >;
+    }
+    /// Stores messages for agents, and delivers each message until it has an answer.
+    ///
+    /// A task is delivered at least once, and never has two attempts at a time. It succeeds only after
+    /// another node has a copy of the files that the agent wrote, unless `Task.copied` says otherwise.
+    ///
+    /// The role caller sees only the tasks that it has submitted. Viewers and operators see all tasks
+    /// without their texts.
+    #[derive(Debug)]
+    pub struct TaskServiceServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> TaskServiceServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>> for TaskServiceServer<T>
+    where
+        T: TaskService,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/fleet.v1.TaskService/SubmitTask" => {
+                    #[allow(non_camel_case_types)]
+                    struct SubmitTaskSvc<T: TaskService>(pub Arc<T>);
+                    impl<
+                        T: TaskService,
+                    > tonic::server::UnaryService<super::SubmitTaskRequest>
+                    for SubmitTaskSvc<T> {
+                        type Response = super::SubmitTaskResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::SubmitTaskRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as TaskService>::submit_task(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = SubmitTaskSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.v1.TaskService/GetTask" => {
+                    #[allow(non_camel_case_types)]
+                    struct GetTaskSvc<T: TaskService>(pub Arc<T>);
+                    impl<
+                        T: TaskService,
+                    > tonic::server::UnaryService<super::GetTaskRequest>
+                    for GetTaskSvc<T> {
+                        type Response = super::GetTaskResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::GetTaskRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as TaskService>::get_task(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = GetTaskSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.v1.TaskService/WaitForTask" => {
+                    #[allow(non_camel_case_types)]
+                    struct WaitForTaskSvc<T: TaskService>(pub Arc<T>);
+                    impl<
+                        T: TaskService,
+                    > tonic::server::UnaryService<super::WaitForTaskRequest>
+                    for WaitForTaskSvc<T> {
+                        type Response = super::WaitForTaskResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::WaitForTaskRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as TaskService>::wait_for_task(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = WaitForTaskSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.v1.TaskService/ListTasks" => {
+                    #[allow(non_camel_case_types)]
+                    struct ListTasksSvc<T: TaskService>(pub Arc<T>);
+                    impl<
+                        T: TaskService,
+                    > tonic::server::UnaryService<super::ListTasksRequest>
+                    for ListTasksSvc<T> {
+                        type Response = super::ListTasksResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ListTasksRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as TaskService>::list_tasks(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ListTasksSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.v1.TaskService/GetTaskLog" => {
+                    #[allow(non_camel_case_types)]
+                    struct GetTaskLogSvc<T: TaskService>(pub Arc<T>);
+                    impl<
+                        T: TaskService,
+                    > tonic::server::UnaryService<super::GetTaskLogRequest>
+                    for GetTaskLogSvc<T> {
+                        type Response = super::GetTaskLogResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::GetTaskLogRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as TaskService>::get_task_log(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = GetTaskLogSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.v1.TaskService/UploadTaskFiles" => {
+                    #[allow(non_camel_case_types)]
+                    struct UploadTaskFilesSvc<T: TaskService>(pub Arc<T>);
+                    impl<
+                        T: TaskService,
+                    > tonic::server::UnaryService<super::UploadTaskFilesRequest>
+                    for UploadTaskFilesSvc<T> {
+                        type Response = super::UploadTaskFilesResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::UploadTaskFilesRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as TaskService>::upload_task_files(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = UploadTaskFilesSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.v1.TaskService/GetTaskResult" => {
+                    #[allow(non_camel_case_types)]
+                    struct GetTaskResultSvc<T: TaskService>(pub Arc<T>);
+                    impl<
+                        T: TaskService,
+                    > tonic::server::UnaryService<super::GetTaskResultRequest>
+                    for GetTaskResultSvc<T> {
+                        type Response = super::GetTaskResultResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::GetTaskResultRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as TaskService>::get_task_result(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = GetTaskResultSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.v1.TaskService/ListTaskFiles" => {
+                    #[allow(non_camel_case_types)]
+                    struct ListTaskFilesSvc<T: TaskService>(pub Arc<T>);
+                    impl<
+                        T: TaskService,
+                    > tonic::server::UnaryService<super::ListTaskFilesRequest>
+                    for ListTaskFilesSvc<T> {
+                        type Response = super::ListTaskFilesResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ListTaskFilesRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as TaskService>::list_task_files(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ListTaskFilesSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.v1.TaskService/CancelTask" => {
+                    #[allow(non_camel_case_types)]
+                    struct CancelTaskSvc<T: TaskService>(pub Arc<T>);
+                    impl<
+                        T: TaskService,
+                    > tonic::server::UnaryService<super::CancelTaskRequest>
+                    for CancelTaskSvc<T> {
+                        type Response = super::CancelTaskResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::CancelTaskRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as TaskService>::cancel_task(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = CancelTaskSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.v1.TaskService/RetryTask" => {
+                    #[allow(non_camel_case_types)]
+                    struct RetryTaskSvc<T: TaskService>(pub Arc<T>);
+                    impl<
+                        T: TaskService,
+                    > tonic::server::UnaryService<super::RetryTaskRequest>
+                    for RetryTaskSvc<T> {
+                        type Response = super::RetryTaskResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::RetryTaskRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as TaskService>::retry_task(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = RetryTaskSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.v1.TaskService/CancelTasks" => {
+                    #[allow(non_camel_case_types)]
+                    struct CancelTasksSvc<T: TaskService>(pub Arc<T>);
+                    impl<
+                        T: TaskService,
+                    > tonic::server::UnaryService<super::CancelTasksRequest>
+                    for CancelTasksSvc<T> {
+                        type Response = super::CancelTasksResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::CancelTasksRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as TaskService>::cancel_tasks(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = CancelTasksSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.v1.TaskService/RetryTasks" => {
+                    #[allow(non_camel_case_types)]
+                    struct RetryTasksSvc<T: TaskService>(pub Arc<T>);
+                    impl<
+                        T: TaskService,
+                    > tonic::server::UnaryService<super::RetryTasksRequest>
+                    for RetryTasksSvc<T> {
+                        type Response = super::RetryTasksResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::RetryTasksRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as TaskService>::retry_tasks(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = RetryTasksSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.v1.TaskService/ListRecipients" => {
+                    #[allow(non_camel_case_types)]
+                    struct ListRecipientsSvc<T: TaskService>(pub Arc<T>);
+                    impl<
+                        T: TaskService,
+                    > tonic::server::UnaryService<super::ListRecipientsRequest>
+                    for ListRecipientsSvc<T> {
+                        type Response = super::ListRecipientsResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ListRecipientsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as TaskService>::list_recipients(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ListRecipientsSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
+            }
+        }
+    }
+    impl<T> Clone for TaskServiceServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "fleet.v1.TaskService";
+    impl<T> tonic::server::NamedService for TaskServiceServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
+    }
+}
 /// Part of a request for AccessService.OpenConnection.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct OpenConnectionRequest {
@@ -11565,12 +13799,12 @@ impl ::prost::Name for ExecResponse {
     }
 }
 /// Request for AccessService.SendMessage.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct SendMessageRequest {
     /// Resource name of the agent: "fleets/{fleet}/agents/{agent}". Required.
     #[prost(string, tag = "1")]
     pub name: ::prost::alloc::string::String,
-    /// The message: at most 256 KiB. Required.
+    /// The message: at most 1 MiB. Required without `attachments`, and empty with them.
     #[prost(string, tag = "2")]
     pub text: ::prost::alloc::string::String,
     /// Name of the conversation: at most 128 letters, digits, "-", "\_", ":" and ".".
@@ -11592,6 +13826,18 @@ pub struct SendMessageRequest {
     /// true for the role caller. Default: false.
     #[prost(bool, tag = "6")]
     pub no_commands: bool,
+    /// Images and documents: at most 16, with 10 MiB together.
+    #[prost(message, repeated, tag = "60")]
+    pub attachments: ::prost::alloc::vec::Vec<Attachment>,
+    /// The text that goes with `attachments`: at most 1 MiB.
+    ///
+    /// A node of an earlier release knows neither field, and so refuses with the reason MESSAGE_EMPTY
+    /// instead of dropping the files.
+    #[prost(string, tag = "61")]
+    pub caption: ::prost::alloc::string::String,
+    /// If true, a long or binary reply of a command-line agent arrives in `data`. Default: false.
+    #[prost(bool, tag = "62")]
+    pub accepts_data: bool,
 }
 impl ::prost::Name for SendMessageRequest {
     const NAME: &'static str = "SendMessageRequest";
@@ -11603,9 +13849,39 @@ impl ::prost::Name for SendMessageRequest {
         "/fleet.v1.SendMessageRequest".into()
     }
 }
+/// A file of a message.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Attachment {
+    /// Name of the file, without a folder. The node chooses a name if this field is empty.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// The content. The node recognises images in the formats PNG, JPEG, GIF and WebP.
+    #[prost(bytes = "vec", tag = "2")]
+    pub data: ::prost::alloc::vec::Vec<u8>,
+}
+impl ::prost::Name for Attachment {
+    const NAME: &'static str = "Attachment";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.Attachment".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.Attachment".into()
+    }
+}
 /// Part of a response of AccessService.SendMessage.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SendMessageResponse {
+    /// With `reply`: the tokens and the cost of the turn. Absent if the node does not know them.
+    #[prost(message, optional, tag = "60")]
+    pub usage: ::core::option::Option<TokenCounts>,
+    /// With `reply`: true if the text differs from the bytes that the agent wrote.
+    #[prost(bool, tag = "61")]
+    pub is_inexact: bool,
+    /// Next piece of the exact reply, in a message without `part`; only with `accepts_data`. The pieces
+    /// replace the text of `reply`, and are complete when `reply` arrives.
+    #[prost(bytes = "vec", tag = "62")]
+    pub data: ::prost::alloc::vec::Vec<u8>,
     /// The last message is `reply`.
     #[prost(oneof = "send_message_response::Part", tags = "1, 2")]
     pub part: ::core::option::Option<send_message_response::Part>,
@@ -14990,6 +17266,18 @@ pub struct Schedule {
     /// True if the caller's role may not read `text`, which is empty then. Output only.
     #[prost(bool, tag = "15")]
     pub text_hidden: bool,
+    /// Most attempts of each task that may fail, at most 20. With 1, no task runs twice. Default: 3.
+    #[prost(uint32, tag = "75")]
+    pub attempts_max: u32,
+    /// Longest time for one attempt, from a second to 7 days. Default: 1 hour.
+    ///
+    /// A task's deadline is twice the time of all its attempts, at least 24 hours and at most 7 days.
+    #[prost(message, optional, tag = "76")]
+    pub attempt_timeout: ::core::option::Option<::prost_types::Duration>,
+    /// Ways in which `cron` differs from crontab, or from its apparent meaning. Output only, and only
+    /// in ListSchedules.
+    #[prost(string, repeated, tag = "77")]
+    pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 impl ::prost::Name for Schedule {
     const NAME: &'static str = "Schedule";
@@ -15039,6 +17327,13 @@ pub struct SetScheduleResponse {
     /// True if the schedule is new, or differs from the existing schedule.
     #[prost(bool, tag = "3")]
     pub changed: bool,
+    /// Ways in which the cron line differs from crontab, or from its apparent meaning.
+    #[prost(string, repeated, tag = "75")]
+    pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Most attempts of each task that may fail. 0 from a server of release 0.3.0, which ignores
+    /// `attempts_max` and `attempt_timeout`.
+    #[prost(uint32, tag = "76")]
+    pub attempts_max: u32,
 }
 impl ::prost::Name for SetScheduleResponse {
     const NAME: &'static str = "SetScheduleResponse";
@@ -15823,1500 +18118,6 @@ pub mod schedule_service_server {
         const NAME: &'static str = SERVICE_NAME;
     }
 }
-/// A stored message for an agent. The server sets all fields.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct Task {
-    /// Resource name: "fleets/{fleet}/tasks/{task}".
-    #[prost(string, tag = "1")]
-    pub name: ::prost::alloc::string::String,
-    /// Resource name of the agent that does the task.
-    #[prost(string, tag = "2")]
-    pub agent: ::prost::alloc::string::String,
-    /// State of the task.
-    #[prost(enumeration = "task::State", tag = "3")]
-    pub state: i32,
-    /// Reason why the task has not succeeded, or why its latest attempt has not.
-    #[prost(enumeration = "task::Reason", tag = "4")]
-    pub reason: i32,
-    /// The reason, or the thing that the task waits for, in words. Empty if there is neither.
-    #[prost(string, tag = "5")]
-    pub state_message: ::prost::alloc::string::String,
-    /// Name of a grant, "root@NODE", "certificate", "agent:FLEET/AGENT" or "schedule:NAME".
-    #[prost(string, tag = "6")]
-    pub submitter: ::prost::alloc::string::String,
-    /// The prompt. Only GetTask sets this field.
-    #[prost(string, tag = "7")]
-    pub text: ::prost::alloc::string::String,
-    /// The agent's reply, or its words about a failed attempt: at most 64 KiB. Lists lack this field.
-    #[prost(string, tag = "8")]
-    pub result: ::prost::alloc::string::String,
-    /// True if the reply was longer than `result`. GetTaskLog has the whole reply.
-    #[prost(bool, tag = "9")]
-    pub result_cut: bool,
-    /// True if the task has succeeded and another node has the agent's files from that moment.
-    #[prost(bool, tag = "10")]
-    pub copied: bool,
-    /// Number of attempts that have begun.
-    #[prost(uint32, tag = "11")]
-    pub attempts: u32,
-    /// Most attempts that may fail. An attempt that a move or a change interrupts does not count.
-    #[prost(uint32, tag = "12")]
-    pub attempts_max: u32,
-    /// Name that the operator gave the node of the latest attempt.
-    #[prost(string, tag = "13")]
-    pub node_display_name: ::prost::alloc::string::String,
-    /// Resource name of the task's batch; empty for a single task.
-    #[prost(string, tag = "14")]
-    pub batch: ::prost::alloc::string::String,
-    /// Resource name of the task whose agent has delegated this task; empty for none.
-    #[prost(string, tag = "15")]
-    pub parent_task: ::prost::alloc::string::String,
-    /// Resource names of the tasks that must end first. Lists lack this field.
-    #[prost(string, repeated, tag = "16")]
-    pub after: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// Name of the conversation; empty if the task has a conversation of its own.
-    #[prost(string, tag = "17")]
-    pub session: ::prost::alloc::string::String,
-    /// Time of the submission.
-    #[prost(message, optional, tag = "18")]
-    pub create_time: ::core::option::Option<::prost_types::Timestamp>,
-    /// Time at which the latest attempt began.
-    #[prost(message, optional, tag = "19")]
-    pub start_time: ::core::option::Option<::prost_types::Timestamp>,
-    /// Time at which the task ended. Absent while the task waits or runs.
-    #[prost(message, optional, tag = "20")]
-    pub end_time: ::core::option::Option<::prost_types::Timestamp>,
-    /// Time at which the task fails unless it has ended.
-    #[prost(message, optional, tag = "21")]
-    pub deadline_time: ::core::option::Option<::prost_types::Timestamp>,
-    /// True if the caller's role may not read `text` and `result`, which are empty then.
-    #[prost(bool, tag = "22")]
-    pub texts_hidden: bool,
-    /// True if the task has succeeded and the cluster no longer has its result.
-    ///
-    /// The cluster keeps texts for 24 hours after the end, or less when newer tasks need the room.
-    #[prost(bool, tag = "23")]
-    pub result_gone: bool,
-}
-/// Nested message and enum types in `Task`.
-pub mod task {
-    /// State of a task.
-    #[derive(
-        Clone,
-        Copy,
-        Debug,
-        PartialEq,
-        Eq,
-        Hash,
-        PartialOrd,
-        Ord,
-        ::prost::Enumeration
-    )]
-    #[repr(i32)]
-    pub enum State {
-        /// Not set.
-        Unspecified = 0,
-        /// The task waits for its agent, its turn or other tasks.
-        Waiting = 1,
-        /// An attempt is under way.
-        Running = 2,
-        /// The agent has replied.
-        Succeeded = 3,
-        /// The task has ended without a reply.
-        Failed = 4,
-        /// Somebody or something has cancelled the task.
-        Cancelled = 5,
-    }
-    impl State {
-        /// String value of the enum field names used in the ProtoBuf definition.
-        ///
-        /// The values are not transformed in any way and thus are considered stable
-        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
-        pub fn as_str_name(&self) -> &'static str {
-            match self {
-                Self::Unspecified => "STATE_UNSPECIFIED",
-                Self::Waiting => "STATE_WAITING",
-                Self::Running => "STATE_RUNNING",
-                Self::Succeeded => "STATE_SUCCEEDED",
-                Self::Failed => "STATE_FAILED",
-                Self::Cancelled => "STATE_CANCELLED",
-            }
-        }
-        /// Creates an enum from field names used in the ProtoBuf definition.
-        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
-            match value {
-                "STATE_UNSPECIFIED" => Some(Self::Unspecified),
-                "STATE_WAITING" => Some(Self::Waiting),
-                "STATE_RUNNING" => Some(Self::Running),
-                "STATE_SUCCEEDED" => Some(Self::Succeeded),
-                "STATE_FAILED" => Some(Self::Failed),
-                "STATE_CANCELLED" => Some(Self::Cancelled),
-                _ => None,
-            }
-        }
-    }
-    /// Reason why a task or an attempt has no reply.
-    #[derive(
-        Clone,
-        Copy,
-        Debug,
-        PartialEq,
-        Eq,
-        Hash,
-        PartialOrd,
-        Ord,
-        ::prost::Enumeration
-    )]
-    #[repr(i32)]
-    pub enum Reason {
-        /// There is no such reason.
-        Unspecified = 0,
-        /// The agent reported an error, which `result` has.
-        AgentFailed = 1,
-        /// The agent's process ended during the attempt.
-        AgentEnded = 2,
-        /// The agent's node was lost during the attempt.
-        NodeLost = 3,
-        /// The attempt took longer than its limit.
-        TimedOut = 4,
-        /// A move, a stop or a restart of the agent ended the attempt.
-        Interrupted = 5,
-        /// The deadline of the task has passed.
-        DeadlinePassed = 6,
-        /// A task in `after` has not succeeded.
-        PredecessorFailed = 7,
-        /// A caller has cancelled the task.
-        Cancelled = 8,
-        /// The task that delegated this task has failed or was cancelled.
-        ParentFailed = 9,
-        /// The agent was deleted.
-        AgentDeleted = 10,
-        /// The cluster was recovered, so nobody knows whether the task had run.
-        Recovered = 11,
-    }
-    impl Reason {
-        /// String value of the enum field names used in the ProtoBuf definition.
-        ///
-        /// The values are not transformed in any way and thus are considered stable
-        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
-        pub fn as_str_name(&self) -> &'static str {
-            match self {
-                Self::Unspecified => "REASON_UNSPECIFIED",
-                Self::AgentFailed => "REASON_AGENT_FAILED",
-                Self::AgentEnded => "REASON_AGENT_ENDED",
-                Self::NodeLost => "REASON_NODE_LOST",
-                Self::TimedOut => "REASON_TIMED_OUT",
-                Self::Interrupted => "REASON_INTERRUPTED",
-                Self::DeadlinePassed => "REASON_DEADLINE_PASSED",
-                Self::PredecessorFailed => "REASON_PREDECESSOR_FAILED",
-                Self::Cancelled => "REASON_CANCELLED",
-                Self::ParentFailed => "REASON_PARENT_FAILED",
-                Self::AgentDeleted => "REASON_AGENT_DELETED",
-                Self::Recovered => "REASON_RECOVERED",
-            }
-        }
-        /// Creates an enum from field names used in the ProtoBuf definition.
-        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
-            match value {
-                "REASON_UNSPECIFIED" => Some(Self::Unspecified),
-                "REASON_AGENT_FAILED" => Some(Self::AgentFailed),
-                "REASON_AGENT_ENDED" => Some(Self::AgentEnded),
-                "REASON_NODE_LOST" => Some(Self::NodeLost),
-                "REASON_TIMED_OUT" => Some(Self::TimedOut),
-                "REASON_INTERRUPTED" => Some(Self::Interrupted),
-                "REASON_DEADLINE_PASSED" => Some(Self::DeadlinePassed),
-                "REASON_PREDECESSOR_FAILED" => Some(Self::PredecessorFailed),
-                "REASON_CANCELLED" => Some(Self::Cancelled),
-                "REASON_PARENT_FAILED" => Some(Self::ParentFailed),
-                "REASON_AGENT_DELETED" => Some(Self::AgentDeleted),
-                "REASON_RECOVERED" => Some(Self::Recovered),
-                _ => None,
-            }
-        }
-    }
-}
-impl ::prost::Name for Task {
-    const NAME: &'static str = "Task";
-    const PACKAGE: &'static str = "fleet.v1";
-    fn full_name() -> ::prost::alloc::string::String {
-        "fleet.v1.Task".into()
-    }
-    fn type_url() -> ::prost::alloc::string::String {
-        "/fleet.v1.Task".into()
-    }
-}
-/// Request for TaskService.SubmitTask.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct SubmitTaskRequest {
-    /// Resource name of the fleet: "fleets/{fleet}". Required.
-    #[prost(string, tag = "1")]
-    pub parent: ::prost::alloc::string::String,
-    /// Name of an agent in that fleet, or a group: a name with one "*", such as "web-*". Required.
-    ///
-    /// A task for a group goes to the member with the fewest open tasks.
-    #[prost(string, tag = "2")]
-    pub recipient: ::prost::alloc::string::String,
-    /// The prompt: at most 64 KiB. Required.
-    #[prost(string, tag = "3")]
-    pub text: ::prost::alloc::string::String,
-    /// Idempotency key: 1 to 64 visible ASCII characters, or empty.
-    ///
-    /// The same key in the same fleet returns the same task for as long as the cluster has its record,
-    /// which is 7 days after its end. Each holder of the role caller has keys of its own.
-    #[prost(string, tag = "4")]
-    pub request_id: ::prost::alloc::string::String,
-    /// Name of the conversation to continue: at most 64 letters, digits, "-", "\_", ":" and ".".
-    /// Default: a conversation of the task's own.
-    #[prost(string, tag = "5")]
-    pub session: ::prost::alloc::string::String,
-    /// Resource names of tasks or batches that must succeed first. Their results follow the prompt.
-    #[prost(string, repeated, tag = "6")]
-    pub after: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// If true, the task runs when the tasks in `after` have ended in any way.
-    #[prost(bool, tag = "7")]
-    pub even_if_failed: bool,
-    /// If true, each member of the group gets a task. A group may have 1,000 members.
-    #[prost(bool, tag = "8")]
-    pub each: bool,
-    /// Most tasks of the batch that run at the same time. Default: 10.
-    #[prost(uint32, tag = "9")]
-    pub at_once: u32,
-    /// Most attempts that may fail, up to 20. With 1, the task never runs twice. Default: 3.
-    #[prost(uint32, tag = "10")]
-    pub attempts_max: u32,
-    /// Longest time for one attempt, from a second to 7 days. Default: 1 hour.
-    #[prost(message, optional, tag = "11")]
-    pub attempt_timeout: ::core::option::Option<::prost_types::Duration>,
-    /// Time from now until the deadline, from a second to 7 days. Default: 24 hours.
-    #[prost(message, optional, tag = "12")]
-    pub ttl: ::core::option::Option<::prost_types::Duration>,
-}
-impl ::prost::Name for SubmitTaskRequest {
-    const NAME: &'static str = "SubmitTaskRequest";
-    const PACKAGE: &'static str = "fleet.v1";
-    fn full_name() -> ::prost::alloc::string::String {
-        "fleet.v1.SubmitTaskRequest".into()
-    }
-    fn type_url() -> ::prost::alloc::string::String {
-        "/fleet.v1.SubmitTaskRequest".into()
-    }
-}
-/// Response of TaskService.SubmitTask.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct SubmitTaskResponse {
-    /// Resource name of the task, or of the batch.
-    #[prost(string, tag = "1")]
-    pub name: ::prost::alloc::string::String,
-    /// Number of tasks with that name: 1, or the size of the batch.
-    #[prost(uint32, tag = "2")]
-    pub task_count: u32,
-    /// True if an earlier call with the same `request_id` has stored the task.
-    #[prost(bool, tag = "3")]
-    pub repeated: bool,
-}
-impl ::prost::Name for SubmitTaskResponse {
-    const NAME: &'static str = "SubmitTaskResponse";
-    const PACKAGE: &'static str = "fleet.v1";
-    fn full_name() -> ::prost::alloc::string::String {
-        "fleet.v1.SubmitTaskResponse".into()
-    }
-    fn type_url() -> ::prost::alloc::string::String {
-        "/fleet.v1.SubmitTaskResponse".into()
-    }
-}
-/// Request for TaskService.GetTask.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct GetTaskRequest {
-    /// Resource name of the task. Required.
-    #[prost(string, tag = "1")]
-    pub name: ::prost::alloc::string::String,
-}
-impl ::prost::Name for GetTaskRequest {
-    const NAME: &'static str = "GetTaskRequest";
-    const PACKAGE: &'static str = "fleet.v1";
-    fn full_name() -> ::prost::alloc::string::String {
-        "fleet.v1.GetTaskRequest".into()
-    }
-    fn type_url() -> ::prost::alloc::string::String {
-        "/fleet.v1.GetTaskRequest".into()
-    }
-}
-/// Response of TaskService.GetTask.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct GetTaskResponse {
-    /// The task.
-    #[prost(message, optional, tag = "1")]
-    pub task: ::core::option::Option<Task>,
-}
-impl ::prost::Name for GetTaskResponse {
-    const NAME: &'static str = "GetTaskResponse";
-    const PACKAGE: &'static str = "fleet.v1";
-    fn full_name() -> ::prost::alloc::string::String {
-        "fleet.v1.GetTaskResponse".into()
-    }
-    fn type_url() -> ::prost::alloc::string::String {
-        "/fleet.v1.GetTaskResponse".into()
-    }
-}
-/// Request for TaskService.WaitForTask.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct WaitForTaskRequest {
-    /// Resource name of the task. Required.
-    #[prost(string, tag = "1")]
-    pub name: ::prost::alloc::string::String,
-    /// Longest time to wait. More than 60 seconds count as 60 seconds. Default: 30 seconds.
-    #[prost(message, optional, tag = "2")]
-    pub timeout: ::core::option::Option<::prost_types::Duration>,
-}
-impl ::prost::Name for WaitForTaskRequest {
-    const NAME: &'static str = "WaitForTaskRequest";
-    const PACKAGE: &'static str = "fleet.v1";
-    fn full_name() -> ::prost::alloc::string::String {
-        "fleet.v1.WaitForTaskRequest".into()
-    }
-    fn type_url() -> ::prost::alloc::string::String {
-        "/fleet.v1.WaitForTaskRequest".into()
-    }
-}
-/// Response of TaskService.WaitForTask.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct WaitForTaskResponse {
-    /// The task. It has no `end_time` if the time was over first.
-    #[prost(message, optional, tag = "1")]
-    pub task: ::core::option::Option<Task>,
-}
-impl ::prost::Name for WaitForTaskResponse {
-    const NAME: &'static str = "WaitForTaskResponse";
-    const PACKAGE: &'static str = "fleet.v1";
-    fn full_name() -> ::prost::alloc::string::String {
-        "fleet.v1.WaitForTaskResponse".into()
-    }
-    fn type_url() -> ::prost::alloc::string::String {
-        "/fleet.v1.WaitForTaskResponse".into()
-    }
-}
-/// Request for TaskService.ListTasks.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct ListTasksRequest {
-    /// The fleet, "fleets/{fleet}", or "fleets/-" for all fleets.
-    #[prost(string, tag = "1")]
-    pub parent: ::prost::alloc::string::String,
-    /// Name of an agent or of a group, as in SubmitTaskRequest. Default: all agents.
-    #[prost(string, tag = "2")]
-    pub recipient: ::prost::alloc::string::String,
-    /// Lists only tasks in these states. Default: all states.
-    #[prost(enumeration = "task::State", repeated, tag = "3")]
-    pub states: ::prost::alloc::vec::Vec<i32>,
-    /// Lists only the task or the batch with this resource name. Default: all tasks.
-    #[prost(string, tag = "4")]
-    pub name: ::prost::alloc::string::String,
-    /// Most tasks in the response, at most 1,000. Default: 500.
-    #[prost(int32, tag = "5")]
-    pub page_size: i32,
-    /// `next_page_token` of the previous response; empty for the first page.
-    #[prost(string, tag = "6")]
-    pub page_token: ::prost::alloc::string::String,
-}
-impl ::prost::Name for ListTasksRequest {
-    const NAME: &'static str = "ListTasksRequest";
-    const PACKAGE: &'static str = "fleet.v1";
-    fn full_name() -> ::prost::alloc::string::String {
-        "fleet.v1.ListTasksRequest".into()
-    }
-    fn type_url() -> ::prost::alloc::string::String {
-        "/fleet.v1.ListTasksRequest".into()
-    }
-}
-/// Response of TaskService.ListTasks.
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct ListTasksResponse {
-    /// The tasks, the newest first.
-    #[prost(message, repeated, tag = "1")]
-    pub tasks: ::prost::alloc::vec::Vec<Task>,
-    /// Token for the next page; empty after the last page.
-    #[prost(string, tag = "2")]
-    pub next_page_token: ::prost::alloc::string::String,
-}
-impl ::prost::Name for ListTasksResponse {
-    const NAME: &'static str = "ListTasksResponse";
-    const PACKAGE: &'static str = "fleet.v1";
-    fn full_name() -> ::prost::alloc::string::String {
-        "fleet.v1.ListTasksResponse".into()
-    }
-    fn type_url() -> ::prost::alloc::string::String {
-        "/fleet.v1.ListTasksResponse".into()
-    }
-}
-/// Request for TaskService.GetTaskLog.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct GetTaskLogRequest {
-    /// Resource name of the task. Required.
-    #[prost(string, tag = "1")]
-    pub name: ::prost::alloc::string::String,
-    /// Number of bytes to skip. Default: 0.
-    #[prost(uint64, tag = "2")]
-    pub offset: u64,
-}
-impl ::prost::Name for GetTaskLogRequest {
-    const NAME: &'static str = "GetTaskLogRequest";
-    const PACKAGE: &'static str = "fleet.v1";
-    fn full_name() -> ::prost::alloc::string::String {
-        "fleet.v1.GetTaskLogRequest".into()
-    }
-    fn type_url() -> ::prost::alloc::string::String {
-        "/fleet.v1.GetTaskLogRequest".into()
-    }
-}
-/// Response of TaskService.GetTaskLog.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct GetTaskLogResponse {
-    /// The next bytes, at most 512 KiB. Empty at the end of the log.
-    #[prost(bytes = "vec", tag = "1")]
-    pub data: ::prost::alloc::vec::Vec<u8>,
-    /// Name of the node that has answered. Each node has its own log, so begin at offset 0 again when
-    /// this name changes. Empty before the first attempt.
-    #[prost(string, tag = "2")]
-    pub node_display_name: ::prost::alloc::string::String,
-}
-impl ::prost::Name for GetTaskLogResponse {
-    const NAME: &'static str = "GetTaskLogResponse";
-    const PACKAGE: &'static str = "fleet.v1";
-    fn full_name() -> ::prost::alloc::string::String {
-        "fleet.v1.GetTaskLogResponse".into()
-    }
-    fn type_url() -> ::prost::alloc::string::String {
-        "/fleet.v1.GetTaskLogResponse".into()
-    }
-}
-/// Request for TaskService.CancelTask.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct CancelTaskRequest {
-    /// Resource name of the task or the batch. Required. A task that has ended stays as it is.
-    #[prost(string, tag = "1")]
-    pub name: ::prost::alloc::string::String,
-    /// Idempotency key.
-    #[prost(string, tag = "2")]
-    pub request_id: ::prost::alloc::string::String,
-}
-impl ::prost::Name for CancelTaskRequest {
-    const NAME: &'static str = "CancelTaskRequest";
-    const PACKAGE: &'static str = "fleet.v1";
-    fn full_name() -> ::prost::alloc::string::String {
-        "fleet.v1.CancelTaskRequest".into()
-    }
-    fn type_url() -> ::prost::alloc::string::String {
-        "/fleet.v1.CancelTaskRequest".into()
-    }
-}
-/// Response of TaskService.CancelTask.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct CancelTaskResponse {}
-impl ::prost::Name for CancelTaskResponse {
-    const NAME: &'static str = "CancelTaskResponse";
-    const PACKAGE: &'static str = "fleet.v1";
-    fn full_name() -> ::prost::alloc::string::String {
-        "fleet.v1.CancelTaskResponse".into()
-    }
-    fn type_url() -> ::prost::alloc::string::String {
-        "/fleet.v1.CancelTaskResponse".into()
-    }
-}
-/// Request for TaskService.RetryTask.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct RetryTaskRequest {
-    /// Resource name of the task, or of a batch whose failed and cancelled tasks are meant. Required.
-    #[prost(string, tag = "1")]
-    pub name: ::prost::alloc::string::String,
-    /// Idempotency key.
-    #[prost(string, tag = "2")]
-    pub request_id: ::prost::alloc::string::String,
-}
-impl ::prost::Name for RetryTaskRequest {
-    const NAME: &'static str = "RetryTaskRequest";
-    const PACKAGE: &'static str = "fleet.v1";
-    fn full_name() -> ::prost::alloc::string::String {
-        "fleet.v1.RetryTaskRequest".into()
-    }
-    fn type_url() -> ::prost::alloc::string::String {
-        "/fleet.v1.RetryTaskRequest".into()
-    }
-}
-/// Response of TaskService.RetryTask.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct RetryTaskResponse {}
-impl ::prost::Name for RetryTaskResponse {
-    const NAME: &'static str = "RetryTaskResponse";
-    const PACKAGE: &'static str = "fleet.v1";
-    fn full_name() -> ::prost::alloc::string::String {
-        "fleet.v1.RetryTaskResponse".into()
-    }
-    fn type_url() -> ::prost::alloc::string::String {
-        "/fleet.v1.RetryTaskResponse".into()
-    }
-}
-/// Request for TaskService.ListRecipients.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct ListRecipientsRequest {
-    /// The fleet, "fleets/{fleet}", or "fleets/-" for all fleets.
-    #[prost(string, tag = "1")]
-    pub parent: ::prost::alloc::string::String,
-    /// Name of an agent or of a group, as in SubmitTaskRequest. Default: all agents.
-    #[prost(string, tag = "2")]
-    pub recipient: ::prost::alloc::string::String,
-    /// Most agents in the response, at most 1,000. Default: 500.
-    #[prost(int32, tag = "3")]
-    pub page_size: i32,
-    /// `next_page_token` of the previous response; empty for the first page.
-    #[prost(string, tag = "4")]
-    pub page_token: ::prost::alloc::string::String,
-}
-impl ::prost::Name for ListRecipientsRequest {
-    const NAME: &'static str = "ListRecipientsRequest";
-    const PACKAGE: &'static str = "fleet.v1";
-    fn full_name() -> ::prost::alloc::string::String {
-        "fleet.v1.ListRecipientsRequest".into()
-    }
-    fn type_url() -> ::prost::alloc::string::String {
-        "/fleet.v1.ListRecipientsRequest".into()
-    }
-}
-/// Response of TaskService.ListRecipients.
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct ListRecipientsResponse {
-    /// The agents, sorted by name.
-    #[prost(message, repeated, tag = "1")]
-    pub recipients: ::prost::alloc::vec::Vec<Recipient>,
-    /// Token for the next page; empty after the last page.
-    #[prost(string, tag = "2")]
-    pub next_page_token: ::prost::alloc::string::String,
-}
-impl ::prost::Name for ListRecipientsResponse {
-    const NAME: &'static str = "ListRecipientsResponse";
-    const PACKAGE: &'static str = "fleet.v1";
-    fn full_name() -> ::prost::alloc::string::String {
-        "fleet.v1.ListRecipientsResponse".into()
-    }
-    fn type_url() -> ::prost::alloc::string::String {
-        "/fleet.v1.ListRecipientsResponse".into()
-    }
-}
-/// An agent that takes messages and tasks.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct Recipient {
-    /// Resource name: "fleets/{fleet}/agents/{agent}".
-    #[prost(string, tag = "1")]
-    pub name: ::prost::alloc::string::String,
-    /// The owner's words about the work that the agent does.
-    #[prost(string, tag = "2")]
-    pub description: ::prost::alloc::string::String,
-    /// True if the agent is ready now. A sleeping agent is ready.
-    #[prost(bool, tag = "3")]
-    pub ready: bool,
-    /// Number of its tasks that wait or run.
-    #[prost(uint32, tag = "4")]
-    pub open_tasks: u32,
-}
-impl ::prost::Name for Recipient {
-    const NAME: &'static str = "Recipient";
-    const PACKAGE: &'static str = "fleet.v1";
-    fn full_name() -> ::prost::alloc::string::String {
-        "fleet.v1.Recipient".into()
-    }
-    fn type_url() -> ::prost::alloc::string::String {
-        "/fleet.v1.Recipient".into()
-    }
-}
-/// Numbers of the tasks of a fleet that the cluster remembers.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct TaskCounts {
-    /// Tasks that wait.
-    #[prost(uint32, tag = "1")]
-    pub waiting: u32,
-    /// Tasks that run.
-    #[prost(uint32, tag = "2")]
-    pub running: u32,
-    /// Tasks that have succeeded.
-    #[prost(uint32, tag = "3")]
-    pub succeeded: u32,
-    /// Tasks that have failed.
-    #[prost(uint32, tag = "4")]
-    pub failed: u32,
-    /// Tasks that were cancelled.
-    #[prost(uint32, tag = "5")]
-    pub cancelled: u32,
-}
-impl ::prost::Name for TaskCounts {
-    const NAME: &'static str = "TaskCounts";
-    const PACKAGE: &'static str = "fleet.v1";
-    fn full_name() -> ::prost::alloc::string::String {
-        "fleet.v1.TaskCounts".into()
-    }
-    fn type_url() -> ::prost::alloc::string::String {
-        "/fleet.v1.TaskCounts".into()
-    }
-}
-/// Generated client implementations.
-pub mod task_service_client {
-    #![allow(
-        unused_variables,
-        dead_code,
-        missing_docs,
-        clippy::wildcard_imports,
-        clippy::let_unit_value,
-    )]
-    use tonic::codegen::*;
-    use tonic::codegen::http::Uri;
-    /// Stores messages for agents, and delivers each message until it has an answer.
-    ///
-    /// A task is delivered at least once, and never has two attempts at a time. It succeeds only after
-    /// another node has a copy of the files that the agent wrote, unless `Task.copied` says otherwise.
-    ///
-    /// The role caller sees only the tasks that it has submitted. Viewers and operators see all tasks
-    /// without their texts.
-    #[derive(Debug, Clone)]
-    pub struct TaskServiceClient<T> {
-        inner: tonic::client::Grpc<T>,
-    }
-    impl TaskServiceClient<tonic::transport::Channel> {
-        /// Attempt to create a new client by connecting to a given endpoint.
-        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
-        where
-            D: TryInto<tonic::transport::Endpoint>,
-            D::Error: Into<StdError>,
-        {
-            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
-            Ok(Self::new(conn))
-        }
-    }
-    impl<T> TaskServiceClient<T>
-    where
-        T: tonic::client::GrpcService<tonic::body::Body>,
-        T::Error: Into<StdError>,
-        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
-        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
-    {
-        pub fn new(inner: T) -> Self {
-            let inner = tonic::client::Grpc::new(inner);
-            Self { inner }
-        }
-        pub fn with_origin(inner: T, origin: Uri) -> Self {
-            let inner = tonic::client::Grpc::with_origin(inner, origin);
-            Self { inner }
-        }
-        pub fn with_interceptor<F>(
-            inner: T,
-            interceptor: F,
-        ) -> TaskServiceClient<InterceptedService<T, F>>
-        where
-            F: tonic::service::Interceptor,
-            T::ResponseBody: Default,
-            T: tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-                Response = http::Response<
-                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                >,
-            >,
-            <T as tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
-        {
-            TaskServiceClient::new(InterceptedService::new(inner, interceptor))
-        }
-        /// Compress requests with the given encoding.
-        ///
-        /// This requires the server to support it otherwise it might respond with an
-        /// error.
-        #[must_use]
-        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.inner = self.inner.send_compressed(encoding);
-            self
-        }
-        /// Enable decompressing responses.
-        #[must_use]
-        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.inner = self.inner.accept_compressed(encoding);
-            self
-        }
-        /// Limits the maximum size of a decoded message.
-        ///
-        /// Default: `4MB`
-        #[must_use]
-        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
-            self.inner = self.inner.max_decoding_message_size(limit);
-            self
-        }
-        /// Limits the maximum size of an encoded message.
-        ///
-        /// Default: `usize::MAX`
-        #[must_use]
-        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
-            self.inner = self.inner.max_encoding_message_size(limit);
-            self
-        }
-        /// Stores a task for one agent, or a batch with a task for each agent of a group.
-        pub async fn submit_task(
-            &mut self,
-            request: impl tonic::IntoRequest<super::SubmitTaskRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::SubmitTaskResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/fleet.v1.TaskService/SubmitTask",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("fleet.v1.TaskService", "SubmitTask"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// Returns a task with its prompt and its result.
-        pub async fn get_task(
-            &mut self,
-            request: impl tonic::IntoRequest<super::GetTaskRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::GetTaskResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/fleet.v1.TaskService/GetTask",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("fleet.v1.TaskService", "GetTask"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// Returns a task with its result when the task has ended, or when the time is over.
-        pub async fn wait_for_task(
-            &mut self,
-            request: impl tonic::IntoRequest<super::WaitForTaskRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::WaitForTaskResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/fleet.v1.TaskService/WaitForTask",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("fleet.v1.TaskService", "WaitForTask"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// Lists tasks without their texts, the newest first.
-        pub async fn list_tasks(
-            &mut self,
-            request: impl tonic::IntoRequest<super::ListTasksRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ListTasksResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/fleet.v1.TaskService/ListTasks",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("fleet.v1.TaskService", "ListTasks"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// Returns the output of a task's attempts on the node of its latest attempt.
-        pub async fn get_task_log(
-            &mut self,
-            request: impl tonic::IntoRequest<super::GetTaskLogRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::GetTaskLogResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/fleet.v1.TaskService/GetTaskLog",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("fleet.v1.TaskService", "GetTaskLog"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// Cancels a task or a batch, and the tasks that they have delegated.
-        ///
-        /// A running task stays in STATE_RUNNING until its agent has stopped working on it.
-        pub async fn cancel_task(
-            &mut self,
-            request: impl tonic::IntoRequest<super::CancelTaskRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::CancelTaskResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/fleet.v1.TaskService/CancelTask",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("fleet.v1.TaskService", "CancelTask"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// Lets a failed or cancelled task wait again, with all its attempts and a new deadline.
-        pub async fn retry_task(
-            &mut self,
-            request: impl tonic::IntoRequest<super::RetryTaskRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::RetryTaskResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/fleet.v1.TaskService/RetryTask",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("fleet.v1.TaskService", "RetryTask"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// Lists the agents that take messages and tasks. Wakes no agent.
-        pub async fn list_recipients(
-            &mut self,
-            request: impl tonic::IntoRequest<super::ListRecipientsRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ListRecipientsResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/fleet.v1.TaskService/ListRecipients",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("fleet.v1.TaskService", "ListRecipients"));
-            self.inner.unary(req, path, codec).await
-        }
-    }
-}
-/// Generated server implementations.
-pub mod task_service_server {
-    #![allow(
-        unused_variables,
-        dead_code,
-        missing_docs,
-        clippy::wildcard_imports,
-        clippy::let_unit_value,
-    )]
-    use tonic::codegen::*;
-    /// Generated trait containing gRPC methods that should be implemented for use with TaskServiceServer.
-    #[async_trait]
-    pub trait TaskService: std::marker::Send + std::marker::Sync + 'static {
-        /// Stores a task for one agent, or a batch with a task for each agent of a group.
-        async fn submit_task(
-            &self,
-            request: tonic::Request<super::SubmitTaskRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::SubmitTaskResponse>,
-            tonic::Status,
-        >;
-        /// Returns a task with its prompt and its result.
-        async fn get_task(
-            &self,
-            request: tonic::Request<super::GetTaskRequest>,
-        ) -> std::result::Result<tonic::Response<super::GetTaskResponse>, tonic::Status>;
-        /// Returns a task with its result when the task has ended, or when the time is over.
-        async fn wait_for_task(
-            &self,
-            request: tonic::Request<super::WaitForTaskRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::WaitForTaskResponse>,
-            tonic::Status,
-        >;
-        /// Lists tasks without their texts, the newest first.
-        async fn list_tasks(
-            &self,
-            request: tonic::Request<super::ListTasksRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ListTasksResponse>,
-            tonic::Status,
-        >;
-        /// Returns the output of a task's attempts on the node of its latest attempt.
-        async fn get_task_log(
-            &self,
-            request: tonic::Request<super::GetTaskLogRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::GetTaskLogResponse>,
-            tonic::Status,
-        >;
-        /// Cancels a task or a batch, and the tasks that they have delegated.
-        ///
-        /// A running task stays in STATE_RUNNING until its agent has stopped working on it.
-        async fn cancel_task(
-            &self,
-            request: tonic::Request<super::CancelTaskRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::CancelTaskResponse>,
-            tonic::Status,
-        >;
-        /// Lets a failed or cancelled task wait again, with all its attempts and a new deadline.
-        async fn retry_task(
-            &self,
-            request: tonic::Request<super::RetryTaskRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::RetryTaskResponse>,
-            tonic::Status,
-        >;
-        /// Lists the agents that take messages and tasks. Wakes no agent.
-        async fn list_recipients(
-            &self,
-            request: tonic::Request<super::ListRecipientsRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ListRecipientsResponse>,
-            tonic::Status,
-        >;
-    }
-    /// Stores messages for agents, and delivers each message until it has an answer.
-    ///
-    /// A task is delivered at least once, and never has two attempts at a time. It succeeds only after
-    /// another node has a copy of the files that the agent wrote, unless `Task.copied` says otherwise.
-    ///
-    /// The role caller sees only the tasks that it has submitted. Viewers and operators see all tasks
-    /// without their texts.
-    #[derive(Debug)]
-    pub struct TaskServiceServer<T> {
-        inner: Arc<T>,
-        accept_compression_encodings: EnabledCompressionEncodings,
-        send_compression_encodings: EnabledCompressionEncodings,
-        max_decoding_message_size: Option<usize>,
-        max_encoding_message_size: Option<usize>,
-    }
-    impl<T> TaskServiceServer<T> {
-        pub fn new(inner: T) -> Self {
-            Self::from_arc(Arc::new(inner))
-        }
-        pub fn from_arc(inner: Arc<T>) -> Self {
-            Self {
-                inner,
-                accept_compression_encodings: Default::default(),
-                send_compression_encodings: Default::default(),
-                max_decoding_message_size: None,
-                max_encoding_message_size: None,
-            }
-        }
-        pub fn with_interceptor<F>(
-            inner: T,
-            interceptor: F,
-        ) -> InterceptedService<Self, F>
-        where
-            F: tonic::service::Interceptor,
-        {
-            InterceptedService::new(Self::new(inner), interceptor)
-        }
-        /// Enable decompressing requests with the given encoding.
-        #[must_use]
-        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.accept_compression_encodings.enable(encoding);
-            self
-        }
-        /// Compress responses with the given encoding, if the client supports it.
-        #[must_use]
-        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.send_compression_encodings.enable(encoding);
-            self
-        }
-        /// Limits the maximum size of a decoded message.
-        ///
-        /// Default: `4MB`
-        #[must_use]
-        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
-            self.max_decoding_message_size = Some(limit);
-            self
-        }
-        /// Limits the maximum size of an encoded message.
-        ///
-        /// Default: `usize::MAX`
-        #[must_use]
-        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
-            self.max_encoding_message_size = Some(limit);
-            self
-        }
-    }
-    impl<T, B> tonic::codegen::Service<http::Request<B>> for TaskServiceServer<T>
-    where
-        T: TaskService,
-        B: Body + std::marker::Send + 'static,
-        B::Error: Into<StdError> + std::marker::Send + 'static,
-    {
-        type Response = http::Response<tonic::body::Body>;
-        type Error = std::convert::Infallible;
-        type Future = BoxFuture<Self::Response, Self::Error>;
-        fn poll_ready(
-            &mut self,
-            _cx: &mut Context<'_>,
-        ) -> Poll<std::result::Result<(), Self::Error>> {
-            Poll::Ready(Ok(()))
-        }
-        fn call(&mut self, req: http::Request<B>) -> Self::Future {
-            match req.uri().path() {
-                "/fleet.v1.TaskService/SubmitTask" => {
-                    #[allow(non_camel_case_types)]
-                    struct SubmitTaskSvc<T: TaskService>(pub Arc<T>);
-                    impl<
-                        T: TaskService,
-                    > tonic::server::UnaryService<super::SubmitTaskRequest>
-                    for SubmitTaskSvc<T> {
-                        type Response = super::SubmitTaskResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::SubmitTaskRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as TaskService>::submit_task(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = SubmitTaskSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/fleet.v1.TaskService/GetTask" => {
-                    #[allow(non_camel_case_types)]
-                    struct GetTaskSvc<T: TaskService>(pub Arc<T>);
-                    impl<
-                        T: TaskService,
-                    > tonic::server::UnaryService<super::GetTaskRequest>
-                    for GetTaskSvc<T> {
-                        type Response = super::GetTaskResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::GetTaskRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as TaskService>::get_task(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = GetTaskSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/fleet.v1.TaskService/WaitForTask" => {
-                    #[allow(non_camel_case_types)]
-                    struct WaitForTaskSvc<T: TaskService>(pub Arc<T>);
-                    impl<
-                        T: TaskService,
-                    > tonic::server::UnaryService<super::WaitForTaskRequest>
-                    for WaitForTaskSvc<T> {
-                        type Response = super::WaitForTaskResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::WaitForTaskRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as TaskService>::wait_for_task(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = WaitForTaskSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/fleet.v1.TaskService/ListTasks" => {
-                    #[allow(non_camel_case_types)]
-                    struct ListTasksSvc<T: TaskService>(pub Arc<T>);
-                    impl<
-                        T: TaskService,
-                    > tonic::server::UnaryService<super::ListTasksRequest>
-                    for ListTasksSvc<T> {
-                        type Response = super::ListTasksResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::ListTasksRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as TaskService>::list_tasks(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ListTasksSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/fleet.v1.TaskService/GetTaskLog" => {
-                    #[allow(non_camel_case_types)]
-                    struct GetTaskLogSvc<T: TaskService>(pub Arc<T>);
-                    impl<
-                        T: TaskService,
-                    > tonic::server::UnaryService<super::GetTaskLogRequest>
-                    for GetTaskLogSvc<T> {
-                        type Response = super::GetTaskLogResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::GetTaskLogRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as TaskService>::get_task_log(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = GetTaskLogSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/fleet.v1.TaskService/CancelTask" => {
-                    #[allow(non_camel_case_types)]
-                    struct CancelTaskSvc<T: TaskService>(pub Arc<T>);
-                    impl<
-                        T: TaskService,
-                    > tonic::server::UnaryService<super::CancelTaskRequest>
-                    for CancelTaskSvc<T> {
-                        type Response = super::CancelTaskResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::CancelTaskRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as TaskService>::cancel_task(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = CancelTaskSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/fleet.v1.TaskService/RetryTask" => {
-                    #[allow(non_camel_case_types)]
-                    struct RetryTaskSvc<T: TaskService>(pub Arc<T>);
-                    impl<
-                        T: TaskService,
-                    > tonic::server::UnaryService<super::RetryTaskRequest>
-                    for RetryTaskSvc<T> {
-                        type Response = super::RetryTaskResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::RetryTaskRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as TaskService>::retry_task(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = RetryTaskSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/fleet.v1.TaskService/ListRecipients" => {
-                    #[allow(non_camel_case_types)]
-                    struct ListRecipientsSvc<T: TaskService>(pub Arc<T>);
-                    impl<
-                        T: TaskService,
-                    > tonic::server::UnaryService<super::ListRecipientsRequest>
-                    for ListRecipientsSvc<T> {
-                        type Response = super::ListRecipientsResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::ListRecipientsRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as TaskService>::list_recipients(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ListRecipientsSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                _ => {
-                    Box::pin(async move {
-                        let mut response = http::Response::new(
-                            tonic::body::Body::default(),
-                        );
-                        let headers = response.headers_mut();
-                        headers
-                            .insert(
-                                tonic::Status::GRPC_STATUS,
-                                (tonic::Code::Unimplemented as i32).into(),
-                            );
-                        headers
-                            .insert(
-                                http::header::CONTENT_TYPE,
-                                tonic::metadata::GRPC_CONTENT_TYPE,
-                            );
-                        Ok(response)
-                    })
-                }
-            }
-        }
-    }
-    impl<T> Clone for TaskServiceServer<T> {
-        fn clone(&self) -> Self {
-            let inner = self.inner.clone();
-            Self {
-                inner,
-                accept_compression_encodings: self.accept_compression_encodings,
-                send_compression_encodings: self.send_compression_encodings,
-                max_decoding_message_size: self.max_decoding_message_size,
-                max_encoding_message_size: self.max_encoding_message_size,
-            }
-        }
-    }
-    /// Generated gRPC service name
-    pub const SERVICE_NAME: &str = "fleet.v1.TaskService";
-    impl<T> tonic::server::NamedService for TaskServiceServer<T> {
-        const NAME: &'static str = SERVICE_NAME;
-    }
-}
 /// Request for ClusterService.GetClusterStatus.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GetClusterStatusRequest {}
@@ -17863,6 +18664,9 @@ pub struct Problem {
     /// Time at which the present leader first saw the problem. Absent for a moment at first.
     #[prost(message, optional, tag = "214")]
     pub start_time: ::core::option::Option<::prost_types::Timestamp>,
+    /// Time of the latest failure, for a problem that counts failed tasks. Absent for other problems.
+    #[prost(message, optional, tag = "75")]
+    pub last_time: ::core::option::Option<::prost_types::Timestamp>,
 }
 /// Nested message and enum types in `Problem`.
 pub mod problem {

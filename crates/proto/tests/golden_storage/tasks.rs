@@ -9,8 +9,8 @@ use fleet_core::{
         SetSchedule, StartAttempt, SubmitTasks, SweepTasks,
     },
     model::{
-        Attempt, AttemptEnd, Delegation, Schedule, ScheduleTerms, Task, TaskReason, TaskState,
-        TaskTerms, TaskText, TextKey,
+        Attempt, AttemptEnd, Delegation, Question, Schedule, ScheduleTerms, Streak, Task,
+        TaskArchive, TaskReason, TaskState, TaskTerms, TaskText, TextKey, TokenCounts,
     },
 };
 use fleet_types::{Epoch, Generation, NodeId, Revision, TaskId, Timestamp};
@@ -23,6 +23,10 @@ fn terms() -> TaskTerms {
     TaskTerms {
         submitter: "app".into(),
         fingerprint: 11,
+        group: None,
+        priority: 0,
+        title: "".into(),
+        question: None,
         session: "main".into(),
         after: vec![TaskId(0x800)],
         even_if_failed: true,
@@ -30,6 +34,9 @@ fn terms() -> TaskTerms {
         failures_max: 4,
         attempt_ms: 5_000,
         lifetime_ms: 6_000,
+        inputs: None,
+        clean_workspace: false,
+        keep_ms: 0,
     }
 }
 
@@ -42,6 +49,8 @@ fn task() -> Task {
         restarts: 9,
         revision: Revision(10),
         started: Timestamp(11),
+        is_probe: false,
+        is_unconfirmed: false,
     };
     Task {
         id: ID,
@@ -55,15 +64,19 @@ fn task() -> Task {
             depth: 2,
         }),
         descendants: 12,
+        is_cascading: false,
+        usage: None,
         state: TaskState::Running,
         reason: Some(TaskReason::NodeLost),
         cancel_reason: Some(TaskReason::ParentFailed),
         attempt: Some(attempt),
         attempts: 3,
         failures: 2,
+        excused: 0,
         agent_failures: 1,
         is_copied: true,
         is_cut: true,
+        result: None,
         created: Timestamp(13),
         not_before: Timestamp(14),
         deadline: Timestamp(15),
@@ -80,6 +93,8 @@ fn schedule() -> Schedule {
         session: "daily".into(),
         allows_overlap: true,
         catch_up_ms: 60_000,
+        failures_max: None,
+        attempt_ms: None,
     };
     Schedule {
         name: "digest".parse().unwrap(),
@@ -138,6 +153,7 @@ pub fn operations() -> Vec<Op> {
         terms: terms(),
         sealed: vec![5; 40],
         caller: Some(agent()),
+        idle_callers: Vec::new(),
     };
     let key = schedule().key();
     let Schedule { name, terms, next, revision, .. } = schedule();
@@ -145,14 +161,22 @@ pub fn operations() -> Vec<Op> {
     let end = AttemptEnd::Stopped;
     vec![
         Op::SubmitTasks(submit.clone()),
-        Op::StartAttempt(StartAttempt { task: ID, generation: Generation(7), pid: 8 }),
+        Op::StartAttempt(StartAttempt {
+            task: ID,
+            generation: Generation(7),
+            pid: 8,
+            member: None,
+            is_probe: false,
+        }),
         Op::EndAttempt(EndAttempt {
+            usage: None,
             task: ID,
             revision,
             end,
             sealed: vec![6],
             is_copied: true,
             is_cut: true,
+            result: None,
         }),
         Op::CancelTasks(CancelTasks { fleet: fleet.clone(), id: ID }),
         Op::RetryTasks(RetryTasks { fleet, id: ID }),
@@ -162,4 +186,88 @@ pub fn operations() -> Vec<Op> {
         Op::DeleteSchedule(DeleteSchedule { schedule: key.clone() }),
         Op::FireSchedule(FireSchedule { schedule: key, revision, due, next, submit: Some(submit) }),
     ]
+}
+
+/// Returns a task and commands with a title, a question, usage and files.
+pub fn with_details() -> (Record, Vec<Op>) {
+    let question = Some(Question { attempt: 2, call: 3 });
+    let terms = TaskTerms { title: "Fix".into(), question, ..terms() };
+    let archive = TaskArchive { key: 1, size: 4, result_bytes: 3, files: 2, digest: [5; 32] };
+    let archive = Some(Box::new(archive));
+    let terms =
+        TaskTerms { inputs: archive.clone(), clean_workspace: true, keep_ms: 7_000, ..terms };
+    let usage = TokenCounts {
+        input: 1,
+        cached_input: 2,
+        output: 3,
+        estimated: 4,
+        calls: 5,
+        calls_without_figures: 6,
+        failed_calls: 7,
+        cache_write: 8,
+        estimated_output: 9,
+        cost: 10,
+        priced_calls: 11,
+    };
+    let task = Task {
+        terms: terms.clone().into(),
+        usage: Some(usage.into()),
+        is_cascading: true,
+        result: archive.clone(),
+        ..task()
+    };
+    let operations = operations().into_iter().filter_map(|operation| match operation {
+        Op::SubmitTasks(it) => Some(Op::SubmitTasks(SubmitTasks { terms: terms.clone(), ..it })),
+        Op::EndAttempt(it) => {
+            Some(Op::EndAttempt(EndAttempt { usage: Some(usage), result: archive.clone(), ..it }))
+        }
+        _ => None,
+    });
+    (Record::Task(task.into()), operations.collect())
+}
+
+/// Returns a schedule with attempts and a timeout, and the command that sets the schedule.
+pub fn limited_schedule() -> (Record, Op) {
+    let Schedule { name, terms, .. } = schedule();
+    let terms = ScheduleTerms { failures_max: Some(1), attempt_ms: Some(5_000), ..terms };
+    let record = Record::Schedule(Schedule { terms: terms.clone(), ..schedule() }.into());
+    (record, Op::SetSchedule(SetSchedule { name, terms, next: Timestamp(20), must_be_new: false }))
+}
+
+/// Returns a task of a group, an agent with failures, and the commands of such a task.
+pub fn with_queues() -> ([Record; 2], Vec<Op>) {
+    let group = Some(Box::new("shop/web-*".parse().unwrap()));
+    let terms = TaskTerms { group, priority: -3, ..terms() };
+    let attempt = task().attempt.map(|it| Attempt { is_probe: true, is_unconfirmed: true, ..it });
+    let task = Task { terms: terms.clone().into(), attempt, excused: 4, ..task() };
+    let mut failing = super::records()
+        .into_iter()
+        .find_map(|record| match record {
+            Record::Agent(agent) => Some(agent),
+            _ => None,
+        })
+        .unwrap();
+    failing.streak = Some(Box::new(Streak {
+        failures: 5,
+        failed_tasks: 1,
+        task: ID,
+        reason: TaskReason::TimedOut,
+        at: Timestamp(6),
+        revision: Revision(7),
+        restarts: 8,
+    }));
+    let operations = operations().into_iter().filter_map(|operation| match operation {
+        Op::SubmitTasks(it) => Some(Op::SubmitTasks(SubmitTasks {
+            terms: terms.clone(),
+            idle_callers: vec![agent()],
+            ..it
+        })),
+        Op::StartAttempt(it) => Some(Op::StartAttempt(StartAttempt {
+            member: Some(agent().agent),
+            is_probe: true,
+            ..it
+        })),
+        _ => None,
+    });
+    ([Record::Task(task.into()), Record::Agent(failing)], operations.collect())
 }

@@ -16,27 +16,27 @@
 //!
 //! This file answers questions. `life.rs` changes the states of tasks, `texts.rs` keeps their texts
 //! within the limits, and `index.rs` holds everything that is derived from the records.
+//! `queue.rs` orders the open tasks, and `streaks.rs` counts the failures of agents.
 
+mod ending;
 mod index;
 mod life;
+mod queue;
+mod streaks;
 mod texts;
 
 use alloc::{boxed::Box, collections::BTreeMap, vec::Vec};
 
-use fleet_types::{AgentId, FleetName, Revision, TaskId, Timestamp};
+use fleet_types::{AgentId, FleetName, TaskId, Timestamp};
 pub use index::TaskCounts;
 pub(super) use index::TaskIndex;
+pub(crate) use queue::Entry;
 
 use crate::{
     model::{Agent, Desired, Lifecycle, NodeStatus, Schedule, ScheduleKey, Task, TaskState},
     rejection::{Rejection, TaskRejection},
     state::State,
 };
-
-/// Number of failed attempts in a row from which on an agent counts as failing.
-const FAILING_MIN: u32 = 3;
-/// Time after its latest attempt for which an agent counts as failing, in milliseconds.
-const FAILING_MS: u64 = 24 * 3_600 * 1_000;
 
 /// Reason why a waiting task cannot begin although its agent could take a task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -93,22 +93,22 @@ impl State {
 
     /// Returns the agents with open tasks.
     pub fn agents_with_tasks(&self) -> impl Iterator<Item = &AgentId> {
-        self.task_index.queues.keys()
+        self.task_index.queues.all.keys()
     }
 
-    /// Returns the open tasks of an agent, the oldest first.
+    /// Returns the open tasks of an agent, the oldest first, except those that wait for a group.
     pub fn open_tasks(&self, agent: &AgentId) -> impl Iterator<Item = &Task> {
-        let queue = self.task_index.queues.get(agent).into_iter().flatten();
+        let queue = self.task_index.queues.all.get(agent).into_iter().flat_map(|it| &it.open);
         queue.filter_map(|(_, id)| self.task(*id))
     }
 
     /// Returns the number of open tasks of an agent.
     pub fn count_open_tasks(&self, agent: &AgentId) -> usize {
-        self.task_index.queues.get(agent).map_or(0, BTreeMap::len)
+        self.task_index.queues.all.get(agent).map_or(0, |queue| queue.open.len())
     }
 
     /// Returns the number of all open tasks.
-    pub(crate) fn count_all_open_tasks(&self) -> usize {
+    pub fn count_all_open_tasks(&self) -> usize {
         self.task_index.deadlines.len() + self.task_index.running.len()
     }
 
@@ -155,34 +155,28 @@ impl State {
             () if task.id.batch().is_some_and(is_full) => Some(Obstacle::Batch),
             () => after
                 .find(|id| self.task(*id).is_some_and(Task::is_open))
+                .or_else(|| self.pending_cause(task))
                 .map(Obstacle::Predecessor),
         }
-    }
-
-    /// Returns the task with the latest attempt of an agent under its present definition.
-    fn latest_attempted(&self, agent: &Agent) -> Option<&Task> {
-        let first = (agent.id.clone(), agent.rolled, TaskId::FIRST);
-        let last = (agent.id.clone(), Revision(u64::MAX), TaskId::LAST);
-        let (_, _, id) = self.task_index.attempted.range(first..=last).next_back()?;
-        self.task(*id).filter(|task| task.attempt.is_some_and(|it| it.started >= agent.created))
-    }
-
-    /// Returns the number of the latest attempts of an agent that have failed in a row.
-    pub(crate) fn count_failures_of(&self, agent: &Agent) -> u32 {
-        self.latest_attempted(agent).map_or(0, |task| task.agent_failures)
-    }
-
-    /// Returns the task of an agent's latest attempt, if the agent's attempts keep failing.
-    pub fn failing_task(&self, agent: &Agent, now: Timestamp) -> Option<&Task> {
-        let task = self.latest_attempted(agent)?;
-        let is_recent = task.attempt.is_some_and(|it| it.started.plus_ms(FAILING_MS) > now);
-        (is_recent && task.agent_failures >= FAILING_MIN).then_some(task)
     }
 
     /// Returns the first task in `after` that has ended without success.
     pub(crate) fn failed_among(&self, after: &[TaskId]) -> Option<&Task> {
         let mut tasks = after.iter().filter_map(|id| self.task(*id));
         tasks.find(|task| matches!(task.state, TaskState::Failed | TaskState::Cancelled))
+    }
+
+    /// Returns the failed tasks of a fleet that have ended since a time, the oldest first.
+    pub fn failed_tasks(
+        &self,
+        fleet: &FleetName,
+        since: Timestamp,
+    ) -> impl DoubleEndedIterator<Item = TaskId> {
+        let key = |at: Timestamp, id: TaskId| (fleet.clone(), at, id);
+        self.task_index
+            .failed
+            .range(key(since, TaskId::FIRST)..=key(Timestamp(u64::MAX), TaskId::LAST))
+            .map(|(_, _, id)| *id)
     }
 
     /// Returns the schedules by fleet and name.

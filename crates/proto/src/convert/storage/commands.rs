@@ -636,7 +636,7 @@ pub(super) fn get_operation(operation: wire::command::Operation) -> Result<core:
         Wire::RecordOutage(o) => Op::RecordOutage(super::events::get_outage(o)),
         Wire::RecordTold(o) => Op::RecordTold(notifiers::get_record_told(o)?),
         Wire::SubmitTasks(o) => Op::SubmitTasks(tasks::get_submit(o)?),
-        Wire::StartAttempt(o) => Op::StartAttempt(tasks::get_start(o)),
+        Wire::StartAttempt(o) => Op::StartAttempt(tasks::get_start(&o)?),
         Wire::EndAttempt(o) => Op::EndAttempt(tasks::get_end(o)?),
         Wire::CancelTasks(o) => Op::CancelTasks(core::commands::CancelTasks {
             fleet: parse("fleet", &o.fleet)?,

@@ -29,6 +29,7 @@ use fleet_types::{AgentClass, Labels, NodeId, PortBlock, SecretName};
 
 pub use batch::{decode_batch, encode_batch};
 pub use records::{decode_record, encode_key, encode_record, is_queued_work};
+pub use tasks::{get_archive, put_archive};
 pub use webhooks::{get_failures, put_failures};
 
 /// Error for stored bytes that cannot be decoded.

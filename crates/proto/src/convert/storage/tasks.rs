@@ -3,8 +3,8 @@
 use fleet_core::{
     commands::{EndAttempt, FireSchedule, PauseSchedule, SetSchedule, StartAttempt, SubmitTasks},
     model::{
-        Attempt, Delegation, Schedule, ScheduleKey, ScheduleTerms, Task, TaskTerms, TaskText,
-        TextKey,
+        Attempt, Delegation, Question, Schedule, ScheduleKey, ScheduleTerms, Streak, Task,
+        TaskArchive, TaskTerms, TaskText, TextKey, TokenCounts,
     },
 };
 use fleet_types::{Epoch, FleetName, Generation, NodeId, Revision, TaskId, Timestamp};
@@ -23,9 +23,32 @@ fn get_time(ms: u64) -> Option<Timestamp> {
     (ms > 0).then_some(Timestamp(ms))
 }
 
+/// Returns the stored form of an archive's description.
+pub fn put_archive(archive: &TaskArchive) -> wire::TaskArchive {
+    let TaskArchive { key, size, result_bytes, files, digest } = *archive;
+    wire::TaskArchive { key, size, result_bytes, files, digest: digest.to_vec() }
+}
+
+/// Reads the description of an archive.
+///
+/// # Errors
+/// When the digest has another length.
+pub fn get_archive(archive: &wire::TaskArchive) -> Result<TaskArchive> {
+    let wire::TaskArchive { key, size, result_bytes, files, .. } = *archive;
+    Ok(TaskArchive { key, size, result_bytes, files, digest: super::hash(&archive.digest)? })
+}
+
 fn put_terms(terms: &TaskTerms) -> wire::TaskTerms {
     wire::TaskTerms {
         submitter: terms.submitter.clone(),
+        group: terms.group.as_ref().map(ToString::to_string).unwrap_or_default(),
+        priority: terms.priority,
+        inputs: terms.inputs.as_deref().map(put_archive),
+        clean_workspace: terms.clean_workspace,
+        keep_ms: terms.keep_ms,
+        title: terms.title.to_string(),
+        question_attempt: terms.question.map_or(0, |it| it.attempt),
+        question_call: terms.question.map_or(0, |it| it.call),
         fingerprint: terms.fingerprint,
         session: terms.session.clone(),
         after: terms.after.iter().map(|id| id.0).collect(),
@@ -41,6 +64,16 @@ fn get_terms(terms: Option<wire::TaskTerms>) -> Result<TaskTerms> {
     let terms = need("terms of a task", terms)?;
     Ok(TaskTerms {
         submitter: terms.submitter,
+        group: (!terms.group.is_empty())
+            .then(|| parse("group", &terms.group).map(Box::new))
+            .transpose()?,
+        priority: terms.priority,
+        inputs: terms.inputs.as_ref().map(get_archive).transpose()?.map(Box::new),
+        clean_workspace: terms.clean_workspace,
+        keep_ms: terms.keep_ms,
+        title: terms.title.into(),
+        question: Some(Question { attempt: terms.question_attempt, call: terms.question_call })
+            .filter(|it| it.attempt > 0),
         fingerprint: terms.fingerprint,
         session: terms.session,
         after: terms.after.into_iter().map(TaskId).collect(),
@@ -50,6 +83,38 @@ fn get_terms(terms: Option<wire::TaskTerms>) -> Result<TaskTerms> {
         attempt_ms: terms.attempt_ms,
         lifetime_ms: terms.lifetime_ms,
     })
+}
+
+fn put_usage(usage: &TokenCounts) -> wire::TaskUsage {
+    wire::TaskUsage {
+        input: usage.input,
+        cached_input: usage.cached_input,
+        output: usage.output,
+        estimated: usage.estimated,
+        calls: usage.calls,
+        calls_without_figures: usage.calls_without_figures,
+        failed_calls: usage.failed_calls,
+        cache_write: usage.cache_write,
+        estimated_output: usage.estimated_output,
+        cost: usage.cost,
+        priced_calls: usage.priced_calls,
+    }
+}
+
+fn get_usage(usage: &wire::TaskUsage) -> TokenCounts {
+    TokenCounts {
+        input: usage.input,
+        cached_input: usage.cached_input,
+        output: usage.output,
+        estimated: usage.estimated,
+        calls: usage.calls,
+        calls_without_figures: usage.calls_without_figures,
+        failed_calls: usage.failed_calls,
+        cache_write: usage.cache_write,
+        estimated_output: usage.estimated_output,
+        cost: usage.cost,
+        priced_calls: usage.priced_calls,
+    }
 }
 
 pub(super) fn put_task(task: &Task) -> wire::TaskRecord {
@@ -67,6 +132,8 @@ pub(super) fn put_task(task: &Task) -> wire::TaskRecord {
         restarts: it.restarts,
         revision: it.revision.0,
         started_ms: it.started.0,
+        is_probe: it.is_probe,
+        is_unconfirmed: it.is_unconfirmed,
     });
     wire::TaskRecord {
         id: task.id.0,
@@ -75,12 +142,14 @@ pub(super) fn put_task(task: &Task) -> wire::TaskRecord {
         terms: Some(put_terms(&task.terms)),
         delegation,
         descendants: task.descendants,
+        is_cascading: task.is_cascading,
         state: put_task_state(task.state),
         reason: task.reason.map_or(0, put_task_reason),
         cancel_reason: task.cancel_reason.map_or(0, put_task_reason),
         attempt,
         attempts: task.attempts,
         failures: task.failures,
+        excused: task.excused,
         agent_failures: task.agent_failures,
         is_copied: task.is_copied,
         is_cut: task.is_cut,
@@ -88,6 +157,8 @@ pub(super) fn put_task(task: &Task) -> wire::TaskRecord {
         not_before_ms: task.not_before.0,
         deadline_ms: task.deadline.0,
         ended_ms: task.ended.0,
+        result: task.result.as_deref().map(put_archive),
+        usage: task.usage.as_deref().map(put_usage),
     }
 }
 
@@ -109,6 +180,8 @@ pub(super) fn get_task(task: wire::TaskRecord) -> Result<Task> {
         restarts: it.restarts,
         revision: Revision(it.revision),
         started: Timestamp(it.started_ms),
+        is_probe: it.is_probe,
+        is_unconfirmed: it.is_unconfirmed,
     });
     Ok(Task {
         id: TaskId(task.id),
@@ -117,12 +190,14 @@ pub(super) fn get_task(task: wire::TaskRecord) -> Result<Task> {
         terms: get_terms(task.terms)?.into(),
         delegation: task.delegation.map(delegation).transpose()?,
         descendants: task.descendants,
+        is_cascading: task.is_cascading,
         state: get_task_state(task.state)?,
         reason: reason(task.reason)?,
         cancel_reason: reason(task.cancel_reason)?,
         attempt,
         attempts: task.attempts,
         failures: task.failures,
+        excused: task.excused,
         agent_failures: task.agent_failures,
         is_copied: task.is_copied,
         is_cut: task.is_cut,
@@ -130,6 +205,8 @@ pub(super) fn get_task(task: wire::TaskRecord) -> Result<Task> {
         not_before: Timestamp(task.not_before_ms),
         deadline: Timestamp(task.deadline_ms),
         ended: Timestamp(task.ended_ms),
+        result: task.result.as_ref().map(get_archive).transpose()?.map(Box::new),
+        usage: task.usage.as_ref().map(get_usage).map(Box::new),
     })
 }
 
@@ -155,18 +232,56 @@ pub(super) fn get_text(text: wire::TaskTextRecord) -> Result<TaskText> {
 }
 
 fn put_schedule_terms(terms: &ScheduleTerms) -> wire::ScheduleTerms {
-    let ScheduleTerms { recipient, cron, zone, sealed, session, allows_overlap, catch_up_ms } =
-        terms.clone();
+    let ScheduleTerms {
+        recipient,
+        cron,
+        zone,
+        sealed,
+        session,
+        allows_overlap,
+        catch_up_ms,
+        failures_max,
+        attempt_ms,
+    } = terms.clone();
     let recipient = recipient.to_string();
-    wire::ScheduleTerms { recipient, cron, zone, sealed, session, allows_overlap, catch_up_ms }
+    wire::ScheduleTerms {
+        recipient,
+        cron,
+        zone,
+        sealed,
+        session,
+        allows_overlap,
+        catch_up_ms,
+        failures_max,
+        attempt_ms,
+    }
 }
 
 fn get_schedule_terms(terms: Option<wire::ScheduleTerms>) -> Result<ScheduleTerms> {
     use wire::ScheduleTerms as Stored;
-    let Stored { recipient, cron, zone, sealed, session, allows_overlap, catch_up_ms } =
-        need("terms of a schedule", terms)?;
+    let Stored {
+        recipient,
+        cron,
+        zone,
+        sealed,
+        session,
+        allows_overlap,
+        catch_up_ms,
+        failures_max,
+        attempt_ms,
+    } = need("terms of a schedule", terms)?;
     let recipient = parse("recipient", &recipient)?;
-    Ok(ScheduleTerms { recipient, cron, zone, sealed, session, allows_overlap, catch_up_ms })
+    Ok(ScheduleTerms {
+        recipient,
+        cron,
+        zone,
+        sealed,
+        session,
+        allows_overlap,
+        catch_up_ms,
+        failures_max,
+        attempt_ms,
+    })
 }
 
 pub(super) fn put_schedule(schedule: &Schedule) -> wire::ScheduleRecord {
@@ -202,6 +317,7 @@ pub(super) fn put_submit(submit: &SubmitTasks) -> wire::SubmitTasks {
         agents: submit.agents.iter().map(ToString::to_string).collect(),
         terms: Some(put_terms(&submit.terms)),
         sealed: submit.sealed.clone(),
+        idle_callers: submit.idle_callers.iter().map(ToString::to_string).collect(),
         caller: submit.caller.as_ref().map(ToString::to_string).unwrap_or_default(),
     }
 }
@@ -214,20 +330,57 @@ pub(super) fn get_submit(submit: wire::SubmitTasks) -> Result<SubmitTasks> {
         agents: submit.agents.iter().map(|name| parse("agent", name)).collect::<Result<_>>()?,
         terms: get_terms(submit.terms)?,
         sealed: submit.sealed,
+        idle_callers: submit
+            .idle_callers
+            .iter()
+            .map(|id| parse("agent", id))
+            .collect::<Result<_>>()?,
         caller: caller.transpose()?,
     })
 }
 
 pub(super) fn put_start(start: &StartAttempt) -> wire::StartAttempt {
-    wire::StartAttempt { task: start.task.0, generation: start.generation.0, pid: start.pid }
+    wire::StartAttempt {
+        task: start.task.0,
+        generation: start.generation.0,
+        pid: start.pid,
+        member: start.member.as_ref().map(ToString::to_string).unwrap_or_default(),
+        is_probe: start.is_probe,
+    }
 }
 
-pub(super) fn get_start(start: wire::StartAttempt) -> StartAttempt {
-    StartAttempt {
+pub(super) fn get_start(start: &wire::StartAttempt) -> Result<StartAttempt> {
+    Ok(StartAttempt {
         task: TaskId(start.task),
         generation: Generation(start.generation),
         pid: start.pid,
+        member: (!start.member.is_empty()).then(|| parse("agent", &start.member)).transpose()?,
+        is_probe: start.is_probe,
+    })
+}
+
+pub(super) fn put_streak(streak: &Streak) -> wire::FailureStreak {
+    wire::FailureStreak {
+        failures: streak.failures,
+        failed_tasks: streak.failed_tasks,
+        task: streak.task.0,
+        reason: put_task_reason(streak.reason),
+        at_ms: streak.at.0,
+        revision: streak.revision.0,
+        restarts: streak.restarts,
     }
+}
+
+pub(super) fn get_streak(streak: wire::FailureStreak) -> Result<Streak> {
+    Ok(Streak {
+        failures: streak.failures,
+        failed_tasks: streak.failed_tasks,
+        task: TaskId(streak.task),
+        reason: get_task_reason(streak.reason)?,
+        at: Timestamp(streak.at_ms),
+        revision: Revision(streak.revision),
+        restarts: streak.restarts,
+    })
 }
 
 pub(super) fn put_end(end: &EndAttempt) -> wire::EndAttempt {
@@ -235,7 +388,9 @@ pub(super) fn put_end(end: &EndAttempt) -> wire::EndAttempt {
         task: end.task.0,
         revision: end.revision.0,
         end: put_attempt_end(end.end),
+        usage: end.usage.as_ref().map(put_usage),
         sealed: end.sealed.clone(),
+        result: end.result.as_deref().map(put_archive),
         is_copied: end.is_copied,
         is_cut: end.is_cut,
     }
@@ -246,7 +401,9 @@ pub(super) fn get_end(end: wire::EndAttempt) -> Result<EndAttempt> {
         task: TaskId(end.task),
         revision: Revision(end.revision),
         end: get_attempt_end(end.end)?,
+        usage: end.usage.as_ref().map(get_usage),
         sealed: end.sealed,
+        result: end.result.as_ref().map(get_archive).transpose()?.map(Box::new),
         is_copied: end.is_copied,
         is_cut: end.is_cut,
     })
