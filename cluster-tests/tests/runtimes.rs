@@ -313,7 +313,7 @@ fn slow_a_cancel_lets_a_gateway_drain() {
     logs("f/stopping", "drained");
     logs("f/a", "drained");
     for task in &tasks {
-        let state = || cluster.json(&["task", "get", task.trim()])["state"].clone();
+        let state = || cluster.json(&["task", "get", task.trim()])["task"]["state"].clone();
         until(30, "the task's end", || (state() == "STATE_CANCELLED").then_some(()));
     }
 }

@@ -120,7 +120,7 @@ impl Api {
             .chain(crate::status::route_problems::find(state, &self.meters, caller))
             .chain(self.budget_problems(state, caller))
             .chain(self.uncopied_problems(state, caller))
-            .chain(task::overview::problems(state, caller))
+            .chain(task::overview::problems(state, &self.runtimes, caller))
             .chain(crate::status::webhook_problems::find(state, caller))
             .collect()
     }

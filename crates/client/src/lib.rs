@@ -24,6 +24,7 @@ pub mod outbound;
 pub mod private_file;
 mod relay;
 pub mod sessions;
+pub mod task_files;
 mod token;
 
 pub use api::{Client, OUTCOME_WARNING, with_unknown_outcome};

@@ -69,6 +69,7 @@ pub fn agent(number: usize) -> Agent {
         placement: None,
         pending: Some(PendingReason::NoNode),
         evidence: Evidence::First,
+        streak: None,
         former: None,
         left: Timestamp(0),
         takes_any_home: false,

@@ -91,6 +91,9 @@ mod sending;
 mod skip;
 mod source;
 mod store;
+pub mod task_archive;
+pub mod task_folder;
+pub mod task_inputs;
 #[cfg(test)]
 mod tests;
 mod trash;

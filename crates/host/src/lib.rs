@@ -55,26 +55,29 @@ mod node;
 pub mod service;
 
 pub use access::{Answers, Attempts, Connection, CopyBarrier, KeyHolder, Logs, Running};
-pub use agent::context::{ClassContext, Observed};
+pub use agent::{
+    context::{ClassContext, Observed},
+    turns::ModelCall,
+};
 pub use assignments::freshness::AssignError;
 pub use homes::demands::Outcome as CopyOutcome;
 pub use host::{Host, HostOptions, readiness::Readiness};
 pub use lease::{egress, guard, renewal};
-pub use node::{disk, log_cleanup::cut_logs, memory, reserved_ports};
+pub use node::{disk, log_cleanup::cut_logs, memory, reserved_ports, task_files};
 
 /// The host's decisions that need no process. The scripted host of the tests shares them, so that
 /// both hosts refuse the same calls.
 pub mod rules {
     pub use crate::{
         access::{
-            attempts::POLL as ATTEMPT_POLL, conversation::check_message,
-            delivery::ended as attempt_ended, public::port as public_port,
+            attempts::POLL as ATTEMPT_POLL, message::check_message, public::port as public_port,
             refused as refusal_for_caller,
         },
         assignments::{
             Assignments,
             freshness::{Addressee, is_late},
         },
+        node::task_files::ended as attempt_ended,
         service::refused as refusal_for_leader,
     };
 }

@@ -67,4 +67,5 @@ pub use node::{Node, RaftStatus};
 pub use removal::ask_position;
 pub use saved::{Position, Saved};
 pub use service::Service;
+pub use state_machine::longest_apply;
 pub use thread::Threads;

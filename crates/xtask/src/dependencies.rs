@@ -21,7 +21,7 @@ const TABLE: &[(&str, &[&str])] = &[
     ("fleet-runtime", &["fleet-types", "fleet-text"]),
     ("fleet-process", &["fleet-types", "fleet-guard", "fleet-init"]),
     ("fleet-init", &[]),
-    ("fleet-runner", &[]),
+    ("fleet-runner", &["fleet-types"]),
     ("fleet-mutants", &[]),
     ("fleet-guard", &["fleet-types", "fleet-init", "fleet-mutants"]),
     ("fleet-home", &["fleet-types", "fleet-proto"]),
@@ -45,6 +45,7 @@ const TABLE: &[(&str, &[&str])] = &[
         "fleet-host",
         &[
             "fleet-types",
+            "fleet-core",
             "fleet-supervision",
             "fleet-proto",
             "fleet-runtime",

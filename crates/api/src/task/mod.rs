@@ -2,8 +2,13 @@
 //!
 //! `submit.rs` stores tasks, `view.rs` shows them to callers, and `overview.rs` to the status.
 
+mod files;
 pub(super) mod overview;
+mod queue;
+mod replay;
+mod steer;
 pub(super) mod submit;
+mod title;
 mod view;
 
 use std::{
@@ -82,6 +87,11 @@ impl Scope {
             && self.group.as_ref().is_none_or(|group| group.contains(&agent.agent))
     }
 
+    fn covers(&self, task: &Task) -> bool {
+        self.fleet.as_ref().is_none_or(|fleet| *fleet == task.agent.fleet)
+            && self.group.as_ref().is_none_or(|group| task.is_for(group))
+    }
+
     /// Refuses an unknown fleet, except for an agent, which must learn no names.
     fn check(&self, state: &State, caller: &Caller) -> Result<(), Status> {
         check_fleet(state, self.fleet.as_ref().filter(|_| !matches!(caller, Caller::Agent(_))))
@@ -117,7 +127,7 @@ impl Api {
         let states: BTreeSet<i32> = request.states.iter().copied().collect();
         let listed = tasks.filter(|task| {
             (states.is_empty() || states.contains(&task_state(task.state).into()))
-                && scope.contains(&task.agent)
+                && scope.covers(task)
                 && sees(caller, task)
         });
         let mut page = Page::new(request.page_size, "")?;
@@ -207,9 +217,32 @@ impl TaskService for Api {
         request: Request<v1::ListTasksRequest>,
     ) -> Result<Response<v1::ListTasksResponse>, Status> {
         let caller = Caller::of(&request)?;
-        self.read(|state| self.page_of_tasks(state, &caller, request.get_ref()))
-            .await?
-            .map(Response::new)
+        let mut page: v1::ListTasksResponse =
+            self.read(|state| self.page_of_tasks(state, &caller, request.get_ref())).await??;
+        self.add_titles(&caller, &mut page.tasks);
+        Ok(Response::new(page))
+    }
+
+    async fn upload_task_files(
+        &self,
+        request: Request<v1::UploadTaskFilesRequest>,
+    ) -> Result<Response<v1::UploadTaskFilesResponse>, Status> {
+        self.upload(&Caller::of(&request)?, request.into_inner()).await?;
+        Ok(Response::new(v1::UploadTaskFilesResponse {}))
+    }
+
+    async fn get_task_result(
+        &self,
+        request: Request<v1::GetTaskResultRequest>,
+    ) -> Result<Response<v1::GetTaskResultResponse>, Status> {
+        self.result_block(&Caller::of(&request)?, request.get_ref()).await.map(Response::new)
+    }
+
+    async fn list_task_files(
+        &self,
+        request: Request<v1::ListTaskFilesRequest>,
+    ) -> Result<Response<v1::ListTaskFilesResponse>, Status> {
+        self.result_files(&Caller::of(&request)?, &request.get_ref().name).await.map(Response::new)
     }
 
     async fn get_task_log(
@@ -261,6 +294,38 @@ impl TaskService for Api {
         let retry = Operation::RetryTasks(RetryTasks { fleet, id });
         self.change(&request.request_id, &request, retry).await?;
         Ok(Response::new(v1::RetryTaskResponse {}))
+    }
+
+    async fn cancel_tasks(
+        &self,
+        request: Request<v1::CancelTasksRequest>,
+    ) -> Result<Response<v1::CancelTasksResponse>, Status> {
+        let caller: Caller = Caller::of(&request)?;
+        let request: &v1::CancelTasksRequest = request.get_ref();
+        let order: steer::Order<'_> = steer::Order {
+            action: steer::Action::Cancel,
+            filter: request.filter.as_ref(),
+            validate_only: request.validate_only,
+            request_id: &request.request_id,
+        };
+        let report: v1::TaskReport = self.steer_tasks(&caller, order, request).await?;
+        Ok(Response::new(v1::CancelTasksResponse { report: Some(report) }))
+    }
+
+    async fn retry_tasks(
+        &self,
+        request: Request<v1::RetryTasksRequest>,
+    ) -> Result<Response<v1::RetryTasksResponse>, Status> {
+        let caller: Caller = Caller::of(&request)?;
+        let request: &v1::RetryTasksRequest = request.get_ref();
+        let order: steer::Order<'_> = steer::Order {
+            action: steer::Action::Retry,
+            filter: request.filter.as_ref(),
+            validate_only: request.validate_only,
+            request_id: &request.request_id,
+        };
+        let report: v1::TaskReport = self.steer_tasks(&caller, order, request).await?;
+        Ok(Response::new(v1::RetryTasksResponse { report: Some(report) }))
     }
 
     async fn list_recipients(

@@ -12,7 +12,8 @@ use fleet_control::{
     proposer::SMALL,
 };
 use fleet_core::{
-    Operation, Outcome, Rejection, State, TaskRejection, commands::SubmitTasks, model::TaskTerms,
+    Operation, Outcome, Rejection, State, TaskRejection, commands::SubmitTasks, model::Question,
+    model::TaskTerms,
 };
 use fleet_proto::{
     convert::api::count,
@@ -21,7 +22,7 @@ use fleet_proto::{
     v1::{SubmitTaskRequest, SubmitTaskResponse},
 };
 use fleet_types::{
-    AgentId, AgentName, FleetName, Group, TaskId,
+    AgentId, AgentName, FleetName, Group, SessionName, TaskId,
     limits::{
         BATCH_PREDECESSORS_MAX, GROUP_MEMBERS_MAX, TASK_ATTEMPTS_MAX, TASK_SECONDS_MAX,
         TASK_TEXT_BYTES_MAX,
@@ -31,6 +32,7 @@ use prost::Message;
 use tonic::{Code, Status};
 
 use super::view::{find_all, is_confined};
+use super::{replay, title};
 use crate::Api;
 
 /// Longest name of a conversation, in bytes.
@@ -57,6 +59,14 @@ pub(crate) fn check_text(field: &str, text: &str, bytes_max: usize) -> Result<()
         return Err(invalid_field("TOO_LONG", field, &text.len().to_string(), why));
     }
     Ok(())
+}
+
+pub(crate) fn check_attempts(field: &str, count: u32) -> Result<(), Status> {
+    if count <= TASK_ATTEMPTS_MAX {
+        return Ok(());
+    }
+    let why: String = format!("{count} attempts are too many: state up to {TASK_ATTEMPTS_MAX}");
+    Err(invalid_field("LIMIT_REACHED", field, &count.to_string(), why))
 }
 
 pub(crate) fn check_session(field: &str, name: &str) -> Result<(), Status> {
@@ -110,6 +120,12 @@ fn predecessors(
     let mut ids = Vec::new();
     for (position, name) in request.after.iter().enumerate() {
         let tasks = find_all(state, caller, &resource::parse_in_fleet("after", "tasks", name)?)?;
+        if let Some(old) = tasks.iter().find(|it| it.is_result_expired(fleet_runtime::clock::now()))
+        {
+            return Err(from_rejection(
+                &TaskRejection::TextGone(old.agent.fleet.clone(), old.id).into(),
+            ));
+        }
         ids.extend(tasks.iter().map(|task| task.id).filter(|id| seen.insert(*id)));
         if ids.len() > most || position >= most {
             let why =
@@ -160,18 +176,10 @@ impl Api {
     fn terms(&self, caller: &Caller, request: &SubmitTaskRequest) -> Result<TaskTerms, Status> {
         check_text("text", &request.text, TASK_TEXT_BYTES_MAX)?;
         check_session("session", &request.session)?;
+        self.check_files(request)?;
         resource::parse_request_id(&request.request_id)?;
         let SubmitTaskRequest { each, at_once, attempts_max, even_if_failed, .. } = *request;
-        if attempts_max > TASK_ATTEMPTS_MAX {
-            let why =
-                format!("{attempts_max} attempts are too many: state up to {TASK_ATTEMPTS_MAX}");
-            return Err(invalid_field(
-                "LIMIT_REACHED",
-                "attempts_max",
-                &attempts_max.to_string(),
-                why,
-            ));
-        }
+        check_attempts("attempts_max", attempts_max)?;
         if each && matches!(caller, Caller::Agent(_)) {
             let why = "an agent submits one task at a time: leave `each` out";
             return Err(status(Code::PermissionDenied, "NOT_ALLOWED", why, &[]));
@@ -182,11 +190,18 @@ impl Api {
         if is_confined(caller) && !session.is_empty() {
             // Otherwise a caller could read the conversation of another caller.
             let owner: String = self.raft.read(|state| namespace_of(state, caller));
-            session = format!("by-{:016x}.{session}", keyed_number(key, owner.as_bytes()));
+            let submitter: u64 = keyed_number(key, owner.as_bytes());
+            session = SessionName::of_message(&session).within_submitter(submitter).into();
         }
-        let content = SubmitTaskRequest { request_id: String::new(), ..request.clone() };
+        let content = SubmitTaskRequest {
+            request_id: String::new(),
+            upload_id: String::new(),
+            ..request.clone()
+        };
         let or = |stated: u32, usual: u32| if stated == 0 { usual } else { stated };
         Ok(TaskTerms {
+            priority: super::queue::parse_priority(request.priority)?,
+            title: title::parse(&request.title)?,
             fingerprint: keyed_number(key, &content.encode_to_vec()),
             session,
             even_if_failed,
@@ -195,6 +210,8 @@ impl Api {
             attempt_ms: parse_time("attempt_timeout", request.attempt_timeout, 1)?
                 .unwrap_or(usual.attempt_ms),
             lifetime_ms: parse_time("ttl", request.ttl, 1)?.unwrap_or(usual.lifetime_ms),
+            clean_workspace: request.clean_workspace,
+            keep_ms: super::files::parse_keep(request.result_ttl)?,
             ..usual
         })
     }
@@ -210,23 +227,23 @@ impl Api {
         request: &SubmitTaskRequest,
         terms: &TaskTerms,
     ) -> TaskId {
-        let parent = match caller {
-            Caller::Agent(agent) => state.running_task(agent),
-            _ => None,
-        };
         let owner: String =
             if is_confined(caller) { namespace_of(state, caller) } else { String::new() };
-        let stated = request.request_id.as_str();
-        let key = match parent
-            .filter(|_| stated.is_empty() || stated.starts_with(resource::MADE_UP_KEY))
-        {
+        let id_of = |key: &str| -> TaskId {
+            let purpose: String = format!("submission\0{}\0{owner}\0{key}", request.parent);
+            TaskId(keyed_number(&self.secrets.agent_token_key, purpose.as_bytes())).submission()
+        };
+        let mut key: String = match replay::asking_task(state, caller, request) {
             // A retry of the parent changes its deadline, and gets new children.
             Some(it) => format!("\0{}\0{}\0{}", it.id, it.deadline.0, terms.fingerprint),
-            None if stated.is_empty() => return TaskId(rand::random()).submission(),
-            None => stated.to_owned(),
+            None if request.request_id.is_empty() => return TaskId(rand::random()).submission(),
+            None => return id_of(&request.request_id),
         };
-        let purpose = format!("submission\0{}\0{owner}\0{key}", request.parent);
-        TaskId(keyed_number(&self.secrets.agent_token_key, purpose.as_bytes())).submission()
+        // The limit of delegated tasks bounds this loop.
+        while replay::is_taken(state, id_of(&key), terms.question) {
+            key.push('+');
+        }
+        id_of(&key)
     }
 
     pub(super) async fn submit(
@@ -237,6 +254,8 @@ impl Api {
         let fleet = resource::parse_fleet("parent", &request.parent)?;
         let group = parse_group("recipient", &fleet, &request.recipient)?;
         let mut terms = self.terms(caller, request)?;
+        let question: Option<Question> = self.question(caller, request).await?;
+        terms.question = question;
         let key = &self.secrets.sealing;
         let delegator = if let Caller::Agent(agent) = caller { Some(agent.clone()) } else { None };
         let find = |state: &State| {
@@ -256,17 +275,37 @@ impl Api {
         };
         let (id, mut agents, after) = self.read_to_commit(find).await??;
         terms.after = after;
+        if request.clean_workspace {
+            self.check_workspaces(&fleet, &agents)?;
+        }
+        if !request.files.is_empty() && !agents.is_empty() {
+            terms.inputs = Some(Box::pin(self.commit_inputs(caller, &fleet, request)).await?);
+        }
         if !request.each {
             keep_session(&request.session, &mut agents);
         }
         let sealed = seal_text(key, &fleet, &request.text);
         let bytes = SMALL + sealed.len() + agents.len() * 64 + terms.after.len() * 8;
         let name = resource::task(&fleet, id);
-        let submit = SubmitTasks { id, fleet, agents, terms, sealed, caller: delegator };
+        let submit = SubmitTasks {
+            id,
+            fleet,
+            agents,
+            terms,
+            sealed,
+            caller: delegator,
+            idle_callers: Vec::new(),
+        };
+        let submit: SubmitTasks = self.queued(submit, &group);
         let committed =
             self.proposer.commit(None, bytes, Box::new(|_| Ok(Operation::SubmitTasks(submit))));
         let repeated = matches!(committed.await?, Outcome::Repeated(_));
+        if repeated && self.raft.read(|state| replay::is_taken(state, id, question)) {
+            // A simultaneous question was faster, so this question gets the next task.
+            return Box::pin(self.submit(caller, request)).await;
+        }
+        let replayed: bool = repeated && self.raft.read(|state| replay::is_replayed(state, id));
         let task_count = count(self.raft.read(|state| state.tasks_named(id).count()));
-        Ok(SubmitTaskResponse { name, task_count, repeated })
+        Ok(SubmitTaskResponse { name, task_count, repeated, replayed })
     }
 }

@@ -17,11 +17,17 @@ use fleet_runtime::clock;
 use fleet_types::{FleetName, TaskId};
 use tonic::{Code, Status};
 
+use super::queue;
 use crate::Api;
 
 /// Returns whether a caller reaches only the tasks that it has submitted.
 pub(super) fn is_confined(caller: &Caller) -> bool {
     caller.role() == GrantRole::Caller
+}
+
+/// Returns whether a caller may read the prompts and results of the tasks that it sees.
+pub(super) fn reads_texts(caller: &Caller) -> bool {
+    caller.sees_values() || is_confined(caller) || caller.role() == GrantRole::Owner
 }
 
 pub(super) fn sees(caller: &Caller, task: &Task) -> bool {
@@ -60,8 +66,9 @@ pub(super) fn find<'a>(
 impl Api {
     /// Returns the thing that a waiting task waits for, in words.
     fn waits_for(&self, state: &State, task: &Task, budgets: &mut Budgets) -> String {
-        let Some(agent) = state.agent(&task.agent) else { return String::new() };
-        let words = match state.obstacle_of(task, clock::now()) {
+        let Some(agent) = queue::awaited_agent(state, task) else { return String::new() };
+        let in_session = || state.earlier_in_session(task).map(Obstacle::Predecessor);
+        let words = match state.obstacle_of(task, clock::now()).or_else(in_session) {
             Some(Obstacle::Predecessor(id)) => {
                 let name = convert::name_of(state, id).unwrap_or_default();
                 return format!("waits for task {}", fleet_proto::resource::shortened(&name));
@@ -71,7 +78,14 @@ impl Api {
             Some(Obstacle::Deadline) => "the deadline has passed",
             None if agent.desired == Desired::Stopped => "waits until somebody starts the agent",
             None if self.observed.turns.is_held(&agent.id) => "waits for a move or a restart",
-            None if state.running_task(&agent.id).is_some() => "waits for the agent's other tasks",
+            None if state.running_task(&agent.id).is_some() => match task.waits_in() {
+                Some(_) => "waits for a free, healthy member of its group",
+                None => "waits for the agent's other tasks",
+            },
+            None if self.is_in_chat(agent) => "waits until the agent has answered a chat",
+            None if queue::is_paused(state, agent) => {
+                "pauses because the agent keeps failing; a restart of the agent ends the pause"
+            }
             None if self.observed.state(state, agent) != Seen::Ready => {
                 "waits until the agent is ready; `fleet-cluster agent explain` says more"
             }
@@ -107,16 +121,22 @@ impl Api {
         let mut shown = self.show_task(state, task, &mut Budgets::default());
         shown.after =
             task.terms.after.iter().filter_map(|id| convert::name_of(state, *id)).collect();
-        shown.texts_hidden =
-            !caller.sees_values() && !is_confined(caller) && caller.role() != GrantRole::Owner;
-        let result = state.task_text(TextKey::Result(task.id));
-        shown.result_gone = task.state == TaskState::Succeeded && result.is_none();
+        shown.texts_hidden = !reads_texts(caller);
+        let is_expired: bool = task.is_result_expired(clock::now());
+        let result = state.task_text(TextKey::Result(task.id)).filter(|_| !is_expired);
+        if task.state == TaskState::Succeeded && result.is_none() {
+            shown.result_gone = is_expired || task.result.is_none();
+            shown.result_cut = !shown.result_gone;
+        }
         if !shown.texts_hidden {
             let key = &self.secrets.sealing;
             let texts = [state.task_text(TextKey::Prompt(task.id.submission())), result];
             [shown.text, shown.result] = texts.map(|text| {
                 text.and_then(|it| open_text(key, &it.fleet, &it.sealed)).unwrap_or_default()
             });
+            if shown.title.is_empty() {
+                shown.title = super::title::of_prompt(&shown.text);
+            }
         }
         shown
     }

@@ -131,8 +131,13 @@ const RIGHTS: &[(&str, Roles, Scope)] = &[
     ("TaskService/WaitForTask", ANY, Named),
     ("TaskService/SubmitTask", SEND, Named),
     ("TaskService/GetTaskLog", SEND_OR_OWN, Named),
+    ("TaskService/UploadTaskFiles", SEND, Named),
+    ("TaskService/GetTaskResult", SEND_OR_OWN, Named),
+    ("TaskService/ListTaskFiles", SEND_OR_OWN, Named),
     ("TaskService/CancelTask", SEND_OR_STEER, Named),
     ("TaskService/RetryTask", SEND_OR_STEER, Named),
+    ("TaskService/CancelTasks", SEND_OR_STEER, Listed),
+    ("TaskService/RetryTasks", SEND_OR_STEER, Listed),
     ("UsageService/ListUsage", READ_OR_OWN, Listed),
     ("WatchService/Watch", READ, Listed),
 ];
@@ -160,7 +165,7 @@ pub(super) const VISITING: [&str; 2] = ["SendMessage", "TailAgentLogs"];
 
 /// Beginnings of the names of the methods that change nothing of the cluster. A task names its
 /// submitter itself, and tasks would push all other entries out of the audit.
-const READING: [&str; 7] = ["Watch", "Get", "List", "Plan", "Explain", "Submit", "Wait"];
+const READING: [&str; 8] = ["Upload", "Watch", "Get", "List", "Plan", "Explain", "Submit", "Wait"];
 
 /// The time at which the audit gets the entry of a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -259,8 +264,9 @@ impl<'a> Rights<'a> {
         } else {
             Audited::WithItsCommand
         };
-        // A retry would avoid the limits of delegation.
-        let is_for_agents = name.starts_with("TaskService/") && action != "RetryTask";
+        // A retry would avoid the limits of delegation, and a filter would reveal names.
+        let is_for_agents = name.starts_with("TaskService/")
+            && !matches!(action, "RetryTask" | "RetryTasks" | "CancelTasks");
         Self { action, audited, roles, scope, is_for_agents }
     }
 

@@ -2,9 +2,11 @@
 //!
 //! Read this file first, which finds the agent. `connect.rs` carries bytes to a port, `public.rs`
 //! says which port answers a request from outside the cluster, `command.rs` runs a command beside
-//! the agent, `conversation.rs` sends messages and calls tools, `settings.rs` resets the agent's
+//! the agent, `conversation.rs` logs in and calls tools, `settings.rs` resets the agent's
 //! own keys, `logs.rs` reads logs, and `key.rs` finds the agent that calls the node's entry.
 //! `attempts.rs` serves the leader's orders for tasks, which `delivery.rs` gives to the agents.
+//! `halting.rs` ends an agent that ignores a cancel. `message.rs` sends messages, and
+//! `attachments.rs` stores their files.
 //! `acknowledgement.rs` lets answers wait for a copy, and `held_response.rs` does so for webhooks.
 //! `owners.rs` links accounts and admits persons, and `qr_image.rs` reads the codes to scan.
 //! `open_calls.rs` limits the calls that outlast their callers.
@@ -12,14 +14,17 @@
 //! This folder may import every folder before it.
 
 mod acknowledgement;
+mod attachments;
 pub(crate) mod attempts;
 mod command;
 mod connect;
 pub(crate) mod conversation;
 pub(crate) mod delivery;
+mod halting;
 mod held_response;
 mod key;
 pub(crate) mod logs;
+pub(crate) mod message;
 mod open_calls;
 mod owners;
 pub(crate) mod public;

@@ -41,6 +41,7 @@ mod start;
 pub(crate) mod start_key;
 mod status;
 mod tuning;
+pub(crate) mod turns;
 mod update;
 pub(crate) mod work;
 

@@ -11,6 +11,7 @@
 //! - `crash_history.rs` remembers crashes when the daemon restarts.
 //! - `secret_files.rs` writes the secrets of agents.
 //! - `file_sets.rs` keeps the files that owners state, and `home_files.rs` writes them into HOMEs.
+//! - `task_files.rs` keeps the inputs, folders and results of tasks.
 //! - `log_times.rs` notes when logs grew.
 //! - `rest.rs` drives the table of rest, and `memory.rs` knows how much memory is left.
 //! - `trimming.rs` moves the memory of resting agents to swap, within `swap_budget.rs`.
@@ -31,5 +32,6 @@ pub(crate) mod secret_files;
 pub(crate) mod separation;
 pub(crate) mod start_queue;
 pub(crate) mod swap_budget;
+pub mod task_files;
 pub(crate) mod task_logs;
 pub(crate) mod trimming;

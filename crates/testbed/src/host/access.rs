@@ -14,8 +14,8 @@ use fleet_proto::{
     v1::{
         AdmitPersonRequest, AgentSpec, ConnectionOpened, ConnectionStart, ExecResponse, ExecStart,
         InvokeToolRequest, LinkChannelRequest, LinkChannelResponse, ListToolsRequest, Member,
-        QrCode, ResetConfigResponse, SendMessageRequest, SendMessageResponse, Tool, WaitingPerson,
-        link_channel_response, send_message_response::Part,
+        QrCode, ResetConfigResponse, SendMessageRequest, SendMessageResponse, TokenCounts, Tool,
+        WaitingPerson, link_channel_response, send_message_response::Part,
     },
 };
 use fleet_server::{Command, LocalHost};
@@ -41,7 +41,16 @@ fn unsupported(id: &AgentId, why: &str) -> Status {
 
 /// Returns the stream of a reply: each word, and then the whole text.
 fn parts_of(id: &AgentId, outcome: Outcome) -> Vec<Result<SendMessageResponse, Status>> {
-    let part = |part: Part| Ok(SendMessageResponse { part: Some(part) });
+    let counts: TokenCounts = TokenCounts {
+        input_tokens: 10,
+        cached_input_tokens: 2,
+        output_tokens: 3,
+        ..Default::default()
+    };
+    let part = |part: Part| {
+        let usage: Option<TokenCounts> = matches!(part, Part::Reply(_)).then_some(counts);
+        Ok(SendMessageResponse { part: Some(part), usage, ..Default::default() })
+    };
     match outcome {
         Outcome::Reply(text) => {
             let words = text.split_inclusive(' ').map(|word| Part::Delta(word.into()));
@@ -118,6 +127,7 @@ impl LocalHost for ScriptedHost {
             id: id.clone(),
             lease_ended: state.lease.clone().cancelled_owned().boxed(),
             copied: std::future::ready(Some(false)).boxed(),
+            book_usage: std::sync::Arc::new(|_, _| ()),
         })
     }
 
@@ -174,9 +184,13 @@ impl LocalHost for ScriptedHost {
         }
         let host: Self = self.clone();
         let id: AgentId = id.clone();
+        let mut text: String = message.text + &message.caption;
+        for file in &message.attachments {
+            text += &format!("\n{}: {} bytes", file.name, file.data.len());
+        }
         // The agent completes its reply even if the caller has gone.
         let replying = tokio::spawn(async move {
-            let outcome: Outcome = host.work(&id, &process, message.text, message.session).await;
+            let outcome: Outcome = host.work(&id, &process, text, message.session).await;
             host.connected().await;
             parts_of(&id, outcome)
         });

@@ -97,6 +97,7 @@ impl Supervisor {
     }
 
     async fn run_process(&mut self, order: Arc<Assignment>) {
+        std::fs::create_dir_all(self.host.files.home(&self.id)).expect("a writable folder");
         let process: Process = self.launch(order);
         self.report(State::Starting, process.pid);
         sleep(STEP).await;

@@ -1,6 +1,7 @@
 //! `AttemptService` of the scripted host, which gives each attempt to one process, once.
 
 use fleet_host::rules::{ATTEMPT_POLL, attempt_ended};
+use fleet_host::task_files::TaskFolder;
 use fleet_proto::host::{
     ReadTaskLogRequest, ReadTaskLogResponse, ReadWorkRequest, ReadWorkResponse, RunAttemptRequest,
     RunAttemptResponse, SecureHomeRequest, SecureHomeResponse,
@@ -73,9 +74,15 @@ impl ScriptedHost {
             _ if request.must_stop => return attempt_ended(End::Stopped, String::new()),
             _ => return attempt_ended(End::ProcessGone, String::new()),
         };
+        let folder: TaskFolder = self.files.folder(&id, &request);
+        folder.open().await.expect("a writable HOME");
+        if request.has_inputs {
+            // Every scripted agent hands its inputs back.
+            std::fs::rename(folder.path() + "/in", folder.path() + "/out").expect("the inputs");
+        }
         let working = self.work(&id, &process, request.text, request.session);
         match stop.run_until_cancelled(working).await {
-            Some(Outcome::Reply(text)) => attempt_ended(End::Replied, text),
+            Some(Outcome::Reply(text)) => folder.finish(End::Replied, text).await,
             Some(Outcome::Fail(text)) => attempt_ended(End::Failed, text),
             Some(Outcome::Crash) => attempt_ended(End::ProcessGone, String::new()),
             None => attempt_ended(End::Stopped, String::new()),

@@ -15,6 +15,7 @@ mod service;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    path::Path,
     sync::{Arc, Mutex, MutexGuard},
 };
 
@@ -23,11 +24,13 @@ use fleet_definition::Runtimes;
 use fleet_host::{
     AssignError, Observed,
     rules::{Addressee, Assignments, is_late, refusal_for_leader},
+    task_files::TaskFiles,
 };
 use fleet_proto::{
     host::{
         AssignRequest, Assignment, Nodes, agent_host_service_server::AgentHostServiceServer,
         attempt_service_server::AttemptServiceServer,
+        task_file_service_server::TaskFileServiceServer,
     },
     v1::Member,
 };
@@ -75,6 +78,8 @@ pub(crate) struct ScriptedHost {
     pub(crate) me: Arc<NodeFile>,
     /// Calls the node's listener for agents.
     pub(crate) listener: Client,
+    /// The real store for the files of tasks.
+    pub(crate) files: TaskFiles,
     world: Arc<World>,
     runtimes: Arc<Runtimes>,
     members: watch::Sender<Vec<Member>>,
@@ -83,8 +88,9 @@ pub(crate) struct ScriptedHost {
 }
 
 impl ScriptedHost {
-    pub(crate) fn new(me: NodeFile, listener: Client, world: Arc<World>) -> Self {
+    pub(crate) fn new(me: NodeFile, listener: Client, world: Arc<World>, data: &Path) -> Self {
         Self {
+            files: TaskFiles::open(data, &data.join("homes")),
             members: watch::Sender::new(me.members.clone()),
             me: Arc::new(me),
             listener,
@@ -103,6 +109,7 @@ impl ScriptedHost {
                 .max_decoding_message_size(limits::ASSIGNMENT_BYTES_MAX),
         );
         let mut api: RoutesBuilder = RoutesBuilder::default();
+        api.add_service(TaskFileServiceServer::new(self.files.clone()));
         api.add_service(AttemptServiceServer::new(self.clone()));
         HostServices { host: Arc::new(self.clone()), membership: Arc::new(self.clone()), peer, api }
     }

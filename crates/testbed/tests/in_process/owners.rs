@@ -136,7 +136,8 @@ fn a_caption_is_no_command_and_files_have_limits() {
         };
         let mut reply = access.send_message(message("a", 1, 16)).await.unwrap().into_inner();
         while reply.message().await.unwrap().is_some() {}
-        assert_eq!(bed.received("f/a").pop().unwrap().text, "Message from maria:\n/restart");
+        let expected = format!("Message from maria:\n/restart{}", "\na: 1 bytes".repeat(16));
+        assert_eq!(bed.received("f/a").pop().unwrap().text, expected);
         for (wrong, reason) in [
             (message("a", 1, 17), "TOO_LONG"),
             (message("a", (5 << 20) + 1, 2), "TOO_LONG"),

@@ -10,8 +10,12 @@ use fleet_client::{STREAMS_MAX, connect_node};
 use fleet_core::{
     NodeStatus, Operation, State,
     commands::{EndAttempt, StartAttempt},
-    model::{Attempt, AttemptEnd, Task, TaskState},
+    model::{Attempt, AttemptEnd, Task, TaskArchive, TaskState, TokenCounts},
+    rules::RULES_OF_TASK_DETAILS,
+    rules::RULES_OF_TASK_FILES,
+    scheduler::tasks::gives_up,
 };
+use fleet_proto::convert::storage::get_archive;
 use fleet_proto::host::{
     Addressee, RunAttemptRequest, RunAttemptResponse, SecureHomeRequest,
     attempt_service_client::AttemptServiceClient, run_attempt_response::End,
@@ -19,10 +23,13 @@ use fleet_proto::host::{
 use fleet_runtime::clock;
 use fleet_types::{AgentId, Epoch, NodeId, TaskId};
 use futures::{StreamExt, stream::FuturesUnordered};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use tonic::transport::Channel;
 
-use super::prompt::Prompt;
+use super::{
+    files::folder::{Content, Folder},
+    prompt::Prompt,
+};
 use crate::{
     auth::sealing::seal_text,
     leader::{Leader, RETRY},
@@ -105,7 +112,7 @@ impl Follower {
         let Some((task, attempt, prompt)) = running else { return };
         let key = &self.leader.secrets.sealing;
         let ended = match prompt.open(key) {
-            Some(text) => self.poll(&task, attempt, text, is_new).await,
+            Some((text, content)) => self.deliver(&task, attempt, text, content, is_new).await,
             None => {
                 let text = "the prompt cannot be decrypted; submit the task again".into();
                 Some((AttemptEnd::Failed, RunAttemptResponse { text, ..Default::default() }))
@@ -129,7 +136,15 @@ impl Follower {
         let bytes = SMALL + sealed.len();
         let is_cut = has_text && answer.is_cut;
         let revision = attempt.revision;
-        let end = EndAttempt { task: task.id, revision, end, sealed, is_copied, is_cut };
+        let stores_usage: bool = self.leader.raft.rules() >= RULES_OF_TASK_DETAILS;
+        let usage: Option<TokenCounts> = answer.usage.filter(|_| stores_usage).map(Into::into);
+        let result: Option<Box<TaskArchive>> = answer
+            .archive
+            .as_ref()
+            .filter(|_| end == AttemptEnd::Replied)
+            .and_then(|it| get_archive(it).ok().map(Box::new));
+        let end =
+            EndAttempt { result, usage, task: task.id, revision, end, sealed, is_copied, is_cut };
         // After a failure the next follower asks the host again, which still has the answer.
         let build =
             Box::new(move |_: &mut crate::proposer::Draft<'_>| Ok(Operation::EndAttempt(end)));
@@ -168,6 +183,46 @@ impl Follower {
         answer.ok().map(tonic::Response::into_inner)
     }
 
+    /// Fills the folder of an attempt with `content`, and then does as [`Follower::poll`].
+    async fn deliver(
+        &self,
+        task: &Task,
+        attempt: Attempt,
+        text: String,
+        content: Vec<Content>,
+        is_new: bool,
+    ) -> Option<(AttemptEnd, RunAttemptResponse)> {
+        if content.is_empty() {
+            return self.poll(task, attempt, text, is_new, false).await;
+        }
+        let folder: Folder = Folder::of(&self.leader, task, attempt);
+        let undisturbed: Standing = Standing { epoch: Some(attempt.epoch), must_stop: false };
+        let may_have_begun: bool = !is_new
+            && tokio::select! {
+                biased;
+                () = self.changed(task.id, attempt, undisturbed) => true,
+                is_filled = Box::pin(folder.is_filled()) => is_filled,
+            };
+        if !may_have_begun {
+            tokio::select! {
+                filled = Box::pin(folder.fill(content)) => if let Err(error) = filled {
+                    let text: String = format!("the task's files are missing: {}", error.message());
+                    let answer: RunAttemptResponse =
+                        RunAttemptResponse { text, ..RunAttemptResponse::default() };
+                    return Some((AttemptEnd::Failed, answer));
+                },
+                () = self.changed(task.id, attempt, undisturbed) => {
+                    let must_stop: bool = self.standing(task.id, attempt)?.must_stop;
+                    let end: AttemptEnd =
+                        if must_stop { AttemptEnd::Stopped } else { AttemptEnd::Undelivered };
+                    return Some((end, RunAttemptResponse::default()));
+                }
+            }
+        }
+        drop(folder);
+        self.poll(task, attempt, text, !may_have_begun, true).await
+    }
+
     /// Returns the end of an attempt with the host's answer; none if the state has ended the
     /// attempt.
     async fn poll(
@@ -176,7 +231,9 @@ impl Follower {
         attempt: Attempt,
         text: String,
         is_new: bool,
+        is_filled: bool,
     ) -> Option<(AttemptEnd, RunAttemptResponse)> {
+        let stores_archives: bool = self.leader.raft.rules() >= RULES_OF_TASK_FILES;
         let mut request = RunAttemptRequest {
             agent: self.agent.to_string(),
             generation: attempt.generation.0,
@@ -188,8 +245,13 @@ impl Follower {
             session: task.terms.session.clone(),
             seconds_max: task.terms.attempt_ms.div_ceil(1_000),
             is_first_call: is_new,
+            is_filled,
+            has_inputs: task.terms.inputs.is_some(),
+            clean_workspace: task.terms.clean_workspace,
+            keep_seconds: if stores_archives { task.terms.keep_seconds() } else { 0 },
             ..RunAttemptRequest::default()
         };
+        let mut answered: Instant = Instant::now();
         loop {
             let standing = self.standing(task.id, attempt)?;
             let Some(epoch) = standing.epoch else {
@@ -211,9 +273,13 @@ impl Follower {
             };
             request.is_first_call = false;
             let Some(answer) = answer else {
+                if gives_up(request.must_stop, answered.elapsed().as_secs() * 1_000) {
+                    return Some((AttemptEnd::NodeLost, RunAttemptResponse::default()));
+                }
                 sleep(RETRY).await;
                 continue;
             };
+            answered = Instant::now();
             let end = match answer.end() {
                 End::Unspecified => continue,
                 End::Replied => AttemptEnd::Replied,
