@@ -313,6 +313,7 @@ impl HomeService for Api {
         let id = resource::parse_agent("name", &request.name)?;
         let from = self.node_id("node", &request.node).await?;
         let (agent, mut host) = self.placed(&id).await?;
+        self.copies.expect_files(&agent);
         let source = self.raft.read(|state| {
             let secret = &self.secrets.agent_token_key;
             (from != host.node).then(|| home_source(state, secret, &agent, from, host.node))
@@ -360,6 +361,7 @@ impl HomeService for Api {
         let first = parts.message().await?.ok_or_else(missing)?;
         let id = resource::parse_agent("name", &first.name)?;
         let (agent, mut host) = self.placed(&id).await?;
+        self.copies.expect_files(&agent);
         let (bytes_max, too_large): (Option<u64>, Option<Status>) =
             self.raft.read(|state| home_bound(state, &agent)).unzip();
         let explain = |refusal: Status| {

@@ -20,6 +20,7 @@ use futures::{Stream, StreamExt, stream};
 use tokio::{
     runtime::Handle,
     sync::{
+        Mutex, OwnedMutexGuard,
         broadcast::error::{RecvError, TryRecvError},
         watch,
     },
@@ -49,13 +50,15 @@ pub struct Service {
     host: Host,
     /// Runtime of the agents' tasks. The thread that serves a call must not be blocked.
     runtime: Handle,
+    /// Keeps the orders for copies in sequence, even if a caller hangs up.
+    syncing: Arc<Mutex<()>>,
 }
 
 impl Service {
     /// Serves `host`. Call this in the async runtime that runs the agents' tasks. Every request
     /// must carry a [`Principal`].
     pub fn new(host: Host) -> Self {
-        Self { host, runtime: Handle::current() }
+        Self { host, runtime: Handle::current(), syncing: Arc::default() }
     }
 }
 
@@ -192,9 +195,18 @@ impl AgentHostService for Service {
         request: Request<SyncHomesRequest>,
     ) -> Result<Response<SyncHomesResponse>, Status> {
         from_nodes_only(&request)?;
-        // Copies are updated on the runtime of the agents' tasks.
-        let _runtime = self.runtime.enter();
-        let synced = self.host.sync_homes(request.into_inner());
+        let turn: OwnedMutexGuard<()> = self.syncing.clone().lock_owned().await;
+        let host: Host = self.host.clone();
+        // On a voter, Raft's thread serves this call, and thousands of orders would delay commits.
+        let sync = move || {
+            let _turn: OwnedMutexGuard<()> = turn;
+            host.sync_homes(request.into_inner())
+        };
+        let synced: Result<SyncHomesResponse, AssignError> = self
+            .runtime
+            .spawn_blocking(sync)
+            .await
+            .map_err(|error| Status::unavailable(error.to_string()))?;
         Ok(Response::new(synced.map_err(|e| refused(&e))?))
     }
 

@@ -181,6 +181,7 @@ impl Api {
         if request.validate_only {
             return Ok(RestoreHomeFromBackupResponse { backup_id, home_time, replaced: None });
         }
+        self.copies.expect_files(&agent);
         let download = DownloadHomeRequest {
             recipient: None,
             repository: Some(repository),

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::MutexGuard};
 
 use fleet_proto::{
     convert::host::{agent_key, parse_agent},
-    host::{Assignment, HomeReport, KeptCopy},
+    host::{Assignment, HomeReport, HomeSource, KeptCopy},
 };
 use fleet_runtime::clock;
 use fleet_types::{AgentId, NodeId};
@@ -23,8 +23,8 @@ struct Label {
 #[derive(Default)]
 pub(super) struct Homes {
     labels: BTreeMap<(NodeId, AgentId), Label>,
-    /// The nodes from which each keeper has to copy.
-    sources: BTreeMap<NodeId, BTreeMap<AgentId, NodeId>>,
+    /// The nodes from which each keeper has to copy, with the labels that the leader expects.
+    sources: BTreeMap<NodeId, BTreeMap<AgentId, (NodeId, Label)>>,
 }
 
 impl ScriptedHost {
@@ -40,11 +40,14 @@ impl ScriptedHost {
 
     /// Updates a copy, and returns its generation; none without an order or a source that answers.
     pub(super) fn update_copy(&self, id: &AgentId) -> Option<u64> {
-        let source: NodeId = *self.homes().sources.get(&self.me.node)?.get(id)?;
+        let (source, ordered): (NodeId, Label) =
+            *self.homes().sources.get(&self.me.node)?.get(id)?;
         if self.world.silent.borrow().contains(&source) || self.assigned(id).is_some() {
             return None;
         }
-        let home: Label = *self.homes().labels.get(&(source, id.clone()))?;
+        // An agent that has never run gets an empty copy.
+        let empty: Option<Label> = (ordered.generation == 1).then_some(ordered);
+        let home: Label = self.homes().labels.get(&(source, id.clone())).copied().or(empty)?;
         let copy: Label = Label { copied_ms: home.copied_ms.or(Some(clock::raw_ms())), ..home };
         self.homes().labels.insert((self.me.node, id.clone()), copy);
         Some(copy.generation)
@@ -52,11 +55,13 @@ impl ScriptedHost {
 
     /// Follows the leader's orders for copies, and reports all HOMEs and copies on this node.
     pub(super) fn keep_copies(&self, orders: Vec<KeptCopy>) -> Vec<HomeReport> {
-        let parse = |KeptCopy { agent, source, .. }| {
+        let parse = |KeptCopy { agent, source, uid, .. }| {
             let id: AgentId = agent.and_then(|key| parse_agent(&key.fleet, &key.agent).ok())?;
-            Some((id, NodeId(source?.node_id)))
+            let HomeSource { node_id, generation, .. } = source?;
+            Some((id, (NodeId(node_id), Label { uid, generation, copied_ms: None })))
         };
-        let sources: BTreeMap<AgentId, NodeId> = orders.into_iter().filter_map(parse).collect();
+        let sources: BTreeMap<AgentId, (NodeId, Label)> =
+            orders.into_iter().filter_map(parse).collect();
         self.homes().sources.insert(self.me.node, sources.clone());
         for id in sources.keys() {
             self.update_copy(id);

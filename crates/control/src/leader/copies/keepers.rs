@@ -14,10 +14,11 @@ use fleet_proto::{
     convert::host::{agent_key, parse_agent},
     host::{HomeReport, HomeSource, KeptCopy},
 };
-use fleet_types::{AgentId, Generation, NodeId};
+use fleet_runtime::clock;
+use fleet_types::{AgentId, Generation, NodeId, Timestamp};
 use tokio::time::Instant;
 
-use super::{Inner, REPORT_MAX, WISH_MAX, room::Rooms};
+use super::{Inner, REPORT_MAX, WISH_MAX, bursts::is_burst, room::Rooms};
 
 pub(super) fn is_up(state: &State, node: NodeId) -> bool {
     state.nodes().get(&node).is_some_and(|node| node.status == NodeStatus::Active)
@@ -149,8 +150,10 @@ impl Choice<'_> {
         }
     }
 
-    /// Orders one copy of each HOME.
-    fn order_all(&mut self) {
+    /// Orders one copy of each HOME. Returns whether the copies of empty HOMEs wait for a burst.
+    fn order_all(&mut self) -> bool {
+        let now: Timestamp = clock::now();
+        let mut empty: Vec<(&Agent, NodeId)> = Vec::new();
         let state: &State = self.state;
         let mut missing: BTreeMap<NodeId, Vec<(&Agent, Option<NodeId>)>> = BTreeMap::new();
         let mut kept: BTreeMap<AgentId, NodeId> = BTreeMap::new();
@@ -167,7 +170,14 @@ impl Choice<'_> {
                     kept.insert(agent.id.clone(), keeper);
                     self.order(keeper, agent, source);
                 }
+                None if self.known.is_new_and_empty(agent, now) => empty.push((agent, source)),
                 present => missing.entry(source).or_default().push((agent, present)),
+            }
+        }
+        let postpones: bool = is_burst(empty.iter().map(|(agent, _)| *agent), now);
+        if !postpones {
+            for (agent, source) in empty {
+                missing.entry(source).or_default().push((agent, None));
             }
         }
         for (source, agents) in missing {
@@ -177,6 +187,7 @@ impl Choice<'_> {
                 self.replace(agent, source, present, next.get(&agent.id).copied());
             }
         }
+        postpones
     }
 }
 
@@ -295,7 +306,7 @@ impl Inner {
             measured: BTreeMap::new(),
             too_large: BTreeMap::new(),
         };
-        choice.order_all();
+        let has_postponed: bool = choice.order_all();
         for (keeper, order) in self.last_updates(state, secret) {
             choice.orders.entry(keeper).or_default().push(order);
         }
@@ -321,6 +332,7 @@ impl Inner {
         called.extend(nodes.into_iter().filter(|it| self.orders.get(it) != choice.orders.get(it)));
         let Choice { orders, measured, too_large, .. } = choice;
         self.orders = orders;
+        self.burst.note_choice(state, has_postponed);
         self.rooms.measured = measured;
         self.rooms.too_large = too_large;
         called.extend(self.rooms.urgent_nodes(state));

@@ -11,8 +11,9 @@
 //! `histories.rs` lets earlier states follow them, and `handover.rs` tells whether a node may go.
 //! `on_demand.rs` names the keepers to the nodes of their agents.
 //! `wishes.rs` follows the copies for planned moves, and `readers.rs` knows who may read a HOME.
-//! `room.rs` knows the room on disks.
+//! `room.rs` knows the room on disks, and `bursts.rs` postpones the copies of empty HOMEs.
 
+mod bursts;
 mod handover;
 mod histories;
 mod keepers;
@@ -95,6 +96,7 @@ struct Inner {
     hosts: BTreeMap<NodeId, Reported>,
     histories: BTreeMap<NodeId, NodeHistories>,
     rooms: room::Rooms,
+    burst: bursts::Burst,
     /// Hosts that have not reported, with the time of the first look.
     awaited: BTreeMap<NodeId, Instant>,
     /// Copies that each node is to keep.

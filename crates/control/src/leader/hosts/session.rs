@@ -290,6 +290,7 @@ impl Session {
         let home = agent.placement.as_ref().and_then(|placement| placement.home);
         let secret = &self.leader.agent_token_key;
         self.leader.copies.permit_arrival(agent);
+        self.leader.copies.expect_files(agent);
         let home = home.and_then(|source| home_source(state, secret, agent, source, self.node));
         let mut assignment = assignment(agent, config, token, home)?;
         add_environment(state, agent, &mut assignment);
