@@ -173,6 +173,8 @@ fn assert_rights_hold(cluster: &Cluster, owner: &str) {
     let read_only = session(cluster, &cluster.ok(&["web", "link", "--logs", "--url", URL]));
     assert_status(&read_only("data/fleet/fleets/birch", &[]), "200");
     assert_status(&read_only("data/task/fleets/cedar/tasks/1", &[]), "403");
+    let fleet = read_only("data/fleet/fleets/cedar", &[]);
+    assert!(fleet.contains(r#""title":"""#) && !fleet.contains(MARKUP), "{fleet}");
     for ask in [&read_only, &viewer] {
         assert_status(&ask(&act, &["-H", &origin, "-d", STOP]), "403");
     }

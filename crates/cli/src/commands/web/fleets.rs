@@ -139,7 +139,7 @@ async fn usage(client: &Client, parent: &str) -> Result<Value, Status> {
     }
 }
 
-async fn tasks(client: &Client, parent: &str) -> Result<Value, Status> {
+async fn tasks(client: &Client, parent: &str, reads_texts: bool) -> Result<Value, Status> {
     let request: ListTasksRequest =
         ListTasksRequest { parent: parent.into(), page_size: TASKS, ..Default::default() };
     let row = |task: &Task| -> Value {
@@ -147,7 +147,8 @@ async fn tasks(client: &Client, parent: &str) -> Result<Value, Status> {
         usage.add(&task.usage.unwrap_or_default());
         json!({
             "name": task.name,
-            "title": task.title,
+            // A title may be the beginning of the prompt.
+            "title": if reads_texts { task.title.as_str() } else { "" },
             "usage": usage,
             "agent": last(&task.agent),
             "state": short(task.state().as_str_name()),
@@ -163,7 +164,11 @@ fn schedule_row(schedule: &Schedule) -> Value {
 }
 
 /// Returns the data for the screen of a fleet.
-pub(super) async fn fleet(visitor: &Visitor, name: &str) -> Result<Value, Status> {
+pub(super) async fn fleet(
+    visitor: &Visitor,
+    name: &str,
+    reads_texts: bool,
+) -> Result<Value, Status> {
     let id: FleetName = resource::parse_fleet("fleet", name)?;
     let client: &Client = &visitor.client;
     let (agents, status, usage, tasks): (Vec<Agent>, Option<ClusterStatus>, Option<Value>, Value) =
@@ -173,7 +178,7 @@ pub(super) async fn fleet(visitor: &Visitor, name: &str) -> Result<Value, Status
             ),
             Box::pin(status(visitor)),
             Box::pin(if_allowed(visitor, "ListUsage", usage(client, name))),
-            Box::pin(tasks(client, name)),
+            Box::pin(tasks(client, name, reads_texts)),
         )?;
     let schedules: &[Schedule] = status.as_ref().map_or(&[], |it| &it.next_schedules);
     Ok(json!({

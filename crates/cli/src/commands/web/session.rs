@@ -72,7 +72,7 @@ impl Session {
         Ok(Content::Whole(match kind {
             "visitor" => self.describe().await?,
             "fleets" => fleets::list(&self.visitor).await?,
-            "fleet" => fleets::fleet(&self.visitor, name).await?,
+            "fleet" => fleets::fleet(&self.visitor, name, self.reads_results()).await?,
             "member" => fleets::member(&self.visitor, name).await?,
             "task" if !self.reads_results() => return deny("Results need the link of a grant."),
             "task" => fleets::task(client, name).await?,
