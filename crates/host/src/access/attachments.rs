@@ -37,7 +37,7 @@ pub(super) fn check(files: &[Attachment]) -> Result<(), Status> {
     })
 }
 
-/// Recognises the formats that models take as they are, and returns the usual ending of their names.
+/// Recognises the formats that models take as they are, and returns their usual file ending.
 fn format_of(data: &[u8]) -> Option<&'static str> {
     match data {
         [0x89, b'P', b'N', b'G', ..] => Some("png"),

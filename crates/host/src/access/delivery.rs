@@ -113,7 +113,7 @@ impl Delivery {
     pub(super) async fn run(self, stop: &CancellationToken) -> RunAttemptResponse {
         let (end, text) = tokio::select! {
             biased;
-            // The leader counts the attempt as lost, and an agent may outlast the lease of its node.
+            // The leader counts the attempt as lost, and an agent may outlast its node's lease.
             () = self.epoch_ended() => (self.halt().await, String::new()),
             () = stop.cancelled() => (self.halt().await, String::new()),
             answer = self.deliver() => answer,
@@ -185,7 +185,7 @@ impl Delivery {
 
     /// Opens the turn of the attempt, unless the prompt would wait behind a message.
     ///
-    /// The time limit of an attempt runs from its start, so the task must wait in the leader's queue.
+    /// The time limit of an attempt runs from its start, so the task must wait at the leader.
     fn open_turn(&self, definition: &Definition) -> Result<(), Unanswered> {
         let turns: &Turns = &self.host.observed().turns;
         if !self.may_have_acted() && turns.is_in_chat(&self.id) {
