@@ -10,7 +10,7 @@ use fleet_proto::v1::{
 use fleet_types::limits::AGENTS_PER_CALL_MAX;
 use futures::{StreamExt, TryStreamExt, stream};
 
-use crate::{fleet, median, workers::Workers};
+use crate::{fleet, median, scale::Scale, workers::Workers};
 
 /// Numbers of agents to measure.
 const SIZES: [usize; 4] = [1_000, 10_000, 100_000, 1_000_000];
@@ -64,13 +64,13 @@ async fn restart(cluster: &mut fleet::Cluster) -> Result<f64> {
 }
 
 /// Prints how long it takes until all agents are committed and placed.
-pub(crate) async fn run(binary: &Path, turns: usize) -> Result<()> {
+pub(crate) async fn run(binary: &Path, turns: usize, scale: Scale) -> Result<()> {
     println!("\nagents made in batches of {AGENTS_PER_CALL_MAX}, three nodes, fsync on\n");
     println!(
         "| agents | turns | all placed p50 ms | max ms | µs an agent | a node back after p50 ms |"
     );
     println!("|---|---|---|---|---|---|");
-    for agents in SIZES {
+    for &agents in scale.rows(&SIZES) {
         let (mut all, mut back) = (Vec::new(), Vec::new());
         for _ in 0..turns {
             let mut cluster = fleet::Cluster::start(binary).await?;

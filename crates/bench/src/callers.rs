@@ -16,7 +16,7 @@ use rcgen::{CertifiedKey, KeyPair};
 use serde_json::{Value, json};
 use tokio_rustls::rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 
-use crate::median;
+use crate::{median, scale::Scale};
 
 const SESSIONS: u32 = 100;
 const AGENTS: u32 = 12;
@@ -113,7 +113,7 @@ fn start() -> Result<(Cluster, ClientConfig)> {
 }
 
 /// Prints the row of one loss, and returns whether the goal was met.
-fn loss(is_of_leader: bool) -> Result<bool> {
+fn loss(is_of_leader: bool, scale: Scale) -> Result<bool> {
     let (mut cluster, tls) = start()?;
     let leader: u32 = cluster.leader();
     let lost: u32 = if is_of_leader { leader } else { leader % 3 + 1 };
@@ -130,7 +130,7 @@ fn loss(is_of_leader: bool) -> Result<bool> {
     };
     // The threads inherit the network of the cluster.
     let sessions: Vec<JoinHandle<Vec<Chat>>> =
-        cluster.beside(async { (0..SESSIONS).map(begin).collect() });
+        cluster.beside(async { (0..scale.pick(SESSIONS, AGENTS)).map(begin).collect() });
     thread::sleep(BEFORE);
     cluster.power_off(lost);
     let (waits, outcomes): (Vec<f64>, Vec<Result<()>>) =
@@ -143,15 +143,16 @@ fn loss(is_of_leader: bool) -> Result<bool> {
     if let Some(first) = errors.first() {
         eprintln!("the first error: {first}");
     }
-    Ok(errors.is_empty() && longest <= GOAL_SECONDS)
+    Ok(errors.is_empty() && scale.passes(longest <= GOAL_SECONDS))
 }
 
-pub(crate) fn run(binary: &Path) -> Result<()> {
-    println!("\n{SESSIONS} sessions chat with {AGENTS} agents while a node loses its power\n");
+pub(crate) fn run(binary: &Path, scale: Scale) -> Result<()> {
+    let sessions: u32 = scale.pick(SESSIONS, AGENTS);
+    println!("\n{sessions} sessions chat with {AGENTS} agents while a node loses its power\n");
     println!("| node lost | its agents | chats | errors | median wait s | longest wait s |");
     println!("|---|---|---|---|---|---|");
     cluster_tests::use_binary(binary);
-    let met: [bool; 2] = [loss(true)?, loss(false)?];
+    let met: [bool; 2] = [loss(true, scale)?, loss(false, scale)?];
     ensure!(met == [true; 2], "a chat failed, or waited for more than {GOAL_SECONDS} s");
     Ok(())
 }

@@ -78,7 +78,8 @@ fn port(node: u16) -> u16 {
 
 impl Cluster {
     pub(crate) async fn start(tls: Option<Tls>) -> Result<Self> {
-        let mut cluster = Self { dir: tempfile::tempdir()?, tls, members: vec![None, None, None] };
+        let mut cluster =
+            Self { dir: crate::temporary_folder()?, tls, members: vec![None, None, None] };
         for node in cluster.nodes() {
             cluster.spawn(node, "new")?;
         }

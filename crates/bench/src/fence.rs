@@ -5,6 +5,8 @@ use std::{fs, path::Path, time::Duration};
 use anyhow::{Result, ensure};
 use cluster_tests::{Cluster, oracle, until};
 
+use crate::scale::Scale;
+
 /// Longest time until all agents run, in seconds.
 const STARTING: u64 = 900;
 /// Time for which the cores are busy before the renewals stop.
@@ -42,7 +44,8 @@ fn turn(agents: u32) -> Result<Vec<f64>> {
     Ok(oracle::runs(&stamps).iter().map(past).collect())
 }
 
-pub(crate) fn run(binary: &Path, agents: u32, turns: u32) -> Result<()> {
+pub(crate) fn run(binary: &Path, agents: u32, scale: Scale) -> Result<()> {
+    let turns: u32 = scale.pick(3, 1);
     println!("\ntime from the deadline to the last instruction of {agents} agents on busy cores\n");
     println!("| agents | turns | p50 ms | p99.9 ms | max ms |");
     println!("|---|---|---|---|---|");
@@ -55,6 +58,6 @@ pub(crate) fn run(binary: &Path, agents: u32, turns: u32) -> Result<()> {
     let at = |permille: usize| past.get(past.len() * permille / 1_000).copied().unwrap_or(f64::NAN);
     let most = past.last().copied().unwrap_or(f64::NAN);
     println!("| {agents} | {turns} | {:.1} | {:.1} | {most:.1} |", at(500), at(999));
-    ensure!(at(999) <= LATE_MS_MAX, "agents end too late");
+    ensure!(scale.passes(at(999) <= LATE_MS_MAX), "agents end too late");
     Ok(())
 }

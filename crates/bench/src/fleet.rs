@@ -7,7 +7,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, bail, ensure};
 use cluster_tests::{Keeper, cgroup_root};
 use fleet_client::{Context, Identity, connect_any_member};
 use fleet_proto::v1::{
@@ -27,12 +27,16 @@ const NODES: u16 = 3;
 const CONNECTIONS: usize = 8;
 
 pub(crate) struct Cluster {
-    dir: TempDir,
     binary: PathBuf,
-    daemons: Vec<Option<Child>>,
+    daemons: Vec<Option<Daemon>>,
     guards: Vec<Keeper>,
     identity: Identity,
+    /// Comes last, so that the processes end before their files are removed.
+    dir: TempDir,
 }
+
+/// A daemon that is killed when this value is dropped, also after a failed start of its cluster.
+struct Daemon(Child);
 
 fn port(node: u16) -> u16 {
     7_500 + node * 10
@@ -65,7 +69,7 @@ impl Cluster {
 
     /// Starts a new cluster with `nodes` nodes and a fleet.
     pub(crate) async fn start_of(binary: &Path, nodes: u16) -> Result<Self> {
-        let dir = tempfile::tempdir()?;
+        let dir = crate::temporary_folder()?;
         let context = dir.path().join("context.json");
         let mut guards = Vec::new();
         let at = Place { binary, dir: dir.path(), context: &context, aside: None };
@@ -75,7 +79,7 @@ impl Cluster {
         }
         let stored = Context::load(&context)?;
         let identity = stored.identity(&context)?;
-        let cluster = Self { dir, binary: binary.to_owned(), daemons, guards, identity };
+        let cluster = Self { binary: binary.to_owned(), daemons, guards, identity, dir };
         let (all, first) = (usize::from(nodes), cluster.channel(0)?);
         until(|| async { Ok(cluster.voters(&first).await.filter(|n| *n == all)) }).await?;
         let leader = cluster.leader().await?;
@@ -147,13 +151,13 @@ impl Cluster {
     /// Returns the pid of a node's daemon.
     pub(crate) fn pid(&self, node: u16) -> Result<u32> {
         let daemon = self.daemons[usize::from(node)].as_ref().context("the daemon runs")?;
-        Ok(daemon.id())
+        Ok(daemon.0.id())
     }
 
     pub(crate) fn kill(&mut self, node: u16) -> Result<()> {
         if let Some(mut daemon) = self.daemons[usize::from(node)].take() {
-            daemon.kill()?;
-            daemon.wait()?;
+            daemon.0.kill()?;
+            daemon.0.wait()?;
         }
         Ok(())
     }
@@ -185,15 +189,23 @@ impl Place<'_> {
         command
     }
 
-    fn run(&self, args: &[&str]) -> Result<Output> {
+    /// Runs a command that must succeed, and returns its output.
+    fn run(&self, args: &[&str]) -> Result<Vec<u8>> {
         let mut command = self.command();
         let command = command.args(args).env("FLEET_CLUSTER_CONTEXT", self.context);
-        Ok(command.stdin(Stdio::null()).stderr(Stdio::null()).output()?)
+        let Output { status, stdout, stderr } = command.stdin(Stdio::null()).output()?;
+        ensure!(
+            status.success(),
+            "`fleet-cluster {}` failed: {}",
+            args[0],
+            String::from_utf8_lossy(&[stderr, stdout].concat()).trim()
+        );
+        Ok(stdout)
     }
 
     /// Creates a node, and starts its guards and its daemon. The first node creates the cluster,
     /// and later nodes join it.
-    async fn add(&self, node: u16, guards: &mut Vec<Keeper>) -> Result<Child> {
+    async fn add(&self, node: u16, guards: &mut Vec<Keeper>) -> Result<Daemon> {
         let config = self.dir.join(format!("{node}.toml"));
         let data = self.dir.join(format!("data{node}"));
         let data = self.aside.map_or(data, |aside| aside.join("data"));
@@ -212,12 +224,12 @@ impl Place<'_> {
         if node == 0 {
             self.run(&[&["init"], &place[..]].concat())?;
         } else {
-            let token = until(|| async {
-                let made = self.run(&["token", "create", "-q"])?;
-                Ok(made.status.success().then_some(made.stdout))
-            });
+            let create = || self.run(&["token", "create", "-q"]);
+            // The first daemon may still be starting. One more call tells why it never answered.
+            let token: Vec<u8> =
+                until(|| async { Ok(create().ok()) }).await.or_else(|_| create())?;
             let file = self.dir.join("token");
-            fs::write(&file, token.await?)?;
+            fs::write(&file, token)?;
             let first = format!("127.0.0.1:{}", port(0));
             let token = ["--token-file", file.to_str().context("a path")?];
             self.run(&[&["join", &first], &place[..], &token[..]].concat())?;
@@ -226,19 +238,17 @@ impl Place<'_> {
     }
 }
 
-fn spawn(mut command: Command, dir: &Path, node: u16) -> Result<Child> {
+fn spawn(mut command: Command, dir: &Path, node: u16) -> Result<Daemon> {
     let log =
         fs::File::options().create(true).append(true).open(dir.join(format!("{node}.log")))?;
     let config = dir.join(format!("{node}.toml"));
-    Ok(command.arg("run").arg("--config").arg(config).stderr(log).spawn()?)
+    Ok(Daemon(command.arg("run").arg("--config").arg(config).stderr(log).spawn()?))
 }
 
-impl Drop for Cluster {
+impl Drop for Daemon {
     fn drop(&mut self) {
-        for node in self.nodes() {
-            // The daemon may have ended already, so ignore the error.
-            let _ = self.kill(node);
-        }
+        // The daemon may have ended already, so ignore the error.
+        let _ = self.0.kill().and_then(|()| self.0.wait());
     }
 }
 

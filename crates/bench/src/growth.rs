@@ -16,6 +16,8 @@ use fleet_types::{
     limits::{AGENTS_PER_CALL_MAX, PORT_BLOCK_MAX},
 };
 
+use crate::scale::Scale;
+
 /// Numbers of agents and nodes to measure.
 const SIZES: [(usize, u64); 4] =
     [(2_000, 10), (10_000, 100), (100_000, 1_000), (1_000_000, 10_000)];
@@ -490,7 +492,7 @@ fn lose(grown: &mut Grown, agents: usize) -> Result<(f64, f64)> {
 }
 
 /// Prints both tables.
-pub(crate) fn run() -> Result<()> {
+pub(crate) fn run(scale: Scale) -> Result<()> {
     println!(
         "\nplanning and state, pure, one core; nodes in ten racks, 16 ports and 512 MiB an agent\n"
     );
@@ -499,7 +501,8 @@ pub(crate) fn run() -> Result<()> {
          | restore s per 100,000 | loss of 1,000: plan ms | apply ms |"
     );
     println!("{}|", "|---".repeat(9));
-    let grown = SIZES.map(|(agents, nodes)| grow(agents, nodes));
+    let grown: Vec<Result<String>> =
+        scale.rows(&SIZES).iter().map(|&(agents, nodes)| grow(agents, nodes)).collect();
     println!("\na single create, in microseconds\n");
     println!(
         "| agents | nodes | any node | one by version | admitted | by label | in doubt | over racks \

@@ -12,6 +12,8 @@ use clap::ValueEnum;
 use cluster_tests::{Cluster, host_of, until, use_binary};
 use nix::{time::clock_getcpuclockid, unistd::Pid};
 
+use crate::scale::Scale;
+
 /// Duration of a measurement, and of the one without agents.
 const MEASURED: Duration = Duration::from_secs(60);
 const IDLE: Duration = Duration::from_secs(10);
@@ -64,9 +66,11 @@ pub(crate) enum Row {
 }
 
 /// Prints the chosen rows; all rows if none is chosen.
-pub(crate) fn run(binary: &Path, rows: &[Row]) -> Result<()> {
+pub(crate) fn run(binary: &Path, rows: &[Row], scale: Scale) -> Result<()> {
+    let haste: u32 = scale.pick(1, 30);
+    let size = |full: u32| scale.pick(full, full / 1_000);
     use_binary(binary);
-    println!("\ncopies of HOMEs on three nodes, over {} s\n", MEASURED.as_secs());
+    println!("\ncopies of HOMEs on three nodes, over {} s\n", (MEASURED / haste).as_secs());
     println!(
         "| HOME | freezes | median ms | longest ms | % of a core | % without agents \
          | oldest copy s | move s |"
@@ -77,14 +81,14 @@ pub(crate) fn run(binary: &Path, rows: &[Row]) -> Result<()> {
         cluster.ok(&["placement", "set", "--rebalance", "false"]);
         cluster.ok(&["fleet", "create", "f"]);
         let daemons: Vec<u32> = (1..=NODES).map(|number| cluster.daemon_pid(number)).collect();
-        let idle = load(&daemons, IDLE, || Ok(()))?;
-        let bench = Bench { cluster, daemons, idle };
+        let idle = load(&daemons, IDLE / haste, || Ok(()))?;
+        let bench = Bench { cluster, daemons, idle, haste };
         match row {
-            Row::Files => bench.writer("50,000 files", ["50000", "0", "wal"])?,
-            Row::ManyFiles => bench.writer("500,000 files", ["500000", "0", "wal"])?,
-            Row::Wal => bench.writer("SQLite of 1 GB, WAL", ["0", "1000", "wal"])?,
-            Row::Rollback => bench.writer("SQLite of 1 GB, rollback", ["0", "1000", "delete"])?,
-            Row::Stopped => bench.stopped()?,
+            Row::Files => bench.writer(size(50_000), 0, "wal")?,
+            Row::ManyFiles => bench.writer(size(500_000), 0, "wal")?,
+            Row::Wal => bench.writer(0, size(1_000), "wal")?,
+            Row::Rollback => bench.writer(0, size(1_000), "delete")?,
+            Row::Stopped => bench.stopped(size(3_000))?,
         }
     }
     Ok(())
@@ -113,10 +117,17 @@ struct Bench {
     daemons: Vec<u32>,
     /// Processor time of the daemons without agents, in percent of a core.
     idle: f64,
+    /// Divisor of all waits.
+    haste: u32,
 }
 
 impl Bench {
-    fn writer(&self, name: &str, arguments: [&str; 3]) -> Result<()> {
+    fn writer(&self, files: u32, megabytes: u32, journal: &str) -> Result<()> {
+        let name: String = match files {
+            0 => format!("SQLite of {megabytes} MB, journal mode {journal}"),
+            _ => format!("{files} files"),
+        };
+        let arguments: [&str; 3] = [&files.to_string(), &megabytes.to_string(), journal];
         let (cluster, shared) = (&self.cluster, self.cluster.shared());
         let create = ["agent", "create", "f/a", "--runtime", "exec", "--", "python3", "-c", WRITER];
         cluster.ok(&[&create[..], &[&shared.display().to_string()], &arguments].concat());
@@ -125,10 +136,10 @@ impl Bench {
         let keeper = until(FILLING, "a full copy", || {
             (1..=NODES).find(|node| self.synced(*node).is_ok_and(|synced| synced > filled))
         });
-        sleep(SETTLING);
+        sleep(SETTLING / self.haste);
         let node = host_of(&cluster.agent("f/a"));
         let (mut frozen, mut freezes, mut oldest) = (self.frozen(node), Vec::new(), Duration::ZERO);
-        let used = load(&self.daemons, MEASURED, || {
+        let used = load(&self.daemons, MEASURED / self.haste, || {
             let before = std::mem::replace(&mut frozen, self.frozen(node));
             freezes.extend(frozen.zip(before).map(|(now, was)| now - was).filter(|ms| *ms > 0.0));
             oldest = oldest.max(self.synced(keeper)?.elapsed()?);
@@ -172,9 +183,9 @@ impl Bench {
         }
     }
 
-    fn stopped(&self) -> Result<()> {
+    fn stopped(&self, count: u32) -> Result<()> {
         let manifest = self.cluster.shared().join("stopped.yaml");
-        fs::write(&manifest, STOPPED)?;
+        fs::write(&manifest, STOPPED.replace("COUNT", &count.to_string()))?;
         self.cluster.ok(&["apply", "-f", &manifest.display().to_string()]);
         let oldest_ms = || {
             let list = self.cluster.json(&["agent", "list"]);
@@ -186,13 +197,13 @@ impl Bench {
             ages?.into_iter().max()
         };
         until(FILLING, "all copies", || {
-            sleep(IDLE);
+            sleep(IDLE / self.haste);
             oldest_ms()
         });
-        sleep(SETTLING);
-        let used = load(&self.daemons, MEASURED, || Ok(()))?;
+        sleep(SETTLING / self.haste);
+        let used = load(&self.daemons, MEASURED / self.haste, || Ok(()))?;
         let oldest = f64::from(oldest_ms().context("a copy is gone")?) / 1_000.0;
-        println!("| 3,000 stopped agents | | | | {used:.1} | {:.1} | {oldest:.1} | |", self.idle);
+        println!("| {count} stopped agents | | | | {used:.1} | {:.1} | {oldest:.1} | |", self.idle);
         Ok(())
     }
 }
@@ -202,5 +213,5 @@ const STOPPED: &str = "
 fleets:
   f:
     agents:
-      s: {runtime: exec, count: 3000, ports: 1, stopped: true, command: [sleep, infinity]}
+      s: {runtime: exec, count: COUNT, ports: 1, stopped: true, command: [sleep, infinity]}
 ";

@@ -15,7 +15,10 @@ use fleet_core::{
 use fleet_types::{AgentClass, AgentId, NodeId};
 use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 
-use crate::growth::{Grown, fleet, report, spec};
+use crate::{
+    growth::{Grown, fleet, report, spec},
+    scale::Scale,
+};
 
 /// Numbers of nodes to measure. Each cluster begins with a hundred agents per node.
 const SIZES: [u64; 3] = [10, 100, 1_000];
@@ -122,14 +125,14 @@ fn bound(grown: &Grown) -> Load {
 }
 
 /// Prints the table.
-pub(crate) fn run() -> Result<()> {
+pub(crate) fn run(scale: Scale) -> Result<()> {
     println!(
         "\nload difference between nodes after {CHANGES} random changes, in percent of a node\n"
     );
     println!("| nodes | agents | apart before | moves | apart after | bound |");
     println!("|---|---|---|---|---|---|");
     let percent = |load: Load| load as f64 * 100.0 / FULL as f64;
-    for count in SIZES {
+    for &count in scale.rows(&SIZES) {
         let mut grown = Grown::with_nodes(count)?;
         for n in 0..usize::try_from(count)? {
             let mut planner = Planner::new(&grown.state);

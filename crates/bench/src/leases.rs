@@ -5,7 +5,7 @@ use std::{fs, path::Path, time::Duration};
 use anyhow::{Context, Result};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 
-use crate::{fleet, workers::Workers};
+use crate::{fleet, scale::Scale, workers::Workers};
 
 /// Duration of the measurement, which starts once all workers have leases.
 const WATCHED: Duration = Duration::from_secs(30);
@@ -22,7 +22,8 @@ fn usage(pid: u32) -> Result<(f64, u64)> {
 }
 
 /// Prints the load that workers put on the leader.
-pub(crate) async fn run(binary: &Path, sizes: &[usize]) -> Result<()> {
+pub(crate) async fn run(binary: &Path, sizes: &[usize], scale: Scale) -> Result<()> {
+    let watched: Duration = scale.pick(WATCHED, Duration::from_secs(3));
     // Each worker has connections of its own, and this process holds both ends of some of them.
     let (_, most) = getrlimit(Resource::RLIMIT_NOFILE)?;
     setrlimit(Resource::RLIMIT_NOFILE, most, most)?;
@@ -32,31 +33,31 @@ pub(crate) async fn run(binary: &Path, sizes: &[usize]) -> Result<()> {
     println!(
         "| workers | renewals /s | not granted | entries written in {:.0} s | leader, of a core \
          | µs a renewal | leader's memory a worker KiB |\n|---|---|---|---|---|---|---|",
-        WATCHED.as_secs_f64()
+        watched.as_secs_f64()
     );
     for workers in sizes {
-        one(binary, *workers).await?;
+        one(binary, *workers, watched).await?;
     }
     Ok(())
 }
 
 /// Measures one number of workers and prints its row.
-async fn one(binary: &Path, workers: usize) -> Result<()> {
+async fn one(binary: &Path, workers: usize, watched: Duration) -> Result<()> {
     let cluster = fleet::Cluster::start(binary).await?;
     let leader = cluster.leader_node().await?;
     let api = cluster.channel(leader)?;
     let before = usage(cluster.pid(leader)?)?.1;
     let joined = Workers::join(&cluster, workers).await?;
     // Wait until the load of joining is over.
-    tokio::time::sleep(Duration::from_secs(10)).await;
+    tokio::time::sleep(watched / 3).await;
 
     let (pid, index) = (cluster.pid(leader)?, fleet::status(&api).await?.applied_index);
     let ((cpu, _), (granted, refused)) = (usage(pid)?, joined.renewals());
-    tokio::time::sleep(WATCHED).await;
+    tokio::time::sleep(watched).await;
     let ((cpu_after, memory), (granted_after, refused_after)) = (usage(pid)?, joined.renewals());
     let (cpu, grants) = (cpu_after - cpu, granted_after - granted);
     let after = fleet::status(&api).await?;
-    let seconds = WATCHED.as_secs_f64();
+    let seconds = watched.as_secs_f64();
     println!(
         "| {workers} | {:.0} | {} | {} | {:.2} | {:.0} | {} |",
         grants as f64 / seconds,
@@ -64,7 +65,7 @@ async fn one(binary: &Path, workers: usize) -> Result<()> {
         after.applied_index - index,
         cpu / seconds,
         cpu * 1e6 / grants as f64,
-        (memory - before) / 1024 / workers as u64,
+        memory.saturating_sub(before) / 1024 / workers as u64,
     );
     Ok(())
 }

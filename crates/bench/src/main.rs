@@ -23,6 +23,7 @@ mod nanobots;
 mod node_lost;
 mod reach;
 mod restart;
+mod scale;
 mod snapshot;
 mod starts;
 mod task_queues;
@@ -35,6 +36,9 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result};
 use clap::{Parser, ValueEnum};
 use fleet_types::LeaseProfile;
+use tempfile::TempDir;
+
+use crate::scale::Scale;
 
 /// A benchmark.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -89,44 +93,49 @@ struct Args {
     /// Folder with the programs to measure [default: the folder of this program]
     #[arg(long, value_name = "FOLDER")]
     programs: Option<PathBuf>,
+    /// Use tiny sizes and check no goal for time or memory, to see that the benchmarks work
+    #[arg(long)]
+    tiny: bool,
     /// Duration of the load for each number of clients, in seconds
-    #[arg(long, default_value_t = 3)]
+    #[arg(long, default_value_t = 3, default_value_if("tiny", "true", "1"))]
     seconds: u64,
     /// Numbers of concurrent clients
     #[arg(long, value_delimiter = ',', default_values_t = [1, 16, 64, 256])]
+    #[arg(default_value_if("tiny", "true", "2"))]
     clients: Vec<usize>,
     /// Repetitions of throughput, batch, starts, moves and their alternatives; the median counts
-    #[arg(long, default_value_t = 3)]
+    #[arg(long, default_value_t = 3, default_value_if("tiny", "true", "1"))]
     turns: usize,
     /// Number of kills for failover; node-lost makes two fewer
-    #[arg(long, default_value_t = 12)]
+    #[arg(long, default_value_t = 12, default_value_if("tiny", "true", "1"))]
     kills: u32,
     /// Lease profiles for node-lost
     #[arg(long, value_delimiter = ',', default_values_t = [LeaseProfile::Default])]
     profiles: Vec<LeaseProfile>,
     /// Duration of false-fences and of the rest in density, in minutes [default: 60 and 10]
-    #[arg(long)]
+    #[arg(long, default_value_if("tiny", "true", "1"))]
     minutes: Option<u64>,
     /// Number of gateways for density
-    #[arg(long, default_value_t = 4)]
+    #[arg(long, default_value_t = 4, default_value_if("tiny", "true", "2"))]
     gateways: u32,
     /// Memory of these gateways, in MiB; the default is so little that the node trims all it can
     #[arg(long, default_value_t = 320)]
     memory_mib: u64,
     /// Number of single messages for each of these gateways after its first answer
-    #[arg(long, default_value_t = 2)]
+    #[arg(long, default_value_t = 2, default_value_if("tiny", "true", "1"))]
     rounds: usize,
     /// Leave the heartbeat of these gateways on, which is a turn every 30 minutes
     #[arg(long)]
     heartbeats: bool,
     /// Number of agents for nanobots
-    #[arg(long, default_value_t = 6)]
+    #[arg(long, default_value_t = 6, default_value_if("tiny", "true", "3"))]
     nanobots: u32,
     /// Numbers of workers for leases
     #[arg(long, value_delimiter = ',', default_values_t = [1_000, 2_500, 5_000])]
+    #[arg(default_value_if("tiny", "true", "3"))]
     workers: Vec<usize>,
     /// Number of agents for restart and fence
-    #[arg(long, default_value_t = 500)]
+    #[arg(long, default_value_t = 500, default_value_if("tiny", "true", "3"))]
     agents: u32,
     /// Rows of homes [default: all]
     #[arg(long, value_delimiter = ',')]
@@ -148,6 +157,7 @@ fn main() -> Result<()> {
     let all = What::value_variants().iter().copied().filter(|what| *what != What::FalseFences);
     let what = if args.what.is_empty() { all.collect() } else { args.what.clone() };
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
+    let scale: Scale = if args.tiny { Scale::Tiny } else { Scale::Full };
     for what in what {
         match what {
             What::Throughput => runtime.block_on(throughput(&binary, &args))?,
@@ -163,20 +173,25 @@ fn main() -> Result<()> {
                     &density::Size { gateways, memory_mib, rounds, minutes, has_heartbeats },
                 )?;
             }
-            What::Fence => fence::run(&binary, args.agents, 3)?,
-            What::Batch => runtime.block_on(batch::run(&binary, args.turns))?,
-            What::Leases => runtime.block_on(leases::run(&binary, &args.workers))?,
-            What::Snapshot => runtime.block_on(snapshot::run(&binary))?,
-            What::Growth => growth::run()?,
-            What::Imbalance => imbalance::run()?,
-            What::Restart => restart::run(&binary, args.agents)?,
-            What::Callers => callers::run(&binary)?,
+            What::Fence => fence::run(&binary, args.agents, scale)?,
+            What::Batch => runtime.block_on(batch::run(&binary, args.turns, scale))?,
+            What::Leases => runtime.block_on(leases::run(&binary, &args.workers, scale))?,
+            What::Snapshot => runtime.block_on(snapshot::run(&binary, scale))?,
+            What::Growth => growth::run(scale)?,
+            What::Imbalance => imbalance::run(scale)?,
+            What::Restart => restart::run(&binary, args.agents, scale)?,
+            What::Callers => callers::run(&binary, scale)?,
             What::Nanobots => nanobots::run(&binary, args.nanobots, args.turns)?,
             What::Tasks => tasks::run(&binary, &args.tasks)?,
-            What::Reach => reach::run(&binary)?,
-            What::Homes => homes::run(&binary, &args.homes)?,
+            What::Reach => reach::run(&binary, scale)?,
+            What::Homes => homes::run(&binary, &args.homes, scale)?,
             What::NodeLost => {
-                node_lost::run(&binary, args.kills.saturating_sub(2).max(1), &args.profiles)?;
+                node_lost::run(
+                    &binary,
+                    args.kills.saturating_sub(2).max(1),
+                    &args.profiles,
+                    scale,
+                )?;
             }
         }
     }
@@ -220,6 +235,15 @@ async fn etcd_puts(clients: usize, seconds: u64, tls: Option<tls::Tls>) -> Resul
     let cluster = etcd::Cluster::start(tls).await.context("the etcd cluster")?;
     let client = cluster.leader().await?;
     load::run(clients, seconds, |k| client.writer(k)).await
+}
+
+/// Creates a temporary folder in `TMPDIR` or `/var/tmp`.
+///
+/// The folder is never in `/tmp`, because a daemon refuses folders there.
+fn temporary_folder() -> Result<TempDir> {
+    let usual: PathBuf = std::env::temp_dir();
+    let parent: &Path = if usual.starts_with("/tmp") { Path::new("/var/tmp") } else { &usual };
+    Ok(TempDir::with_prefix_in("fleet-bench-", parent)?)
 }
 
 /// Returns the median.

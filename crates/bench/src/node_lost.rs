@@ -6,17 +6,22 @@ use anyhow::{Result, ensure};
 use cluster_tests::{Cluster, until};
 use fleet_types::{LeaseProfile, LeaseTiming};
 
-use crate::median;
+use crate::{median, scale::Scale};
 
-pub(crate) fn run(binary: &Path, kills: u32, profiles: &[LeaseProfile]) -> Result<()> {
+pub(crate) fn run(
+    binary: &Path,
+    kills: u32,
+    profiles: &[LeaseProfile],
+    scale: Scale,
+) -> Result<()> {
     println!("\nnode killed to its agent's process started elsewhere, {kills} kills a profile\n");
     println!("| profile | node killed | kills | p50 ms | max ms | W + 500 ms |");
     println!("|---|---|---|---|---|---|");
     cluster_tests::use_binary(binary);
-    profiles.iter().try_for_each(|profile| losses(kills, *profile))
+    profiles.iter().try_for_each(|profile| losses(kills, *profile, scale))
 }
 
-fn losses(kills: u32, profile: LeaseProfile) -> Result<()> {
+fn losses(kills: u32, profile: LeaseProfile, scale: Scale) -> Result<()> {
     let mut cluster = Cluster::formed(3, &profile.to_string());
     cluster.ok(&["fleet", "create", "f"]);
     let shared = cluster.shared();
@@ -48,7 +53,7 @@ fn losses(kills: u32, profile: LeaseProfile) -> Result<()> {
         let kills = took.len();
         let bar = LeaseTiming::of(profile).fence_after_ms() + 500;
         println!("| {profile} | {what} | {kills} | {:.0} | {most:.0} | {bar} |", median(took));
-        ensure!(most <= bar as f64, "agents started on other nodes too late");
+        ensure!(scale.passes(most <= bar as f64), "agents started on other nodes too late");
     }
     Ok(())
 }

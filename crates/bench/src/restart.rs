@@ -13,6 +13,8 @@ use anyhow::{Context as _, Result, ensure};
 use cluster_tests::{Cluster, until};
 use serde_json::Value;
 
+use crate::scale::Scale;
+
 /// Longest time until all agents run, in seconds.
 const STARTING: u64 = 600;
 
@@ -43,7 +45,7 @@ fn ready(cluster: &Cluster) -> BTreeMap<String, u64> {
 /// Copies the programs next to `binary` into `directory`, and replaces existing ones as an upgrade
 /// does.
 fn install(binary: &Path, directory: &Path) -> Result<PathBuf> {
-    for program in ["fleet-cluster", "fleet-guard", "fleet-init", "fleet-launch"] {
+    for program in ["fleet-cluster", "fleet-guard", "fleet-init", "fleet-launch", "fleet-runner"] {
         let new = directory.join("new");
         fs::copy(binary.with_file_name(program), &new)?;
         fs::rename(new, directory.join(program))?;
@@ -103,7 +105,7 @@ fn between(log: &str, what: &str) -> Result<f64> {
     Ok((last.context("nothing adopted")? - first) * 1_000.0)
 }
 
-pub(crate) fn run(binary: &Path, agents: u32) -> Result<()> {
+pub(crate) fn run(binary: &Path, agents: u32, scale: Scale) -> Result<()> {
     println!(
         "\nall programs replaced and the daemon restarted, with {agents} agents on one node\n"
     );
@@ -112,7 +114,7 @@ pub(crate) fn run(binary: &Path, agents: u32) -> Result<()> {
          | idle % of a core |"
     );
     println!("|---|---|---|---|---|---|");
-    let installed = tempfile::tempdir()?;
+    let installed = crate::temporary_folder()?;
     cluster_tests::use_binary(&install(binary, installed.path())?);
     let mut cluster = Cluster::formed(1, "default");
     cluster.ok(&["fleet", "create", "f"]);
@@ -129,11 +131,12 @@ pub(crate) fn run(binary: &Path, agents: u32) -> Result<()> {
     let each = (memory_kib(&[cluster.daemon_pid(1)], "Pss:") - empty) / f64::from(agents);
     let mut pids = cluster.guard_pids(1);
     let guard = pids.iter().map(|pid| memory_kib(&[*pid], "Rss:")).fold(0.0, f64::max);
-    ensure!(guard <= GUARD_KIB_MAX, "a guard uses {guard} KiB");
+    ensure!(scale.passes(guard <= GUARD_KIB_MAX), "a guard uses {guard} KiB");
     pids.push(cluster.daemon_pid(1));
     let before_idle = cpu_used(&pids)?;
-    sleep(IDLE);
-    let idle = cpu_seconds(&pids, &before_idle)? / IDLE.as_secs_f64() * 100.0;
+    let pause: Duration = scale.pick(IDLE, Duration::from_secs(1));
+    sleep(pause);
+    let idle = cpu_seconds(&pids, &before_idle)? / pause.as_secs_f64() * 100.0;
     let old = cluster.log(1).len();
     install(binary, installed.path())?;
     cluster.signal_guards(1, "HUP");
@@ -147,6 +150,9 @@ pub(crate) fn run(binary: &Path, agents: u32) -> Result<()> {
     let took = between(&cluster.log(1)[old..], "\"adopted\"")?;
     println!("| {agents} | {restarted} | {took:.0} | {each:.0} | {guard:.0} | {idle:.1} |");
     ensure!(restarted == 0, "agents restarted");
-    ensure!(took < ADOPTED_MS_MAX && each <= KIB_MAX && idle <= IDLE_MAX, "a limit is exceeded");
+    ensure!(
+        scale.passes(took < ADOPTED_MS_MAX && each <= KIB_MAX && idle <= IDLE_MAX),
+        "a limit is exceeded"
+    );
     Ok(())
 }

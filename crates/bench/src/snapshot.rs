@@ -29,6 +29,7 @@ use tokio::time::MissedTickBehavior;
 use crate::{
     batch, fleet,
     restart::{Used, cpu_seconds},
+    scale::Scale,
     workers::Workers,
 };
 
@@ -194,8 +195,9 @@ struct Row {
 }
 
 /// Prints how a joining follower slows down the writers.
-pub(crate) async fn run(binary: &Path) -> Result<()> {
-    let _real_time = RealTime::begin()?;
+pub(crate) async fn run(binary: &Path, scale: Scale) -> Result<()> {
+    let _real_time: Option<RealTime> = (scale == Scale::Full).then(RealTime::begin).transpose()?;
+    let turns: usize = scale.pick(TURNS, 1);
     println!("\na new follower is sent a snapshot while agents are made, fsync on\n");
     println!(
         "| agents | snapshot MiB | clients | writes alone | p50 ms | p99 ms | max ms \
@@ -203,10 +205,10 @@ pub(crate) async fn run(binary: &Path) -> Result<()> {
          | max ms | p99 to alone | of each cluster |"
     );
     println!("{}|", "|---".repeat(16));
-    for agents in SIZES {
-        for clients in CLIENTS {
+    for &agents in scale.pick::<&[usize]>(&SIZES, &[1_000]) {
+        for &clients in scale.rows(&CLIENTS) {
             let mut row = Row::default();
-            for _ in 0..TURNS {
+            for _ in 0..turns {
                 row.add(binary, agents, clients).await?;
             }
             let Row { alone, meanwhile, ratios, bytes, took, used, stolen } = row;
@@ -214,7 +216,7 @@ pub(crate) async fn run(binary: &Path) -> Result<()> {
                 "| {agents} | {:.1} | {clients} | {alone} | {:.0} | {:.2} | {:.2} | {meanwhile} \
                  | {:.2} | {} |",
                 bytes as f64 / f64::from(1 << 20),
-                took * 1_000.0 / TURNS as f64,
+                took * 1_000.0 / turns as f64,
                 used / took,
                 stolen / took,
                 meanwhile.at(990) / alone.at(990),

@@ -52,12 +52,15 @@ pub(crate) struct Options {
     rows: Vec<Row>,
     /// Number of tasks for the rows broken, outage, mixed and apply [default: see --tasks]
     #[arg(long, value_parser = value_parser!(u16).range(1..=50_000))]
+    #[arg(default_value_if("tiny", "true", "8"))]
     task_count: Option<u16>,
     /// Number of agents for the row mixed
     #[arg(long, default_value_t = 10, value_parser = value_parser!(u16).range(2..=1_000))]
+    #[arg(default_value_if("tiny", "true", "2"))]
     members: u16,
     /// Length of the outage, in seconds
     #[arg(long, default_value_t = 300)]
+    #[arg(default_value_if("tiny", "true", "5"))]
     outage_seconds: u64,
 }
 
