@@ -3,7 +3,7 @@
 Orders are `[[shell COMMAND]]`, `[[list agents]]`, `[[ask AGENT COMMAND]]` and `[[fail now]]`. The answer has the
 tool's result, and every word like `patch-42` that the conversation has shown to the model.
 `[[background COMMAND]]` leaves a command running, and the answer to `[[long answer]]` exceeds the limit of tokens once.
-`[[view image]]` reads the last attached image.
+`[[view image]]` reads the last attached image. Every answer to `[[long forever]]` exceeds the limit.
 """
 
 import json
@@ -57,7 +57,7 @@ def decide(request):
     if kind == "fail":
         return None
     if kind == "long":
-        return "lf and the second half." if CUT in strings(request) else CUT
+        return "lf and the second half." if CUT in strings(request) and rest != "forever" else CUT
     names = tool_names(request)
     # `ask` gives up waiting after a while, and `get_task` then waits for the task that it has named.
     waits = kind == "ask" and result and re.search("waiting|running", result) and not WORD.search(result)

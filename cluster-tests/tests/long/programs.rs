@@ -85,9 +85,7 @@ fn check_tasks(cluster: &Cluster, runtime: &str) {
     assert_has(&cluster.ok(&["task", "get", &task]), &["tokens"]);
     let long = || run("--session=long", "[[long answer]]").0;
     match runtime {
-        // Gemini CLI does not report the limit.
-        "gemini-cli" => {}
-        "codex" | "kilo" => assert_has(&long().err, &["output", "tokens"]),
+        "codex" | "gemini-cli" | "kilo" => assert_has(&long().err, &["output", "tokens"]),
         _ => assert_eq!(long().out.trim(), "The first half and the second half."),
     }
     if runtime == "claude-code" {
@@ -142,6 +140,29 @@ fn works(runtime: &str, api: &str) {
         "rm -rf .claude/projects .gemini/tmp .qwen/projects .local/share/kilo .codex/sessions";
     assert_eq!(shell(cluster, "f/a", forget).code, 0);
     assert_has(&send("hello"), &["The session main was lost", "seen: ;"]);
+}
+
+#[test]
+fn no_runtime_passes_a_cut_reply_off_as_whole() {
+    let workshop = Workshop::new(1, true);
+    let cluster = &workshop.cluster;
+    assert_eq!(cluster.cli_with(&["secret", "set", "f/provider"], KEY).code, 0);
+    let route = |api: &str| format!("--route={api}:api={api},url={URL},secret=provider");
+    cluster.ok(&["fleet", "create", "f", &route("gemini"), &route("openai")]);
+    let mut untold = Vec::new();
+    for runtime in ["gemini-cli", "qwen-code", "nanobot", "openclaw"] {
+        let agent = format!("f/{runtime}");
+        let model = if runtime == "gemini-cli" { "gemini/large" } else { "openai/large" };
+        cluster.ok(&["agent", "create", &agent, "--runtime", runtime, "--model", model]);
+        let order = "[[long forever]]";
+        let task = cluster.cli(&["task", "submit", &agent, "--attempts=1", "--wait", order]);
+        let chat = cluster.cli(&["agent", "send", &agent, order]);
+        let notices = format!("{}{}", chat.out, chat.err).matches("output token").count();
+        if task.code == 0 || !task.err.contains("output token") || notices != 1 {
+            untold.push((runtime, task, chat));
+        }
+    }
+    assert!(untold.is_empty(), "{untold:#?}");
 }
 
 #[test]

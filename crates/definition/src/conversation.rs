@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-pub use fleet_runner::{Part, ReplyDetails, TaskOptions, Usage, UsageSource, contains};
+pub use fleet_runner::{Part, REPLY_CUT, ReplyDetails, TaskOptions, Usage, UsageSource, contains};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 

@@ -69,6 +69,9 @@ impl<'a> Reply<'a> {
                 Err(why) => return Progress::Failed(why),
             }
         }
+        if let Some(reason) = message["choices"][0]["finish_reason"].as_str() {
+            self.details.is_cut = reason == "length";
+        }
         let Exchange { reply, delta, failed, reply_begins, end, needs_text, .. } = self.exchange;
         let is = |values: &Option<Value>| values.as_ref().is_some_and(|it| contains(message, it));
         let find = |part: &Option<Part>| -> Option<Vec<Value>> {

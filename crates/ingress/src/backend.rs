@@ -18,7 +18,9 @@ pub trait Connection: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Connection for T {}
 
 /// Books a call to a model, with the price of the model, on the turn that has caused the call.
-pub type BookUsage = Arc<dyn Fn(TokenCounts, Option<Price>) + Send + Sync>;
+///
+/// The last argument says whether a streamed answer has ended at the limit of output tokens.
+pub type BookUsage = Arc<dyn Fn(TokenCounts, Option<Price>, Option<bool>) + Send + Sync>;
 
 /// An agent of this node that has shown its key.
 pub struct KeyHolder {

@@ -2,7 +2,7 @@
 
 use std::mem;
 
-use fleet_runner::{Background, Cut, Part, Turn, Usage, contains, has};
+use fleet_runner::{Background, Cut, Part, REPLY_CUT, Turn, Usage, contains, has};
 use serde_json::Value;
 
 use crate::{output::QUOTE_BYTES_MAX, progress::Progress};
@@ -100,9 +100,7 @@ impl Events {
         let text: String = mem::take(&mut self.text);
         let reply: String = match (self.cut_at.take(), self.pieces.take()) {
             (Some(length), _) if length == text.len() => {
-                let why: &str = "the model reached its limit of output tokens within the reply: \
-                                 ask for a shorter reply, or for a file";
-                self.failure.get_or_insert_with(|| why.into());
+                self.failure.get_or_insert_with(|| REPLY_CUT.into());
                 return;
             }
             (_, None) => return,

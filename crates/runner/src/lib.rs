@@ -18,6 +18,9 @@ pub const TURN_VARIABLE: &str = "FLEET_TURN";
 pub const FOLDER_VARIABLE: &str = "FLEET_TASK_DIR";
 /// Words with which the runner refuses a message while too many others wait.
 pub const TOO_MANY: &str = "too many messages wait";
+/// Reason of a turn whose reply lacks its end.
+pub const REPLY_CUT: &str = "the model reached its limit of output tokens within the reply: ask \
+                             for a shorter reply, or for a file";
 
 /// The way to run a program for one message, which the program reads from its standard input.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -120,6 +123,9 @@ pub struct ReplyDetails {
     pub is_in_file: bool,
     /// True if bytes that are not UTF-8 may have been replaced in the text.
     pub is_altered: bool,
+    /// True if the reply ends at the model's limit of output tokens. Only the host sets this field.
+    #[serde(skip)]
+    pub is_cut: bool,
 }
 
 /// Finds values in the messages of an agent or of its program.

@@ -13,7 +13,7 @@ use std::{
 };
 
 use fleet_definition::{
-    conversation::{Conversation, ReplyDetails, TaskOptions},
+    conversation::{Conversation, REPLY_CUT, ReplyDetails, TaskOptions},
     definition::Definition,
     template::Variables,
 };
@@ -111,18 +111,21 @@ impl Delivery {
 
     /// Returns once the agent no longer works on the attempt.
     pub(super) async fn run(self, stop: &CancellationToken) -> RunAttemptResponse {
-        let (end, text) = tokio::select! {
+        let (mut end, mut text) = tokio::select! {
             biased;
             // The leader counts the attempt as lost, and an agent may outlast its node's lease.
             () = self.epoch_ended() => (self.halt().await, String::new()),
             () = stop.cancelled() => (self.halt().await, String::new()),
             answer = self.deliver() => answer,
         };
-        let details: ReplyDetails = self.details.into_inner().expect("no holder panics");
+        let mut details: ReplyDetails = self.details.into_inner().expect("no holder panics");
         let usage: Option<TokenCounts> = match self.turn.into_inner() {
-            Some(turn) => turn.close(details.usage.as_ref()).await.map(Into::into),
+            Some(turn) => turn.close(&mut details).await.map(Into::into),
             None => None,
         };
+        if end == End::Replied && details.is_cut {
+            (end, text) = (End::Failed, REPLY_CUT.into());
+        }
         match end {
             End::Replied => self.log.finish(&text, text.len() > TASK_TEXT_BYTES_MAX).await,
             End::Failed => self.log.finish(&text, true).await,
@@ -191,7 +194,7 @@ impl Delivery {
         if !self.may_have_acted() && turns.is_in_chat(&self.id) {
             return Err(Unanswered::NotNow("the agent answers a message".into()));
         }
-        let kind: TurnKind = TurnKind { is_chat: false, is_serial: definition.turn.is_some() };
+        let kind: TurnKind = TurnKind::of(definition, false);
         let turn: &Turn = self.turn.get_or_init(|| turns.open(&self.id, &self.request_id(), kind));
         if !self.request.is_first_call {
             turn.note_late_start();

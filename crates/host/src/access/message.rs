@@ -8,7 +8,7 @@ use std::{
 };
 
 use fleet_definition::{
-    conversation::{ReplyDetails, TaskOptions},
+    conversation::{REPLY_CUT, ReplyDetails, TaskOptions},
     definition::Definition,
     template::Variables,
 };
@@ -49,6 +49,8 @@ use crate::{
 
 /// Longest time for which a runner works on a message that is no task, in seconds.
 pub(super) const MESSAGE_SECONDS_MAX: u64 = 3_600;
+/// Words in the last line of a gateway's reply that lacks its end.
+const LIMIT: &str = "output token limit";
 /// Parts of a reply that wait for the network.
 const PARTS_WAITING: usize = 64;
 /// Size of a piece of `data`, in bytes.
@@ -167,13 +169,21 @@ impl Chat {
                 takes_deltas.store(false, Ordering::Relaxed);
             }
         };
-        let (reply, details): (_, ReplyDetails) = ready.logged_in.run_turn(on_delta).await;
-        let usage: Option<TokenCounts> = turn.close(details.usage.as_ref()).await.map(Into::into);
+        let (reply, mut details): (_, ReplyDetails) = ready.logged_in.run_turn(on_delta).await;
+        let usage: Option<TokenCounts> = turn.close(&mut details).await.map(Into::into);
         self.host.observed().report_chats(&self.id);
         if self.has_passing_files && reply.is_ok() && !details.is_in_file {
             self.folder.remove().await;
         }
         let mut text: String = joined(&ready.ending.secure(reply).await?);
+        if details.is_cut && self.is_serial {
+            let why: String = format!("failed: {REPLY_CUT}");
+            return Err(refused(Code::FailedPrecondition, "AGENT_REFUSED", &self.id, &why));
+        }
+        // A gateway's customer can ask for the rest. OpenClaw adds such a line by itself.
+        if details.is_cut && !text.lines().next_back().is_some_and(|it| it.contains(LIMIT)) {
+            text.extend(["\n\n[This reply is cut at the model's ", LIMIT, ".]"]);
+        }
         let mut is_inexact: bool = details.is_altered;
         if details.is_in_file {
             is_inexact = !self.pass_file(&mut text).await.map_err(|error| {
@@ -270,7 +280,7 @@ impl Host {
         folder.store(id, stored).await?;
         let is_serial: bool = definition.turn.is_some();
         let turn: Turn =
-            self.observed().turns.open(id, &request_id, TurnKind { is_chat: true, is_serial });
+            self.observed().turns.open(id, &request_id, TurnKind::of(definition, true));
         let (answers, receiver) = mpsc::channel(PARTS_WAITING);
         let (host, id): (Self, AgentId) = (self.clone(), id.clone());
         let chat: Chat =

@@ -11,7 +11,10 @@ use std::{
 };
 
 use fleet_core::model::{Price, TokenCounts};
-use fleet_definition::conversation::Usage;
+use fleet_definition::{
+    conversation::{ReplyDetails, Usage},
+    definition::Definition,
+};
 use fleet_types::AgentId;
 use tokio::{sync::watch, time::timeout};
 
@@ -27,9 +30,20 @@ struct Calls {
     price: Option<Price>,
     /// True if `sum` may lack calls of the turn, or include calls of other turns.
     is_doubtful: bool,
+    /// True if the last streamed answer has ended at the limit of output tokens.
+    is_last_cut: bool,
 }
 
 impl Calls {
+    /// Returns whether the last answer of the model is cut, and belongs to this turn.
+    fn show_cut(&self, reported: Option<&Usage>, kind: TurnKind) -> bool {
+        let tokens: Option<u64> =
+            reported.map(|it| it.input_tokens.saturating_add(it.output_tokens));
+        let are_own: bool =
+            if kind.is_serial { self.open == 0 } else { tokens == Some(self.sum.tokens()) };
+        kind.may_hide_cut && self.is_last_cut && are_own
+    }
+
     /// Returns the usage of a turn for which the runtime has reported `reported`.
     fn usage(&self, reported: Option<&Usage>, is_serial: bool) -> Option<TokenCounts> {
         let counted: Option<TokenCounts> =
@@ -55,9 +69,19 @@ impl Calls {
 #[derive(Clone, Copy)]
 pub(crate) struct TurnKind {
     /// True for a message, and false for an attempt at a task.
-    pub(crate) is_chat: bool,
+    is_chat: bool,
     /// True if the agent does one turn at a time.
-    pub(crate) is_serial: bool,
+    is_serial: bool,
+    /// False if the runner notices a cut reply, or if a plain command may cut answers on purpose.
+    may_hide_cut: bool,
+}
+
+impl TurnKind {
+    pub(crate) fn of(definition: &Definition, is_chat: bool) -> Self {
+        let may_hide_cut: bool =
+            definition.turn.as_ref().is_none_or(|it| it.reply.is_some() && it.cut.is_none());
+        Self { is_chat, is_serial: definition.turn.is_some(), may_hide_cut }
+    }
 }
 
 struct Account {
@@ -124,7 +148,10 @@ impl Turn {
     }
 
     /// Closes the turn, and returns its usage; none if the usage is unknown.
-    pub(crate) async fn close(self, reported: Option<&Usage>) -> Option<TokenCounts> {
+    ///
+    /// Notes a cut reply in `details`, because several runtimes report success after a cut.
+    pub(crate) async fn close(self, details: &mut ReplyDetails) -> Option<TokenCounts> {
+        let reported: Option<&Usage> = details.usage.as_ref();
         let account: Arc<Account> = self.account.clone();
         drop(self);
         let mut calls: watch::Receiver<Calls> = account.calls.subscribe();
@@ -132,6 +159,7 @@ impl Turn {
         if account.kind.is_serial || reported.is_none() || calls.borrow().sum.calls == 0 {
             let _ = timeout(LAST_CALL_WAIT, calls.wait_for(|it| it.open == 0)).await;
         }
+        details.is_cut |= calls.borrow().show_cut(reported, account.kind);
         calls.borrow().usage(reported, account.kind.is_serial)
     }
 }
@@ -154,13 +182,14 @@ pub struct ModelCall(Vec<Arc<Account>>);
 
 impl ModelCall {
     /// Books the counts of the call, or of one of its fallbacks, with the price of its model.
-    pub fn book(&self, counts: TokenCounts, price: Option<Price>) {
+    pub fn book(&self, counts: TokenCounts, price: Option<Price>, is_cut: Option<bool>) {
         for account in &self.0 {
             account.calls.send_modify(|calls| {
                 if counts.tokens() > 0 {
                     calls.price = price.filter(|_| calls.sum.tokens() == 0 || calls.price == price);
                 }
                 calls.sum = calls.sum.plus(counts);
+                calls.is_last_cut = is_cut.unwrap_or(calls.is_last_cut);
                 calls.is_doubtful |= self.0.len() > 1;
             });
         }
@@ -184,18 +213,44 @@ mod tests {
     fn book(call: &ModelCall, output: u64) {
         let price = Price { output: Some(Money(2_000_000)), ..Price::default() };
         let counts = TokenCounts { output, calls: 1, ..TokenCounts::default() };
-        call.book(counts.priced(Some(&price)), Some(price));
+        call.book(counts.priced(Some(&price)), Some(price), None);
     }
 
     async fn tokens_and_cost(turn: Turn, output_tokens: u64) -> Option<(u64, u64)> {
-        let reported = Usage { output_tokens, ..Usage::default() };
-        turn.close(Some(&reported)).await.map(|it| (it.tokens(), it.cost))
+        turn.close(&mut reported(output_tokens)).await.map(|it| (it.tokens(), it.cost))
+    }
+
+    fn reported(output_tokens: u64) -> ReplyDetails {
+        let usage = Some(Usage { output_tokens, ..Usage::default() });
+        ReplyDetails { usage, ..ReplyDetails::default() }
+    }
+
+    const GATEWAY: TurnKind = TurnKind { is_chat: true, is_serial: false, may_hide_cut: true };
+    const PROGRAM: TurnKind = TurnKind { is_serial: true, ..GATEWAY };
+
+    #[tokio::test(start_paused = true)]
+    async fn only_the_last_answer_of_the_same_turn_cuts_a_reply() {
+        let (turns, id) = (Turns::default(), "f/a".parse().unwrap());
+        for (kind, next_call, own_tokens, is_cut) in [
+            (PROGRAM, None, 0, true),
+            (PROGRAM, Some(false), 2, false),
+            (TurnKind { may_hide_cut: false, ..PROGRAM }, None, 2, false),
+            (GATEWAY, Some(true), 2, true),
+            (GATEWAY, Some(true), 1, false),
+        ] {
+            let (turn, mut details) = (turns.open(&id, "a", kind), reported(own_tokens));
+            let counts = TokenCounts { output: 1, calls: 1, ..TokenCounts::default() };
+            turns.begin_call(&id).book(counts, None, Some(true));
+            turns.begin_call(&id).book(counts, None, next_call);
+            turn.close(&mut details).await;
+            assert_eq!(details.is_cut, is_cut, "{next_call:?} {own_tokens}");
+        }
     }
 
     #[tokio::test(start_paused = true)]
     async fn calls_of_a_command_line_agent_belong_to_its_oldest_turn() {
         let (turns, id) = (Turns::default(), "f/a".parse().unwrap());
-        let open = |name, is_chat| turns.open(&id, name, TurnKind { is_chat, is_serial: true });
+        let open = |name, is_chat| turns.open(&id, name, TurnKind { is_chat, ..PROGRAM });
         let (chat, task, repeat) = (open("a", true), open("b", false), open("a", true));
         drop(chat);
         assert!(turns.is_in_chat(&id));
@@ -210,7 +265,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_turn_of_a_gateway_pays_for_no_other_turn() {
         let (turns, id) = (Turns::default(), "f/a".parse().unwrap());
-        let open = |name| turns.open(&id, name, TurnKind { is_chat: true, is_serial: false });
+        let open = |name| turns.open(&id, name, GATEWAY);
         let (reporting, silent) = (open("a"), open("b"));
         assert!(!turns.is_in_chat(&id));
         book(&turns.begin_call(&id), 5);

@@ -347,9 +347,15 @@ impl Permit {
     }
 
     /// Adds a call to the counters, and returns its counts with their cost.
-    pub(super) fn charge(&self, route: &str, model: &str, counts: TokenCounts) -> TokenCounts {
+    pub(super) fn charge(
+        &self,
+        route: &str,
+        model: &str,
+        counts: TokenCounts,
+        is_cut: Option<bool>,
+    ) -> TokenCounts {
         let counts: TokenCounts = counts.priced(self.prices.of(route, model));
-        (self.book_usage)(counts, self.prices.of(route, model).copied());
+        (self.book_usage)(counts, self.prices.of(route, model).copied(), is_cut);
         self.budgets.counters.add(&self.agent, route, model, counts);
         if let Some(calls) = self.budgets.calls().get_mut(&self.agent.fleet) {
             let used: Reserved = Reserved { tokens: counts.tokens(), cost: counts.cost };

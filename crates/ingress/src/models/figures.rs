@@ -41,6 +41,8 @@ pub(super) struct Figures {
     pub(super) error: Option<Value>,
     /// True if the model has finished its answer.
     pub(super) has_finished: bool,
+    /// True if the answer has ended at the limit of output tokens.
+    pub(super) is_cut: bool,
     /// True if the answer has a result without tokens, such as a vector.
     has_result: bool,
 }
@@ -180,7 +182,13 @@ impl Visitor for Figures {
             ("code" | "message", key) if path.depth == 1 => {
                 self.event.error.insert(key.to_owned(), value());
             }
-            (_, "finish_reason" | "finishReason" | "stop_reason") => self.has_finished = true,
+            (_, "finish_reason" | "finishReason" | "stop_reason") => {
+                self.has_finished = true;
+                self.is_cut |= matches!(&text.head[..], b"length" | b"max_tokens" | b"MAX_TOKENS");
+            }
+            (_, "reason") if path.parent() == "incomplete_details" => {
+                self.is_cut |= text.head == b"max_output_tokens";
+            }
             // These parts repeat the request, or other parts of the answer.
             ("response" | "tools" | "instructions" | "segments" | "error", _) => {}
             // A stream has one recording in many pieces.
@@ -260,6 +268,21 @@ data: {"usage":{"output_tokens":7}}"#;
 {"usageMetadata" : {"promptTokenCount":30,"cachedContentTokenCount":20,"candidatesTokenCount":5,"thoughtsTokenCount":2}}]"#;
         for answer in [chat, responses, anthropic, gemini] {
             assert_eq!(counted(answer), Some([10, 20, 7]), "{answer}");
+        }
+    }
+
+    #[test]
+    fn each_format_shows_the_limit_of_output_tokens() {
+        for (answer, is_cut) in [
+            (r#"{"choices":[{"finish_reason":"length"}]}"#, true),
+            (r#"{"delta":{"stop_reason":"max_tokens"}}"#, true),
+            (r#"{"candidates":[{"finishReason":"MAX_TOKENS"}]}"#, true),
+            (r#"{"response":{"incomplete_details":{"reason":"max_output_tokens"}}}"#, true),
+            (r#"{"choices":[{"delta":{"content":"length"},"finish_reason":"stop"}]}"#, false),
+        ] {
+            let mut figures = Figures::default();
+            Scanner::default().read(answer.as_bytes(), &mut figures);
+            assert_eq!(figures.is_cut, is_cut, "{answer}");
         }
     }
 

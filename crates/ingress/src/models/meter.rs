@@ -160,7 +160,10 @@ impl Meter {
 impl Drop for Meter {
     fn drop(&mut self) {
         let counts: TokenCounts = self.permit.as_ref().map_or_else(TokenCounts::default, |it| {
-            it.charge(&self.route, &self.model, self.counts(&it.facts))
+            // Programs stream their replies, but not their side calls, such as those for titles.
+            let is_cut: Option<bool> =
+                (it.facts.is_stream && self.failure().is_none()).then_some(self.figures.is_cut);
+            it.charge(&self.route, &self.model, self.counts(&it.facts), is_cut)
         });
         let ending: &str = if self.figures.has_finished { "ok" } else { "agent_left" };
         // The agent chooses the name.

@@ -93,7 +93,7 @@ impl LocalHost for Host {
         };
         let call: fleet_host::ModelCall = self.begin_model_call(&holder.id);
         Some(KeyHolder {
-            book_usage: Arc::new(move |counts, price| call.book(counts, price)),
+            book_usage: Arc::new(move |counts, price, is_cut| call.book(counts, price, is_cut)),
             id: holder.id.clone(),
             copied: copied.boxed(),
             lease_ended: holder.lease_ended().boxed(),

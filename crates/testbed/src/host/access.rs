@@ -127,7 +127,7 @@ impl LocalHost for ScriptedHost {
             id: id.clone(),
             lease_ended: state.lease.clone().cancelled_owned().boxed(),
             copied: std::future::ready(Some(false)).boxed(),
-            book_usage: std::sync::Arc::new(|_, _| ()),
+            book_usage: std::sync::Arc::new(|_, _, _| ()),
         })
     }
 
