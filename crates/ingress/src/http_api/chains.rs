@@ -7,7 +7,7 @@
 //! node refuses an id that it has already continued.
 
 use std::{
-    collections::{BTreeSet, VecDeque},
+    collections::{BTreeMap, VecDeque},
     sync::{Arc, Mutex},
 };
 
@@ -120,8 +120,8 @@ type Hash = [u8; 32];
 
 #[derive(Default)]
 struct Ids {
-    /// Ids that have a successor, or whose successor is being written.
-    taken: BTreeSet<Hash>,
+    /// Number of claims on each id that are open or in `done`. A repeat adds a claim.
+    taken: BTreeMap<Hash, usize>,
     /// Ids that have a successor, the oldest first.
     done: VecDeque<Hash>,
 }
@@ -134,20 +134,39 @@ pub(super) struct Continued(Arc<Mutex<Ids>>);
 pub(super) struct Claim {
     continued: Continued,
     id: Hash,
+    is_first: bool,
     pub(super) has_reply: bool,
 }
 
 impl Continued {
-    pub(super) fn claim(&self, id: &str) -> Result<Claim, Refusal> {
-        let hash: Hash = Sha256::digest(id).into();
-        if self.0.lock().expect("no holder panics").taken.insert(hash) {
-            return Ok(Claim { continued: self.clone(), id: hash, has_reply: false });
+    pub(super) fn claim(&self, id: &str) -> Claim {
+        let id: Hash = Sha256::digest(id).into();
+        let ids: &mut Ids = &mut self.0.lock().expect("no holder panics");
+        let claims: &mut usize = ids.taken.entry(id).or_default();
+        *claims += 1;
+        Claim { continued: self.clone(), id, is_first: *claims == 1, has_reply: false }
+    }
+}
+
+impl Claim {
+    /// Refuses a new turn if another request has a claim on the id.
+    pub(super) fn check(&self) -> Result<(), Refusal> {
+        if self.is_first {
+            return Ok(());
         }
         let why: String = format!(
-            "{FIELD}: another request has continued \"{id}\", and an agent's conversation cannot \
-             branch: name the latest response, or send the history"
+            "{FIELD}: another request has continued this response, and an agent's conversation \
+             cannot branch: name the latest response, or send the history"
         );
         Err(Refusal::new(StatusCode::CONFLICT, "RESPONSE_CONTINUED", why))
+    }
+}
+
+impl Ids {
+    fn release(&mut self, id: Hash) {
+        if let Some(claims @ 2..) = self.taken.remove(&id) {
+            self.taken.insert(id, claims - 1);
+        }
     }
 }
 
@@ -155,14 +174,13 @@ impl Drop for Claim {
     fn drop(&mut self) {
         let ids: &mut Ids = &mut self.continued.0.lock().expect("no holder panics");
         if !self.has_reply {
-            ids.taken.remove(&self.id);
-            return;
+            return ids.release(self.id);
         }
         ids.done.push_back(self.id);
         if ids.done.len() > CONTINUED_MAX
             && let Some(oldest) = ids.done.pop_front()
         {
-            ids.taken.remove(&oldest);
+            ids.release(oldest);
         }
     }
 }

@@ -7,6 +7,7 @@ use http::{StatusCode, request::Parts};
 use hyper::body::Bytes;
 use serde_json::Value;
 use tokio::{
+    sync::OwnedMutexGuard,
     task::spawn_blocking,
     time::{Instant, timeout, timeout_at},
 };
@@ -94,6 +95,7 @@ impl Output {
 
 /// Parses a request. A large body gets its own thread, so that other requests need not wait.
 async fn parse(
+    entry: &HttpApi,
     head: Parts,
     body: Bytes,
     envelope: Envelope,
@@ -106,7 +108,12 @@ async fn parse(
     if !is_large {
         return work();
     }
-    spawn_blocking(work).await.map_err(|_| Refusal::unavailable("this node is stopping"))?
+    let guard: OwnedMutexGuard<()> = entry.parsing.clone().lock_owned().await;
+    let guarded = move || -> Result<(Prompt, Fingerprint), Refusal> {
+        let _guard: OwnedMutexGuard<()> = guard;
+        work()
+    };
+    spawn_blocking(guarded).await.map_err(|_| Refusal::unavailable("this node is stopping"))?
 }
 
 impl HttpApi {
@@ -122,21 +129,18 @@ impl HttpApi {
         let body: Bytes = body.whole(CHAT_BYTES_MAX, &sender.place).await?;
         let arrived: Instant = Instant::now();
         let (mut prompt, fingerprint): (Prompt, Fingerprint) =
-            parse(head.clone(), body, Envelope { api, session, ignores_user }).await?;
+            parse(self, head.clone(), body, Envelope { api, session, ignores_user }).await?;
         let chain: Chain = Chain::resolve(&sender.client, &mut prompt).await?;
         let previous: Option<String> = prompt.previous_response_id.take();
-        let claim: Option<Result<Claim, Refusal>> = previous
+        let claim: Option<Claim> = previous
             .as_ref()
             .filter(|_| matches!(chain, Chain::Known(_)))
             .map(|id| self.continued.claim(id));
         let Prompt { is_streamed, wants_usage_chunk, .. } = prompt;
-        let (mut turn, ticket): (Turn, Ticket) =
-            self.repeats.join_or_begin(fingerprint, |id| match &claim {
-                Some(Err(refusal)) => Err(refusal.clone()),
-                _ => Ok(Turn::begin(sender, prompt, id)),
-            })?;
-        // A repeat needs no claim while its first attempt has the claim.
-        let claim: Option<Claim> = claim.and_then(Result::ok);
+        let (mut turn, ticket): (Turn, Ticket) = self.repeats.join_or_begin(fingerprint, |id| {
+            claim.iter().try_for_each(Claim::check)?;
+            Ok(Turn::begin(sender, prompt, id))
+        })?;
         let answering = async move {
             let origin: Origin = turn.origin().await?;
             let agent: String = origin.agent.clone();

@@ -167,8 +167,14 @@ impl Request {
 
     fn session(&self, envelope: &Envelope) -> Session {
         let user: Option<&str> = self.user.as_deref().filter(|_| !envelope.ignores_user);
-        let names: [Option<&str>; 3] = [envelope.session.as_deref(), self.conversation(), user];
-        match names.into_iter().flatten().find(|name| !name.is_empty()) {
+        let stated: Option<&str> = envelope.session.as_deref().filter(|name| !name.is_empty());
+        if let (None, Some(id)) = (stated, self.conversation()) {
+            // No text has the byte 0xff, so a conversation never opens the session of another user.
+            let key: Vec<u8> = [user.unwrap_or_default().as_bytes(), id.as_bytes()].join(&0xff);
+            let name: String = String::from_utf8_lossy(&key).into();
+            return Session::Named(SessionName::of_chat_user(&name, Sha256::digest(key).into()));
+        }
+        match stated.or(user).filter(|name| !name.is_empty()) {
             Some(name) => {
                 Session::Named(SessionName::of_chat_user(name, Sha256::digest(name).into()))
             }

@@ -14,6 +14,7 @@ use fleet_mcp::Audience;
 use fleet_proto::v1::{GetCallerRequest, Member, grant_service_client::GrantServiceClient};
 use fleet_types::AgentId;
 use http::{StatusCode, header::AUTHORIZATION, request::Parts};
+use tokio::sync::Mutex as AsyncMutex;
 use tonic::Code;
 
 use super::{chains::Continued, refusal::Refusal, repeats::Repeats};
@@ -52,6 +53,8 @@ pub struct HttpApi {
     open: Open,
     pub(super) repeats: Repeats,
     pub(super) continued: Continued,
+    /// Held while a large request is parsed, because its values can take 100 times its size.
+    pub(super) parsing: Arc<AsyncMutex<()>>,
 }
 
 /// The checked sender of a request.
@@ -115,6 +118,7 @@ impl HttpApi {
             open: Open::default(),
             repeats: Repeats::default(),
             continued: Continued::default(),
+            parsing: Arc::default(),
         }
     }
 

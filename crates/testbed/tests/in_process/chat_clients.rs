@@ -153,6 +153,36 @@ fn any_node_continues_a_response_in_its_own_session() {
 }
 
 #[test]
+fn two_customers_never_share_a_conversation() {
+    run(async |bed| {
+        let app = open_shop(bed).await;
+        let respond = async |app: &Client, mut body: Value| {
+            (body["model"], body["input"]) = (json!(AGENT), json!("hi"));
+            app.post("/v1/responses", &body).await
+        };
+        let mut sessions = Vec::new();
+        for (user, id) in [("17", ""), ("", "17"), ("ann", "17"), ("bob", "17"), ("bob", "17")] {
+            respond(&app, json!({"user": user, "conversation": id})).await.json(200);
+            sessions.push(bed.received(AGENT).pop().unwrap().session);
+        }
+        sessions.dedup();
+        assert_eq!(sessions.len(), 4, "{sessions:?}");
+
+        // The first attempt hangs up only after its repeat has arrived.
+        let next = json!({"previous_response_id": respond(&app, json!({})).await.json(200)["id"]});
+        count_turns(bed);
+        let keyed = app.with_header("idempotency-key", "k");
+        let first = timeout(Duration::from_secs(2), respond(&keyed, next.clone()));
+        let repeat = async {
+            sleep(Duration::from_secs(1)).await;
+            respond(&keyed, next.clone()).await.json(200)
+        };
+        assert!(tokio::join!(Box::pin(first), Box::pin(repeat)).0.is_err());
+        assert_has(&respond(&app, next).await.body, "RESPONSE_CONTINUED");
+    });
+}
+
+#[test]
 fn histories_tools_and_files_of_common_clients_arrive() {
     run(async |bed| {
         let app = open_shop(bed).await;
