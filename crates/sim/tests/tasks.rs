@@ -4,12 +4,13 @@
 use std::collections::BTreeSet;
 
 use fleet_core::{
-    Operation, RULES, RestartAgent,
-    model::TaskState,
+    Command, Operation, RULES, RestartAgent, State, apply_by,
+    commands::{EndAttempt, SubmitTasks},
+    model::{AttemptEnd, TaskState},
     scheduler::tasks::{Availability, find_work, paused_until},
 };
 use fleet_sim::tasks::{Mistake, Work, World, run};
-use fleet_types::{AgentId, TaskId};
+use fleet_types::{AgentId, Revision, TaskId};
 
 /// Simulated seconds of each world.
 const STEPS: u32 = 600;
@@ -181,4 +182,64 @@ fn the_patience_grows_with_the_queue() {
         let passed = (world.now.0 - began.0) / 60_000;
         assert!(minutes.contains(&passed), "{count} tasks: {passed} minutes");
     }
+}
+
+#[test]
+fn a_member_that_takes_no_messages_hides_no_cycle() {
+    let mut world = World::new(2);
+    let ask = |it: &mut SubmitTasks| {
+        it.caller = Some(member(0));
+        it.agents = vec![member(0).agent];
+    };
+    assert_eq!(world.submit(GROUP, Work::Takes(1), ask).unwrap_err().reason(), "DELEGATION_CYCLE");
+}
+
+#[test]
+fn interleaved_chains_offer_their_first_links_and_hide_no_later_task() {
+    let mut world = World::new(5);
+    let mut tasks = submit(&mut world, GROUP, 3, Work::Takes(1));
+    for earlier in 0..9 {
+        let after = vec![tasks[earlier]];
+        tasks.push(world.submit(GROUP, Work::Takes(1), |it| it.terms.after = after).unwrap());
+    }
+    tasks.truncate(3);
+    tasks.extend(submit(&mut world, GROUP, 1, Work::Takes(1)));
+    let work = find_work(&world.state, RULES, world.now, [].into(), |_| Availability::Free(1));
+    assert_eq!(work.iter().map(|(_, start)| start.task).collect::<Vec<_>>(), tasks);
+}
+
+/// A voter of the release with rules 9 must get the same records from these entries.
+#[test]
+fn attempts_under_rules_9_write_no_newer_field() {
+    use AttemptEnd::{Failed, NodeLost, ProcessGone, Stopped};
+    let mut world = World::new(1);
+    let task = world.submit("f/m-0", Work::Takes(1), |it| it.terms.failures_max = 4).unwrap();
+    submit(&mut world, "f/m-0", 30, Work::Takes(1));
+    let (mut state, mut at) = (world.state.clone(), world.now);
+    let ends =
+        [(Failed, 1, 2_000), (NodeLost, 1, 8_000), (Stopped, 2, 32_000), (ProcessGone, 3, 128_000)];
+    for (index, (end, agent_failures, pause_ms)) in (1 << 20..).zip(ends) {
+        let (_, start) = find_work(&state, 9, at, [].into(), |_| Availability::Free(1)).remove(0);
+        let end = EndAttempt {
+            task,
+            revision: Revision(index),
+            end,
+            sealed: Vec::new(),
+            is_copied: false,
+            is_cut: false,
+            result: None,
+            usage: None,
+        };
+        for operation in [Operation::StartAttempt(start), Operation::EndAttempt(end)] {
+            let command = Command { at, request: None, operation, audit: None, by_admin: true };
+            apply_by(9, &mut state, index, &command).unwrap();
+        }
+        at = at.plus_ms(pause_ms);
+        let stored = state.task(task).unwrap();
+        assert_eq!((stored.agent_failures, stored.not_before), (agent_failures, at));
+        assert!(stored.attempt.is_some_and(|it| !it.is_probe && !it.is_unconfirmed));
+        assert_eq!(state.agents(), world.state.agents());
+        state = State::restore(state.records());
+    }
+    assert_eq!(state.task(task).unwrap().state, TaskState::Failed);
 }

@@ -4,7 +4,7 @@
 //! task. A first command stores the request's id and time. A repeated call continues the work, and
 //! leaves out the tasks that were submitted or have failed after that time.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use fleet_control::auth::caller::Caller;
 use fleet_core::{
@@ -34,6 +34,10 @@ const READ_MAX: usize = 2_000;
 const STEP_MAX: usize = 250;
 /// Most refused tasks that a response names.
 const REFUSALS_NAMED_MAX: usize = 10;
+/// Longest time for which a retry waits for the end of a cascade.
+const CASCADE_WAIT: Duration = Duration::from_secs(5);
+/// Pause between two looks at a cascade.
+const CASCADE_POLL: Duration = Duration::from_millis(20);
 
 /// The effect of a call on its tasks.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -204,6 +208,19 @@ fn chain_of(mut chain: BTreeSet<TaskId>, all: &[Candidate]) -> BTreeSet<TaskId> 
 }
 
 impl Api {
+    /// Waits until failures have reached their dependents, so that a retry selects whole chains.
+    async fn await_cascades(&self, caller: &Caller) -> Result<(), Status> {
+        let ended = async {
+            while self.raft.read(|state| state.cascading_tasks().any(|it| sees(caller, it))) {
+                tokio::time::sleep(CASCADE_POLL).await;
+            }
+        };
+        let why: &str = "the cluster is still ending the successors of a failed task; try again";
+        tokio::time::timeout(CASCADE_WAIT, ended)
+            .await
+            .map_err(|_| status(Code::Unavailable, "OVERLOADED", why.to_owned(), &[]))
+    }
+
     /// Returns all tasks that the caller sees, the newest first.
     async fn candidates(&self, filter: &Filter<'_>) -> Vec<Candidate> {
         let mut all: Vec<Candidate> = Vec::new();
@@ -269,6 +286,9 @@ impl Api {
         let key: Option<RequestId> = resource::parse_request_id(order.request_id)?;
         let key: Option<&RequestId> = key.as_ref().filter(|_| !order.validate_only);
         filter.first_call = self.read(|state| state.requests().get(key?).cloned()).await?;
+        if order.action == Action::Retry {
+            self.await_cascades(caller).await?;
+        }
         let all: Vec<Candidate> = self.candidates(&filter).await;
         let has_tasks: bool = all.iter().any(|it| it.is_in_scope);
         self.raft.read(|state| filter.check(state, has_tasks))?;

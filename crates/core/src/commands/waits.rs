@@ -8,7 +8,7 @@ use alloc::{
     vec::Vec,
 };
 
-use fleet_types::{AgentId, Group};
+use fleet_types::{AgentId, AgentName, Group};
 
 use crate::{commands::SubmitTasks, model::Task, rules::RULES_OF_QUEUES, state::State};
 
@@ -31,18 +31,20 @@ impl<'a> Party<'a> {
 /// The parties that a new task depends on, each with the parties that it waits for.
 struct Waits<'a>(BTreeMap<Party<'a>, BTreeSet<Party<'a>>>);
 
-/// Returns the recipients of the tasks that an agent waits for.
+/// Returns the recipients of the tasks that an agent waits for. Each read lowers `left`.
 fn awaited_by<'a>(
     state: &'a State,
     rules: u32,
     agent: &'a AgentId,
+    left: &mut usize,
     is_in_chat: &mut impl FnMut(&AgentId) -> bool,
 ) -> Vec<Party<'a>> {
     if rules < RULES_OF_QUEUES {
         let children = state.open_tasks(agent).flat_map(|task| state.open_children(task.id));
         return children.map(Party::of).collect();
     }
-    let awaited = state.delegated_by(agent).take(WAITS_MAX).filter(|task| match task.parent() {
+    let delegated = state.delegated_by(agent).take(*left).inspect(|_| *left -= 1);
+    let awaited = delegated.filter(|task| match task.parent() {
         Some(id) => state.task(id).is_some_and(|parent| parent.is_open() && parent.agent == *agent),
         None => is_in_chat(agent),
     });
@@ -50,12 +52,15 @@ fn awaited_by<'a>(
 }
 
 impl<'a> Waits<'a> {
+    /// `takers` has the members of `first` that take messages, which the state does not know.
     fn explore(
         state: &'a State,
         rules: u32,
         first: Party<'a>,
+        takers: &[AgentName],
         mut is_in_chat: impl FnMut(&AgentId) -> bool,
     ) -> Self {
+        let takers: BTreeSet<&AgentName> = takers.iter().collect();
         let mut waits: Self = Self(BTreeMap::new());
         let mut left: usize = if rules < RULES_OF_QUEUES { usize::MAX } else { WAITS_MAX };
         let mut unvisited: Vec<Party> = Vec::from([first]);
@@ -65,12 +70,16 @@ impl<'a> Waits<'a> {
             }
             let next: Vec<Party> = match party {
                 _ if left == 0 => Vec::new(),
-                Party::Agent(agent) => awaited_by(state, rules, agent, &mut is_in_chat),
+                Party::Agent(agent) => awaited_by(state, rules, agent, &mut left, &mut is_in_chat),
                 Party::Group(group) => {
-                    state.members_of(group).take(WAITS_MAX).map(|it| Party::Agent(&it.id)).collect()
+                    let members = state.members_of(group).take(WAITS_MAX);
+                    members
+                        .inspect(|_| left = left.saturating_sub(1))
+                        .filter(|it| party != first || takers.contains(&it.id.agent))
+                        .map(|it| Party::Agent(&it.id))
+                        .collect()
                 }
             };
-            left = left.saturating_sub(next.len());
             unvisited.extend(&next);
             waits.0.insert(party, next.into_iter().collect());
         }
@@ -135,7 +144,7 @@ impl SubmitTasks {
         let Some(agent) = self.agents.first().cloned() else { return Vec::new() };
         let recipient: AgentId = AgentId { fleet: self.fleet.clone(), agent };
         let mut idle: BTreeSet<AgentId> = BTreeSet::new();
-        Waits::explore(state, RULES_OF_QUEUES, self.party(&recipient), |agent| {
+        Waits::explore(state, RULES_OF_QUEUES, self.party(&recipient), &self.agents, |agent| {
             let waits: bool = is_in_chat(agent);
             idle.extend((!waits).then(|| agent.clone()));
             waits
@@ -153,7 +162,7 @@ impl SubmitTasks {
     ) -> Option<Vec<AgentId>> {
         let first: Party = self.party(recipient);
         let is_in_chat = |agent: &AgentId| self.idle_callers.binary_search(agent).is_err();
-        let mut waits: Waits = Waits::explore(state, rules, first, is_in_chat);
+        let mut waits: Waits = Waits::explore(state, rules, first, &self.agents, is_in_chat);
         waits.retain_blocked(Party::Agent(caller));
         waits.path(first, Party::Agent(caller))
     }

@@ -14,10 +14,13 @@ use crate::{
 const MEMBERS_PER_WRITE: usize = 16;
 /// Size of a new text that counts as one write, in bytes, because the text may displace others.
 const BYTES_PER_WRITE: usize = 512;
+/// Cost of the longest search for a circle of delegations, in writes.
+const CIRCLE_SEARCH: usize = 200;
 
 fn of_submission(submit: &SubmitTasks) -> usize {
     let tasks: usize = if submit.terms.at_once > 0 { submit.agents.len() } else { 1 };
     tasks * submit.terms.weight()
+        + submit.caller.as_ref().map_or(0, |_| CIRCLE_SEARCH)
         + submit.agents.len() / MEMBERS_PER_WRITE
         + submit.sealed.len() / BYTES_PER_WRITE
 }

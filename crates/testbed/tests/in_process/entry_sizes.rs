@@ -13,7 +13,7 @@ use fleet_core::{
 use fleet_proto::convert::storage::{decode_record, encode_record};
 use fleet_types::{
     AgentId, Labels, LeaseProfile, NodeId, Revision, TaskId, Timestamp,
-    limits::{ENTRY_ALLOWANCE, REQUESTS_REMEMBERED_MIN, REQUESTS_REMEMBERED_MS},
+    limits::{ENTRY_ALLOWANCE, ENTRY_WEIGHT_MAX, REQUESTS_REMEMBERED_MIN, REQUESTS_REMEMBERED_MS},
 };
 
 /// Most writes of an entry. The end of a task writes the task and its prompt.
@@ -300,4 +300,11 @@ fn a_fleet_that_fills_the_cluster_leaves_room_for_the_schedules_of_others() {
         });
         assert_eq!(taken.count(), room);
     }
+}
+
+#[test]
+fn few_searches_for_cycles_share_an_entry() {
+    let mut log = Log::new();
+    let submit = SubmitTasks { caller: Some(id("f/b")), ..log.submission("f/a", |_| {}) };
+    assert!(Operation::SubmitTasks(submit).weight(&log.state) * 10 > ENTRY_WEIGHT_MAX);
 }

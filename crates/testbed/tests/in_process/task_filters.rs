@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use fleet_proto::v1::{
-    CancelTasksRequest, DeleteAgentRequest, GrantRole, RetryTasksRequest, SubmitTaskRequest,
-    TaskFilter, TaskReport,
+    CancelTaskRequest, CancelTasksRequest, DeleteAgentRequest, GrantRole, RetryTasksRequest,
+    SubmitTaskRequest, TaskFilter, TaskReport,
     task::{Reason, State},
     task_service_client::TaskServiceClient,
 };
@@ -144,5 +144,17 @@ fn a_filter_is_checked_and_reaches_only_the_tasks_of_its_grant() {
             let count = answer.map(|it| it.into_inner().report.unwrap().task_count);
             assert_eq!(count.map_err(|it| it.code()), expected, "{name}");
         }
+    });
+}
+
+#[test]
+fn a_retry_gets_the_whole_chain_while_a_failure_still_spreads() {
+    with_agents(async |bed| {
+        bed.stop_agent("f/a").await;
+        let first = bed.submit(once("f/a", &[])).await;
+        join_all((0..520).map(|_| bed.submit(once("f/a", &[&first])))).await;
+        let request = CancelTaskRequest { name: first.clone(), ..Default::default() };
+        bed.tasks().cancel_task(request).await.unwrap();
+        assert_eq!(retry(bed, chain(&first), "").await.task_count, 521);
     });
 }

@@ -28,6 +28,8 @@ use crate::{
 
 /// Number of tasks at each end of a queue among which an agent chooses.
 const WINDOW: usize = 128;
+/// Most chains that a search through a queue follows at once, because a larger set saves no time.
+const CHAINS_MAX: usize = 1_024;
 /// Time after which a failing member gets a task beside healthy members, in milliseconds.
 const RETRIAL_MS: u64 = 300_000;
 /// Time for which the leader calls a host in vain before it gives an attempt up, in milliseconds.
@@ -111,12 +113,18 @@ impl<'a> Round<'a> {
 
     /// Returns up to `most` tasks that can begin.
     fn startable(&self, entries: impl Iterator<Item = &'a Entry>, most: usize) -> Vec<&'a Task> {
-        // Both tasks are open, so their successors need no lookup.
-        let mut previous: Option<TaskId> = None;
+        // These tasks are open, so their successors need no lookup.
+        let mut chain_ends: BTreeSet<TaskId> = BTreeSet::new();
         let mut awaited: Option<TaskId> = None;
         let check = |entry: &Entry| -> Option<&'a Task> {
-            let open: [Option<TaskId>; 2] = [previous.replace(entry.id), awaited];
-            if entry.predecessor.is_some() && open.contains(&entry.predecessor) {
+            if entry.predecessor.is_some() && entry.predecessor == awaited {
+                return None;
+            }
+            if chain_ends.len() == CHAINS_MAX {
+                chain_ends.clear();
+            }
+            chain_ends.insert(entry.id);
+            if entry.predecessor.is_some_and(|id| chain_ends.remove(&id)) {
                 return None;
             }
             let task: &Task = self.state.task(entry.id)?;

@@ -52,6 +52,11 @@ impl State {
         pairs.filter_map(|(_, successor)| self.task(*successor))
     }
 
+    /// Returns the ended tasks whose dependents a sweep must still end.
+    pub fn cascading_tasks(&self) -> impl Iterator<Item = &Task> {
+        self.task_index.cascading.iter().filter_map(|id| self.task(*id))
+    }
+
     /// Returns the failed predecessor or parent for which a sweep is about to end a task.
     pub(super) fn pending_cause(&self, task: &Task) -> Option<TaskId> {
         if self.task_index.cascading.is_empty() {
