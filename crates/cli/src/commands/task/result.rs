@@ -92,6 +92,11 @@ fn check_place(folder: &Path, name: &Path, overwrites: bool) -> Result<()> {
     let mut path: PathBuf = folder.into();
     for part in name.components() {
         ensure!(matches!(part, Component::Normal(_)), "{} leaves the folder", name.display());
+        // Git would run the agent's hooks and settings where the user works.
+        let is_git: bool = part.as_os_str().eq_ignore_ascii_case(".git");
+        if is_git && path.read_dir().is_ok_and(|mut it| it.next().is_some()) {
+            bail!("the result has {}: name an empty folder with --save", name.display());
+        }
         path.push(part);
         let found: fs::Metadata = match path.symlink_metadata() {
             Err(error) if error.kind() == ErrorKind::NotFound => continue,
@@ -99,9 +104,7 @@ fn check_place(folder: &Path, name: &Path, overwrites: bool) -> Result<()> {
         };
         let shown: String = path.display().to_string();
         let fits: bool = if path == target { found.is_file() } else { found.is_dir() };
-        // A new hook in the user's repository would run the agent's code.
-        let is_git: bool = part.as_os_str().eq_ignore_ascii_case(".git");
-        ensure!(fits && !is_git, "{shown} is in the way: name an empty folder with --save");
+        ensure!(fits, "{shown} is in the way: name an empty folder with --save");
         ensure!(path != target || overwrites, "{shown} exists: --overwrite replaces the file");
     }
     Ok(())
@@ -130,8 +133,9 @@ pub(super) async fn save(
         Builder::new().prefix(".incomplete-").tempdir_in(folder).with_context(writing)?;
     let mut arrived: Vec<tempfile::TempPath> = Vec::new();
     for file in &files {
+        let mode: u32 = if file.executable { 0o777 } else { 0o666 };
         let mut new: NamedTempFile =
-            Builder::new().permissions(Permissions::from_mode(0o666)).tempfile_in(&staging)?;
+            Builder::new().permissions(Permissions::from_mode(mode)).tempfile_in(&staging)?;
         let mut download: Download = Download::file(client, &task.name, &file.name);
         while let Some(block) = next_block(&mut download).await? {
             new.write_all(&block).with_context(writing)?;
@@ -163,6 +167,8 @@ mod tests {
         for name in ["../a", "/a", "new/../../a", "up", "up/a", ".git/config"] {
             assert!(check_place(folder.path(), Path::new(name), true).is_err(), "{name}");
         }
-        check_place(folder.path(), Path::new("new/a"), false).unwrap();
+        fs::remove_dir(folder.path().join(".git")).unwrap();
+        assert!(check_place(folder.path(), Path::new(".git/config"), true).is_err());
+        check_place(folder.path(), Path::new("new/.git/config"), false).unwrap();
     }
 }
