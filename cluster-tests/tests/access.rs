@@ -197,24 +197,28 @@ fn agents_take_messages_and_offer_tools_as_their_runtime_defines() {
     cluster.ok(&["agent", "create", "f/t", "--runtime", "talker"]);
     cluster.point_at(&[3 - host_of(&cluster.agent("f/t"))]);
     let send = |args: &[&str]| cluster.cli(&[&["agent", "send", "f/t"], args].concat());
-    assert_eq!(send(&["one"]).out, "I heard one\n\nnobody");
-    assert_eq!(send(&["two {x}"]).out, "I heard one, two {x}\n\nnobody", "the text stays as it is");
-    assert_eq!(send(&["three", "--session", "s2", "--to", "b"]).out, "I heard three\n\nb");
+    assert_eq!(send(&["one"]).out, "I heard one\n\nnobody\n");
+    assert_eq!(
+        send(&["two {x}"]).out,
+        "I heard one, two {x}\n\nnobody\n",
+        "the text stays as it is"
+    );
+    assert_eq!(send(&["three", "--session", "s2", "--to", "b"]).out, "I heard three\n\nb\n");
     let json = cluster.json(&["agent", "send", "f/t", "four", "--session", "s3"]);
     assert_eq!(json["reply"], "I heard four\n\nnobody");
     let piped = cluster.cli_with(&["agent", "send", "f/t", "--session", "s4"], "five\nsix");
-    assert_eq!(piped.out, "I heard five\nsix\n\nnobody");
+    assert_eq!(piped.out, "I heard five\nsix\n\nnobody\n");
     let refused = send(&["no"]);
     assert!(refused.code == 5 && refused.err.contains("I would rather not"), "{refused:?}");
     let begun = send(&["half"]);
     assert!(begun.code == 5 && begun.err.contains("AGENT_REFUSED"), "no repeat: {begun:?}");
-    assert_eq!(send(&["break"]).out, "done");
+    assert_eq!(send(&["break"]).out, "done\n");
     let repeated = send(&["six", "--timeout", "60s"]);
-    assert_eq!(repeated.out, "I heard six\n\nnobody", "after a restart: {repeated:?}");
+    assert_eq!(repeated.out, "I heard six\n\nnobody\n", "after a restart: {repeated:?}");
     let lost = send(&["die"]);
     assert!(lost.code == 5 && lost.err.contains("REPLY_LOST"), "{lost:?}");
     let again = send(&["seven", "--session", "s5"]);
-    assert_eq!(again.out, "I heard seven\n\nnobody", "the command waits for the agent");
+    assert_eq!(again.out, "I heard seven\n\nnobody\n", "the command waits for the agent");
     let tools = |args: &[&str]| cluster.cli(&[&["agent", "tools", "f/t"], args].concat());
     assert!(tools(&[]).out.contains("add"));
     assert_eq!(tools(&["add", r#"{"numbers": [1, 2]}"#]).out, "3\n");

@@ -2,6 +2,7 @@
 
 use std::{
     fs,
+    os::unix::fs::PermissionsExt,
     path::Path,
     time::{SystemTime, UNIX_EPOCH},
 };
@@ -122,14 +123,13 @@ fn assert_files_survive(mib: usize) {
     let (input, saved) = (cluster.shared().join("data"), cluster.shared().join("saved"));
     let data = (0..=250).collect::<Vec<u8>>().repeat((mib << 20) / 251);
     fs::write(&input, &data).unwrap();
+    fs::set_permissions(&input, fs::Permissions::from_mode(0o755)).unwrap();
     let file = ["--file", input.to_str().unwrap()];
     let first = submit(&cluster, "f/a", "cd $FLEET_TASK_DIR; mv in/data out; seq 30000", &file);
     let script = "set -e; cd $FLEET_TASK_DIR; cmp in/data after/1/out/data; \
-                  seq 30000 | cmp after/1/result; exit";
+                  seq 30000 | cmp after/1/result; test -x after/1/out/data; exit";
     let second = submit(&cluster, "f/b-*", script, &[file, ["--after", &first]].concat());
     assert_end(&ended(&cluster, &first), "SUCCEEDED", "UNSPECIFIED", 1);
-    let status = fs::read_to_string(format!("/proc/{}/status", cluster.daemon_pid(host))).unwrap();
-    println!("the leader's {}", status.lines().find(|it| it.starts_with("VmHWM")).unwrap());
     cluster.power_off(host);
     until(60, "another node", || (cluster.wait_ready_anywhere("f/a", 60) != host).then_some(()));
     cluster.ok(&["agent", "stop", "f/a"]);
@@ -138,6 +138,7 @@ fn assert_files_survive(mib: usize) {
     assert_end(&ended(&cluster, &second), "SUCCEEDED", "UNSPECIFIED", 1);
     let reply = cluster.ok(&["task", "wait", &first, "--save", saved.to_str().unwrap()]);
     assert!(reply.lines().count() == 30_000 && fs::read(saved.join("data")).unwrap() == data);
+    assert_ne!(saved.join("data").metadata().unwrap().permissions().mode() & 0o100, 0);
 
     let inputs = cluster.folder(cluster.leader(), "data").join("task-inputs/f");
     assert!(inputs.exists());

@@ -105,6 +105,13 @@ impl Upload {
         Ok(())
     }
 
+    /// States whether the agent may execute the file that was begun last.
+    pub fn set_executable(&mut self, executable: bool) {
+        if let Some(last) = self.files.last_mut() {
+            last.executable = executable;
+        }
+    }
+
     /// Adds bytes to the file that was begun last.
     ///
     /// # Errors
@@ -232,7 +239,7 @@ impl Download {
 /// # Errors
 /// When the result is gone, altered or out of reach.
 pub async fn list_files(client: &Client, task: &Task) -> Result<Vec<TaskFile>, Status> {
-    if task.result_file_count == 0 {
+    if task.result_file_count == 0 && !task.result_cut && !task.result_gone {
         return Ok(Vec::new());
     }
     let list = |link: Link| {

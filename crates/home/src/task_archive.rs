@@ -121,6 +121,7 @@ impl Archive {
             name: it.name.clone(),
             size_bytes: it.size,
             sha256: it.sha256.clone(),
+            executable: it.executable,
         })
     }
 

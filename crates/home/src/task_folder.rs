@@ -22,7 +22,7 @@ use fleet_types::{
     limits::{TASK_FILES_BYTES_MAX, TASK_FILES_MAX},
 };
 use rustix::{
-    fs::{AtFlags, Dir, DirEntry, Mode, OFlags, Stat, fstat, mkdirat, renameat, statat},
+    fs::{AtFlags, Dir, DirEntry, Mode, OFlags, Stat, fchmod, fstat, mkdirat, renameat, statat},
     io::Errno,
 };
 
@@ -43,6 +43,8 @@ const UNFINISHED: &str = "unfinished";
 const FOLDER_KEPT: Duration = Duration::from_secs(24 * 3_600);
 /// Time by which an archive outlasts its term, because the task ends after the archive is written.
 const MARGIN: Duration = Duration::from_secs(600);
+/// Time that a hold adds to an archive.
+const HOLD: Duration = Duration::from_secs(3_600);
 /// Most files and directories below `out`.
 const OUTPUT_ENTRIES_MAX: usize = 10 * TASK_FILES_MAX;
 
@@ -181,6 +183,11 @@ impl TaskFolders {
         file.write_all_at(data, offset)
     }
 
+    /// Lets the agent execute a file of a folder.
+    pub fn make_executable(&self, folder: &str, name: &str) -> io::Result<()> {
+        Ok(fchmod(self.read(folder, name)?, Mode::RWXU)?)
+    }
+
     /// Opens a regular file of a folder.
     pub fn read(&self, folder: &str, name: &str) -> io::Result<File> {
         Ok(self.own_file(&format!("{DIRECTORY}/{folder}/{name}"), OFlags::RDONLY)?.0)
@@ -234,26 +241,43 @@ impl TaskFolders {
         let start: u64 = reply.map_or(0, str::len) as u64;
         let size: u64 = outputs.iter().map(|it| it.size).fold(start, u64::saturating_add);
         if size > TASK_FILES_BYTES_MAX {
-            return Err(io::Error::other(format!(
-                "the reply and its files have {size} bytes, and {TASK_FILES_BYTES_MAX} are allowed"
-            )));
+            return Err(io::Error::new(
+                ErrorKind::InvalidData,
+                format!(
+                    "the reply and its files have {size} bytes, and {TASK_FILES_BYTES_MAX} are allowed"
+                ),
+            ));
         }
         let _room: Admitted = self.admit(size)?;
         let unfinished: String = format!("{RESULTS}/{UNFINISHED}");
         self.delete(unfinished.as_bytes())?;
-        let file: File = self.create(&unfinished)?;
+        self.create(&unfinished).and_then(|file| self.pack(file, name, reply, outputs)).inspect_err(
+            // A partial archive would keep the HOME full. The sweep makes up for a failure.
+            |_| drop(self.delete(unfinished.as_bytes())),
+        )
+    }
+
+    /// Fills the unfinished archive `file`, and renames the archive to `name`.
+    fn pack(
+        &self,
+        file: File,
+        name: &str,
+        reply: Option<&str>,
+        outputs: &[Output],
+    ) -> io::Result<Archive> {
         let mut index: Vec<ArchiveEntry> = Vec::new();
         if let Some(reply) = reply {
             index.push(copy_entry(REPLY, reply.as_bytes(), &file)?);
         }
         for output in outputs {
             let source: File = self.own_file(&output.path, OFlags::RDONLY)?.0;
+            let executable: bool = source.metadata()?.mode() & 0o100 != 0;
             let entry: ArchiveEntry =
                 copy_entry(&output.name, source.take(output.size + 1), &file)?;
             if entry.size != output.size {
                 return Err(refused(&output.path, "was still being written after the reply"));
             }
-            index.push(entry);
+            index.push(ArchiveEntry { executable, ..entry });
         }
         let archive: Archive = Archive::finish(file, index)?;
         let results: OwnedFd = self.directory(RESULTS)?;
@@ -264,6 +288,17 @@ impl TaskFolders {
     /// Opens the archive of a result.
     pub fn result(&self, name: &str) -> io::Result<Archive> {
         Archive::open(self.regular_file(&format!("{RESULTS}/{name}"), OFlags::RDONLY)?.0)
+    }
+
+    /// Postpones the deletion of a result whose term `keep` is over at `now`.
+    ///
+    /// The file's time carries the hold, so that the hold outlasts a move and a restart.
+    pub fn hold(&self, name: &str, keep: Duration, now: SystemTime) -> io::Result<()> {
+        let file: File = self.own_file(&format!("{RESULTS}/{name}"), OFlags::RDONLY)?.0;
+        if now.duration_since(file.metadata()?.modified()?).is_ok_and(|age| age > keep) {
+            file.set_modified(now - keep.saturating_sub(HOLD))?;
+        }
+        Ok(())
     }
 
     /// Deletes the results and the folders whose time is over at `now`, except the folder `in_use`.

@@ -142,7 +142,7 @@ impl TaskInputs {
                     let why: String = format!("{:?} has another size or digest", stated.name);
                     return Err(io::Error::new(ErrorKind::InvalidData, why));
                 }
-                Ok(entry)
+                Ok(ArchiveEntry { executable: stated.executable, ..entry })
             };
             Archive::finish(file.try_clone()?, files.iter().map(check).collect::<Result<_, _>>()?)?;
             file.sync_all()?;

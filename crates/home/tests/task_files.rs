@@ -27,6 +27,7 @@ fn an_archive_keeps_its_format_and_notices_each_changed_byte() {
     let home = tempfile::tempdir().unwrap();
     let folders = TaskFolders::open(home.path()).unwrap();
     folders.write(TASK, "out/a/b", 0, b"\xff").unwrap();
+    folders.make_executable(TASK, "out/a/b").unwrap();
     let stored = folders.store_result("r", "hi", &folders.outputs(TASK).unwrap()).unwrap();
     let digests = |data: &[u8]| {
         let digest = Sha256::digest(data);
@@ -35,9 +36,9 @@ fn an_archive_keeps_its_format_and_notices_each_changed_byte() {
     let golden = [
         b"hi\xff\x0a\x66\x10\x02".to_vec(),
         digests(b"hi"),
-        b"\x0a\x6b\x0a\x03a/b\x10\x01".to_vec(),
+        b"\x0a\x6d\x0a\x03a/b\x10\x01".to_vec(),
         digests(b"\xff"),
-        vec![0, 0, 0, 213],
+        vec![0x28, 1, 0, 0, 0, 215],
     ]
     .concat();
     let path = home.path().join(".tasks/results/r");
@@ -96,6 +97,9 @@ fn results_have_a_limit_and_expire() {
     for name in ["hour.3600", "week.604800"] {
         folders.store_result(name, "", &[]).unwrap();
     }
+    folders.hold("hour.3600", Duration::from_secs(3_600), in_hours(5)).unwrap();
+    folders.sweep(in_hours(6), TASK).unwrap();
+    folders.result("hour.3600").unwrap();
     folders.sweep(in_hours(48), TASK).unwrap();
     assert!(folders.result("hour.3600").is_err() && folders.read(TASK, "out/a").is_ok());
     folders.sweep(in_hours(48), "").unwrap();
@@ -108,7 +112,7 @@ fn inputs_stay_while_tasks_need_them_and_each_fleet_has_its_own_room() {
     let inputs = TaskInputs::new(data.path());
     let fleet = "f".parse().unwrap();
     let sha256 = format!("{:x}", Sha256::digest("x"));
-    let files = [TaskFile { name: "a".into(), size_bytes: 1, sha256 }];
+    let files = [TaskFile { name: "a".into(), size_bytes: 1, sha256, executable: false }];
     for key in 1..=3 {
         inputs.write(&fleet, 9, 0, b"x").unwrap();
         inputs.commit(&fleet, 9, key, &files).unwrap();

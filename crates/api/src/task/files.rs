@@ -195,7 +195,8 @@ impl Api {
     ) -> Result<ListTaskFilesResponse, Status> {
         let task: Task = self.succeeded(caller, name).await?.0;
         let mut files: Vec<TaskFile> = Vec::new();
-        if task.count_result_files() > 0 {
+        // A cut result without an archive may have had files.
+        if task.count_result_files() > 0 || (task.is_cut && task.result.is_none()) {
             files = self.transfer().read(&Source::of_result(&task)?, None, 0).await?.files;
             files.retain(|it| !it.name.is_empty());
         }

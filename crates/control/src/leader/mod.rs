@@ -146,6 +146,7 @@ impl Leader {
             loops.spawn(tasks::schedules::run(leader.clone()));
             loops.spawn(tasks::preparing::run(leader.clone()));
             loops.spawn(tasks::files::inputs::run(leader.clone()));
+            loops.spawn(tasks::files::hold_results(leader.clone()));
             loops.spawn(usage::run(leader.clone()));
             loops.spawn(purges::run(leader.clone()));
             loops.spawn(meeting::run(leader.clone()));

@@ -100,7 +100,7 @@ pub struct EndAttempt {
 
 impl Apply for EndAttempt {
     fn min_rules(&self) -> u32 {
-        if self.result.is_some() {
+        if self.result.is_some() || self.end == AttemptEnd::FilesMissing {
             return crate::rules::RULES_OF_TASK_FILES;
         }
         if self.usage.is_some() {

@@ -50,6 +50,8 @@ pub enum TaskReason {
     AgentDeleted,
     /// The cluster was recovered, so nobody knows whether the task had run.
     Recovered,
+    /// The inputs or an earlier result could not be handed to the agent.
+    FilesMissing,
 }
 
 /// A call with which an attempt delegates a task without a key of its own.
@@ -190,6 +192,8 @@ pub enum AttemptEnd {
     Stopped,
     /// The agent has certainly not acted on the task.
     Undelivered,
+    /// The agent has not got the task, because the inputs or an earlier result could not be read.
+    FilesMissing,
 }
 
 /// The place of a task among the tasks that agents have submitted.

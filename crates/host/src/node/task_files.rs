@@ -77,6 +77,11 @@ fn parse<T: FromStr>(name: &str) -> io::Result<T> {
     name.parse().map_err(|_| io::Error::other(format!("{name:?} is no valid name")))
 }
 
+/// Returns whether an error stems from the disk, and not from the files that an agent hands in.
+fn is_disk_fault(error: &io::Error) -> bool {
+    !matches!(error.kind(), ErrorKind::InvalidData | ErrorKind::NotFound)
+}
+
 /// Returns the end of an attempt without an archive, with its text cut to the limit.
 pub fn ended(end: End, mut text: String) -> RunAttemptResponse {
     let is_cut: bool = text.len() > TASK_TEXT_BYTES_MAX;
@@ -131,6 +136,9 @@ impl Disk {
             if !request.path.is_empty() {
                 folders.write(folder, &request.path, request.offset, &request.data)?;
             }
+            if request.executable {
+                folders.make_executable(folder, &request.path)?;
+            }
             if request.is_last {
                 mark(&filled)?;
             }
@@ -157,6 +165,14 @@ impl Disk {
         let agent: AgentId =
             AgentId { fleet: parse(&request.fleet)?, agent: parse(&request.agent)? };
         let name: String = result_name(TaskId(request.task), expected.key, request.keep_seconds);
+        if request.is_needed {
+            let keep: Duration = Duration::from_secs(request.keep_seconds);
+            TaskFolders::open(self.homes.of(&agent).home())?.hold(
+                &name,
+                keep,
+                SystemTime::now(),
+            )?;
+        }
         let mut failure: io::Error = ErrorKind::NotFound.into();
         // The digests make a lock needless, although a round may be changing the copy.
         for state in ["home", "copy"].map(|state| self.homes.of(&agent).state_path(state)) {
@@ -319,10 +335,23 @@ impl TaskFolder {
                 answer.is_cut |= !outputs.is_empty();
                 return Ok(answer);
             }
-            match folders.store_result(&name, &text, &outputs) {
+            let mut stored: io::Result<Archive> = folders.store_result(&name, &text, &outputs);
+            if stored.as_ref().is_err_and(is_disk_fault) && !self.has_session {
+                // These parts would go after the reply anyway, and their room may suffice.
+                stored = ["in", "after", "work"]
+                    .iter()
+                    .try_for_each(|part| folders.remove(&format!("{folder}/{part}")))
+                    .and_then(|()| folders.store_result(&name, &text, &outputs));
+            }
+            match stored {
                 Err(error) if outputs.is_empty() && text.len() <= TASK_TEXT_BYTES_MAX => {
                     tracing::warn!(agent = %self.agent, %error, "only the log keeps a result");
                     return Ok(ended(End::Replied, text));
+                }
+                // A further attempt would repeat finished work, and would meet the same disk.
+                Err(error) if is_disk_fault(&error) => {
+                    tracing::warn!(agent = %self.agent, folder, %error, "a result is not stored");
+                    return Ok(RunAttemptResponse { is_cut: true, ..ended(End::Replied, text) });
                 }
                 stored => stored?,
             }
@@ -338,7 +367,7 @@ impl TaskFolder {
 
     /// Stores a reply with its files, deletes the folder, and returns the answer for the leader.
     ///
-    /// The attempt fails if its result cannot be stored whole.
+    /// The attempt fails if its files break a rule. A result that the disk refuses counts as cut.
     pub async fn finish(&self, end: End, text: String) -> RunAttemptResponse {
         let answer: RunAttemptResponse = if end == End::Replied {
             self.change(|own, folders, name| own.store(folders, name, text)).await.unwrap_or_else(

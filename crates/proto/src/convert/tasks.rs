@@ -71,6 +71,7 @@ pub fn task_reason(reason: TaskReason) -> (Reason, &'static str) {
         R::Cancelled => (Reason::Cancelled, "somebody cancelled the task"),
         R::ParentFailed => (Reason::ParentFailed, "the delegating task has not succeeded"),
         R::AgentDeleted => (Reason::AgentDeleted, "the agent was deleted"),
+        R::FilesMissing => (Reason::FilesMissing, "its inputs or an earlier result are missing"),
         R::Recovered => (Reason::Recovered, "the cluster was recovered; the task may have run"),
     }
 }

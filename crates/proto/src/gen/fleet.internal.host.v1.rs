@@ -8306,6 +8306,9 @@ pub struct ReadArchiveRequest {
     /// Number of bytes to skip.
     #[prost(uint64, tag = "7")]
     pub offset: u64,
+    /// True if the result must stay for now, even beyond its term, because a task waits for it.
+    #[prost(bool, tag = "8")]
+    pub is_needed: bool,
 }
 impl ::prost::Name for ReadArchiveRequest {
     const NAME: &'static str = "ReadArchiveRequest";
@@ -8361,6 +8364,9 @@ pub struct FillFolderRequest {
     /// True if the folder has all files now.
     #[prost(bool, tag = "7")]
     pub is_last: bool,
+    /// True if the agent may execute the file.
+    #[prost(bool, tag = "8")]
+    pub executable: bool,
 }
 impl ::prost::Name for FillFolderRequest {
     const NAME: &'static str = "FillFolderRequest";

@@ -695,6 +695,9 @@ pub struct ArchiveEntry {
     /// SHA-256 of each block of 512 KiB.
     #[prost(bytes = "vec", repeated, tag = "4")]
     pub blocks: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
+    /// True if the owner may execute the file.
+    #[prost(bool, tag = "5")]
+    pub executable: bool,
 }
 impl ::prost::Name for ArchiveEntry {
     const NAME: &'static str = "ArchiveEntry";

@@ -11527,6 +11527,8 @@ pub mod task {
         AgentDeleted = 10,
         /// The cluster was recovered, so nobody knows whether the task had run.
         Recovered = 11,
+        /// The inputs or a result in `after` could not be handed to the agent; `result` says why.
+        FilesMissing = 50,
     }
     impl Reason {
         /// String value of the enum field names used in the ProtoBuf definition.
@@ -11547,6 +11549,7 @@ pub mod task {
                 Self::ParentFailed => "REASON_PARENT_FAILED",
                 Self::AgentDeleted => "REASON_AGENT_DELETED",
                 Self::Recovered => "REASON_RECOVERED",
+                Self::FilesMissing => "REASON_FILES_MISSING",
             }
         }
         /// Creates an enum from field names used in the ProtoBuf definition.
@@ -11564,6 +11567,7 @@ pub mod task {
                 "REASON_PARENT_FAILED" => Some(Self::ParentFailed),
                 "REASON_AGENT_DELETED" => Some(Self::AgentDeleted),
                 "REASON_RECOVERED" => Some(Self::Recovered),
+                "REASON_FILES_MISSING" => Some(Self::FilesMissing),
                 _ => None,
             }
         }
@@ -12186,6 +12190,9 @@ pub struct TaskFile {
     /// SHA-256 of the file, in lower-case hexadecimal.
     #[prost(string, tag = "3")]
     pub sha256: ::prost::alloc::string::String,
+    /// True if the owner may execute the file. Default: false.
+    #[prost(bool, tag = "4")]
+    pub executable: bool,
 }
 impl ::prost::Name for TaskFile {
     const NAME: &'static str = "TaskFile";
@@ -20268,7 +20275,7 @@ pub enum GrantRole {
     /// Reads states, events and usage, without logs, commands, configurations and the values of
     /// variables.
     Viewer = 1,
-    /// Lists agents, and sends them messages in sessions of its own.
+    /// Lists agents, and sends them messages and tasks in sessions of its own.
     Caller = 2,
     /// Like a viewer, and reads logs, moves and restarts agents, and looks after nodes.
     Operator = 3,

@@ -1,19 +1,25 @@
 //! Files and results arrive whole, or the caller gets an error.
 
-use std::{fs, time::Duration};
+use std::{
+    fs,
+    time::{Duration, UNIX_EPOCH},
+};
 
 use fleet_client::{
     Client,
     task_files::{Download, Upload, list_files},
 };
+use fleet_host::task_files::TaskFiles;
 use fleet_proto::{
     error::reason,
+    host::{RunAttemptRequest, run_attempt_response::End},
     v1::{
-        GrantRole, Role, SubmitTaskRequest, UploadTaskFilesRequest, task::State,
+        GrantRole, Role, SubmitTaskRequest, UploadTaskFilesRequest,
+        task::{Reason, State},
         task_service_client::TaskServiceClient,
     },
 };
-use fleet_testbed::{Message, Outcome, Testbed, run, task_request, within};
+use fleet_testbed::{Message, Outcome, Testbed, agent_request, run, task_request, within};
 use tokio::time::sleep;
 
 /// Creates the agent `f/a`, and returns the client of a caller.
@@ -77,6 +83,7 @@ fn files_go_in_and_out_and_a_changed_or_expired_result_is_an_error() {
         let next = SubmitTaskRequest { after, attempts_max: 1, ..task_request("f/a", "next") };
         let failed = bed.wait_ended(&submit(&client, next.clone()).await).await;
         assert!(failed.state() == State::Failed && failed.result.contains("changed"), "{failed:?}");
+        assert_eq!(failed.reason(), Reason::FilesMissing);
         fs::remove_file(path).unwrap();
         assert_eq!(file("a/b").await.unwrap_err(), "RESULT_GONE");
         assert_eq!(file("").await.unwrap(), b"HI");
@@ -154,5 +161,88 @@ fn uploads_are_checked_and_reach_new_voters() {
         bed.start_agent("f/a").await;
         bed.wait_ended(&name).await;
         assert_eq!(read(Download::file(&client, &name, "b")).await.unwrap(), b"2");
+    });
+}
+
+#[test]
+fn an_expired_result_stays_for_a_waiting_successor() {
+    run(async |bed| {
+        let client = prepare(bed).await;
+        let mut request = with_files(&client, &[("a", b"1")]).await;
+        request.result_ttl = Duration::from_secs(60).try_into().ok();
+        let after = vec![bed.wait_ended(&submit(&client, request).await).await.name];
+        bed.stop_agent("f/a").await;
+        let next = bed.submit(SubmitTaskRequest { after, ..task_request("f/a", "next") }).await;
+        // The times of files do not follow the paused clock.
+        let mut results = fs::read_dir(bed.node(1).home("f/a").join(".tasks/results")).unwrap();
+        let archive = fs::File::open(results.next().unwrap().unwrap().path()).unwrap();
+        archive.set_modified(UNIX_EPOCH).unwrap();
+        sleep(Duration::from_secs(130)).await;
+        assert!(archive.metadata().unwrap().modified().unwrap() > UNIX_EPOCH);
+        bed.start_agent("f/a").await;
+        assert_eq!(bed.wait_ended(&next).await.state(), State::Succeeded);
+    });
+}
+
+#[test]
+fn a_result_that_the_disk_refuses_is_cut_and_causes_no_further_attempt() {
+    run(async |bed| {
+        let home = bed.node(1).home("f/a");
+        let homes = home.ancestors().nth(2).unwrap();
+        let request = RunAttemptRequest { task: 1, keep_seconds: 9, ..Default::default() };
+        let folder = TaskFiles::open(homes, homes).folder(&"f/a".parse().unwrap(), &request);
+        // This directory makes the last step fail.
+        fs::create_dir_all(home.join(".tasks/results/0000000000000001-0.9")).unwrap();
+        folder.open().await.unwrap();
+        fs::write(folder.path() + "/out/a", "work").unwrap();
+        let answer = folder.finish(End::Replied, "done".into()).await;
+        assert!(answer.end() == End::Replied && answer.is_cut, "{answer:?}");
+        assert_eq!(fs::read(folder.path() + "/out/a").unwrap(), b"work");
+        assert!(!home.join(".tasks/results/unfinished").exists());
+    });
+}
+
+#[test]
+fn a_clean_workspace_takes_no_session_and_no_gateway() {
+    run(async |bed| {
+        let client = prepare(bed).await;
+        let gateway = agent_request("f/g", |it| {
+            it.runtime = "openclaw".into();
+            it.command.clear();
+        });
+        bed.agents().create_agent(gateway).await.unwrap();
+        let clean = |to| SubmitTaskRequest { clean_workspace: true, ..task_request(to, "hi") };
+        let in_session = SubmitTaskRequest { session: "s".into(), ..clean("f/a") };
+        assert_eq!(submit(&client, in_session).await, "INVALID_ARGUMENTS");
+        for to in ["f/g", "f/*"] {
+            assert_eq!(submit(&client, clean(to)).await, "NOT_SUPPORTED");
+        }
+    });
+}
+
+#[test]
+fn an_upload_and_a_download_outlast_their_leader() {
+    run(async |bed| {
+        bed.join(Role::Voter).await;
+        bed.join(Role::Voter).await;
+        prepare(bed).await;
+        bed.bring("f/a", 2).await;
+        let client = bed.node(2).client(&bed.grant("other", GrantRole::Caller, &["f"]).await);
+        let data = b"12345".repeat(220_000);
+        let first = submit(&client, with_files(&client, &[("a", &data)]).await).await;
+        bed.wait_ended(&first).await;
+        let mut download = Download::file(&client, &first, "a");
+        let start = download.next().await.unwrap().unwrap();
+        let mut upload = Upload::new(&client, "fleets/f");
+        upload.begin_file("a").unwrap();
+        upload.write(&data).await.unwrap();
+
+        bed.node(1).stop().await;
+        let mut request = task_request("f/a", "hi");
+        upload.attach(&mut request).await.unwrap();
+        assert!([start, read(download).await.unwrap()].concat() == data);
+        let second = submit(&client, request).await;
+        let result = async || read(Download::file(&client, &second, "a")).await.ok();
+        assert!(within(60, "the result", result).await == data);
     });
 }

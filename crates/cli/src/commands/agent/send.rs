@@ -158,7 +158,7 @@ fn lost(agent: &str, error: Status) -> anyhow::Error {
     Refused { text, exit: REFUSED }.into()
 }
 
-/// Prints a reply: its exact bytes into a file or a pipe, and harmless lines to a terminal.
+/// Prints a reply: its unfiltered bytes into a file or a pipe, and harmless lines to a terminal.
 struct Printer {
     /// None unless the output is a terminal.
     filter: Option<LogFilter>,
@@ -190,7 +190,12 @@ impl Printer {
     }
 
     fn end_line(&mut self) -> io::Result<()> {
-        if self.filter.is_some() && self.is_line_open { self.write(b"\n") } else { Ok(()) }
+        // Scripts read a short text with `read` or `wc -l`, which need the line break.
+        if (self.filter.is_some() || !self.has_data) && self.is_line_open {
+            self.write(b"\n")
+        } else {
+            Ok(())
+        }
     }
 
     fn print(&mut self, answer: &SendMessageResponse) -> io::Result<()> {

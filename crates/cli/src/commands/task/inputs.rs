@@ -4,6 +4,7 @@ use std::{
     collections::BTreeMap,
     fs::{File, Metadata},
     io::Read,
+    os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
 };
 
@@ -59,6 +60,15 @@ impl Inputs {
             if !entry.file_type().is_dir() {
                 let name: PathBuf = base.join(entry.path().strip_prefix(path)?);
                 self.add(&name, entry.path(), &entry.metadata()?)?;
+            } else if entry.path().ends_with(".git/refs") {
+                // Git knows no repository without this folder, which `git gc` empties.
+                let has_files: bool =
+                    WalkDir::new(entry.path()).into_iter().flatten().any(|it| it.path().is_file());
+                ensure!(
+                    has_files,
+                    "{} has no files, and would be lost: {PACK}",
+                    entry.path().display()
+                );
             }
         }
         ensure!(self.files.len() > count_before, "the folder has no files");
@@ -87,6 +97,7 @@ impl Inputs {
             let reading = || format!("reading {}", path.display());
             let mut file: File = File::open(&path).with_context(reading)?;
             upload.begin_file(&name)?;
+            upload.set_executable(file.metadata().with_context(reading)?.mode() & 0o100 != 0);
             let mut sent: u64 = 0;
             while let count @ 1.. = file.read(&mut block).with_context(reading)? {
                 upload.write(&block[..count]).await?;

@@ -179,6 +179,7 @@ fn refusal(task: &Task) -> Refused {
     let name: String = shortened(&task.name);
     let reason = task.reason().as_str_name().trim_start_matches("REASON_");
     let advice: String = match task.reason() {
+        Reason::FilesMissing => "submit the task again, with the tasks that it follows".into(),
         Reason::AgentDeleted => "submit the task to another agent".into(),
         Reason::PredecessorFailed => {
             format!("`fleet-cluster task retry {name} --chain` runs the chain again")

@@ -130,7 +130,8 @@ impl Follower {
             self.leader.raft.read(|state| state.room_for_result(&task)).max(RESULT_BYTES_MIN);
         answer.is_cut |= answer.text.len() > room;
         answer.text.truncate(answer.text.floor_char_boundary(room));
-        let has_text = matches!(end, AttemptEnd::Replied | AttemptEnd::Failed);
+        let has_text =
+            matches!(end, AttemptEnd::Replied | AttemptEnd::Failed | AttemptEnd::FilesMissing);
         let sealed = has_text.then(|| seal_text(key, &self.agent.fleet, &answer.text));
         let sealed = sealed.unwrap_or_default();
         let bytes = SMALL + sealed.len();
@@ -205,11 +206,12 @@ impl Follower {
             };
         if !may_have_begun {
             tokio::select! {
-                filled = Box::pin(folder.fill(content)) => if let Err(error) = filled {
+                filled = Box::pin(folder.fill(content)) => if let Err((end, error)) = filled {
                     let text: String = format!("the task's files are missing: {}", error.message());
                     let answer: RunAttemptResponse =
                         RunAttemptResponse { text, ..RunAttemptResponse::default() };
-                    return Some((AttemptEnd::Failed, answer));
+                    let is_known: bool = self.leader.raft.rules() >= RULES_OF_TASK_FILES;
+                    return Some((if is_known { end } else { AttemptEnd::Failed }, answer));
                 },
                 () = self.changed(task.id, attempt, undisturbed) => {
                     let must_stop: bool = self.standing(task.id, attempt)?.must_stop;

@@ -9,7 +9,10 @@ use fleet_core::{
 };
 use fleet_home::task_folder::DIRECTORY;
 use fleet_proto::convert::{api::home, tasks::task_reason};
-use fleet_types::{FleetName, limits::TASK_FILES_BYTES_MAX};
+use fleet_types::{
+    FleetName,
+    limits::{TASK_FILES_BYTES_MAX, TASK_TEXT_BYTES_MAX},
+};
 
 use super::files::{Source, folder::Content};
 use crate::auth::{keyring::Keyring, sealing::open_text};
@@ -46,7 +49,7 @@ fn heading(task: &Task) -> String {
 fn content_of(task: &Task, directory: String, whole: Option<String>) -> Content {
     match whole.filter(|_| task.count_result_files() == 0) {
         Some(text) => Content::Text(directory, text),
-        None => match Source::of_result(task) {
+        None => match Source::of_held_result(task) {
             Ok(source) => Content::Result(directory, source),
             Err(gone) => Content::Missing(gone.message().to_owned()),
         },
@@ -88,7 +91,10 @@ impl Prompt {
             parts.extend([heading(&task), result[..result.floor_char_boundary(share)].to_owned()]);
             let is_partial: bool = !is_whole || result.len() > share;
             let has_files: bool = task.count_result_files() > 0;
-            let Some(folder) = self.folder.as_ref().filter(|_| has_succeeded) else {
+            // An earlier release kept only a full-sized beginning, and its chains must go on.
+            let is_legacy: bool =
+                task.is_cut && task.result.is_none() && result.len() + 4 > TASK_TEXT_BYTES_MAX;
+            let Some(folder) = self.folder.as_ref().filter(|_| has_succeeded && !is_legacy) else {
                 if is_partial || has_files {
                     parts.push("\n[the rest of this result is left out]".into());
                 }

@@ -56,6 +56,7 @@ impl State {
             }
             AttemptEnd::Stopped => TaskReason::TimedOut,
             AttemptEnd::NodeLost => TaskReason::NodeLost,
+            AttemptEnd::FilesMissing => TaskReason::FilesMissing,
             AttemptEnd::Failed => TaskReason::AgentFailed,
             _ if self.is_interrupted(task) => TaskReason::Interrupted,
             _ => TaskReason::AgentEnded,

@@ -94,6 +94,14 @@ impl State {
         self.tables.tasks.values().map(AsRef::as_ref).filter(|it: &&Task| it.terms.inputs.is_some())
     }
 
+    /// Returns the tasks whose results an open task needs.
+    pub fn tasks_with_successors(&self) -> impl Iterator<Item = &Task> {
+        self.task_index.texts.needs.keys().filter_map(|key| {
+            let TextKey::Result(id) = key else { return None };
+            self.task(*id)
+        })
+    }
+
     /// Returns how many bytes the result of a task may have without exceeding the limits of texts.
     ///
     /// A result that no open task needs is spare at once, and so has no such limit.

@@ -167,9 +167,10 @@ coded!(put_task_reason, get_task_reason, TaskReason, "reason of a task",
     1 => TaskReason::AgentFailed, 2 => TaskReason::AgentEnded, 3 => TaskReason::NodeLost,
     4 => TaskReason::TimedOut, 5 => TaskReason::Interrupted, 6 => TaskReason::DeadlinePassed,
     7 => TaskReason::PredecessorFailed, 8 => TaskReason::Cancelled, 9 => TaskReason::ParentFailed,
-    10 => TaskReason::AgentDeleted, 11 => TaskReason::Recovered);
+    10 => TaskReason::AgentDeleted, 11 => TaskReason::Recovered, 50 => TaskReason::FilesMissing);
 coded!(put_attempt_end, get_attempt_end, AttemptEnd, "end of an attempt",
     1 => AttemptEnd::Replied, 2 => AttemptEnd::Failed, 3 => AttemptEnd::ProcessGone,
-    4 => AttemptEnd::NodeLost, 5 => AttemptEnd::Stopped, 6 => AttemptEnd::Undelivered);
+    4 => AttemptEnd::NodeLost, 5 => AttemptEnd::Stopped, 6 => AttemptEnd::Undelivered,
+    50 => AttemptEnd::FilesMissing);
 coded!(put_fate, get_fate, WebhookFate, "fate of a webhook",
     1 => WebhookFate::Delivered, 2 => WebhookFate::Dropped, 3 => WebhookFate::Expired);

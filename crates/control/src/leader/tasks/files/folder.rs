@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use fleet_core::model::{Attempt, Task};
+use fleet_core::model::{Attempt, AttemptEnd, Task};
 use fleet_home::task_archive::REPLY;
 use fleet_proto::{host::FillFolderRequest, v1::TaskFile};
 use fleet_types::NodeId;
@@ -14,6 +14,9 @@ use crate::leader::{Leader, RETRY};
 
 /// Time for which a step waits for a node. The cluster replaces a lost node meanwhile.
 const PATIENCE: Duration = Duration::from_secs(120);
+
+/// The end of an attempt whose folder cannot be filled, with the cause.
+type Unfilled = (AttemptEnd, Status);
 
 /// A part of a folder's content.
 pub(in crate::leader::tasks) enum Content {
@@ -82,19 +85,26 @@ impl Folder {
         }
     }
 
-    async fn write(&self, path: String, offset: u64, data: Vec<u8>) -> Result<(), Status> {
-        self.send(FillFolderRequest { path, offset, data, ..self.empty.clone() }).await.map(drop)
+    /// Changes the folder. A failure counts against the agent, because another HOME may have room.
+    async fn write(&self, request: FillFolderRequest) -> Result<(), Unfilled> {
+        self.send(request).await.map(drop).map_err(|error| (AttemptEnd::Failed, error))
     }
 
-    async fn copy(&self, source: &Source, path: impl Fn(&str) -> String) -> Result<(), Status> {
-        let files: Vec<TaskFile> = patiently(|| self.transfer.read(source, None, 0)).await?.files;
-        for TaskFile { name, size_bytes, .. } in files {
+    async fn copy(&self, source: &Source, path: impl Fn(&str) -> String) -> Result<(), Unfilled> {
+        let missing = |error: Status| (AttemptEnd::FilesMissing, error);
+        let files: Vec<TaskFile> =
+            patiently(|| self.transfer.read(source, None, 0)).await.map_err(missing)?.files;
+        for TaskFile { name, size_bytes, executable, .. } in files {
             let mut offset: u64 = 0;
             loop {
-                let data: Vec<u8> =
-                    patiently(|| self.transfer.read(source, Some(&name), offset)).await?.data;
+                let data: Vec<u8> = patiently(|| self.transfer.read(source, Some(&name), offset))
+                    .await
+                    .map_err(missing)?
+                    .data;
                 let bytes: u64 = data.len() as u64;
-                self.write(path(&name), offset, data).await?;
+                let path: String = path(&name);
+                let empty: FillFolderRequest = self.empty.clone();
+                self.write(FillFolderRequest { path, offset, data, executable, ..empty }).await?;
                 offset += bytes;
                 if offset >= size_bytes || bytes == 0 {
                     break;
@@ -105,7 +115,10 @@ impl Folder {
     }
 
     /// Writes all content, and marks the folder as filled.
-    pub(in crate::leader::tasks) async fn fill(&self, content: Vec<Content>) -> Result<(), Status> {
+    pub(in crate::leader::tasks) async fn fill(
+        &self,
+        content: Vec<Content>,
+    ) -> Result<(), Unfilled> {
         for part in content {
             match part {
                 Content::Inputs(source) => self.copy(&source, |name| format!("in/{name}")).await?,
@@ -117,11 +130,15 @@ impl Folder {
                     self.copy(&source, path).await?;
                 }
                 Content::Text(directory, text) => {
-                    self.write(format!("{directory}/result"), 0, text.into_bytes()).await?;
+                    let path: String = format!("{directory}/result");
+                    let data: Vec<u8> = text.into_bytes();
+                    self.write(FillFolderRequest { path, data, ..self.empty.clone() }).await?;
                 }
-                Content::Missing(why) => return Err(Status::not_found(why)),
+                Content::Missing(why) => {
+                    return Err((AttemptEnd::FilesMissing, Status::not_found(why)));
+                }
             }
         }
-        self.send(FillFolderRequest { is_last: true, ..self.empty.clone() }).await.map(drop)
+        self.write(FillFolderRequest { is_last: true, ..self.empty.clone() }).await
     }
 }

@@ -27,8 +27,8 @@ use fleet_proto::{
 };
 use fleet_raft::Node;
 use fleet_runtime::clock;
-use fleet_types::{AgentId, FleetName, NodeId};
-use futures::{StreamExt, stream::FuturesUnordered};
+use fleet_types::{AgentId, FleetName, NodeId, Timestamp};
+use futures::{StreamExt, future::join_all, stream::FuturesUnordered};
 use tokio::time::{sleep, timeout};
 use tonic::{Code, Response, Status, transport::Channel};
 
@@ -38,6 +38,10 @@ use crate::leader::{Copies, Leader};
 const CALL_MAX: Duration = Duration::from_secs(30);
 /// Time after which a read also asks the next node.
 const HEDGE: Duration = Duration::from_millis(500);
+/// Pause between two rounds of [`hold_results`]. A sweep spares a result for five times as long.
+const HOLD_PAUSE: Duration = Duration::from_secs(120);
+/// Most open calls of such a round.
+const HOLDS_AT_ONCE: usize = 16;
 
 type Client = TaskFileServiceClient<Channel>;
 
@@ -91,6 +95,11 @@ impl Source {
         if task.is_result_expired(clock::now()) {
             return Err(gone(&subject(task), "has expired"));
         }
+        Self::of_held_result(task)
+    }
+
+    /// Returns a result for a waiting successor, for which the result does not expire.
+    pub(super) fn of_held_result(task: &Task) -> Result<Self, Status> {
         let Some((archive, attempt)) = task.result.as_deref().zip(task.attempt) else {
             let why: &str = "was not kept whole, because of an earlier release or a full disk";
             return Err(gone(&subject(task), why));
@@ -228,5 +237,31 @@ impl Transfer {
                 () = sleep(HEDGE), if !nodes.is_empty() => {}
             }
         }
+    }
+}
+
+/// Keeps expired results in their HOMEs while open tasks follow them. Never returns.
+pub(in crate::leader) async fn hold_results(leader: Leader) {
+    loop {
+        let now: Timestamp = clock::now();
+        let mut due: Vec<Source> = leader.raft.read(|state| {
+            state
+                .tasks_with_successors()
+                .filter(|it| it.is_result_expired(now))
+                .filter_map(|it| Source::of_held_result(it).ok())
+                .collect()
+        });
+        let transfer: Transfer = Transfer::of(&leader);
+        for sources in due.chunks_mut(HOLDS_AT_ONCE) {
+            let mut calls: Vec<_> = Vec::new();
+            for source in sources {
+                source.request.is_needed = true;
+                calls.push(transfer.read(source, None, 0));
+            }
+            // The successor's attempt reports a result that is lost.
+            join_all(calls).await;
+        }
+        drop((transfer, due));
+        sleep(HOLD_PAUSE).await;
     }
 }
