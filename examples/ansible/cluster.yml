@@ -73,6 +73,16 @@
       register: fleet_apt
       changed_when: "'Setting up ' in fleet_apt.stdout"
 
+    # The same upgrade would probably end the agents of the next node, too.
+    - name: Stop if the upgrade has ended agents
+      ansible.builtin.fail:
+        msg: "{{ fleet_ended | join(' ') }}. To go on with the other nodes, run the playbook again."
+      vars:
+        fleet_ended: >-
+          {{ (fleet_apt.stdout_lines | default([]) + fleet_apt.stderr_lines | default([]))
+             | select('search', 'agents ended during the upgrade') | list }}
+      when: fleet_ended | length > 0
+
     - name: Create the cluster
       ansible.builtin.command:
         argv: "{{ ['fleet-cluster', 'init'] + fleet_address }}"

@@ -2,7 +2,8 @@
 # The steps of scripts/test-machine. Each step sets up the state that it needs, so that it can run alone.
 #
 # Guests find these folders in /mnt: `package` (the output of scripts/package), `archive` (its archive,
-# unpacked), `newer` (a later package with other programs) and `release` (the archive of the last release).
+# unpacked), `newer` (a later package with other programs), `broken` (programs and a package whose daemon fails)
+# and `release` (the archive of the last release).
 
 apt_install='apt-get install --yes'
 settings=/etc/fleet-cluster/config.toml
@@ -137,9 +138,8 @@ step_script() {
   has_nothing_left 1
 }
 
-# A cluster of the last release is upgraded node by node, and the package takes over.
-step_release() {
-  local guest last=${guests[-1]} before
+form_release_cluster() {
+  local guest
   need_blank_guests
   on_all install_release
   on 1 fleet-cluster init --advertise 192.0.2.1
@@ -148,6 +148,12 @@ step_release() {
       fleet-cluster join 192.0.2.1 --advertise "192.0.2.$guest" --token-file -
   done
   create_agents
+}
+
+# A cluster of the last release is upgraded node by node, and the package takes over.
+step_release() {
+  local guest last=${guests[-1]} before
+  form_release_cluster
   before=$(agent_processes)
   refuses_typo "$last" /mnt/archive/scripts/install
   refuses_typo 1 "$apt_install /mnt/package/fleet-cluster_*.deb"
@@ -161,6 +167,37 @@ step_release() {
   done
   keeps_processes "$before"
   refuses 'has the Debian package' on 1 /mnt/archive/scripts/install
+  await_cluster
+  touch "$work/has-cluster"
+}
+
+# Requires that an upgrade of n1 fails, and leaves the daemon and the guards of the last release: returns COMMAND.
+returns() {
+  refuses 'n1 has returned to' on 1 "$1"
+  on 1 'for unit in fleet-cluster fleet-guard@{strict,sticky,pinned}; do
+    cmp /proc/$(systemctl show --value -p MainPID $unit)/exe /mnt/release/bin/${unit%@*} || exit; done' ||
+    die "n1 does not run the last release"
+  await_cluster
+}
+
+# A node whose new daemon fails returns to the last release, unless its state has a new format.
+step_return() {
+  local script='env FLEET_BIN_DIR=/mnt/broken/bin /mnt/archive/scripts/install'
+  local guest package="$apt_install /mnt/broken/fleet-cluster_*.deb"
+  form_release_cluster
+  say "the new daemon hangs, and the script is killed"
+  on 1 'echo "kill -KILL -\$(cat /run/installer); sleep 9999" >/root/fault'
+  refuses 'restarting the daemon' on 1 "setsid --fork --wait sh -c 'echo \$\$ >/run/installer; exec $script'"
+  on 1 'echo sleep 1 >/root/fault'
+  returns "$script"
+  say "the daemon of the package fails"
+  returns "$package"
+  say "the daemon of the package fails after a change of the format"
+  on 1 'echo "echo 99 1 >/var/lib/fleet-cluster/raft/rules-raised; sleep 5" >/root/fault'
+  refuses 'which has a new format' on 1 "$package"
+  on 1 'cmp /usr/lib/fleet-cluster/{bin,active}/fleet-cluster'
+  for guest in "${guests[@]}"; do install_package "$guest"; done
+  on 1 '[ ! -e /usr/lib/fleet-cluster-previous ]' || die "the upgrade has left the previous programs"
   await_cluster
   touch "$work/has-cluster"
 }

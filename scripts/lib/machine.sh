@@ -7,6 +7,7 @@
 # 2. Each file that differs is written beside its place, synced and renamed.
 # 3. The guards change their program, the daemon restarts, and the upgrade waits for the agents.
 #
+# If the new daemon does not come up, the previous programs return, unless the stored state has a new format.
 # The same call completes an interrupted upgrade.
 
 umask 022
@@ -22,6 +23,10 @@ needrestart_settings=/etc/needrestart/conf.d/fleet-cluster.conf
 swap_unit=/etc/systemd/system/fleet-swap.service
 # Exists while the daemon runs with files that were replaced.
 restart_marker=/run/fleet-cluster.restart
+# Holds the programs that ran before an upgrade, until the upgrade has succeeded or was undone.
+previous=/usr/lib/fleet-cluster-previous
+# The folder of the programs that this run installs; empty if the run only adds a runtime.
+new_programs=''
 ready_seconds=${FLEET_READY_SECONDS:-600}
 
 # A daemon that was given other settings with `systemctl edit` is checked with those settings.
@@ -127,6 +132,44 @@ put_programs() {
   for program in "${programs[@]}"; do publish "$in_use/$program"; done
 }
 
+# Prints a line that changes before a voter stores its state by newer apply rules.
+stored_format() {
+  local file
+  file=$(setting data_dir /var/lib/fleet-cluster)/raft/rules-raised
+  if [ -e "$file" ]; then cat "$file"; else echo never; fi
+}
+
+forget_previous() { rm -rf "$previous/format" "$previous"; }
+
+# Keeps the programs of a working daemon. The file `format` is written last, and marks the folder as complete.
+#
+# After an interruption the daemon is down, or runs a deleted or the new program. The folder then stays as it is.
+keep_previous() {
+  local daemon program format
+  has_systemd && systemctl --quiet is-active fleet-cluster.service || return 0
+  daemon=$(readlink "/proc/$(main_pid fleet-cluster.service)/exe") || return 0
+  [ -e "$daemon" ] && ! cmp -s "$daemon" "$new_programs/fleet-cluster" || return 0
+  if [ ! -e "$previous/format" ] || ! cmp -s "$daemon" "$previous/fleet-cluster"; then
+    forget_previous
+    # Release 0.2.0 lacks the command, and would not find agents in their new control group.
+    "$daemon" node wait-ready --help >/dev/null 2>&1 || return 0
+    mkdir "$previous"
+    for program in "${programs[@]}"; do
+      ln -L "${daemon%/*}/$program" "$previous/" 2>/dev/null || put "${daemon%/*}/$program" "$previous/$program" 755
+    done
+    sync "$previous" "${previous%/*}"
+  fi
+  format=$(stored_format)
+  put_text "$format" "$previous/format"
+}
+
+# Like `put_programs`, and keeps the way back.
+upgrade_programs() {
+  new_programs=$1
+  keep_previous
+  put_programs "$new_programs"
+}
+
 put_machine_settings() {
   local cgroup2
   mkdir -p /etc/fleet-cluster/runtimes
@@ -202,38 +245,125 @@ die_installed() {
 $2, and then run the same command again"
 }
 
+# Prints a line like `FLEET.AGENT PID` for each process of an agent.
+list_agent_processes() {
+  local groups=("$(cgroup2_mount)"/{"$(setting cgroup fleet-cluster)",system.slice/fleet-agents.service})
+  { find "${groups[@]}" -mindepth 3 -maxdepth 3 -name cgroup.procs -exec grep -H . {} + 2>/dev/null || true; } |
+    awk -F '[/:]' '$(NF - 2) ~ /\./ { print $(NF - 2), $NF }'
+}
+
+# Remembers what runs before the first service changes.
+note_agents() {
+  [ -z "${guard_before:-}" ] || return 0
+  guard_before=$(main_pid "${guards[0]}")
+  agents_before=$(list_agent_processes)
+}
+
+# Warns if an agent has lost all its processes. The playbook stops at the words "agents ended during the upgrade".
+report_ended_agents() {
+  local ended
+  # A guard ends together with the lease.
+  if [ "$(main_pid "${guards[0]}")" != "$guard_before" ]; then
+    say "warning: agents ended during the upgrade, because the node lost its lease. They start again, here or \
+elsewhere. Upgrade one node at a time, and only while all voters are up"
+    return
+  fi
+  ended=$(awk 'FILENAME != "-" { runs[$0]; next } NF { kept[$1] += ($0 in runs) }
+    END { for (agent in kept) if (!kept[agent] && ++count <= 5) { sub(/\./, "/", agent); printf " %s", agent }
+      if (count > 5) printf " and %d more", count - 5 }' <(list_agent_processes) - <<<"$agents_before")
+  [ -z "$ended" ] || say "warning: agents ended during the upgrade:$ended. See fleet-cluster agent get"
+}
+
+# Ends a daemon that may hang. The file `stopped` tells the next run that the operator has not stopped the daemon.
+kill_daemon() {
+  touch "$previous/stopped"
+  systemctl stop --no-block fleet-cluster.service
+  systemctl kill --signal KILL fleet-cluster.service 2>/dev/null || true
+  systemctl stop fleet-cluster.service
+}
+
+resume_daemon() {
+  systemctl start --no-block fleet-cluster.service
+  rm -f "$previous/stopped"
+}
+
+# Starts the killed daemon with the programs of a folder. Waits for nothing, because the lease is running out.
+switch_programs() {
+  put_programs "$1"
+  systemctl reload "${guards[@]}" || true
+  resume_daemon
+}
+
+# Ends an upgrade whose daemon does not come up, if possible with the previous programs: die_returning FAULT.
+die_returning() {
+  local fault=$1 doctor="See fleet-cluster doctor" obstacle='' package=''
+  journalctl --no-pager --lines 15 --output cat --unit fleet-cluster.service >&2 || true
+  { [ -n "$new_programs" ] && [ -e "$previous/format" ]; } || die_installed "$fault" "$doctor"
+  # A running daemon could change the format after the comparison.
+  kill_daemon
+  if [ "$(stored_format)" != "$(cat "$previous/format")" ]; then
+    obstacle="cannot read the state, which has a new format"
+  elif ! "$previous/fleet-cluster" run --config "$config" --check-config; then
+    obstacle="refuses the settings"
+  fi
+  if [ -n "$obstacle" ]; then
+    resume_daemon
+    die_installed "$fault. The previous version $obstacle" "$doctor"
+  fi
+  say "returning to the previous version"
+  switch_programs "$previous"
+  if ! timeout --foreground "$ready_seconds" systemctl start fleet-cluster.service; then
+    # The other voters may have begun to write entries that only the new version can apply.
+    kill_daemon
+    switch_programs "$new_programs"
+    die_installed "$fault. The previous version did not come up either" "$doctor"
+  fi
+  rm -f "$restart_marker"
+  reload_guards
+  restart_page
+  forget_previous
+  "$in_use/fleet-cluster" node wait-ready --config "$config" --timeout "$ready_seconds" ||
+    say "warning: the node is not ready, for the reason above"
+  report_ended_agents
+  ! has_package || package=". Each call of apt install repeats the upgrade until you install a package that works"
+  die "$(uname -n) has returned to $("$in_use/fleet-cluster" --version), because with the new version $fault. \
+Upgrade no other node. Remove the cause that the journal shows above, and run the same command again$package"
+}
+
 # Restarts the daemon if it runs with replaced files, and waits until the daemon is back with its agents.
 restart_daemon() {
-  local guard_pid
+  local state daemon_pid
   if ! is_node; then
     rm -f "$restart_marker"
     say "installed; next: fleet-cluster init, or the line that fleet-cluster token create --line prints"
     return
   fi
-  if [ "$(systemctl is-active fleet-cluster.service)" = inactive ]; then
+  state=$(systemctl is-active fleet-cluster.service) || true
+  if [ "$state" = inactive ] && [ ! -e "$previous/stopped" ]; then
     rm -f "$restart_marker"
     say "installed, but the daemon is stopped. To start it: systemctl enable --now fleet-cluster"
     return
   fi
-  guard_pid=$(main_pid "${guards[0]}")
-  if [ -e "$restart_marker" ] || ! runs_program fleet-cluster.service fleet-cluster; then
+  note_agents
+  if [ -e "$restart_marker" ] || [ "$state" != active ] || ! runs_program fleet-cluster.service fleet-cluster; then
     say "restarting the daemon while its agents go on"
     # The unit counts as started once the node holds a lease, which takes a majority of the voters.
-    timeout "$ready_seconds" systemctl restart fleet-cluster.service || {
-      journalctl --no-pager --lines 15 --output cat --unit fleet-cluster.service >&2 || true
-      die_installed "the daemon failed, or got no lease within $ready_seconds s" "See fleet-cluster doctor"
-    }
-    rm -f "$restart_marker"
+    # Without --foreground, the wait would outlive an interrupted script and keep its lock.
+    timeout --foreground "$ready_seconds" systemctl restart fleet-cluster.service ||
+      die_returning "the daemon failed, or got no lease within $ready_seconds s"
   fi
+  rm -f "$restart_marker" "$previous/stopped"
+  daemon_pid=$(main_pid fleet-cluster.service)
   # A version of OpenClaw can be added to release 0.2.0, which lacks the command.
   "$in_use/fleet-cluster" node wait-ready --help >/dev/null 2>&1 || return 0
-  "$in_use/fleet-cluster" node wait-ready --config "$config" --timeout "$ready_seconds" ||
+  if ! "$in_use/fleet-cluster" node wait-ready --config "$config" --timeout "$ready_seconds"; then
+    [ -d "/proc/$daemon_pid" ] || die_returning "the daemon ended after its start"
+    report_ended_agents
     die_installed "the node is not ready, for the reason above" \
       "Mend or stop each agent that is named there, see fleet-cluster status"
-  # A guard ends together with the lease.
-  [ "$(main_pid "${guards[0]}")" = "$guard_pid" ] ||
-    say "warning: the node lost its lease during the upgrade, so its agents have started again, here or elsewhere. \
-Upgrade one node at a time, and only while all voters are up"
+  fi
+  forget_previous
+  report_ended_agents
   say "installed; the daemon runs with its agents"
 }
 
@@ -260,6 +390,7 @@ start_services() {
   systemctl start fleet-agents.service
   systemctl start "${enabled[@]}"
   sync /etc /etc/systemd/system /etc/systemd/system/*.wants
+  note_agents
   reload_guards
   restart_page
   restart_daemon

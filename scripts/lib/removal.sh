@@ -92,7 +92,7 @@ leave_machine() {
   remove_routing_rules
   restore_network_settings
   remove_control_groups
-  rm -rf "${guard_dir:?}"/{strict,sticky,pinned,cgroup} /run/fleet-secrets "$in_use_by_package"
+  rm -rf "${guard_dir:?}"/{strict,sticky,pinned,cgroup} /run/fleet-secrets "$in_use_by_package" "$previous"
   rm -f "$needrestart_settings" "$cgroup_drop_in" "$restart_marker" /run/fleet-cluster.install \
     "$leaving_settings" "$leaving_drop_in" /var/lib/systemd/timers/stamp-fleet-cluster-backup.timer
   for program in "${programs[@]}"; do rm -f "/usr/local/bin/$program"{,.new}; done
