@@ -108,12 +108,15 @@ pub fn upgrade_node_by_node(mut cluster: Cluster, commit: &str, old_version: &st
     assert_old_nodes_refuse_files(&cluster, &agents);
     install(&mut cluster, 1, &old, old_version);
     assert_eq!(processes(&cluster, &agents), before, "after going back");
+    let raised = cluster.folder(1, "data").join("raft/rules-raised");
     for host in [1, NODES, 2, 3] {
+        assert!(!raised.exists(), "the installer could not go back before n{host} is upgraded");
         install(&mut cluster, host, &binary(), version);
         assert_nodes_work_together(&cluster, &format!("f/guest{host}"));
         assert_eq!(processes(&cluster, &agents), before, "after the upgrade of n{host}");
     }
 
+    assert!(raised.exists(), "the installer would go back to a release that lacks the rules");
     assert!(cluster.cli(&["status"]).out.contains("FLEETS_NOT_SEPARATED"));
     cluster.ok(&["access", "separate-fleets"]);
     let bind = "/usr/bin/python3 -Sc \"from socket import *; \

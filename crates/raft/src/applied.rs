@@ -24,7 +24,7 @@ pub(crate) struct Applied {
 
 impl Applied {
     /// Returns the newest version of the apply rules that all members know.
-    fn rules(&self) -> u32 {
+    pub(crate) fn rules(&self) -> u32 {
         // The state no longer counts a demoted node as a voter, but the node applies entries until
         // Raft has removed it. Learners count, too, because a learner gets its vote before the
         // entry that says so is applied.

@@ -4,7 +4,7 @@
 //! This write is not synced, because the log is. After a crash, the node applies the missing
 //! entries again.
 
-use std::{collections::BTreeSet, io, path::PathBuf, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, fs, io, path::PathBuf, sync::Arc, time::Duration};
 
 use fleet_core::{Key, RULES, RULES_OF_FIRST_RELEASE, Record, State, apply_by};
 use fleet_proto::{
@@ -38,6 +38,9 @@ use crate::{
 /// too long.
 #[cfg(debug_assertions)]
 const AUDITED_AGENTS_MAX: usize = 500;
+
+/// File beside the folder of snapshots that names the last rise of the apply rules, and its entry.
+const RULES_RAISED: &str = "rules-raised";
 
 static LONGEST_APPLY: Mutex<Duration> = Mutex::new(Duration::ZERO);
 
@@ -113,13 +116,29 @@ impl StateMachine {
 
     /// Applies an entry to the state in memory. Returns the write for the disk, and the results.
     pub(crate) fn apply_entry(&self, entry: Entry) -> io::Result<(WriteBatch, Results)> {
+        let rules_before: u32 = self.applied.rules();
+        let index: u64 = entry.log_id.index();
         let (batch, results, changed) =
             self.applied.write(|applied| self.apply_to(applied, entry))?;
+        self.note_rules(rules_before, self.applied.rules(), index)?;
         if !changed.is_empty() {
             // This fails only when nobody listens.
             let _ = self.changes.send(Arc::new(changed));
         }
         Ok((batch, results))
+    }
+
+    /// Records a rise of the apply rules, before the database has anything of the new rules.
+    ///
+    /// An older build would drop the fields that it does not know. So `scripts/lib/machine.sh`
+    /// undoes a failed upgrade only while the file has the same content as before the upgrade.
+    fn note_rules(&self, before: u32, after: u32, index: u64) -> io::Result<()> {
+        if after <= before {
+            return Ok(());
+        }
+        let path: PathBuf = self.snapshots.with_file_name(RULES_RAISED);
+        fs::write(&path, format!("{after} {index}\n"))?;
+        path.ancestors().take(2).try_for_each(|it| fs::File::open(it)?.sync_all())
     }
 
     /// Does the part of [`Self::apply_entry`] that needs the lock. Also returns the changed keys.
@@ -215,10 +234,12 @@ impl StateMachine {
             Applied { state, last: meta.last_log_id, membership: meta.last_membership.clone() };
         self.put_position(&mut batch, &applied);
         self.put_members(&mut batch, &applied);
+        let index: u64 = meta.last_log_id.map_or(0, |id| id.index());
+        self.note_rules(self.applied.rules(), applied.rules(), index)?;
         self.store.write(batch, true)?;
         snapshot::publish(&self.snapshots, &file.path, meta)?;
         self.applied.write(|current| *current = applied);
-        self.index.send_replace(meta.last_log_id.map_or(0, |id| id.index()));
+        self.index.send_replace(index);
         Ok(())
     }
 }
