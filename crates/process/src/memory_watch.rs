@@ -5,6 +5,9 @@
 //!
 //! Choice: the daemon checks the sum itself, and marks every process but the agent's main process
 //! as the kernel's first victim. Children inherit the mark, so the main process cannot carry it.
+//!
+//! The kernel kills nothing while it can drop a page of a program's code. A group just below its
+//! limit can thrash on such pages for minutes, so the daemon treats thrashing as an excess, too.
 
 use std::{
     collections::BTreeSet,
@@ -19,13 +22,20 @@ use rustix::{
     process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal},
 };
 
-use crate::{Group, MemoryGroup, SwapState};
+use crate::{Charge, Group, MemoryGroup, SwapState};
 
 /// Value of `oom_score_adj` with which the kernel kills a process before all unmarked processes.
 pub(crate) const FIRST_VICTIM: &str = "1000";
 
 /// Pause between two measurements. The kernel's statistics lag by up to this time.
 const MEASURE_PAUSE: Duration = Duration::from_secs(2);
+
+/// Share of the limit, in percent, above which a group has hardly any room for cached files.
+const FULL_PERCENT: u64 = 98;
+/// Major page faults between two measurements from which a full group counts as thrashing.
+const THRASHING_FAULTS: u64 = 50;
+/// Measurements in a row for which a group may thrash.
+const THRASHING_MEASUREMENTS: u32 = 5;
 
 /// The results of earlier checks.
 #[derive(Default)]
@@ -34,6 +44,9 @@ struct Seen {
     tools: BTreeSet<u32>,
     measured_at: Option<Instant>,
     was_over: bool,
+    /// Count of major page faults at the last measurement; none unless the group was full.
+    faults: Option<u64>,
+    thrashing_measurements: u32,
     has_killed: bool,
 }
 
@@ -76,7 +89,7 @@ impl MemoryWatch {
     }
 
     /// Follows the state of the node's swap, marks new tools, and kills a process if two
-    /// measurements in a row exceed the limit. This blocks.
+    /// measurements in a row exceed the limit, or if the group keeps thrashing. This blocks.
     pub fn check(&self, swap: SwapState) {
         let seen: &mut Seen = &mut self.seen();
         let group: Display<'_> = self.group.path().display();
@@ -101,8 +114,11 @@ impl MemoryWatch {
             return;
         }
         seen.measured_at = Some(Instant::now());
-        let bytes: u64 = self.memory.charge().map_or(0, |it| it.uncached_bytes() + it.swap_bytes);
-        if bytes <= limit_bytes || !seen.was_over {
+        let charge: Charge = self.memory.charge().unwrap_or_default();
+        let bytes: u64 = charge.uncached_bytes() + charge.swap_bytes;
+        let is_full: bool = charge.uncached_bytes() > limit_bytes / 100 * FULL_PERCENT;
+        let thrashes: bool = self.keeps_thrashing(seen, is_full);
+        if !thrashes && (bytes <= limit_bytes || !seen.was_over) {
             seen.was_over = bytes > limit_bytes;
             return;
         }
@@ -110,11 +126,23 @@ impl MemoryWatch {
         let sizes = seen.tools.iter().filter_map(|pid| Some((size_kib(*pid)?, *pid)));
         let main_fits: bool = size_kib(self.main_pid).is_none_or(|kib| kib << 10 <= limit_bytes);
         let pid: u32 = sizes.max().filter(|_| main_fits).map_or(self.main_pid, |(_, pid)| pid);
-        tracing::warn!(%group, pid, bytes, limit_bytes, "killing a process at the memory limit");
+        tracing::warn!(
+            %group, pid, bytes, limit_bytes, thrashes, "killing a process at the memory limit"
+        );
         match self.kill(pid) {
-            Ok(()) => (seen.has_killed, seen.was_over) = (true, false),
+            Ok(()) => (seen.has_killed, seen.was_over, seen.faults) = (true, false, None),
             Err(error) => tracing::warn!(%group, pid, %error, "cannot kill the process"),
         }
+    }
+
+    /// Counts the group's page faults, and returns whether the group has thrashed for too long.
+    fn keeps_thrashing(&self, seen: &mut Seen, is_full: bool) -> bool {
+        let faults: Option<u64> = if is_full { self.memory.pages_read() } else { None };
+        let thrashes: bool =
+            faults.zip(seen.faults).is_some_and(|(now, before)| now >= before + THRASHING_FAULTS);
+        seen.faults = faults;
+        seen.thrashing_measurements = if thrashes { seen.thrashing_measurements + 1 } else { 0 };
+        seen.thrashing_measurements >= THRASHING_MEASUREMENTS
     }
 
     fn processes(&self) -> BTreeSet<u32> {
@@ -139,6 +167,35 @@ mod tests {
     use std::{os::unix::process::ExitStatusExt, process::Command};
 
     use super::*;
+
+    /// The last figures are those of a Python program that thrashed on Linux 6.1.
+    #[test]
+    fn a_full_group_that_keeps_thrashing_loses_a_process() {
+        let folder = tempfile::tempdir().unwrap();
+        let write = |file: &str, text: &str| fs::write(folder.path().join(file), text).unwrap();
+        let mut main = Command::new("sleep").arg("20").spawn().unwrap();
+        write("cgroup.procs", &main.id().to_string());
+        write("memory.max", "67108864");
+        write("memory.current", "67108864");
+        let memory = MemoryGroup::new(folder.path().into(), true);
+        let watch = MemoryWatch::new(Group::new(folder.path().into()), memory, main.id(), None);
+        let mut faults = 0;
+        let mut kills = |measurements: u32, cached: u64, new_faults: u64| {
+            for _ in 0..measurements {
+                faults += new_faults;
+                write("memory.stat", &format!("inactive_file {cached}\npgmajfault {faults}\n"));
+                watch.seen().measured_at = None;
+                watch.check(SwapState::Usable);
+            }
+            watch.has_killed()
+        };
+        assert!(!kills(9, 8 << 20, 9_000), "the agent only reads large files");
+        assert!(!kills(4, 151_552, 190), "a short burst");
+        assert!(!kills(9, 151_552, 3), "the agent fits");
+        assert!(!kills(4, 151_552, 190), "the earlier burst does not count");
+        assert!(kills(1, 151_552, 190));
+        assert_eq!(main.wait().unwrap().signal(), Some(9));
+    }
 
     /// Ordinary files stand for a group of version 2 with a limit of 100 MB.
     #[test]
