@@ -50,7 +50,11 @@ copy='cp -r "$FLEET_TASK_DIR"/in/* "$FLEET_TASK_DIR/out"'
 files=$(task submit f/sh-1 --file data/ --file prompt "$copy")
 exits 0 'has 3 files' task wait "$files"
 task wait "$files" --save back
+rm back/data/empty
+exits 0 'saved 3 files' task wait "$files" --save back
 diff -r data back/data
+exits 2 'expected a folder' task submit f/sh-1 --wait --save prompt true
+echo false | exits 0 'standard input is not read' task submit f/sh-1 --file prompt --wait
 rm -r back/data
 echo mine >back/prompt
 exits 1 --overwrite task wait "$files" --save back

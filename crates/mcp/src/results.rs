@@ -89,7 +89,7 @@ pub(crate) async fn show(client: &Client, task: &Task, place: Place<'_>) -> Resu
         None => format!(
             "{subject} has {size} bytes, and is NOT shown, because the part from byte {offset} on \
              is no UTF-8 text. An agent gets the exact bytes if you ask with \"after\": {name:?}. \
-             A person gets them with `fleet-cluster task wait {name} --save FOLDER`."
+             A person gets them with `fleet-cluster task wait {name} --save FOLDER >REPLY`."
         ),
         Some(text) if is_last && offset == 0 => format!("{subject}:\n\n{text}"),
         Some(text) if is_last => format!("{subject}, from byte {offset} to its end:\n\n{text}"),

@@ -2,8 +2,9 @@
 //!
 //! Such codes can hide lines, reverse text, change the title or fill the clipboard. The filter
 //! writes a control character as `\u001b`, which leaves JSON valid and its texts unchanged.
-//! `main.rs` sends every `println!` and `eprintln!` through the filter. Only `agent exec`, archives,
-//! `agent logs --raw` and results of tasks that go into a file or a pipe pass bytes unchanged.
+//! `main.rs` sends every `println!` and `eprintln!` through the filter. Only `agent exec`,
+//! archives, `agent logs --raw` and results of tasks that go into a file or a pipe pass bytes
+//! unchanged.
 
 use fleet_types::letters::steers_terminal;
 

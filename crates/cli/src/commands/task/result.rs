@@ -1,8 +1,8 @@
 //! Prints the whole result of a task, and saves its files.
 
 use std::{
-    fs::{self, Permissions},
-    io::{self, ErrorKind, IsTerminal, Stdout, Write},
+    fs::{self, File, Permissions},
+    io::{self, ErrorKind, IsTerminal, Read, Seek, Stdout, Write},
     os::unix::fs::PermissionsExt,
     path::{Component, Path, PathBuf},
 };
@@ -17,6 +17,7 @@ use fleet_proto::{
     resource::shortened,
     v1::{Task, TaskFile},
 };
+use sha2::{Digest, Sha256};
 use tempfile::{Builder, NamedTempFile, TempDir};
 
 use super::wait::Silence;
@@ -29,11 +30,25 @@ pub(super) const EMBEDDED_BYTES_MAX: usize = 16 << 20;
 #[derive(Parser, Default)]
 pub struct Saving {
     /// Save the files of the result in this folder; each task of a batch gets a subfolder
-    #[arg(long, value_name = "FOLDER")]
+    #[arg(long, value_name = "FOLDER", value_parser = folder)]
     pub(super) save: Option<PathBuf>,
     /// Replace files that exist in the folder of --save
     #[arg(long, requires = "save")]
     pub(super) overwrite: bool,
+}
+
+/// Refuses a file as the folder, so that no task runs before the mistake shows.
+fn folder(text: &str) -> Result<PathBuf, &'static str> {
+    let is_file: bool = Path::new(text).ancestors().any(Path::is_file);
+    (!is_file && !text.is_empty()).then(|| text.into()).ok_or("expected a folder, or a new name")
+}
+
+/// Returns whether `path` is a regular file with the content of `file`.
+fn is_saved(path: &Path, file: &TaskFile) -> bool {
+    let mut digest: Sha256 = Sha256::new();
+    path.symlink_metadata().is_ok_and(|it| it.is_file() && it.len() == file.size_bytes)
+        && File::open(path).and_then(|mut it| io::copy(&mut it, &mut digest)).is_ok()
+        && const_hex::encode(digest.finalize()) == file.sha256
 }
 
 /// Returns the next block. Waits for a node that is away, because the HOME may be moving.
@@ -118,17 +133,31 @@ pub(super) async fn save(
     overwrites: bool,
 ) -> Result<()> {
     let mut silence: Silence = Silence::default();
-    let files: Vec<TaskFile> = loop {
+    let mut files: Vec<TaskFile> = loop {
         let answer: Result<Vec<TaskFile>> = list_files(client, task).await.map_err(Into::into);
         if let Some(files) = silence.bear(answer).await? {
             break files;
         }
     };
+    let count: usize = files.len();
+    files.retain(|file| overwrites || !is_saved(&folder.join(below).join(&file.name), file));
     for file in &files {
         check_place(folder, &below.join(&file.name), overwrites)?;
     }
     let writing = || format!("writing into {}", folder.display());
     fs::create_dir_all(folder).with_context(writing)?;
+    // The spool has no name, so that an interrupted download leaves nothing behind.
+    let mut spool: File = tempfile::tempfile_in(folder).with_context(writing)?;
+    let mut end: u64 = 0;
+    for file in &files {
+        let mut download: Download = Download::file(client, &task.name, &file.name);
+        while let Some(block) = next_block(&mut download).await? {
+            spool.write_all(&block).with_context(writing)?;
+        }
+        end += file.size_bytes;
+        ensure!(spool.stream_position()? == end, "{} arrived with another size", file.name);
+    }
+    spool.rewind()?;
     let staging: TempDir =
         Builder::new().prefix(".incomplete-").tempdir_in(folder).with_context(writing)?;
     let mut arrived: Vec<tempfile::TempPath> = Vec::new();
@@ -136,10 +165,7 @@ pub(super) async fn save(
         let mode: u32 = if file.executable { 0o777 } else { 0o666 };
         let mut new: NamedTempFile =
             Builder::new().permissions(Permissions::from_mode(mode)).tempfile_in(&staging)?;
-        let mut download: Download = Download::file(client, &task.name, &file.name);
-        while let Some(block) = next_block(&mut download).await? {
-            new.write_all(&block).with_context(writing)?;
-        }
+        io::copy(&mut (&spool).take(file.size_bytes), &mut new).with_context(writing)?;
         new.as_file().sync_all().with_context(writing)?;
         arrived.push(new.into_temp_path());
     }
@@ -151,7 +177,7 @@ pub(super) async fn save(
         if overwrites { new.persist(&path) } else { new.persist_noclobber(&path) }
             .with_context(writing)?;
     }
-    eprintln!("saved {} in {}", number_of(files.len(), "file"), folder.display());
+    eprintln!("saved {} in {}", number_of(count, "file"), folder.display());
     Ok(())
 }
 

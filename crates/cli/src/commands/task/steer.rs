@@ -222,6 +222,9 @@ pub(super) async fn retry(global: &Global, client: &Client, args: Retry) -> Resu
             false => print(global.output, "RetryTasksResponse", &answer, |_| text)?,
         }
         check_refusals(&report)?;
+        if report.task_count == 0 && name.is_empty() && selection.states.is_empty() {
+            eprintln!("note: cancelled tasks run again only with --state cancelled");
+        }
     }
     if waits {
         wait::report(global, client, &name, outcome.timeout).await?;

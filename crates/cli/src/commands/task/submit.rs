@@ -1,7 +1,9 @@
 //! The command `task submit`.
 
 use std::{
+    fs,
     io::{self, IsTerminal},
+    os::unix::fs::FileTypeExt,
     path::{Path, PathBuf},
 };
 
@@ -199,8 +201,24 @@ async fn check_leader(client: &Client, request: &SubmitTaskRequest) -> Result<()
     }
 }
 
+/// Warns if a lone --file is the prompt although standard input may have the intended prompt.
+///
+/// A refusal would break scripts that submit tasks in a loop over their standard input.
+fn warn_of_unread_input(prompt: &Prompt) {
+    if let Some(file) = prompt.file.as_ref().filter(|it| it.is_file() && !it.starts_with("/dev"))
+        && fs::metadata("/dev/stdin").is_ok_and(|it| it.len() > 0 || it.file_type().is_fifo())
+    {
+        eprintln!(
+            "warning: {} is the prompt, and standard input is not read. To send the file with a \
+             prompt from standard input, write - as TEXT",
+            file.display()
+        );
+    }
+}
+
 /// Submits a task, and prints its name or its result.
 pub(super) async fn run(global: &Global, client: &Client, args: Submit) -> Result<()> {
+    warn_of_unread_input(&args.sources().0);
     let inputs: Inputs = Inputs::find(args.sources().1)?;
     let mut request: SubmitTaskRequest = args.request()?;
     check_leader(client, &request).await?;
