@@ -20,7 +20,7 @@ use fleet_types::limits::MESSAGE_BYTES_MAX;
 use tempfile::TempDir;
 use tonic::transport::Channel;
 
-use crate::load::Write;
+use crate::{load::Write, scale::Scale};
 
 const NODES: u16 = 3;
 /// Number of connections that all clients share. The etcd cluster gets the same number.
@@ -89,10 +89,10 @@ impl Cluster {
     }
 
     /// Adds a node whose data is in another directory and whose daemon runs only on idle cores.
-    /// Returns the position of the node.
-    pub(crate) async fn add_aside(&mut self, data: &Path) -> Result<u16> {
+    /// Returns the position of the node. A tiny run adds a usual node, because no core may be idle.
+    pub(crate) async fn add_aside(&mut self, data: &Path, scale: Scale) -> Result<u16> {
         let context = self.dir.path().join("context.json");
-        let (binary, dir, aside) = (&self.binary, self.dir.path(), Some(data));
+        let (binary, dir, aside) = (&self.binary, self.dir.path(), scale.pick(Some(data), None));
         let at = Place { binary, dir, context: &context, aside };
         let node = u16::try_from(self.daemons.len())?;
         self.daemons.push(Some(at.add(node, &mut self.guards).await?));

@@ -209,7 +209,7 @@ pub(crate) async fn run(binary: &Path, scale: Scale) -> Result<()> {
         for &clients in scale.rows(&CLIENTS) {
             let mut row = Row::default();
             for _ in 0..turns {
-                row.add(binary, agents, clients).await?;
+                row.add(binary, agents, clients, scale).await?;
             }
             let Row { alone, meanwhile, ratios, bytes, took, used, stolen } = row;
             println!(
@@ -229,7 +229,13 @@ pub(crate) async fn run(binary: &Path, scale: Scale) -> Result<()> {
 
 impl Row {
     /// Runs one more cluster and adds its results.
-    async fn add(&mut self, binary: &Path, agents: usize, clients: usize) -> Result<()> {
+    async fn add(
+        &mut self,
+        binary: &Path,
+        agents: usize,
+        clients: usize,
+        scale: Scale,
+    ) -> Result<()> {
         let mut cluster = fleet::Cluster::start_of(binary, 2).await?;
         let api = cluster.leader().await?;
         let _workers = Workers::for_agents(&cluster, agents).await?;
@@ -240,10 +246,13 @@ impl Row {
         });
         calls.buffer_unordered(4).try_collect::<Vec<_>>().await?;
         // Write until the log is truncated, because only then does a new follower need the
-        // snapshot.
+        // snapshot. That takes 20,000 entries, so the follower of a tiny run gets the log instead.
         let leader = cluster.data(cluster.leader_node().await?);
         while snapshot(&leader).is_none() {
             api.writer(0).stop("a0-0").await?;
+            if scale == Scale::Tiny {
+                break;
+            }
         }
 
         let (first, data) = (cluster.channel(0)?, tempfile::tempdir_in(MEMORY)?);
@@ -251,7 +260,7 @@ impl Row {
         let (mut joined, mut follows) = (began, began);
         let join = async {
             tokio::time::sleep(BEFORE).await;
-            let node = cluster.add_aside(data.path()).await?;
+            let node = cluster.add_aside(data.path(), scale).await?;
             joined = Instant::now();
             let stolen = stolen_seconds()?;
             while cluster.voters(&first).await != Some(3) {
@@ -264,7 +273,7 @@ impl Row {
         };
         let all = under_load(&api, clients, "w", join).await?;
         self.took += (follows - joined).as_secs_f64();
-        self.bytes = snapshot(&leader).context("a snapshot")?;
+        self.bytes = snapshot(&leader).or(scale.pick(None, Some(0))).context("a snapshot")?;
 
         let (mut alone, mut meanwhile) = (Figures::default(), Figures::default());
         alone.add(&all, began, began + BEFORE);
