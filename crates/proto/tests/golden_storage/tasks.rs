@@ -213,6 +213,7 @@ pub fn with_details() -> (Record, Vec<Op>) {
         terms: terms.clone().into(),
         usage: Some(usage.into()),
         is_cascading: true,
+        reason: Some(TaskReason::FilesMissing),
         result: archive.clone(),
         ..task()
     };

@@ -227,7 +227,8 @@ fn an_upload_and_a_download_outlast_their_leader() {
         bed.join(Role::Voter).await;
         prepare(bed).await;
         bed.bring("f/a", 2).await;
-        let client = bed.node(2).client(&bed.grant("other", GrantRole::Caller, &["f"]).await);
+        // A node of the testbed knows only the voters that joined earlier.
+        let client = bed.node(3).client(&bed.grant("other", GrantRole::Caller, &["f"]).await);
         let data = b"12345".repeat(220_000);
         let first = submit(&client, with_files(&client, &[("a", &data)]).await).await;
         bed.wait_ended(&first).await;
