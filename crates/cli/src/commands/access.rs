@@ -107,7 +107,7 @@ struct Grant {
 enum Role {
     /// Reads states, events and usage; no logs and no values
     Viewer,
-    /// Lists agents, and sends them messages
+    /// Lists agents, and sends them messages and tasks
     Caller,
     /// Chats, links channels, admits persons, restarts, and reads logs and usage; needs --fleet
     Owner,
