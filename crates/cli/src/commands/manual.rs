@@ -3,7 +3,7 @@
 //! `docs/reference/cli.md` is this command's output. A test compares the two, so that the page
 //! always describes the program that it comes with.
 
-use std::{fmt::Write as _, fs, path::PathBuf, process::ExitCode};
+use std::{collections::BTreeMap, fmt::Write as _, fs, path::PathBuf, process::ExitCode};
 
 use anyhow::{Context as _, Result};
 use clap::{Arg, Command, Subcommand};
@@ -65,22 +65,48 @@ fn argument(argument: &Arg) -> String {
     text
 }
 
+/// The list items of options, each with the first command that has the item.
+type Described = BTreeMap<String, String>;
+
+/// Returns the items of the options below one heading.
+///
+/// Options that an earlier command describes in the same words get a link to that command.
+fn group(options: &[&Arg], command: &str, described: &mut Described) -> String {
+    let mut list: String = String::new();
+    let mut repeated: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    for option in options {
+        let item: String = argument(option);
+        let first: &str = described.entry(item.clone()).or_insert_with(|| command.to_owned());
+        match option.get_long().filter(|_| first != command) {
+            Some(long) => repeated.entry(first.to_owned()).or_default().push(format!("`--{long}`")),
+            None => list.push_str(&item),
+        }
+    }
+    for (first, names) in repeated {
+        let name: &str = first.trim_start_matches("fleet-cluster ");
+        let anchor: String = first.replace(' ', "-");
+        let _ = writeln!(list, "- {}: as for [`{name}`](#{anchor})", names.join(", "));
+    }
+    list
+}
+
 /// Returns the list of the arguments of a command that have a place in its help. Options of every
 /// command are listed only if `global` asks for them.
-fn arguments(command: &Command, global: bool) -> String {
+fn arguments(command: &Command, global: bool, described: &mut Described) -> String {
     let shown = command.get_arguments().filter(|it| {
         let is_help =
             matches!(it.get_id().as_str(), "help" | "version") && !it.get_action().takes_values();
         !it.is_hide_set() && !is_help && (it.get_help_heading() == Some(GLOBAL)) == global
     });
+    let shown: Vec<&Arg> = shown.collect();
+    let name: &str = command.get_bin_name().unwrap_or(command.get_name());
     let mut list: String = String::new();
-    let mut previous: &str = GLOBAL;
-    for option in shown {
-        if let Some(heading) = option.get_help_heading().filter(|it| *it != previous) {
-            let _ = write!(list, "\n{heading}:\n\n");
-            previous = heading;
+    for options in shown.chunk_by(|a, b| a.get_help_heading() == b.get_help_heading()) {
+        if let Some(heading) = options[0].get_help_heading().filter(|it| *it != GLOBAL) {
+            let _ = write!(list, "\n{heading}:\n\n{}", group(options, name, described));
+        } else {
+            list.extend(options.iter().copied().map(argument));
         }
-        list.push_str(&argument(option));
     }
     list
 }
@@ -91,20 +117,20 @@ fn about(command: &Command) -> String {
 }
 
 /// Appends a section for a command and for each command below it.
-fn section(out: &mut String, command: &mut Command, level: usize) {
+fn section(out: &mut String, command: &mut Command, level: usize, described: &mut Described) {
     let name = command.get_bin_name().unwrap_or(command.get_name()).to_owned();
     let usage = command.render_usage().to_string();
     let usage = usage.trim_start_matches("Usage: ");
     let _ = write!(out, "\n{} {name}\n\n{}\n", "#".repeat(level), about(command));
     if !command.is_subcommand_required_set() {
         let _ = write!(out, "\n```text\n{usage}\n```\n");
-        let arguments = arguments(command, false);
+        let arguments = arguments(command, false, described);
         if !arguments.is_empty() {
             let _ = write!(out, "\n{arguments}");
         }
     }
     let below = command.get_subcommands_mut().filter(|it| !it.is_hide_set());
-    below.for_each(|command| section(out, command, level + 1));
+    below.for_each(|command| section(out, command, level + 1, described));
 }
 
 /// Returns the reference of all commands as one Markdown page.
@@ -112,14 +138,15 @@ pub fn markdown(root: Command) -> String {
     let mut root = definitions(root);
     let notes = root.get_after_long_help().or(root.get_after_help());
     let notes = notes.map(ToString::to_string).unwrap_or_default();
+    let mut described: Described = Described::new();
     let mut out = format!(
         "# Commands\n\n<!-- Written by `fleet-cluster manual markdown`. Change the texts in \
          crates/cli/src instead. -->\n\n{}\n\n{notes}\n\n## {GLOBAL}\n\n{}",
         about(&root),
-        arguments(&root, true)
+        arguments(&root, true, &mut described)
     );
     let below = root.get_subcommands_mut().filter(|it| !it.is_hide_set());
-    below.for_each(|command| section(&mut out, command, 2));
+    below.for_each(|command| section(&mut out, command, 2, &mut described));
     out
 }
 
