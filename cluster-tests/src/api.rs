@@ -34,7 +34,7 @@ pub fn create(name: &str, command: &[&str]) -> CreateAgentRequest {
     CreateAgentRequest {
         parent: "fleets/f".into(),
         agent_id: name.into(),
-        agent: Some(Agent { spec: Some(spec), ..Agent::default() }),
+        agent: Some(Box::new(Agent { spec: Some(spec), ..Agent::default() })),
         ..CreateAgentRequest::default()
     }
 }

@@ -155,7 +155,7 @@ impl Api {
     async fn read_to_commit<T>(&self, read: impl FnOnce(&State) -> T) -> Result<T, Status> {
         let term = self.raft.status().term;
         if self.settled.load(Ordering::Relaxed) != term {
-            self.linearize().await?;
+            Box::pin(self.linearize()).await?;
             self.settled.store(term, Ordering::Relaxed);
         }
         Ok(self.raft.read(read))

@@ -5,7 +5,8 @@ use std::{path::Path, time::Instant};
 
 use anyhow::{Context as _, Result, ensure};
 use fleet_proto::v1::{
-    Agent, AgentSpec, BatchCreateAgentsRequest, CreateAgentRequest, agent::DesiredState,
+    Agent, AgentSpec, BatchCreateAgentsRequest, CreateAgentRequest, HomePolicy,
+    agent::DesiredState, home_policy::Mode,
 };
 use fleet_types::limits::AGENTS_PER_CALL_MAX;
 use futures::{StreamExt, TryStreamExt, stream};
@@ -15,40 +16,43 @@ use crate::{fleet, median, scale::Scale, workers::Workers};
 /// Numbers of agents to measure.
 const SIZES: [usize; 4] = [1_000, 10_000, 100_000, 1_000_000];
 /// Largest number of agents that is created under the rule that the loss of any node must leave
-/// room for all agents. Larger numbers are created with overcommit.
+/// room for all agents. Larger numbers are created with overcommit, and without copies of their
+/// HOMEs, because they need simulated workers, which neither serve nor keep HOMEs.
 const SURVIVING_MAX: usize = 10_000;
 
 /// Number of concurrent batches.
 const AT_ONCE: usize = 10;
 
-fn batch(number: usize, allow_overcommit: bool) -> BatchCreateAgentsRequest {
+fn batch(number: usize, is_large: bool) -> BatchCreateAgentsRequest {
     let one = |n: usize| {
         let spec = AgentSpec {
             runtime: "exec".into(),
             command: vec!["/bin/true".into()],
             ports: 1,
+            home: is_large
+                .then(|| HomePolicy { mode: Mode::Local.into(), ..HomePolicy::default() }),
             ..AgentSpec::default()
         };
         let desired_state = DesiredState::Stopped.into();
         let agent = Agent { spec: Some(spec), desired_state, ..Agent::default() };
         CreateAgentRequest {
             agent_id: format!("a{number}-{n}"),
-            agent: Some(agent),
+            agent: Some(Box::new(agent)),
             ..CreateAgentRequest::default()
         }
     };
     BatchCreateAgentsRequest {
         parent: "fleets/bench".into(),
         requests: (0..AGENTS_PER_CALL_MAX).map(one).collect(),
-        allow_overcommit,
+        allow_overcommit: is_large,
         ..BatchCreateAgentsRequest::default()
     }
 }
 
 /// Returns requests that create `agents` agents.
 pub(crate) fn batches(agents: usize) -> impl Iterator<Item = BatchCreateAgentsRequest> {
-    let (calls, allow_overcommit) = (agents / AGENTS_PER_CALL_MAX, agents > SURVIVING_MAX);
-    (0..calls).map(move |number| batch(number, allow_overcommit))
+    let (calls, is_large) = (agents / AGENTS_PER_CALL_MAX, agents > SURVIVING_MAX);
+    (0..calls).map(move |number| batch(number, is_large))
 }
 
 /// Restarts a follower's daemon, and returns the time until its API answers, in milliseconds.

@@ -10,11 +10,14 @@ use std::{
 use anyhow::{Context as _, Result, bail, ensure};
 use cluster_tests::{Keeper, cgroup_root};
 use fleet_client::{Context, Identity, connect_any_member};
-use fleet_proto::v1::{
-    Agent, AgentSpec, ClusterStatus, CreateAgentRequest, CreateFleetRequest,
-    GetClusterStatusRequest, ListNodesRequest, StopAgentRequest, agent::DesiredState,
-    agent_service_client::AgentServiceClient, cluster_service_client::ClusterServiceClient,
-    fleet_service_client::FleetServiceClient, node_service_client::NodeServiceClient,
+use fleet_proto::{
+    convert::api::HOMES,
+    v1::{
+        Agent, AgentSpec, ClusterStatus, CreateAgentRequest, CreateFleetRequest,
+        GetClusterStatusRequest, ListNodesRequest, StopAgentRequest, agent::DesiredState,
+        agent_service_client::AgentServiceClient, cluster_service_client::ClusterServiceClient,
+        fleet_service_client::FleetServiceClient, node_service_client::NodeServiceClient,
+    },
 };
 use fleet_types::limits::MESSAGE_BYTES_MAX;
 use tempfile::TempDir;
@@ -163,7 +166,7 @@ impl Cluster {
     }
 
     pub(crate) fn restart(&mut self, node: u16) -> Result<()> {
-        let daemon = spawn(Command::new(&self.binary), self.dir.path(), node)?;
+        let daemon = spawn(&Command::new(&self.binary), self.dir.path(), node)?;
         self.daemons[usize::from(node)] = Some(daemon);
         Ok(())
     }
@@ -234,11 +237,22 @@ impl Place<'_> {
             let token = ["--token-file", file.to_str().context("a path")?];
             self.run(&[&["join", &first], &place[..], &token[..]].concat())?;
         }
-        spawn(self.command(), self.dir, node)
+        spawn(&self.command(), self.dir, node)
     }
 }
 
-fn spawn(mut command: Command, dir: &Path, node: u16) -> Result<Daemon> {
+/// Starts a daemon with a folder of HOMEs of its own. In a common folder, a keeper would lock the
+/// files that the agent's node must read.
+fn spawn(program: &Command, dir: &Path, node: u16) -> Result<Daemon> {
+    let homes: PathBuf = dir.join(format!("homes{node}"));
+    fs::create_dir_all(&homes)?;
+    fs::create_dir_all(HOMES)?;
+    let mount: String = format!(r#"mount --bind "$0" {HOMES} && exec "$@""#);
+    let mut command: Command = Command::new("unshare");
+    command.args(["--mount", "sh", "-c", &mount]).arg(homes);
+    // The daemon of a killed benchmark would otherwise keep its ports.
+    command.args(["setpriv", "--pdeathsig", "KILL"]);
+    command.arg(program.get_program()).args(program.get_args());
     let log =
         fs::File::options().create(true).append(true).open(dir.join(format!("{node}.log")))?;
     let config = dir.join(format!("{node}.toml"));
@@ -305,7 +319,7 @@ impl Writer {
         let request = CreateAgentRequest {
             parent: "fleets/bench".into(),
             agent_id: name,
-            agent: Some(agent),
+            agent: Some(Box::new(agent)),
             // Allow more agents than would survive the loss of a node, because admission is not
             // measured here.
             allow_overcommit: true,

@@ -3,10 +3,13 @@
 //! The check of callers and the audit work for every method this way, also for a method whose
 //! author has thought of neither.
 
-use std::collections::BTreeSet;
+use std::{
+    collections::{BTreeSet, HashMap},
+    sync::LazyLock,
+};
 
 use prost::Message;
-use prost_reflect::{DynamicMessage, MethodDescriptor, ReflectMessage, Value};
+use prost_reflect::{DynamicMessage, FieldDescriptor, MethodDescriptor, ReflectMessage, Value};
 
 use crate::json::pool;
 
@@ -45,9 +48,16 @@ pub struct Names {
 }
 
 /// Returns the descriptor of a method by its path, `/package.Service/Method`.
-fn method(path: &str) -> Option<MethodDescriptor> {
-    let (service, name) = path.strip_prefix('/')?.split_once('/')?;
-    pool().get_service_by_name(service)?.methods().find(|method| method.name() == name)
+fn method(path: &str) -> Option<&'static MethodDescriptor> {
+    static BY_PATH: LazyLock<HashMap<String, MethodDescriptor>> = LazyLock::new(|| {
+        let mut all: HashMap<String, MethodDescriptor> = HashMap::new();
+        for service in pool().services() {
+            let name: &str = service.full_name();
+            all.extend(service.methods().map(|it| (format!("/{name}/{}", it.name()), it)));
+        }
+        all
+    });
+    BY_PATH.get(path)
 }
 
 /// Returns whether a method has a stream of requests or of responses.
@@ -63,26 +73,37 @@ fn text(message: &DynamicMessage, field: &str) -> Option<String> {
 impl Names {
     /// Returns the names in the first request of a method; none if the bytes are no such request.
     pub fn of_request(path: &str, bytes: &[u8]) -> Option<Self> {
-        let request = DynamicMessage::decode(method(path)?.input(), bytes).ok()?;
+        let mut request = DynamicMessage::decode(method(path)?.input(), bytes).ok()?;
         let mut names = Self::default();
-        names.collect(&request, "");
+        names.collect(&mut request, "");
         Some(names)
     }
 
     /// Adds the names in a message. `parent` is the fleet that an enclosing message names.
-    fn collect(&mut self, message: &DynamicMessage, parent: &str) {
-        let new_fleet = text(message, "fleet_id").map(|id| format!("fleets/{id}"));
-        let parent = new_fleet.clone().or_else(|| text(message, "parent")).unwrap_or(parent.into());
+    fn collect(&mut self, message: &mut DynamicMessage, parent: &str) {
+        // `fields_mut` visits only the fields that are set, while `fields` tries all declared ones.
+        let set: Vec<(FieldDescriptor, &mut Value)> = message.fields_mut().collect();
+        let stated = |name: &str| {
+            let (_, value) = set.iter().find(|(field, _)| field.name() == name)?;
+            value.as_str().filter(|text| !text.is_empty())
+        };
+        let new_fleet = stated("fleet_id").map(|id| format!("fleets/{id}"));
+        let parent: String = new_fleet.as_deref().or(stated("parent")).unwrap_or(parent).into();
         self.subjects.extend(new_fleet);
-        self.subjects.extend(text(message, "agent_id").map(|id| format!("{parent}/agents/{id}")));
-        self.subjects.extend(text(message, "grant_id").map(|id| format!("grants/{id}")));
-        self.subjects.extend(text(message, "notifier_id").map(|id| format!("notifiers/{id}")));
-        for (field, value) in message.fields() {
+        self.subjects
+            .extend(stated("agent_id").map(|id| [parent.as_str(), "/agents/", id].concat()));
+        self.subjects.extend(stated("grant_id").map(|id| format!("grants/{id}")));
+        self.subjects.extend(stated("notifier_id").map(|id| format!("notifiers/{id}")));
+        for (field, value) in set {
             let name = field.name();
             let entries = value.as_map().into_iter().flat_map(|map| map.values());
             let routes = entries.filter_map(Value::as_message);
             self.providers.extend(routes.filter_map(|route| text(route, "target_agent")));
-            for value in value.as_list().unwrap_or(std::slice::from_ref(value)) {
+            let values: &mut [Value] = match value {
+                Value::List(values) => values,
+                value => std::slice::from_mut(value),
+            };
+            for value in values {
                 match value {
                     Value::String(text) if NAMING.contains(&name) => {
                         if COLLECTIONS.iter().any(|collection| text.starts_with(collection)) {
@@ -153,7 +174,7 @@ mod tests {
 
     #[test]
     fn a_request_names_its_agents_and_fields_and_no_value() {
-        let agent = Some(v1::Agent { spec: Some(spec()), ..Default::default() });
+        let agent = Some(Box::new(v1::Agent { spec: Some(spec()), ..Default::default() }));
         let create = v1::CreateAgentRequest { agent_id: "a".into(), agent, ..Default::default() };
         let planned = |id: &str| v1::PlannedFleet {
             fleet_id: id.into(),

@@ -9,6 +9,7 @@
 #![forbid(unsafe_code)]
 
 mod attachments;
+mod codec;
 pub mod convert;
 pub mod error;
 pub mod inspect;

@@ -8,7 +8,7 @@ use std::{collections::BTreeSet, fs, io, path::PathBuf, sync::Arc, time::Duratio
 
 use fleet_core::{Key, RULES, RULES_OF_FIRST_RELEASE, Record, State, apply_by};
 use fleet_proto::{
-    convert::storage::{decode_batch, decode_record, encode_key, encode_record},
+    convert::storage::{decode_batch, decode_record, encode_key, encode_record, encode_record_in},
     storage as wire,
 };
 use futures::{Stream, StreamExt};
@@ -196,10 +196,8 @@ impl StateMachine {
     ) -> WriteBatch {
         let mut batch = WriteBatch::default();
         for key in changed {
-            match applied.state.record(key) {
-                Some(record) => {
-                    batch.put_cf(self.store.state(), encode_key(key), encode_record(&record));
-                }
+            match encode_record_in(&applied.state, key) {
+                Some(record) => batch.put_cf(self.store.state(), encode_key(key), record),
                 None => batch.delete_cf(self.store.state(), encode_key(key)),
             }
         }

@@ -31,7 +31,7 @@ pub fn agent_request(agent: &str, change: impl FnOnce(&mut AgentSpec)) -> Create
     CreateAgentRequest {
         parent: format!("fleets/{fleet}"),
         agent_id: name.into(),
-        agent: Some(Agent { spec: Some(spec), ..Agent::default() }),
+        agent: Some(Box::new(Agent { spec: Some(spec), ..Agent::default() })),
         ..Default::default()
     }
 }

@@ -37,7 +37,15 @@ fn generate(root: &Path, out: &Path) -> Result<()> {
         ".fleet.v1.ExecResponse.output",
         ".fleet.v1.ExecResponse.error_output",
     ];
-    let build = tonic_prost_build::configure().btree_map(".");
+    // Box the large parts of frequent messages, because each layer of a call copies its message.
+    let large: [&str; 4] = [
+        ".fleet.internal.storage.v1.AgentRecord.asked",
+        ".fleet.internal.storage.v1.AgentRecord.before",
+        ".fleet.v1.CreateAgentRequest.agent",
+        ".fleet.v1.CreateAgentResponse.agent",
+    ];
+    let build = tonic_prost_build::configure().btree_map(".").codec_path("crate::codec::Codec");
+    let build = large.into_iter().fold(build, |build, field| build.boxed(field));
     let build = shared.into_iter().fold(build, |build, field| build.bytes(field));
     let mut config = tonic_prost_build::Config::new();
     // The server uses type names to recognise repeated calls.

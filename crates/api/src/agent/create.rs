@@ -99,7 +99,7 @@ impl Api {
     async fn create(
         &self,
         fleet: FleetName,
-        defaults: FleetDefaults,
+        defaults: &FleetDefaults,
         requests: &mut [CreateAgentRequest],
         options: CreateOptions<'_>,
     ) -> Result<Vec<Agent>, Status> {
@@ -109,7 +109,7 @@ impl Api {
             return Err(invalid_field("LIMIT_REACHED", "requests", &bytes.to_string(), why));
         }
         let bundles = self.receive_files(&fleet, None, of_requests(requests))?;
-        let mut wanted = self.parse_all(options.path, &fleet, requests, &defaults)?;
+        let mut wanted = self.parse_all(options.path, &fleet, requests, defaults)?;
         self.check_versions(wanted.iter().map(|agent| &agent.spec))?;
         let knows_versions = self.knows_versions();
         let names: Vec<AgentId> = wanted
@@ -134,9 +134,12 @@ impl Api {
             CreateAgents { fleet, agents, admission }
         };
         if options.validate_only {
-            return self.dry_run(plan).await;
+            return Box::pin(self.dry_run(plan)).await;
         }
-        self.store_bundles(bundles).await?;
+        // Rare steps are boxed, because each call would otherwise carry their state.
+        if !bundles.is_empty() {
+            Box::pin(self.store_bundles(bundles)).await?;
+        }
         let request = key.clone();
         let copies = self.copies.clone();
         let build: Build = Box::new(move |draft| {
@@ -169,7 +172,7 @@ impl Api {
             // A new leader may refuse a repeated call for lack of room before it has applied the
             // entry that carried out the first call.
             let settled = refusal.code() != Code::ResourceExhausted;
-            if settled || !self.read(|state| is_repeated(state, key.as_ref())).await? {
+            if settled || !Box::pin(self.read(|state| is_repeated(state, key.as_ref()))).await? {
                 return Err(refusal);
             }
         }
@@ -197,21 +200,24 @@ impl Api {
     pub(super) async fn create_one(
         &self,
         mut request: CreateAgentRequest,
-    ) -> Result<Option<Agent>, Status> {
+    ) -> Result<Option<Box<Agent>>, Status> {
         clear_output_fields(&mut request);
         let fleet = resource::parse_fleet("parent", &request.parent)?;
         let defaults = self.fleet_defaults(&fleet).await?;
-        let mut plain = request.clone();
-        self.omit_defaults(&mut plain, &defaults);
+        let plain = || {
+            let mut plain = request.clone();
+            self.omit_defaults(&mut plain, &defaults);
+            plain
+        };
         let options = CreateOptions {
-            key: self.key(&request.request_id, &request, &plain)?,
+            key: self.key(&request.request_id, &request, plain)?,
             bytes: request.encoded_len(),
             path: "",
             allow_overcommit: request.allow_overcommit,
             validate_only: request.validate_only,
         };
-        let agents = self.create(fleet, defaults, slice::from_mut(&mut request), options).await?;
-        Ok(agents.into_iter().next())
+        let agents = self.create(fleet, &defaults, slice::from_mut(&mut request), options).await?;
+        Ok(agents.into_iter().next().map(Box::new))
     }
 
     /// Creates several agents of one fleet, or none.
@@ -238,15 +244,18 @@ impl Api {
             *one = CreateAgentRequest { agent_id, agent, ..CreateAgentRequest::default() };
         }
         let defaults = self.fleet_defaults(&fleet).await?;
-        let mut plain = request.clone();
-        plain.requests.iter_mut().for_each(|one| self.omit_defaults(one, &defaults));
+        let plain = || {
+            let mut plain = request.clone();
+            plain.requests.iter_mut().for_each(|one| self.omit_defaults(one, &defaults));
+            plain
+        };
         let options = CreateOptions {
-            key: self.key(&request.request_id, &request, &plain)?,
+            key: self.key(&request.request_id, &request, plain)?,
             bytes: request.encoded_len(),
             path: "requests",
             allow_overcommit: request.allow_overcommit,
             validate_only: request.validate_only,
         };
-        self.create(fleet, defaults, &mut request.requests, options).await
+        self.create(fleet, &defaults, &mut request.requests, options).await
     }
 }

@@ -106,7 +106,18 @@ fn from_fleet(state: &State, agent: &fleet_core::Agent) -> Option<FromFleet> {
 fn find_all(state: &State, names: &[AgentId]) -> Result<Vec<Agent>, Status> {
     let find = |id| state.agent(id).map(|agent| convert::agent(state, agent));
     let missing = |id: &AgentId| from_rejection(&Rejection::AgentUnknown(id.clone()));
-    names.iter().map(|id| find(id).ok_or_else(|| missing(id))).collect()
+    collect_exactly(names.iter().map(|id| find(id).ok_or_else(|| missing(id))))
+}
+
+/// Collects large values until the first error. `collect` reserves room for four at least.
+fn collect_exactly<T>(
+    results: impl ExactSizeIterator<Item = Result<T, Status>>,
+) -> Result<Vec<T>, Status> {
+    let mut all: Vec<T> = Vec::with_capacity(results.len());
+    for result in results {
+        all.push(result?);
+    }
+    Ok(all)
 }
 
 #[tonic::async_trait]

@@ -5,12 +5,12 @@ use fleet_definition::config_merge;
 use fleet_proto::{
     convert::api as convert,
     error::{Part, invalid_field},
-    v1::{Agent, CreateAgentRequest},
+    v1::{self, Agent, CreateAgentRequest},
 };
 use fleet_types::{AgentName, FleetName, RuntimeName};
 use tonic::Status;
 
-use super::check_variable_count;
+use super::{check_variable_count, collect_exactly};
 use crate::{Api, fleet::FleetDefaults};
 
 /// An agent to be created, checked as far as possible without the state.
@@ -53,7 +53,7 @@ impl Api {
                 Part { kind: "agent", subject: &subject, path: &place }.refused(&refusal)
             })
         };
-        requests.iter().enumerate().map(parse).collect()
+        collect_exactly(requests.iter().enumerate().map(parse))
     }
 
     /// Reads one request of a call, and checks its configuration together with that of its fleet.
@@ -62,7 +62,7 @@ impl Api {
         request: &CreateAgentRequest,
         defaults: &FleetDefaults,
     ) -> Result<ParsedAgent, Status> {
-        let wanted = self.parse(request.clone(), defaults)?;
+        let wanted = self.parse(request, defaults)?;
         self.check_overlay(&defaults.config, &wanted)?;
         self.check_serving(&defaults.config, &wanted.spec, &defaults.secrets)?;
         Ok(wanted)
@@ -72,23 +72,24 @@ impl Api {
     /// runtime.
     fn parse(
         &self,
-        request: CreateAgentRequest,
+        request: &CreateAgentRequest,
         fleet: &FleetDefaults,
     ) -> Result<ParsedAgent, Status> {
         let id = &request.agent_id;
         let name = id.parse().map_err(|e| invalid_field("INVALID_NAME", "agent_id", id, e))?;
-        let agent = request.agent.unwrap_or_default();
-        let desired = convert::parse_desired_state("agent.desired_state", agent.desired_state)?;
+        let stated: Option<&v1::AgentSpec> = request.agent.as_ref().and_then(|it| it.spec.as_ref());
+        let desired: i32 = request.agent.as_ref().map_or(0, |it| it.desired_state);
+        let desired = convert::parse_desired_state("agent.desired_state", desired)?;
         let block_size = |name: &_| {
             let runtime = self.runtimes.get(name)?;
             Some(if fleet.ports > 0 { fleet.ports } else { runtime.ports })
         };
-        if let Some(spec) = &agent.spec {
+        if let Some(spec) = stated {
             self.check_runtime(&spec.runtime)?;
         }
-        let states_ports = fleet.ports > 0 || agent.spec.as_ref().is_some_and(|it| it.ports > 0);
-        let states_network: bool = agent.spec.as_ref().is_some_and(|it| it.network != 0);
-        let mut spec = convert::parse_agent_spec(agent.spec, block_size)?;
+        let states_ports = fleet.ports > 0 || stated.is_some_and(|it| it.ports > 0);
+        let states_network: bool = stated.is_some_and(|it| it.network != 0);
+        let mut spec = convert::parse_agent_spec(stated.cloned(), block_size)?;
         spec.shared = fleet.shared.clone();
         spec.limits = spec.limits.or(fleet.models.defaults.limits);
         if !states_network {
@@ -174,7 +175,7 @@ impl Api {
 
 /// Clears output-only fields, so that a retry has the same fingerprint as the first request.
 pub(super) fn clear_output_fields(request: &mut CreateAgentRequest) {
-    if let Some(agent) = &mut request.agent {
+    if let Some(agent) = request.agent.as_deref_mut() {
         let (spec, desired_state) = (agent.spec.take(), agent.desired_state);
         *agent = Agent { spec, desired_state, ..Agent::default() };
     }

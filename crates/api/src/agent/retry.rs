@@ -12,25 +12,25 @@ use crate::{Api, fleet::FleetDefaults, idempotency};
 impl Api {
     /// Returns the key of a call. Calls with the same meaning have the same key.
     ///
-    /// `plain` is the request without the fields that state a default. A leader with an older build
-    /// remembered the request as it was written, so that form counts where it is known.
+    /// `plain` makes the request without the fields that state a default. A leader with an older
+    /// build remembered the request as it was written, so that form counts where it is known.
     pub(super) fn key<T: Name>(
         &self,
         request_id: &str,
         written: &T,
-        plain: &T,
+        plain: impl FnOnce() -> T,
     ) -> Result<Option<Idempotency>, Status> {
         let Some(as_written) = idempotency(request_id, written)? else { return Ok(None) };
         let is_known = self.raft.read(|state| {
             let known = state.requests().get(&as_written.id);
             known.is_some_and(|known| known.fingerprint == as_written.fingerprint)
         });
-        if is_known { Ok(Some(as_written)) } else { idempotency(request_id, plain) }
+        if is_known { Ok(Some(as_written)) } else { idempotency(request_id, &plain()) }
     }
 
     /// Clears the fields of a request that only state their default.
     pub(super) fn omit_defaults(&self, request: &mut CreateAgentRequest, fleet: &FleetDefaults) {
-        let Some(Agent { spec, desired_state, .. }) = &mut request.agent else { return };
+        let Some(Agent { spec, desired_state, .. }) = request.agent.as_deref_mut() else { return };
         omit(desired_state, DesiredState::Running.into());
         let Some(spec) = spec else { return };
         let runtime = spec.runtime.parse().ok();

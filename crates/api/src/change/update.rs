@@ -170,7 +170,7 @@ impl Api {
             let agent_id = id.agent.to_string();
             requests.push(CreateAgentRequest {
                 agent_id,
-                agent: Some(agent),
+                agent: Some(Box::new(agent)),
                 ..CreateAgentRequest::default()
             });
         }

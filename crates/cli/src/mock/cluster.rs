@@ -298,7 +298,7 @@ impl AgentService for Cluster {
         let agents = fleets.flat_map(|fleet| {
             let name = move |id: &str| format!("fleets/{}/agents/{id}", fleet.fleet_id);
             let new = fleet.requests.into_iter();
-            new.map(move |it| Agent { name: name(&it.agent_id), ..it.agent.unwrap() })
+            new.map(move |it| Agent { name: name(&it.agent_id), ..*it.agent.unwrap() })
         });
         let agents = agents.collect();
         Ok(Response::new(PlanAgentsResponse { agents, ..Default::default() }))
@@ -317,7 +317,7 @@ impl AgentService for Cluster {
             }
             for new in fleet.requests {
                 let id = format!("{name}/agents/{}", new.agent_id);
-                agents.push(known.create(&id, new.agent.unwrap()));
+                agents.push(known.create(&id, *new.agent.unwrap()));
             }
         }
         Ok(Response::new(CreateFleetsAndAgentsResponse { agents }))

@@ -296,7 +296,7 @@ impl Gate {
         match (check(), &self.leader) {
             (Err(_), Some(leader)) => {
                 let _slot = self.take_slot(from)?;
-                leader.catch_up().await?;
+                Box::pin(leader.catch_up()).await?;
                 check()
             }
             (checked, _) => checked,
@@ -323,7 +323,9 @@ impl Gate {
     /// Answers a call that needs no further check, or forwards it.
     async fn route(&self, request: Request<Body>, serve: Serve) -> Result<Response<Body>, Status> {
         match self.next(&request)? {
-            Some((forwarder, destination)) => forward(forwarder, destination, request).await,
+            Some((forwarder, destination)) => {
+                Box::pin(forward(forwarder, destination, request)).await
+            }
             None => Ok(serve(request).await),
         }
     }
@@ -361,12 +363,14 @@ impl Gate {
         };
         let name = HeaderValue::try_from(caller.name()).expect("names are ASCII");
         request.headers_mut().insert(CALLER_HEADER, name);
-        forward(forwarder, destination, request).await
+        Box::pin(forward(forwarder, destination, request)).await
     }
 
     /// Answers an admitted call, or forwards it.
+    ///
+    /// Calls to other nodes are boxed, because each call would otherwise carry their state.
     async fn answer(
-        self,
+        self: Arc<Self>,
         admitted: Admitted,
         mut request: Request<Body>,
         serve: Serve,
@@ -408,7 +412,7 @@ impl Gate {
             }
             Admitted::Known(caller) => self.answer_caller(caller, request, serve).await,
             Admitted::Token(token) => {
-                let Some(raft) = &self.raft else { return self.relay(request).await };
+                let Some(raft) = &self.raft else { return Box::pin(self.relay(request)).await };
                 let caller = self.identify(raft, &token, from).await?;
                 self.answer_caller(caller, request, serve).await
             }
@@ -420,14 +424,14 @@ impl<S> Layer<S> for Gate {
     type Service = Gated<S>;
 
     fn layer(&self, inner: S) -> Gated<S> {
-        Gated { gate: self.clone(), inner }
+        Gated { gate: Arc::new(self.clone()), inner }
     }
 }
 
 /// A service behind a [`Gate`].
 #[derive(Clone)]
 pub struct Gated<S> {
-    gate: Gate,
+    gate: Arc<Gate>,
     inner: S,
 }
 
@@ -506,8 +510,9 @@ mod tests {
         let before = turn();
         let own: Serve = Box::new(|_| std::future::ready(Response::new(Body::empty())).boxed());
         let request = Request::builder().uri(LIST).body(Body::empty()).unwrap();
-        let mut call =
-            gate.clone().answer(Admitted::Known(Caller::Certificate), request, own).boxed();
+        let mut call = Arc::new(gate.clone())
+            .answer(Admitted::Known(Caller::Certificate), request, own)
+            .boxed();
         assert!(futures::poll!(&mut call).is_pending());
         assert_eq!(turn(), before);
         drop(call);

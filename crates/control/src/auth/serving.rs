@@ -59,7 +59,7 @@ impl Gate {
             note = Some(AuditNote::new(&caller.name(), rights.action, &subjects, &fields));
         }
         if let Some(note) = note.take_if(|_| rights.audited == Audited::Before) {
-            self.record(&caller, &note).await?;
+            Box::pin(self.record(&caller, &note)).await?;
         }
         // Programs with the role caller would push all other entries out of the audit.
         let is_person: bool = matches!(&caller, Caller::Grant(it) if it.role != GrantRole::Caller);
@@ -76,7 +76,8 @@ impl Gate {
         let is_for_agent = Method::of(&path).answerer == Answerer::CalledNode;
         if is_for_agent || has_stream(&path) {
             let revoked = self.clone().revoked(caller).boxed();
-            let response: Response<Body> = revocable::answer(request, serve, revoked).await;
+            let response: Response<Body> =
+                Box::pin(revocable::answer(request, serve, revoked)).await;
             if let Some(visit) = visit
                 && !response.headers().contains_key(Status::GRPC_STATUS)
             {
@@ -88,7 +89,7 @@ impl Gate {
         if caller.sees_values() || !is_ours {
             return Ok(response);
         }
-        messages::changed(response, |bytes| without_values(&path, bytes)).await
+        Box::pin(messages::changed(response, |bytes| without_values(&path, bytes))).await
     }
 
     /// Writes an entry of the audit. Without a leader only an admin goes on, because admins must be

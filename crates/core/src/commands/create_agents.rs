@@ -76,6 +76,16 @@ fn first_settings(state: &mut State, name: &FleetName, context: Context) -> (Rev
     (key, first.shared)
 }
 
+/// Returns the specification of the agent before `id` if it equals `spec`, and otherwise `spec`.
+///
+/// Numbered agents are mostly alike, and a specification is the largest part of an agent.
+fn share_with_neighbour(state: &State, id: &AgentId, spec: AgentSpec) -> Arc<AgentSpec> {
+    match state.agents().range::<AgentId, _>(..id).next_back() {
+        Some((_, neighbour)) if *neighbour.spec == spec => neighbour.spec.clone(),
+        _ => Arc::new(spec),
+    }
+}
+
 /// Creates checked agents of a fleet.
 pub(crate) fn make(
     state: &mut State,
@@ -92,10 +102,11 @@ pub(crate) fn make(
         let home = state.take_home(&id);
         let home_follows = draft.spec.wants.home.mode() != HomeMode::Local;
         let with_shared =
-            |shared: &Shared| Arc::new(AgentSpec { shared: shared.clone(), ..draft.spec.clone() });
+            |shared: &Shared| AgentSpec { shared: shared.clone(), ..draft.spec.clone() };
+        let spec: Arc<AgentSpec> = share_with_neighbour(state, &id, with_shared(&first_shared));
         let agent = Agent {
             id,
-            spec: with_shared(&first_shared),
+            spec,
             desired: draft.desired,
             lifecycle: Lifecycle::Live,
             restarts: 0,
@@ -111,7 +122,7 @@ pub(crate) fn make(
             inherits: home
                 .map(|home| home.last)
                 .filter(|_| rules >= RULES_OF_DESCENT && home_follows),
-            asked: (shared != first_shared).then(|| with_shared(&shared)),
+            asked: (shared != first_shared).then(|| Arc::new(with_shared(&shared))),
             before: None,
             edits: None,
             stated: Revision(0),

@@ -40,7 +40,11 @@ pub fn fleet_in(resource: &str) -> Option<&str> {
 }
 
 fn first_names(names: &BTreeSet<String>, count: usize) -> Vec<String> {
-    names.iter().take(count).map(|name| name.chars().take(NAME_CHARS_MAX).collect()).collect()
+    let shortened = |name: &String| match name.len() {
+        ..=NAME_CHARS_MAX => name.clone(),
+        _ => name.chars().take(NAME_CHARS_MAX).collect(),
+    };
+    names.iter().take(count).map(shortened).collect()
 }
 
 impl AuditNote {

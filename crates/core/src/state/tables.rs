@@ -57,7 +57,7 @@ impl Tables {
         let mut backups = Vec::new();
         let mut nodes = Vec::new();
         let mut fleets = Vec::new();
-        let mut agents = Vec::new();
+        let mut agents: Vec<(AgentId, Box<Agent>)> = Vec::new();
         let mut tokens = Vec::new();
         let mut requests = Vec::new();
         let mut quarantine = Vec::new();
@@ -83,7 +83,14 @@ impl Tables {
                 Record::Backups(it) => backups.push(((), it)),
                 Record::Node(it) => nodes.push((it.id, *it)),
                 Record::Fleet(it) => fleets.push((it.name.clone(), *it)),
-                Record::Agent(it) => agents.push((it.id.clone(), it)),
+                Record::Agent(mut it) => {
+                    // Equal neighbours share their specification, which saves memory.
+                    if let Some((_, last)) = agents.last().filter(|(_, last)| last.spec == it.spec)
+                    {
+                        it.spec = last.spec.clone();
+                    }
+                    agents.push((it.id.clone(), it));
+                }
                 Record::Token(it) => tokens.push((it.id.clone(), it)),
                 Record::Request(it) => requests.push((it.id.clone(), it)),
                 Record::Quarantine(it) => quarantine.push(((it.node, it.block.base), it)),

@@ -563,7 +563,7 @@ pub mod home_copy_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::codec::Codec::default();
             let path = http::uri::PathAndQuery::from_static(
                 "/fleet.internal.home.v1.HomeCopyService/Sync",
             );
@@ -593,7 +593,7 @@ pub mod home_copy_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::codec::Codec::default();
             let path = http::uri::PathAndQuery::from_static(
                 "/fleet.internal.home.v1.HomeCopyService/ConfirmCopies",
             );
@@ -625,7 +625,7 @@ pub mod home_copy_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::codec::Codec::default();
             let path = http::uri::PathAndQuery::from_static(
                 "/fleet.internal.home.v1.HomeCopyService/UpdateCopy",
             );
@@ -799,7 +799,7 @@ pub mod home_copy_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = SyncSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::codec::Codec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -845,7 +845,7 @@ pub mod home_copy_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ConfirmCopiesSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::codec::Codec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -890,7 +890,7 @@ pub mod home_copy_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = UpdateCopySvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::codec::Codec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,

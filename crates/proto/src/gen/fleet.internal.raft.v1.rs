@@ -129,6 +129,13 @@ pub struct RequestVoteResponse {
     /// clock, so it bounds the work that an agent has lost, and never decides a fence.
     #[prost(uint64, tag = "5")]
     pub answered_ms_ago: u64,
+    /// Length of the latest time in which the voter heard no leader for a whole lease, in
+    /// milliseconds; 0 for none. It serves the record of outages, and never decides a fence.
+    #[prost(uint64, tag = "6")]
+    pub silence_ms: u64,
+    /// Time since the end of that silence, in milliseconds; 0 while the silence lasts.
+    #[prost(uint64, tag = "7")]
+    pub silence_ended_ms_ago: u64,
 }
 impl ::prost::Name for RequestVoteResponse {
     const NAME: &'static str = "RequestVoteResponse";
@@ -351,7 +358,7 @@ pub mod raft_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::codec::Codec::default();
             let path = http::uri::PathAndQuery::from_static(
                 "/fleet.internal.raft.v1.RaftService/AppendEntries",
             );
@@ -381,7 +388,7 @@ pub mod raft_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::codec::Codec::default();
             let path = http::uri::PathAndQuery::from_static(
                 "/fleet.internal.raft.v1.RaftService/RequestVote",
             );
@@ -410,7 +417,7 @@ pub mod raft_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::codec::Codec::default();
             let path = http::uri::PathAndQuery::from_static(
                 "/fleet.internal.raft.v1.RaftService/InstallSnapshot",
             );
@@ -440,7 +447,7 @@ pub mod raft_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::codec::Codec::default();
             let path = http::uri::PathAndQuery::from_static(
                 "/fleet.internal.raft.v1.RaftService/TransferLeader",
             );
@@ -620,7 +627,7 @@ pub mod raft_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = AppendEntriesSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::codec::Codec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -665,7 +672,7 @@ pub mod raft_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = RequestVoteSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::codec::Codec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -713,7 +720,7 @@ pub mod raft_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = InstallSnapshotSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::codec::Codec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -758,7 +765,7 @@ pub mod raft_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = TransferLeaderSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::codec::Codec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,

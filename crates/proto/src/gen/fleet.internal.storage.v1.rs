@@ -2109,11 +2109,11 @@ pub struct AgentRecord {
     #[prost(uint64, tag = "17")]
     pub stated: u64,
     /// New definition that the agent does not have yet. Absent if there is none.
-    #[prost(message, optional, tag = "18")]
-    pub asked: ::core::option::Option<AgentSpec>,
+    #[prost(message, optional, boxed, tag = "18")]
+    pub asked: ::core::option::Option<::prost::alloc::boxed::Box<AgentSpec>>,
     /// Definition before the latest change, which `undo` brings back. Absent if there is none.
-    #[prost(message, optional, tag = "19")]
-    pub before: ::core::option::Option<AgentSpec>,
+    #[prost(message, optional, boxed, tag = "19")]
+    pub before: ::core::option::Option<::prost::alloc::boxed::Box<AgentSpec>>,
     /// Identifies the configuration of the fleet with which the agent runs.
     #[prost(uint64, tag = "20")]
     pub base: u64,

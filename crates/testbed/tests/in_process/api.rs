@@ -32,7 +32,7 @@ fn a_hundred_thousand_agents_in_one_call_are_refused_by_the_limit() {
     run(async |bed| {
         bed.create_fleet("f").await;
         let spec = AgentSpec { runtime: "exec".into(), ..AgentSpec::default() };
-        let agent = Some(Agent { spec: Some(spec), ..Agent::default() });
+        let agent = Some(Box::new(Agent { spec: Some(spec), ..Agent::default() }));
         let one = |n| CreateAgentRequest {
             agent_id: format!("a{n}"),
             agent: agent.clone(),

@@ -1,10 +1,15 @@
-//! Only the copies of empty HOMEs wait for a burst of creates, and not for long.
+//! Bursts of creates share memory. Only the copies of empty HOMEs wait for a burst, and not
+//! for long.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
-use fleet_proto::v1::{
-    BatchCreateAgentsRequest, CreateAgentRequest, ImportHomeRequest, RestoreHomeRequest, Role,
-    agent::DesiredState, home_service_client::HomeServiceClient,
+use fleet_core::State;
+use fleet_proto::{
+    convert::storage::{encode_record, encode_record_in},
+    v1::{
+        BatchCreateAgentsRequest, CreateAgentRequest, ImportHomeRequest, RestoreHomeRequest, Role,
+        agent::DesiredState, home_service_client::HomeServiceClient,
+    },
 };
 use fleet_testbed::{Testbed, agent_name, agent_request, run, within};
 use tokio::time::sleep;
@@ -65,5 +70,23 @@ fn a_burst_delays_no_copy_with_files_and_every_agent_gets_its_copy() {
         assert!(has_copy(bed, "f/r0-3").await, "the delay has a limit");
         assert!(!has_copy(bed, "f/r12-0").await, "the burst lasts");
         within(2, "the last copy", async || has_copy(bed, "f/r14-0").await.then_some(())).await;
+    });
+}
+
+#[test]
+fn equal_neighbours_share_their_specification_and_are_stored_whole() {
+    run(async |bed| {
+        bed.create_fleet("f").await;
+        for request in [stopped("f/a"), stopped("f/b"), agent_request("f/c", |_| ())] {
+            bed.agents().create_agent(request).await.unwrap();
+        }
+        let state = bed.node(1).key_replacement().raft.read(State::clone);
+        for state in [&state, &State::restore(state.records())] {
+            let specs: Vec<_> = state.agents().values().map(|agent| &agent.spec).collect();
+            assert!(Arc::ptr_eq(specs[0], specs[1]) && specs[1] != specs[2]);
+        }
+        for record in state.records() {
+            assert_eq!(encode_record_in(&state, &record.key()), Some(encode_record(&record)));
+        }
     });
 }

@@ -118,18 +118,18 @@ pub async fn run(global: &Global, client: &Client, args: CreateAgent) -> Result<
     let request = CreateAgentRequest {
         parent: fleet_proto::resource::fleet(&id.fleet),
         agent_id: id.agent.to_string(),
-        agent: Some(agent),
+        agent: Some(Box::new(agent)),
         request_id: request_id(),
         allow_overcommit: args.allow_overcommit,
         validate_only: args.dry_run,
     };
     let mut answer = call!(client, AgentServiceClient::create_agent, request).await?;
-    warn(disk_warning(client, answer.agent.as_ref()).await.as_slice());
+    warn(disk_warning(client, answer.agent.as_deref()).await.as_slice());
     name_missing(client, id.fleet.as_str(), &secrets).await?;
     if !args.wait.no_wait && !args.stopped && !args.dry_run {
-        answer.agent = Some(wait_proved(client, &name, args.wait, proof).await?);
+        answer.agent = Some(Box::new(wait_proved(client, &name, args.wait, proof).await?));
     }
-    let shown: Vec<_> = answer.agent.clone().into_iter().collect();
+    let shown: Vec<_> = answer.agent.as_deref().cloned().into_iter().collect();
     print(global.output, "CreateAgentResponse", &answer, |wide| match &shown[..] {
         [agent] if args.dry_run => rehearsal(agent),
         _ => table(&shown, wide),

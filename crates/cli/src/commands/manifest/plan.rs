@@ -59,7 +59,7 @@ pub(super) struct Rehearsal {
 fn request((id, agent): &(String, Agent)) -> CreateAgentRequest {
     CreateAgentRequest {
         agent_id: id.clone(),
-        agent: Some(agent.clone()),
+        agent: Some(Box::new(agent.clone())),
         ..CreateAgentRequest::default()
     }
 }
@@ -113,7 +113,7 @@ pub(super) fn calls(all: &[Compared], bytes_max: usize) -> Vec<Vec<PlannedFleet>
     let sets: BTreeMap<&str, _> = all.iter().map(|it| (it.name.as_str(), &it.sets)).collect();
     for planned in calls.iter_mut().flatten() {
         // `apply` leaves out a fleet that exists, so the agents state their files in any case.
-        let agents = planned.requests.iter_mut().filter_map(|request| request.agent.as_mut());
+        let agents = planned.requests.iter_mut().filter_map(|request| request.agent.as_deref_mut());
         sets[planned.fleet_id.as_str()].attach(None, agents);
         sets[planned.fleet_id.as_str()].attach(planned.fleet.as_mut(), std::iter::empty());
     }

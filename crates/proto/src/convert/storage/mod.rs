@@ -11,6 +11,7 @@ mod bundles;
 mod commands;
 mod events;
 mod homes;
+mod keys;
 mod models;
 mod notifiers;
 mod records;
@@ -28,7 +29,8 @@ use fleet_core::{
 use fleet_types::{AgentClass, Labels, NodeId, PortBlock, SecretName};
 
 pub use batch::{decode_batch, encode_batch};
-pub use records::{decode_record, encode_key, encode_record, is_queued_work};
+pub use keys::{encode_key, is_queued_work};
+pub use records::{decode_record, encode_record, encode_record_in};
 pub use tasks::{get_archive, put_archive};
 pub use webhooks::{get_failures, put_failures};
 

@@ -400,8 +400,8 @@ fn put_agent(a: &core::Agent) -> wire::AgentRecord {
             generation: generation.0,
         }),
         stated: a.stated.0,
-        asked: a.asked.as_deref().map(put_spec),
-        before: a.before.as_deref().map(put_spec),
+        asked: a.asked.as_deref().map(put_spec).map(Box::new),
+        before: a.before.as_deref().map(put_spec).map(Box::new),
         edits: a.edits.as_deref().map(rollouts::put_edits),
         base: a.base.0,
         base_before: a.base_before.0,
@@ -446,8 +446,8 @@ fn get_agent(a: wire::AgentRecord) -> Result<core::Agent> {
         streak: a.streak.map(super::tasks::get_streak).transpose()?.map(Box::new),
         former: a.former.map(|former| (NodeId(former.node), Generation(former.generation))),
         stated: Revision(a.stated),
-        asked: some_spec(a.asked)?,
-        before: some_spec(a.before)?,
+        asked: some_spec(a.asked.map(|spec| *spec))?,
+        before: some_spec(a.before.map(|spec| *spec))?,
         edits: a.edits.map(rollouts::get_edits).transpose()?,
         base: Revision(a.base),
         base_before: Revision(a.base_before),
@@ -553,42 +553,20 @@ fn get_secret(secret: wire::SecretRecord) -> Result<core::Secret> {
     })
 }
 
-/// Encodes the key of a stored record: a letter for the kind, then the name.
-pub fn encode_key(key: &core::Key) -> Vec<u8> {
-    use core::Key;
-    let (kind, name) = match key {
-        Key::Cluster => ('c', String::new()),
-        Key::Backups => ('b', String::new()),
-        Key::Node(id) => ('n', format!("{:020}", id.0)),
-        Key::Fleet(name) => ('f', name.to_string()),
-        Key::Agent(id) => ('a', id.to_string()),
-        Key::Token(id) => ('t', id.to_string()),
-        Key::Request(id) => ('r', id.to_string()),
-        Key::Quarantine(node, base) => ('q', format!("{:020}/{base:05}", node.0)),
-        Key::Event(serial) => ('e', format!("{serial:020}")),
-        Key::Purge(agent) => ('p', agent.to_string()),
-        Key::Bundle(fleet, digest) => ('u', format!("{fleet}/{digest}")),
-        Key::Notifier(name) => ('o', name.to_string()),
-        Key::Task(id) => ('k', id.to_string()),
-        Key::TaskText(core::model::TextKey::Prompt(id)) => ('x', format!("{id}/prompt")),
-        Key::TaskText(core::model::TextKey::Result(id)) => ('x', format!("{id}/result")),
-        Key::Schedule((fleet, name)) => ('l', format!("{fleet}/{name}")),
-        Key::Webhook(agent, serial) => ('w', format!("{agent}/{serial:020}")),
-        Key::WebhookCounts(agent) => ('i', agent.to_string()),
-        Key::Tenancy(fleet) => ('z', fleet.to_string()),
-        Key::Grant(name) => ('g', name.to_string()),
-        Key::Audit(serial) => ('d', format!("{serial:020}")),
-        Key::Usage(day, agent) => ('m', format!("{:010}/{agent}", day.0)),
-        Key::MonthlyUsage(day, agent) => ('y', format!("{:010}/{agent}", day.0)),
-        Key::Home(agent) => ('h', agent.to_string()),
-        Key::Secret(fleet, name) => ('s', format!("{fleet}/{name}")),
+/// Encodes the record that has this key in a state; none if there is no such record.
+///
+/// The most frequent kinds need no copy of the record.
+pub fn encode_record_in(state: &core::State, key: &core::Key) -> Option<Vec<u8>> {
+    use wire::record::Kind;
+    let kind: Kind = match key {
+        core::Key::Agent(id) => Kind::Agent(put_agent(state.agent(id)?)),
+        core::Key::Event(serial) => Kind::Event(events::put_event(state.events().get(serial)?)),
+        core::Key::Audit(serial) => {
+            Kind::Audit(access::put_entry(state.audit_entries().get(serial)?))
+        }
+        _ => return state.record(key).as_ref().map(encode_record),
     };
-    format!("{kind}{name}").into_bytes()
-}
-
-/// Returns whether an encoded key belongs to a text of a task or to a stored webhook.
-pub fn is_queued_work(key: &[u8]) -> bool {
-    matches!(key.first(), Some(b'x' | b'w'))
+    Some(wire::Record { kind: Some(kind) }.encode_to_vec())
 }
 
 /// Encodes a record for storage.

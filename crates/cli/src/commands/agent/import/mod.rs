@@ -115,7 +115,7 @@ async fn create(
     let is_missing = find_fleet(client, id.fleet.as_str()).await?.is_none();
     let request = CreateAgentRequest {
         agent_id: id.agent.to_string(),
-        agent: Some(agent),
+        agent: Some(Box::new(agent)),
         ..Default::default()
     };
     let fleet = is_missing.then(Fleet::default);
