@@ -77,7 +77,12 @@ impl Api {
     }
 
     /// Returns the problems that belong to no fleet.
-    fn cluster_problems(&self, state: &State, moves: bool) -> Vec<v1::Problem> {
+    fn cluster_problems(
+        &self,
+        state: &State,
+        counts: &AgentCounts,
+        moves: bool,
+    ) -> Vec<v1::Problem> {
         let mut unreachable = self.observed.unreachable();
         let unstable = self.leases.machines.unstable();
         let links = self.links.findings();
@@ -91,7 +96,11 @@ impl Api {
             .chain(problems::of_ports(state, &links))
             .chain(problems::of_clocks(state, &links))
             .chain(super::status::runtime_problems::find(state, &self.observed))
-            .chain(super::status::memory_problems::of_nodes(state, &self.observed))
+            .chain(super::status::memory_problems::of_nodes(
+                state,
+                &self.observed,
+                &counts.rest_wishes,
+            ))
             .chain(self.authority.ends().and_then(|ends| problems::of_certificates(ends, now)))
             .chain(super::status::disk_problems::of_nodes(state, &self.copies))
             .chain(problems::of_grants(state, now))
@@ -108,7 +117,12 @@ impl Api {
     }
 
     /// Returns the problems of the fleets that a caller sees.
-    fn fleet_problems(&self, state: &State, caller: &Caller) -> Vec<v1::Problem> {
+    fn fleet_problems(
+        &self,
+        state: &State,
+        counts: &AgentCounts,
+        caller: &Caller,
+    ) -> Vec<v1::Problem> {
         let mut lagging = self.copies.lagging(state);
         lagging.behind.retain(|id| caller.sees(&id.fleet));
         lagging.without.retain(|id| caller.sees(&id.fleet));
@@ -118,7 +132,7 @@ impl Api {
             .chain(super::status::disk_problems::of_homes(&self.copies, caller))
             .chain(problems::of_copies(&lagging))
             .chain(crate::status::route_problems::find(state, &self.meters, caller))
-            .chain(self.budget_problems(state, caller))
+            .chain(self.budget_problems(state, caller, &counts.with_agent_budgets))
             .chain(self.uncopied_problems(state, caller))
             .chain(task::overview::problems(state, &self.runtimes, caller))
             .chain(crate::status::webhook_problems::find(state, caller))
@@ -139,8 +153,9 @@ impl Api {
         let nodes = state.nodes().values();
         let raft = self.raft.status();
         let is_whole = !caller.is_limited();
-        let mut problems = if is_whole { self.cluster_problems(state, moves) } else { Vec::new() };
-        problems.extend(self.fleet_problems(state, caller));
+        let mut problems =
+            if is_whole { self.cluster_problems(state, &counts, moves) } else { Vec::new() };
+        problems.extend(self.fleet_problems(state, &counts, caller));
         problems.iter_mut().for_each(|problem| problems::complete(state, problem));
         problems.extend(counts.problems);
         ClusterStatus {

@@ -17,6 +17,7 @@ use tonic::Status;
 
 use super::{
     absences::{Absences, silent_nodes},
+    memory_problems::RestWishes,
     overview::Facts,
     problems,
 };
@@ -32,6 +33,10 @@ pub(crate) struct AgentCounts {
     pub(crate) by_state: BTreeMap<String, u32>,
     /// The problems of the agents.
     pub(crate) problems: Vec<Problem>,
+    /// The nodes with agents that are to rest.
+    pub(crate) rest_wishes: RestWishes,
+    /// Fleets in which an agent has a budget of its own.
+    pub(crate) with_agent_budgets: BTreeSet<FleetName>,
     /// Secrets without a value that running agents are to get.
     missing_secrets: BTreeSet<(FleetName, SecretName)>,
     absences: Arc<Absences>,
@@ -71,6 +76,10 @@ impl AgentCounts {
                 facts.push((id.clone(), Facts::of(agent, seen_state, problem.as_ref(), observed)));
             }
             self.problems.extend(problem);
+            self.rest_wishes.note(agent);
+            if agent.wanted().budgets().next().is_some() {
+                self.with_agent_budgets.insert(id.fleet.clone());
+            }
             if agent.desired == Desired::Running {
                 let missing = state.missing_secrets(agent);
                 self.missing_secrets.extend(missing.map(|name| (id.fleet.clone(), name.clone())));
@@ -106,7 +115,7 @@ impl Api {
 
     /// Counts like [`Api::count_agents`], and also returns the facts about each agent.
     pub(crate) async fn survey_agents(&self, caller: Caller) -> Result<AgentCounts, Status> {
-        let facts = Some(Vec::new());
+        let facts = Some(Vec::with_capacity(self.raft.read(|state| state.agents().len()) + PAGE));
         self.count(AgentCounts { facts, ..AgentCounts::default() }, caller).await
     }
 

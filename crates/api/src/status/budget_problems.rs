@@ -9,7 +9,7 @@ use fleet_core::{
 };
 use fleet_proto::{resource, v1::Problem};
 use fleet_runtime::clock;
-use fleet_types::Day;
+use fleet_types::{Day, FleetName};
 
 use super::problems::{about, problem};
 use crate::{
@@ -140,17 +140,30 @@ impl Api {
     }
 
     /// Returns the problems with budgets and prices in the fleets that a caller sees.
-    pub(crate) fn budget_problems(&self, state: &State, caller: &Caller) -> Vec<Problem> {
+    pub(crate) fn budget_problems(
+        &self,
+        state: &State,
+        caller: &Caller,
+        with_agent_budgets: &BTreeSet<FleetName>,
+    ) -> Vec<Problem> {
         let today: Day = Day::of(clock::now());
-        let standings: Vec<Standing> = self.standings(state, |fleet| caller.sees(fleet));
+        // Skip the agents of fleets without any budget, because apply waits meanwhile.
+        let has_budget = |fleet: &Fleet| {
+            fleet.models.budgets().next().is_some() || with_agent_budgets.contains(&fleet.name)
+        };
+        let standings: Vec<Standing> = self.standings(state, |name| {
+            caller.sees(name) && state.fleets().get(name).is_some_and(has_budget)
+        });
         let mut all: Vec<Problem> =
             standings.iter().filter_map(|it| of_budgets(it, today)).collect();
         for fleet in state.fleets().values().filter(|it| caller.sees(&it.name)) {
-            all.extend(
-                state
-                    .fleet_agents(&fleet.name)
-                    .filter_map(|it| self.refused_models(state, fleet, it, today)),
-            );
+            if has_budget(fleet) {
+                all.extend(
+                    state
+                        .fleet_agents(&fleet.name)
+                        .filter_map(|it| self.refused_models(state, fleet, it, today)),
+                );
+            }
             all.extend(self.unpriced_usage(state, fleet, today));
         }
         all

@@ -1,12 +1,14 @@
 //! Finds the problems with the memory and the swap of nodes and agents.
 
+use std::collections::BTreeSet;
+
 use fleet_control::leader::Observed;
 use fleet_core::{Agent, Node, State, model::Idle};
 use fleet_proto::{
     node_report::{NO_SWAPPINESS, NOT_ENCRYPTED, RAISE_SWAPPINESS},
     v1::{NodeMemory, Problem},
 };
-use fleet_types::{limits::RESTING_REQUESTS_MAX, units::rounded_size as size};
+use fleet_types::{NodeId, limits::RESTING_REQUESTS_MAX, units::rounded_size as size};
 
 use super::problems::{about_node, problem};
 
@@ -16,8 +18,35 @@ const MEMORY_LOW_PERCENT: u64 = 5;
 /// Share of a node's swap from which on the swap is nearly full, in percent.
 const SWAP_FULL_PERCENT: u64 = 85;
 
+/// The nodes with agents that are to rest.
+#[derive(Default)]
+pub(crate) struct RestWishes {
+    /// Nodes with an agent whose owner has asked for rest.
+    stated: BTreeSet<NodeId>,
+    /// Nodes with an agent that requests less memory while it rests.
+    counted: BTreeSet<NodeId>,
+}
+
+impl RestWishes {
+    /// Adds the wishes of an agent.
+    pub(super) fn note(&mut self, agent: &Agent) {
+        let Some(placement) = &agent.placement else { return };
+        if matches!(agent.spec.idle, Some(Idle::Doze | Idle::Sleep)) {
+            self.stated.insert(placement.node);
+        }
+        if agent.spec.wants.requests.resting_memory_bytes > 0 {
+            self.counted.insert(placement.node);
+        }
+    }
+}
+
 /// Returns the problem of a node whose swap is not the swap that placement counts, or is unused.
-fn of_counted_swap(state: &State, node: &Node, memory: &NodeMemory, name: &str) -> Option<Problem> {
+fn of_counted_swap(
+    wishes: &RestWishes,
+    node: &Node,
+    memory: &NodeMemory,
+    name: &str,
+) -> Option<Problem> {
     let counted_bytes = node.report.as_ref()?.swap_bytes;
     let why = &memory.no_swap_reason;
     // Nodes of earlier releases count half of their swap.
@@ -32,14 +61,11 @@ fn of_counted_swap(state: &State, node: &Node, memory: &NodeMemory, name: &str) 
         let action: &str = if why == NO_SWAPPINESS { RAISE_SWAPPINESS } else { action };
         return Some(problem("SWAP_LOST", message, action));
     }
-    let mut agents = state.placed_on(node.id).filter_map(|id| state.agent(id));
     // Without any swap, only an owner who has asked for rest misses something.
     let has_swap = why.is_empty() || why.contains(NOT_ENCRYPTED) || why == NO_SWAPPINESS;
-    let should_rest = |agent: &Agent| {
-        matches!(agent.spec.idle, Some(Idle::Doze | Idle::Sleep))
-            || has_swap && agent.spec.wants.requests.resting_memory_bytes > 0
-    };
-    if counted_bytes > 0 || !agents.any(should_rest) {
+    let should_rest: bool =
+        wishes.stated.contains(&node.id) || has_swap && wishes.counted.contains(&node.id);
+    if counted_bytes > 0 || !should_rest {
         return None;
     }
     let (why, action) = match why.as_str() {
@@ -61,7 +87,7 @@ fn of_counted_swap(state: &State, node: &Node, memory: &NodeMemory, name: &str) 
 }
 
 fn of_node(
-    state: &State,
+    wishes: &RestWishes,
     node: &Node,
     memory: &NodeMemory,
 ) -> impl Iterator<Item = Problem> + use<> {
@@ -115,17 +141,17 @@ fn of_node(
         let action = "give the node fewer agents or more memory; or raise `swap_bytes_per_day` if its disk can bear that";
         problem("SWAP_BUDGET_SPENT", message, action)
     });
-    [low, crowded, full, tight, spent, of_counted_swap(state, node, memory, &name)]
+    [low, crowded, full, tight, spent, of_counted_swap(wishes, node, memory, &name)]
         .into_iter()
         .flatten()
 }
 
 /// Returns the problems of all nodes that report their memory.
-pub(crate) fn of_nodes(state: &State, observed: &Observed) -> Vec<Problem> {
+pub(crate) fn of_nodes(state: &State, observed: &Observed, wishes: &RestWishes) -> Vec<Problem> {
     let measured =
         state.nodes().values().filter_map(|node| Some((node, observed.loads.memory(node.id)?)));
     measured
-        .flat_map(|(node, memory)| of_node(state, node, &memory).map(|it| about_node(node.id, it)))
+        .flat_map(|(node, memory)| of_node(wishes, node, &memory).map(|it| about_node(node.id, it)))
         .collect()
 }
 

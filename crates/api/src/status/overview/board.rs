@@ -5,7 +5,7 @@
 
 use std::{
     collections::{BTreeMap, VecDeque},
-    ops::Bound,
+    ops::{Bound, RangeBounds},
     sync::{Arc, Mutex, MutexGuard},
 };
 
@@ -149,7 +149,8 @@ struct Picture {
     status: Arc<ClusterStatus>,
     /// The problems of `status`, and those that it has no room for.
     all_problems: Arc<Vec<Problem>>,
-    rows: BTreeMap<AgentId, Row>,
+    /// The agents in the order of their names.
+    rows: Vec<(AgentId, Row)>,
     removed: VecDeque<(u64, AgentId)>,
     /// Number of the last survey whose removals are forgotten in part.
     forgotten: u64,
@@ -291,7 +292,7 @@ impl Board {
             }
             rows.push((id, row));
         }
-        picture.rows = rows.into_iter().collect();
+        picture.rows = rows;
         picture.removed.extend(previous.map(|(gone, _)| (changed, gone)));
         let surplus = picture.removed.len().saturating_sub(REMOVED_MAX);
         if let Some((survey, _)) = picture.removed.drain(..surplus).next_back() {
@@ -343,7 +344,7 @@ impl Board {
     /// and all.
     pub(crate) fn taken_over(&self, node: NodeId, since: Timestamp) -> (usize, usize) {
         let picture = self.picture();
-        let facts = picture.rows.values().map(|row| &row.facts);
+        let facts = picture.rows.iter().map(|(_, row)| &row.facts);
         let moved = facts
             .filter(|it| it.former == Some(node) && it.place.is_some_and(|(_, at)| at >= since));
         moved.fold((0, 0), |(ready, all), it| {
@@ -372,7 +373,9 @@ impl Board {
         count: usize,
     ) -> Option<Vec<(AgentId, AgentSummary)>> {
         let picture = self.picture();
-        let rows = picture.rows.range((start, Bound::Unbounded));
+        let wanted: (Bound<AgentId>, Bound<AgentId>) = (start, Bound::Unbounded);
+        let first: usize = picture.rows.partition_point(|(id, _)| !wanted.contains(id));
+        let rows = picture.rows[first..].iter();
         let rows = rows.filter(|(id, row)| row.changed > round.after && is_seen(id)).take(count);
         let summaries = rows.map(|(id, row)| (id.clone(), row.summary(id)));
         (picture.now.term == round.to.term).then(|| summaries.collect())

@@ -53,6 +53,10 @@ use super::Leader;
 
 /// Pause between two looks for agents without a copy.
 const LOOK: Duration = Duration::from_secs(1);
+/// In a large cluster the pause is this many times as long as a look, because a look blocks apply.
+const PAUSE_PER_LOOK: u32 = 20;
+/// Limit of that longer pause, because the acknowledgements of a new agent wait for its keeper.
+const LOOK_PAUSE_MAX: Duration = Duration::from_secs(3);
 /// Pause between two calls to a host that makes a copy for a planned move.
 const WISH_PAUSE: Duration = Duration::from_millis(200);
 /// Time for which a copy for a planned move is kept after the last request for it.
@@ -402,6 +406,7 @@ pub(super) async fn run(leader: Leader) {
     let pulse = leader.watchdog.watch("copies of HOMEs");
     loop {
         pulse.beat();
+        let began: Instant = Instant::now();
         let has_wishes = leader.raft.rules() >= RULES_OF_HOME_COPIES && {
             let secret = &leader.agent_token_key;
             let called = leader.raft.read(|state| leader.copies.inner().choose(state, secret));
@@ -414,7 +419,9 @@ pub(super) async fn run(leader: Leader) {
         let has_arrivals: bool =
             leader.raft.read(|state| leader.copies.inner().ask_for_arrivals(state));
         if !has_wishes && !has_arrivals {
-            let pause: Duration = LOOK.saturating_sub(WISH_PAUSE);
+            let pause: Duration = (began.elapsed() * PAUSE_PER_LOOK)
+                .clamp(LOOK, LOOK_PAUSE_MAX)
+                .saturating_sub(WISH_PAUSE);
             // The timeout is the usual end of this wait.
             let _ = tokio::time::timeout(pause, leader.copies.keeper_needed.notified()).await;
         }

@@ -14,7 +14,11 @@ use fleet_core::{
 };
 use fleet_proto::{convert::api::voter, v1::Member};
 use fleet_types::{AgentId, FleetName, NodeId, RouteName};
-use tokio::sync::{Notify, broadcast::error::RecvError, watch};
+use tokio::sync::{
+    Notify,
+    broadcast::error::{RecvError, TryRecvError},
+    watch,
+};
 
 use crate::leader::{GATHER, Leader};
 
@@ -118,6 +122,11 @@ fn add_rerouted(state: &State, known: &mut Providers, keys: &mut BTreeSet<Key>) 
     }
 }
 
+/// Returns whether a record only tells of the past, so that no host needs the record.
+fn is_history(key: &Key) -> bool {
+    matches!(key, Key::Event(_) | Key::Audit(_) | Key::Request(_))
+}
+
 /// Returns the keys of all records that may concern a host.
 fn all(state: &State) -> Vec<Key> {
     let nodes = state.nodes().keys();
@@ -170,8 +179,14 @@ impl ChangeRouter {
     /// `placed` holds the node of each agent after the last delivery, so that the node that an
     /// agent has left hears of the change too. An agent leaves a node only after that node's
     /// session has reported its end, or when the session itself ends, so no departure goes
-    /// unnoticed.
-    fn deliver(&self, state: &State, keys: &BTreeSet<Key>, placed: &mut BTreeMap<AgentId, NodeId>) {
+    /// unnoticed. Returns the agents that were deleted.
+    fn deliver<'a>(
+        &self,
+        state: &State,
+        keys: &'a BTreeSet<Key>,
+        placed: &mut BTreeMap<AgentId, NodeId>,
+    ) -> Vec<&'a AgentId> {
+        let mut deleted: Vec<&AgentId> = Vec::new();
         for key in keys {
             match key {
                 Key::Agent(id) => {
@@ -181,8 +196,9 @@ impl ChangeRouter {
                         Some(now) => placed.insert(id.clone(), now),
                         None => placed.remove(id),
                     };
-                    let nodes: BTreeSet<NodeId> = before.into_iter().chain(now).collect();
-                    nodes.into_iter().for_each(|node| self.post(node, key));
+                    let left: Option<NodeId> = before.filter(|_| before != now);
+                    left.into_iter().chain(now).for_each(|node| self.post(node, key));
+                    deleted.extend(agent.is_none().then_some(id));
                 }
                 Key::Quarantine(node, _) => self.post(*node, key),
                 // The value reaches the hosts with the assignments of the agents that get it.
@@ -208,6 +224,7 @@ impl ChangeRouter {
                 _ => {}
             }
         }
+        deleted
     }
 
     /// Delivers changes for as long as Raft runs.
@@ -218,31 +235,37 @@ impl ChangeRouter {
         let mut known_callers = leader.raft.read(callers);
         let mut known_providers: Providers = leader.raft.read(providers);
         loop {
-            let mut keys = match changes.recv().await {
-                Ok(keys) => (*keys).clone(),
-                // Some changes were missed. Deliver every record that exists, and every agent that
-                // was placed before and may be gone.
-                Err(RecvError::Lagged(_)) => {
-                    self.removals.send_replace(());
-                    let gone = placed.keys().cloned().map(Key::Agent);
-                    gone.chain(leader.raft.read(all)).collect()
-                }
+            let mut next = match changes.recv().await {
+                Ok(changed) => Ok(changed),
+                Err(RecvError::Lagged(count)) => Err(TryRecvError::Lagged(count)),
                 Err(RecvError::Closed) => return,
             };
             tokio::time::sleep(GATHER).await;
-            while let Ok(more) = changes.try_recv() {
-                keys.extend(more.iter().cloned());
+            let mut keys: Vec<Key> = Vec::new();
+            let mut has_lagged: bool = false;
+            loop {
+                match next {
+                    Ok(changed) => {
+                        keys.extend(changed.iter().filter(|it| !is_history(it)).cloned())
+                    }
+                    Err(TryRecvError::Lagged(_)) => has_lagged = true,
+                    Err(TryRecvError::Empty | TryRecvError::Closed) => break,
+                }
+                next = changes.try_recv();
             }
+            // Some changes were missed. Deliver every record that exists, and every agent that
+            // was placed before and may be gone.
+            if has_lagged {
+                self.removals.send_replace(());
+                keys.extend(placed.keys().cloned().map(Key::Agent).chain(leader.raft.read(all)));
+            }
+            let mut keys: BTreeSet<Key> = keys.into_iter().collect();
             leader.raft.read(|state| {
                 add_callers(state, &mut known_callers, &mut keys);
                 add_rerouted(state, &mut known_providers, &mut keys);
-                self.deliver(state, &keys, &mut placed);
-                let agents = keys.iter().filter_map(|key| match key {
-                    Key::Agent(id) => Some(id),
-                    _ => None,
-                });
-                let deleted = agents.filter(|id| !state.agents().contains_key(*id));
-                deleted.for_each(|id| leader.observed.forget_agent(id));
+                for deleted in self.deliver(state, &keys, &mut placed) {
+                    leader.observed.forget_agent(deleted);
+                }
             });
         }
     }
