@@ -2,10 +2,13 @@
 //! entry.
 //!
 //! An entry costs one round to the disks of a quorum, however many commands it holds. So throughput
-//! grows with the number of callers, while a single caller waits for nobody.
+//! grows with the number of callers, while a single caller waits for nobody. With many callers,
+//! an entry waits briefly for more commands (`gathering.rs`).
 //!
 //! Every command passes through here, so the proposer is the place that refuses a command which a
 //! voter of an older release could not read.
+
+mod gathering;
 
 use std::{
     cell::{Cell, RefCell},
@@ -32,6 +35,8 @@ use fleet_proto::{
     error::{from_rejection_in, status},
     resource,
 };
+
+use self::gathering::Gathering;
 
 /// Most commands that may wait. Further callers are told to try again.
 const WAITING_MAX: usize = 8_192;
@@ -229,8 +234,8 @@ fn batch_length(waiting: &[Job]) -> usize {
 
 async fn run(raft: Node, mut queue: mpsc::Receiver<Job>) {
     let mut waiting = Vec::new();
-    while !waiting.is_empty() || queue.recv_many(&mut waiting, limits::BATCH_COMMANDS_MAX).await > 0
-    {
+    let mut gathering: Gathering = Gathering::new();
+    while !waiting.is_empty() || gathering.receive(&mut queue, &mut waiting).await {
         let count: usize = batch_length(&waiting);
         let (mut replies, mut commands) = (Vec::with_capacity(count), Vec::with_capacity(count));
         let RaftStatus { term, voters, .. } = raft.status();
@@ -283,7 +288,9 @@ async fn run(raft: Node, mut queue: mpsc::Receiver<Job>) {
             tokio::task::yield_now().await;
             continue;
         }
-        match timed(raft.propose(term, rules, &commands)).await {
+        let committed = timed(raft.propose(term, rules, &commands)).await;
+        gathering.note_entry(commands.len() + waiting.len() + queue.len());
+        match committed {
             Ok(results) => {
                 let refusal = |rejection| raft.read(|state| from_rejection_in(state, &rejection));
                 for (reply, result) in replies.into_iter().zip(results) {
