@@ -12,6 +12,12 @@ use crate::{sh, until};
 /// Classes of agents. Each class has its own guard.
 const CLASSES: [&str; 3] = ["strict", "sticky", "pinned"];
 
+/// Script that restarts its arguments. It kills its process group when its input ends, so that a
+/// killed test or benchmark leaves no guard behind.
+const KEEP: &str = r#"exec 3<&0 </dev/null
+(read -r _ <&3; kill -9 0) &
+while :; do "$@" 3<&-; sleep 0.1; done"#;
+
 /// A guard that is restarted whenever it ends, until this value is dropped.
 pub struct Keeper {
     keeper: Child,
@@ -42,12 +48,12 @@ impl Keeper {
         // Remove the socket of a killed guard, because nobody answers there.
         let _ = fs::remove_file(socket);
         let keeper = within
-            .args(["sh", "-c", "while :; do \"$@\"; sleep 0.1; done", "-"])
+            .args(["sh", "-c", KEEP, "-"])
             .arg(binary.with_file_name("fleet-guard"))
             .arg(socket)
             .arg(group)
             .arg(class)
-            .stdin(Stdio::null())
+            .stdin(Stdio::piped())
             .process_group(0)
             .spawn()
             .unwrap();

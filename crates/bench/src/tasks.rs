@@ -8,7 +8,7 @@ use std::{
 
 use anyhow::{Context as _, Result, ensure};
 use clap::{ValueEnum, value_parser};
-use cluster_tests::{Cluster, api::connect, use_binary};
+use cluster_tests::{Cluster, api::connect, until, use_binary};
 use fleet_proto::v1::{WaitForTaskRequest, task_service_client::TaskServiceClient};
 use tonic::transport::Channel;
 
@@ -113,6 +113,11 @@ fn print_delays(cluster: &Cluster) -> Result<()> {
 
 fn print_rate(cluster: &Cluster) -> Result<()> {
     create_queues(cluster, CLIENTS)?;
+    // The first copies of the new HOMEs would compete with the submissions.
+    for number in 1..=CLIENTS {
+        let name: String = format!("f/queue-{number}");
+        until(60, "a first copy", || cluster.agent(&name)["homeCopies"].get(0).cloned());
+    }
     let leader = cluster.leader();
     let context = cluster.context();
     let rate = cluster.beside(async {

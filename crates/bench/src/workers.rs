@@ -55,8 +55,8 @@ use tonic::{
 
 use crate::fleet;
 
-/// Number of workers that join at the same time.
-const AT_ONCE: usize = 16;
+/// Number of workers that join at the same time. A node admits no more joins from one machine.
+const AT_ONCE: usize = 8;
 /// Ports for agents on each worker.
 const PORTS: PortRange = PortRange { first: 10_240, last: 32_767 };
 
