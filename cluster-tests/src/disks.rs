@@ -7,19 +7,31 @@ use std::{
     env, fs,
     path::{Path, PathBuf},
     process::Command,
+    sync::atomic::{AtomicBool, Ordering},
 };
 
 use crate::{Cluster, sh, until};
 
 /// The directories of a host that lie on disks.
 const FOLDERS: [&str; 2] = ["data", "fleets"];
+/// Default size of a disk.
+const DISK_MIB: u32 = 512;
+
+static IS_IN_MEMORY: AtomicBool = AtomicBool::new(false);
+
+/// Puts the files and disk images of all later clusters into memory, where syncs are quick.
+pub fn keep_files_in_memory() {
+    IS_IN_MEMORY.store(true, Ordering::Relaxed);
+}
 
 /// Gives a cluster a file system of its own, in memory, if other clusters run beside the cluster.
 ///
 /// On a shared disk, each sync waits for the writes of all tests, and a slow sync ends leases.
-/// Slow tests, chaos and benchmarks run alone, and stay on the machine's disk.
+/// Slow tests, chaos and benchmarks run alone, and stay on the machine's disk by default.
 pub(crate) fn isolate(folder: &Path) {
-    if env::var("NEXTEST_PROFILE").is_ok_and(|profile| profile != "long") {
+    if IS_IN_MEMORY.load(Ordering::Relaxed)
+        || env::var("NEXTEST_PROFILE").is_ok_and(|profile| profile != "long")
+    {
         sh(&format!("mount -t tmpfs -o size=16G,mode=755 tmpfs {}", folder.display()));
     }
 }
@@ -42,10 +54,10 @@ struct Disk {
 }
 
 impl Disk {
-    fn format(&self) {
+    fn format(&self, mib: u32) {
         let Self { image, kind, .. } = self;
         let image = image.display();
-        sh(&format!("rm -f {image} && truncate -s 512M {image} && mkfs.{kind} -q {image}"));
+        sh(&format!("rm -f {image} && truncate -s {mib}M {image} && mkfs.{kind} -q {image}"));
     }
 
     fn mount(&self) {
@@ -75,7 +87,7 @@ impl Cluster {
     /// Hosts with even numbers get XFS, and the others ext4.
     pub fn own_disk(&self, number: u32, folder: &str) {
         let disk = self.disk(number, folder);
-        disk.format();
+        disk.format(DISK_MIB);
         disk.mount();
     }
 
@@ -83,8 +95,17 @@ impl Cluster {
     /// starts.
     #[must_use]
     pub fn on_disks(self) -> Self {
+        self.on_disks_of(DISK_MIB)
+    }
+
+    /// As [`Cluster::on_disks`], with disks of another size.
+    #[must_use]
+    pub fn on_disks_of(self, mib: u32) -> Self {
         for host in &self.hosts {
-            FOLDERS.iter().for_each(|folder| self.own_disk(host.number, folder));
+            for disk in FOLDERS.map(|folder| self.disk(host.number, folder)) {
+                disk.format(mib);
+                disk.mount();
+            }
         }
         self
     }

@@ -38,14 +38,14 @@ use std::{
     time::{Duration, Instant},
 };
 
-pub use disks::Frozen;
+pub use disks::{Frozen, keep_files_in_memory};
 pub use keeper::{Keeper, cgroup_root};
 use nix::{
     sched::{CloneFlags, setns},
     sys::signal::{Signal, kill},
     unistd::{Pid, geteuid},
 };
-use observer::Observer;
+pub use observer::Observer;
 pub use operator::Operator;
 pub use programs::{binary, checkout, read_checkout, release, use_binary};
 use serde_json::Value;

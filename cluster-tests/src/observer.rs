@@ -30,7 +30,7 @@ use crate::{Cluster, host_of, number_of, until};
 const ATTEMPT: Duration = Duration::from_secs(2);
 
 /// A client of the API that follows the operator's context file.
-pub(crate) struct Observer {
+pub struct Observer {
     /// The runtime whose thread is in the operator's network. Only `drop` takes the runtime.
     runtime: Option<Runtime>,
     context: PathBuf,
@@ -59,12 +59,14 @@ impl Observer {
         self.runtime.as_ref().unwrap().handle()
     }
 
-    fn client(&self) -> Client {
-        let content: Vec<u8> = fs::read(&self.context).unwrap();
+    fn client(&self) -> Result<Client, Status> {
+        // The file is absent while a restore replaces it.
+        let content: Vec<u8> =
+            fs::read(&self.context).map_err(|it| Status::unavailable(it.to_string()))?;
         if let Some((known, client)) = &*self.open.lock().unwrap()
             && *known == content
         {
-            return client.clone();
+            return Ok(client.clone());
         }
         let _entered = self.handle().enter();
         let context: Context = Context::load(&self.context).unwrap();
@@ -72,16 +74,16 @@ impl Observer {
         let client: Client =
             Client::new(&context, &identity, Duration::ZERO).unwrap().with_attempt(ATTEMPT);
         *self.open.lock().unwrap() = Some((content, client.clone()));
-        client
+        Ok(client)
     }
 
     /// Asks each known node once, until a node answers.
-    fn call<T, F>(&self, call: impl FnMut(Link) -> F + Send + 'static) -> Result<T, Status>
+    pub fn call<T, F>(&self, call: impl FnMut(Link) -> F + Send + 'static) -> Result<T, Status>
     where
         T: Send + 'static,
         F: Future<Output = Result<Response<T>, Status>> + Send,
     {
-        let client: Client = self.client();
+        let client: Client = self.client()?;
         let (sender, answer) = mpsc::channel::<Result<T, Status>>();
         self.handle().spawn(async move { drop(sender.send(client.call(call).await)) });
         answer.recv().unwrap()
@@ -125,9 +127,14 @@ impl Cluster {
         self.observer.status()
     }
 
+    /// Returns a client for another thread, with connections of its own.
+    pub fn new_observer(&self) -> Observer {
+        Observer::new(&format!("{}s", self.prefix), self.context())
+    }
+
     /// Returns [`Cluster::status`] for another thread, with a connection of its own.
     pub fn status_reader(&self) -> impl Fn() -> Option<ClusterStatus> + Send + use<> {
-        let observer: Observer = Observer::new(&format!("{}s", self.prefix), self.context());
+        let observer: Observer = self.new_observer();
         move || observer.status()
     }
 

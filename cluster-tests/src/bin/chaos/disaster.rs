@@ -6,13 +6,10 @@ use anyhow::{Result, ensure};
 use cluster_tests::{Cluster, Said, until};
 
 use crate::{
-    HEALING, HOSTS,
+    HEALING,
     losses::{self, Start},
     target::Target,
 };
-
-/// The machine that restores the cluster.
-const NEW_HOST: u32 = HOSTS + 1;
 
 /// Returns the checksum of the file that an agent writes only once.
 fn keepsake(cluster: &Cluster, agent: &str) -> String {
@@ -27,8 +24,10 @@ fn starts(cluster: &Cluster, agent: &str) -> Vec<Start> {
     losses::starts(&fs::read_to_string(cluster.shared().join(file)).unwrap_or_default())
 }
 
-fn burn_and_restore(cluster: &mut Cluster, target: &Target) -> Result<()> {
-    let mut typed: String = format!("{}\n", target.password);
+/// Ends all nodes, and restores the latest backup on a new machine.
+pub fn burn_and_restore(cluster: &mut Cluster, location: &str, password: &str) -> Result<()> {
+    let new_host: u32 = u32::try_from(cluster.hosts.len())? + 1;
+    let mut typed: String = format!("{password}\n");
     let mut workers: Vec<String> = Vec::new();
     for node in until(HEALING, "the list of nodes", || cluster.nodes()) {
         if node.votes {
@@ -38,16 +37,16 @@ fn burn_and_restore(cluster: &mut Cluster, target: &Target) -> Result<()> {
         }
     }
     typed.push_str("done\n");
-    (1..=HOSTS).for_each(|host| cluster.power_off(host));
+    (1..new_host).for_each(|host| cluster.power_off(host));
     fs::remove_file(cluster.context())?;
-    cluster.add_hosts(NEW_HOST);
-    let address: String = format!("10.87.0.{NEW_HOST}");
-    let name: String = format!("n{NEW_HOST}");
-    let restore: &[&str] = &["restore", "--no-start", "--from", &target.location];
+    cluster.add_hosts(new_host);
+    let address: String = format!("10.87.0.{new_host}");
+    let name: String = format!("n{new_host}");
+    let restore: &[&str] = &["restore", "--no-start", "--from", location];
     let machine: &[&str] = &["--advertise", &address, "--name", &name];
-    let said: Said = cluster.on_with(NEW_HOST, &[], &[restore, machine].concat(), &typed);
+    let said: Said = cluster.on_with(new_host, &[], &[restore, machine].concat(), &typed);
     ensure!(said.code == 0, "the restore failed: {}", said.err);
-    cluster.start(NEW_HOST);
+    cluster.start(new_host);
     for worker in workers {
         until(HEALING, &format!("{worker} confirmed dead"), || {
             let confirm: &[&str] = &["node", "confirm-dead", &worker, "--i-have-powered-it-off"];
@@ -64,7 +63,7 @@ pub fn strike(cluster: &mut Cluster, target: &mut Target, agents: &[String]) -> 
         cluster.ok(&["agent", "stop", agent]);
     }
     target.back_up_last()?;
-    burn_and_restore(cluster, target)?;
+    burn_and_restore(cluster, &target.location, &target.password)?;
     for (agent, expected) in agents.iter().zip(keepsakes) {
         let earlier: usize = starts(cluster, agent).len();
         let start: Start = until(HEALING, &format!("the start of {agent}"), || {

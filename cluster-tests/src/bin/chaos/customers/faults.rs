@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 use clap::ValueEnum;
-use cluster_tests::{Cluster, binary};
+use cluster_tests::Cluster;
 
 use super::{NODES, Options, shop::operate};
 
@@ -43,9 +43,6 @@ impl Fault {
                 operate(cluster, &["node", "drain", &format!("n{node}"), "--no-wait"], "")?;
             }
             Self::Upgrade => {
-                if options.upgrade_from.is_some() {
-                    cluster.install(node, &binary());
-                }
                 cluster.signal_guards(node, "HUP");
                 cluster.end(node, "TERM");
             }

@@ -1,13 +1,16 @@
 //! Customers write while one node at a time fails: `cargo xtask chaos --customers`.
 //!
 //! `shop` sets the cluster up, and `run` injects the `faults`. `world` fills the `record` with the
-//! experience of the customers, and the `verdict` reads nothing else.
+//! experience of the customers, and the `verdict` reads nothing else. `upgrade` comes before the
+//! faults, and `soak` adds all other kinds of work.
 
 mod faults;
 mod record;
 mod report;
 mod run;
 mod shop;
+mod soak;
+mod upgrade;
 mod verdict;
 mod world;
 
@@ -17,7 +20,7 @@ use anyhow::{Result, ensure};
 use cluster_tests::Cluster;
 use rand_chacha::ChaCha8Rng;
 
-use self::{faults::Fault, record::Channel, run::Run, shop::Runtime};
+use self::{faults::Fault, record::Channel, run::Run, shop::Runtime, soak::Soak};
 use crate::Args;
 
 const NODES: u32 = 3;
@@ -44,9 +47,12 @@ pub struct Options {
     /// Before the faults, time this many acknowledgements and copies on each channel
     #[arg(long, default_value_t = 0, value_name = "MESSAGES")]
     measure: u32,
-    /// Folder with the programs that each node runs until its first upgrade
+    /// Start with the programs in this folder, and upgrade node by node before the faults
     #[arg(long, value_name = "FOLDER", value_parser = crate::folder_of_programs)]
     upgrade_from: Option<PathBuf>,
+    /// Add tasks, schedules, changes and backups; from 60 minutes on, fail if the daemons grow
+    #[arg(long, conflicts_with_all = ["upgrade_from", "faults", "only", "messages"])]
+    soak: bool,
     /// Give the nodes no disks of their own, so that a power loss ends only processes
     #[arg(long)]
     keep_page_cache: bool,
@@ -64,14 +70,27 @@ impl Options {
 
 /// Runs the faults, prints the figures, and fails if a promise to customers is broken.
 pub fn run(args: &Args, rng: &mut ChaCha8Rng, mutant: Option<&'static str>) -> Result<()> {
+    if args.shop.soak {
+        // A busy disk commits too few entries for the log to reach its limit.
+        cluster_tests::keep_files_in_memory();
+    }
     let hosts: Cluster = Cluster::hosts(NODES).plant(mutant);
     let cluster: Cluster = shop::form(hosts, &args.shop, args.profile.of_cluster().0)?;
     let mut run: Run = Run::new(cluster, args)?;
-    let outcome: Result<()> = run.perform(rng);
+    let mut soak: Option<Soak> = args.shop.soak.then(|| Soak::open(&run, args)).transpose()?;
+    let outcome: Result<()> = run.perform(rng, |run, rng| match &mut soak {
+        Some(soak) => soak.torment(run, rng),
+        None => run.torment(rng),
+    });
     let mut broken: Vec<String> = report::print_verdicts(&run);
     broken.extend(outcome.err().map(|error| format!("{error:#}")));
+    broken.extend(soak.iter().flat_map(Soak::print_verdict));
     if !broken.is_empty() || args.shop.logs.is_some() {
         report::save_logs(&run, args.shop.logs.clone())?;
+    }
+    // The restore comes last, because restored bots would answer old messages again.
+    if let Some(Err(error)) = soak.map(|it| it.restore(&mut run.cluster)) {
+        broken.push(format!("the restore: {error:#}"));
     }
     ensure!(broken.is_empty(), "{}", broken.join("\n"));
     println!("\nno promise is broken");

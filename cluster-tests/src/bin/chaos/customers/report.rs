@@ -58,11 +58,17 @@ pub fn print_verdicts(run: &Run) -> Vec<String> {
     broken
 }
 
-/// Saves the timeline, the events, and the logs of daemons and agents.
-pub fn save_logs(run: &Run, folder: Option<PathBuf>) -> Result<()> {
+/// Creates the folder for logs, and returns its path.
+pub fn log_folder(folder: Option<PathBuf>) -> Result<PathBuf> {
     let folder: PathBuf = folder
         .unwrap_or_else(|| binary().with_file_name(format!("failed/customers-{}", process::id())));
     fs::create_dir_all(&folder)?;
+    Ok(folder)
+}
+
+/// Saves the timeline, the events, and the logs of daemons and agents.
+pub fn save_logs(run: &Run, folder: Option<PathBuf>) -> Result<()> {
+    let folder: PathBuf = log_folder(folder)?;
     fs::write(folder.join("timeline.log"), run.world.timeline())?;
     for node in 1..=NODES {
         fs::write(folder.join(format!("h{node}.log")), run.cluster.log(node))?;

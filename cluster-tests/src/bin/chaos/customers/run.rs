@@ -27,13 +27,14 @@ use super::{
     record::{Channel, Conversation, Message},
     report,
     shop::{self, Traits},
+    upgrade,
     verdict::median,
     world::World,
 };
 use crate::Args;
 
 /// Pause between two questions to the cluster.
-const API_PAUSE: Duration = Duration::from_millis(200);
+pub const API_PAUSE: Duration = Duration::from_millis(200);
 /// Pause between two looks at the record or at a file.
 const LOCAL_PAUSE: Duration = Duration::from_millis(10);
 /// Longest time between a message, or its acknowledgement, and the fault.
@@ -50,13 +51,13 @@ pub struct Run<'a> {
     pub faults: BTreeMap<Fault, u32>,
     /// Number of faults that have hit the node of each channel's agent.
     pub hits: BTreeMap<Channel, u32>,
-    args: &'a Args,
+    pub args: &'a Args,
     /// The customer who wrote last.
     customer: u64,
 }
 
 /// Calls `look` until it returns a value, for `limit` at most.
-fn poll<T>(limit: Duration, pause: Duration, mut look: impl FnMut() -> Option<T>) -> Option<T> {
+pub fn poll<T>(limit: Duration, pause: Duration, mut look: impl FnMut() -> Option<T>) -> Option<T> {
     let began: Instant = Instant::now();
     loop {
         let found: Option<T> = look();
@@ -87,6 +88,10 @@ impl<'a> Run<'a> {
         let chosen: &[Channel] = &args.shop.channels;
         let mut channels: Vec<Channel> =
             if chosen.is_empty() { traits.channels } else { chosen }.to_vec();
+        if chosen.is_empty() && args.shop.upgrade_from.is_some() {
+            // Release 0.3.0 stores no webhooks.
+            channels.retain(|channel| *channel != Channel::Stored);
+        }
         channels.sort();
         channels.dedup();
         Ok(Self {
@@ -102,7 +107,11 @@ impl<'a> Run<'a> {
     }
 
     /// Performs the run. Fails if the cluster does not recover.
-    pub fn perform(&mut self, rng: &mut ChaCha8Rng) -> Result<()> {
+    pub fn perform(
+        &mut self,
+        rng: &mut ChaCha8Rng,
+        torment: impl FnOnce(&mut Self, &mut ChaCha8Rng) -> Result<()>,
+    ) -> Result<()> {
         self.await_safety(Instant::now())?;
         let mut standing: Vec<Problem> =
             self.wait("the status", API_PAUSE, || self.cluster.status())?.problems;
@@ -113,13 +122,21 @@ impl<'a> Run<'a> {
             self.channels.iter().try_for_each(|channel| self.measure(*channel, rng))?;
         }
         let flow: Sender<()> = self.start_flow();
-        self.torment(rng)?;
+        if self.args.shop.upgrade_from.is_some() {
+            upgrade::roll(self, rng)?;
+        }
+        torment(self, rng)?;
         drop(flow);
         self.settle();
         self.recall()
     }
 
-    fn wait<T>(&self, event: &str, pause: Duration, look: impl FnMut() -> Option<T>) -> Result<T> {
+    pub fn wait<T>(
+        &self,
+        event: &str,
+        pause: Duration,
+        look: impl FnMut() -> Option<T>,
+    ) -> Result<T> {
         let limit: Duration = self.traits.healing;
         poll(limit, pause, look).with_context(|| format!("waited {limit:?} in vain for {event}"))
     }
@@ -135,10 +152,13 @@ impl<'a> Run<'a> {
     }
 
     /// Waits until the cluster can lose any node again.
-    fn await_safety(&self, since: Instant) -> Result<()> {
+    pub fn await_safety(&self, since: Instant) -> Result<()> {
+        let serves = |agent: &&Value| {
+            agent["name"].as_str().is_some_and(|name| name.starts_with("fleets/shop/"))
+        };
         self.wait("active nodes, and ready agents with copies", API_PAUSE, || {
             (self.cluster.nodes()?.iter().all(|node| node.state() == State::Active && node.votes)
-                && self.cluster.agents()?.iter().all(|agent| is_safe(agent, since)))
+                && self.cluster.agents()?.iter().filter(serves).all(|agent| is_safe(agent, since)))
             .then_some(())
         })
     }
@@ -151,7 +171,7 @@ impl<'a> Run<'a> {
     }
 
     /// Waits until each channel has answered a new message.
-    fn await_service(&self) -> Result<()> {
+    pub fn await_service(&self) -> Result<()> {
         let first: usize = self.world.record().messages.len();
         let send = |channel: &Channel| self.world.send(self.tester(*channel), false);
         let numbers: Vec<usize> = self.channels.iter().map(send).collect::<Result<_>>()?;
@@ -237,7 +257,7 @@ impl<'a> Run<'a> {
     }
 
     /// Injects faults for as long as the arguments say. All kinds occur equally often.
-    fn torment(&mut self, rng: &mut ChaCha8Rng) -> Result<()> {
+    pub fn torment(&mut self, rng: &mut ChaCha8Rng) -> Result<()> {
         let args: &Args = self.args;
         let began: Instant = Instant::now();
         let only: &[Fault] = &args.shop.only;
@@ -252,16 +272,26 @@ impl<'a> Run<'a> {
             if turn == 0 {
                 kinds.shuffle(rng);
             }
-            let victim: String = match kinds[turn] {
-                Fault::Provider => self.fail_provider().map(|()| "the route".to_owned())?,
-                kind => format!("n{}", self.inject(kind, count as usize, rng)?),
-            };
-            *self.faults.entry(kinds[turn]).or_default() += 1;
+            self.strike(kinds[turn], None, rng)?;
             count += 1;
-            let seconds: f64 = self.world.now().as_secs_f64();
-            let totals: String = report::totals(self);
-            eprintln!("{seconds:7.1} s  fault {count}, {:?} of {victim}: {totals}", kinds[turn]);
         }
+        Ok(())
+    }
+
+    /// Injects one fault, by default on a node of this function's choice, and prints the totals.
+    pub fn strike(&mut self, fault: Fault, node: Option<u32>, rng: &mut ChaCha8Rng) -> Result<()> {
+        let earlier: u32 = self.faults.values().sum();
+        *self.faults.entry(fault).or_default() += 1;
+        let victim: String = if fault == Fault::Provider {
+            let outcome: Result<()> = self.fail_provider();
+            outcome.and(self.world.set_provider_failing(false))?;
+            "the route".to_owned()
+        } else {
+            format!("n{}", self.inject(fault, node, earlier as usize, rng)?)
+        };
+        let seconds: f64 = self.world.now().as_secs_f64();
+        let totals: String = report::totals(self);
+        eprintln!("{seconds:7.1} s  fault {}, {fault:?} of {victim}: {totals}", earlier + 1);
         Ok(())
     }
 
@@ -289,11 +319,17 @@ impl<'a> Run<'a> {
             self.world.record().messages[..sent].iter().all(is_done).then_some(())
         })?;
         ensure!(error_texts() == before, "customers read errors although the route has a fallback");
-        self.world.set_provider_failing(false)
+        Ok(())
     }
 
     /// Injects a fault just after a message, and waits for the recovery. Returns the node.
-    fn inject(&mut self, fault: Fault, count: usize, rng: &mut ChaCha8Rng) -> Result<u32> {
+    fn inject(
+        &mut self,
+        fault: Fault,
+        node: Option<u32>,
+        count: usize,
+        rng: &mut ChaCha8Rng,
+    ) -> Result<u32> {
         let placements: BTreeMap<Channel, u32> =
             self.wait("placements", API_PAUSE, || self.placements())?;
         let target: Channel = self.channels[count % self.channels.len()];
@@ -301,7 +337,12 @@ impl<'a> Run<'a> {
         let varies: bool = self.args.shop.only.is_empty();
         let is_anywhere: bool = varies && rng.random_ratio(1, 4);
         let is_brief: bool = varies && rng.random_ratio(1, 4);
-        let node: u32 = if is_anywhere { rng.random_range(1..=NODES) } else { placements[&target] };
+        let node: u32 = match node {
+            Some(node) => node,
+            None if is_anywhere => rng.random_range(1..=NODES),
+            None => placements[&target],
+        };
+        let has_agents: bool = placements.values().any(|own| *own == node);
 
         let number: usize = self.send_round()?[&target];
         // A slow agent would otherwise never be hit between its acknowledgement and its answer.
@@ -318,19 +359,22 @@ impl<'a> Run<'a> {
         }
 
         let fence: Duration = self.args.profile.of_cluster().1;
-        let lasts: bool = fault.moves_agents() && !is_brief && !is_anywhere;
+        let lasts: bool = fault.moves_agents() && !is_brief && !is_anywhere && has_agents;
+        let mut served: Result<()> = Ok(());
         if lasts {
-            self.wait(&format!("the agents to leave n{node}"), API_PAUSE, || {
-                self.placements()?.values().all(|own| *own != node).then_some(())
-            })?;
+            let left: Result<()> =
+                self.wait(&format!("the agents to leave n{node}"), API_PAUSE, || {
+                    self.placements()?.values().all(|own| *own != node).then_some(())
+                });
             // The node stays away, because its HOMEs could otherwise make up for an old copy.
-            self.await_service()?;
+            served = left.and_then(|()| self.await_service());
         } else if fault.moves_agents() {
             thread::sleep(fence.mul_f64(rng.random_range(0.05..1.5)));
         }
         fault.end(&mut self.cluster, node)?;
         let ended: Instant = Instant::now();
         self.world.note(&format!("fault {fault:?} of n{node} has ended"));
+        served?;
         if !lasts {
             self.await_service()?;
         }

@@ -10,7 +10,7 @@ use cluster_tests::{Cluster, Said, nanobots, read_checkout};
 use rcgen::{CertifiedKey, KeyPair};
 use serde_json::{Value, json};
 
-use super::{NODES, Options, record::Channel, world::World};
+use super::{NODES, Options, record::Channel, soak, upgrade, world::World};
 
 #[derive(Clone, Copy, ValueEnum)]
 pub enum Runtime {
@@ -92,7 +92,8 @@ fn addresses() -> Vec<String> {
 /// Forms a cluster in which every node receives webhooks and chats.
 pub fn form(mut cluster: Cluster, options: &Options, profile: &str) -> Result<Cluster> {
     if !options.keep_page_cache {
-        cluster = cluster.on_disks();
+        cluster =
+            if options.soak { cluster.on_disks_of(soak::DISK_MIB) } else { cluster.on_disks() };
     }
     let made: CertifiedKey<KeyPair> = rcgen::generate_simple_self_signed(addresses())?;
     let certificate: PathBuf = cluster.shared().join("certificate.pem");
@@ -107,7 +108,7 @@ pub fn form(mut cluster: Cluster, options: &Options, profile: &str) -> Result<Cl
     for node in 1..=NODES {
         cluster.configure(node, &settings);
         if let Some(folder) = &options.upgrade_from {
-            cluster.install(node, &folder.join("fleet-cluster"));
+            upgrade::install_old(&mut cluster, node, folder)?;
         }
     }
     Ok(cluster.form(NODES, profile))

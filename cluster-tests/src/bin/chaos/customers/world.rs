@@ -31,7 +31,7 @@ pub struct World {
     orders: Mutex<ChildStdin>,
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+pub fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().expect("no thread of the judge panics")
 }
 
