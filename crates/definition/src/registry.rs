@@ -4,6 +4,7 @@ use std::{
     collections::BTreeMap,
     fs, io,
     path::{Path, PathBuf},
+    sync::Arc,
 };
 
 use fleet_home::Skip;
@@ -61,7 +62,8 @@ pub enum RuntimeError {
 /// Runtimes that this node knows, by name.
 #[derive(Clone, Debug)]
 pub struct Runtimes {
-    definitions: BTreeMap<RuntimeName, Definition>,
+    /// Clones share the definitions, because the leader holds clones for each host.
+    definitions: Arc<BTreeMap<RuntimeName, Definition>>,
     variables: BTreeMap<String, String>,
 }
 
@@ -161,7 +163,7 @@ impl Runtimes {
         }
         let mut variables = variables.clone();
         variables.entry(runner::VARIABLE.into()).or_insert_with(runner::usual_path);
-        Ok(Self { definitions, variables })
+        Ok(Self { definitions: Arc::new(definitions), variables })
     }
 
     /// Returns the definition of a runtime.
@@ -284,6 +286,12 @@ fn files(directory: &Path) -> Result<Vec<PathBuf>, RuntimeError> {
 mod tests {
     use super::*;
     use serde_json::json;
+
+    #[test]
+    fn clones_share_the_definitions() {
+        let (runtimes, name) = (built_in(), "openclaw".parse().unwrap());
+        assert!(std::ptr::eq(runtimes.get(&name).unwrap(), runtimes.clone().get(&name).unwrap()));
+    }
 
     fn built_in() -> Runtimes {
         Runtimes::load(&[], &BTreeMap::new()).unwrap()
