@@ -13,7 +13,7 @@ use std::{
 use cluster_tests::{CALM, Cluster, Said};
 use serde_json::Value;
 
-use crate::backup_target::{assert_fails, create};
+use crate::backup_target::{assert_fails, create, ids};
 
 /// A small file system, until this value is dropped.
 pub struct Disk(pub tempfile::TempDir);
@@ -181,4 +181,40 @@ fn the_next_backup_stores_a_lost_object_again() {
     assert_fails(&said, "make room");
     fs::remove_file(disk.0.path().join("filler")).unwrap();
     shop.assert_repairs(&[]);
+
+    // Later releases and operators find these files by their names.
+    let saved = format!("fleet-cluster-damaged-{}", object.file_name().unwrap().display());
+    assert!(fs::read(shop.folder.join(saved)).unwrap() == content);
+    for number in 0..3 {
+        assert!(shop.folder.join(format!("fleet-cluster-reserve-{number}")).exists());
+    }
+}
+
+#[test]
+fn slow_a_vanished_backup_is_named_and_a_deleted_backup_is_not() {
+    let disk = Disk::new("8m");
+    let mut shop = Shop::new(&disk);
+    (0..4).for_each(|_| shop.keep(2));
+    shop.cluster.ok(&["backup", "delete", &ids(&shop.cluster)[1]]);
+    shop.keep(2);
+    assert!(!shop.cluster.ok(&["status"]).contains("damage"));
+    let lose = |shop: &Shop, position: usize| {
+        let id = ids(&shop.cluster).remove(position);
+        let mut all = files(&shop.folder.join("snapshots")).into_iter();
+        let state = all.find(|it| it.to_str().unwrap().contains(&format!("snapshots/{id}")));
+        fs::remove_file(state.unwrap()).unwrap();
+        id
+    };
+    let id = lose(&shop, 1);
+    shop.assert_repairs(&[]);
+    shop.assert_status(0, &format!("backups lost for good: 1, such as {id}"));
+
+    lose(&shop, 0);
+    shop.cluster.end(1, "KILL");
+    shop.cluster.start(1);
+    shop.cluster.wait_active(1);
+    shop.assert_repairs(&[]);
+    assert!(shop.cluster.cli(&["status"]).out.contains("the previous backup is lost for good"));
+    let said = shop.cluster.cli(&["backup", "now"]);
+    assert!(said.code == 0 && !said.err.contains("repair"), "{said:?}");
 }

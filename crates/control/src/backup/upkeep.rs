@@ -81,6 +81,8 @@ pub(crate) struct Upkeep {
     pub(crate) home_bytes: Option<u64>,
     /// Ids of the backups that the attempt has replaced by a further backup.
     pub(crate) replaced: Vec<String>,
+    /// Ids of the snapshots with a state that this leader has seen, and has not tried to delete.
+    pub(crate) expected: BTreeSet<String>,
     pub(crate) has_pruned: bool,
     has_repaired: bool,
     has_read: bool,
@@ -96,6 +98,7 @@ impl Upkeep {
             record,
             home_bytes: None,
             replaced: Vec::new(),
+            expected: BTreeSet::new(),
             has_pruned: false,
             has_repaired: false,
             has_read: false,
@@ -110,6 +113,34 @@ impl Upkeep {
         }
     }
 
+    fn forget(&mut self, restic: &Restic, ids: &[&str], is_full: bool) -> Result<(), ResticError> {
+        // A call that fails may still have deleted some snapshots.
+        self.expected.retain(|id| !ids.contains(&id.as_str()));
+        restic.forget(ids, is_full)
+    }
+
+    /// Records as damage that backups have vanished. Restic's check cannot notice such a loss,
+    /// because no other object refers to a snapshot.
+    pub(crate) fn note_losses(&mut self, listing: &Listing) {
+        let backups: Vec<Stored> = listing.backups_of(&self.cluster);
+        let listed: BTreeSet<String> = backups.iter().map(|it| it.snapshot.clone()).collect();
+        let lost: Vec<String> = self.expected.difference(&listed).map(|id| short_id(id)).collect();
+        self.expected = listed;
+        let checks: &mut BackupChecks = &mut self.record.checks;
+        // A new leader knows only the number of the latest backup. An operator may delete that
+        // backup if it is damaged.
+        let lacks_latest: bool = backups.first().map_or(0, |it| it.serial) < checks.serial
+            && checks.damaged.is_empty()
+            && self.record.unwanted.is_empty();
+        checks.damage = match lost.first() {
+            Some(first) => format!("backups lost for good: {}, such as {first}", lost.len()),
+            None if lacks_latest => "the previous backup is lost for good".into(),
+            None => return,
+        };
+        checks.repaired = clock::now();
+        tracing::warn!(damage = checks.damage, "the target has lost backups");
+    }
+
     /// Opens the repository, and removes stale locks and the damaged backups that are unwanted.
     ///
     /// Other unwanted backups wait for the check, because one may be the last sound backup.
@@ -122,7 +153,7 @@ impl Upkeep {
             };
             let states: Vec<&str> =
                 backups.iter().filter(is_deleted).map(|it| &*it.snapshot).collect();
-            restic.forget(&states, true)?;
+            self.forget(restic, &states, true)?;
         }
         // The first backup may fill the target.
         if self.record.checks.serial == 0 {
@@ -200,6 +231,7 @@ impl Upkeep {
         }
         self.has_gaps = findings.has_gaps;
         let listing: Listing = listing?;
+        self.note_losses(&listing);
         let backups: Vec<Stored> = listing.backups_of(&self.cluster);
         let known: &[String] = &self.record.checks.damaged;
         let others: Vec<&Stored> = backups.iter().filter(|it| !it.is_among(known)).collect();
@@ -245,7 +277,7 @@ impl Upkeep {
         });
         let kept: Vec<&Stored> = kept(&backups, &self.record, clock::now());
         let unneeded: Vec<&str> = listing.unneeded(&self.cluster, &kept);
-        restic.forget(&unneeded, is_full)?;
+        self.forget(restic, &unneeded, is_full)?;
         self.record.checks.damaged.retain(|id| kept.iter().any(|backup| backup.is_among([id])));
         let is_due: bool = !self.record.unwanted.is_empty()
             || !unneeded.is_empty() && self.record.pruned.0.abs_diff(clock::now().0) >= DAY_MS;

@@ -198,6 +198,7 @@ impl Attempt<'_> {
         };
         let parts = store_homes(self.leader, sources, &order).await;
         let listing = self.restic(Listing::read).await?;
+        self.upkeep.note_losses(&listing);
         let catalog = self.previous_catalog(&listing).await?;
         let mut draft = Draft { catalog, ..Draft::default() };
         parts.into_iter().for_each(|part| draft.add(part, &listing, sources));
@@ -296,24 +297,41 @@ impl Attempt<'_> {
     }
 }
 
+/// The backups that this leader's previous attempt has left at a location.
+#[derive(Default)]
+pub(super) struct Inventory {
+    location: String,
+    snapshots: BTreeSet<String>,
+}
+
 /// Tries to make a backup, and returns the result.
-pub(super) async fn run(leader: &Leader, backups: &Backups) -> BackupRun {
+pub(super) async fn run(
+    leader: &Leader,
+    backups: &Backups,
+    inventory: &mut Inventory,
+) -> BackupRun {
     let mut run = BackupRun { ticket: backups.revision, began: clock::now(), ..Default::default() };
     let Some(repository) = open_repository(&leader.secrets.sealing, &backups.target) else {
         let problem: String = "the stored credentials do not open; set the target again".into();
         return BackupRun { ended: run.began, problem, ..run };
     };
-    let upkeep: Upkeep = Upkeep::new(
+    let mut upkeep: Upkeep = Upkeep::new(
         leader.identity.cluster.clone(),
         backups.clone(),
         leader.data_dir.join("backup"),
     );
+    // An interrupted attempt must leave no inventory, because it may have deleted backups.
+    let previous: Inventory = mem::take(inventory);
+    if previous.location == backups.target.location {
+        upkeep.expected = previous.snapshots;
+    }
     let mut attempt: Attempt<'_> =
         Attempt { leader, backups, repository, upkeep, taken_over: Vec::new() };
     if let Err(problem) = Box::pin(attempt.run(&mut run)).await {
         run.problem = problem;
         run.is_complete = false;
     }
-    let Upkeep { record, has_pruned, .. } = attempt.upkeep;
+    let Upkeep { record, has_pruned, expected, .. } = attempt.upkeep;
+    *inventory = Inventory { location: record.target.location, snapshots: expected };
     BackupRun { ended: clock::now(), has_pruned, checks: Some(Box::new(record.checks)), ..run }
 }

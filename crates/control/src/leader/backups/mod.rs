@@ -111,8 +111,8 @@ async fn drop_files(leader: &Leader) {
     join_all(nodes.into_iter().map(ask)).await;
 }
 
-async fn back_up(leader: &Leader, backups: &Backups) {
-    let mut run = attempt::run(leader, backups).await;
+async fn back_up(leader: &Leader, backups: &Backups, inventory: &mut attempt::Inventory) {
+    let mut run = attempt::run(leader, backups, inventory).await;
     if run.problem.is_empty() {
         tracing::info!(id = run.id, homes = run.homes, "a backup is complete");
     } else {
@@ -134,6 +134,7 @@ async fn back_up(leader: &Leader, backups: &Backups) {
 
 /// Makes backups for as long as this node leads.
 pub(super) async fn run(leader: Leader) {
+    let mut inventory: attempt::Inventory = attempt::Inventory::default();
     loop {
         let now = clock::now();
         let is_work = |backups: &&Backups| !backups.is_on || backups.is_due(now);
@@ -147,7 +148,7 @@ pub(super) async fn run(leader: Leader) {
             confirmed(&leader).await;
             tokio::select! {
                 () = quorum_lost(&leader) => {}
-                () = Box::pin(back_up(&leader, &backups)) => {}
+                () = Box::pin(back_up(&leader, &backups, &mut inventory)) => {}
                 () = changed => {}
             }
         } else {
