@@ -1,7 +1,10 @@
 //! A real nanobot, from the installation that `scripts/test` makes in `FLEET_RUNTIMES`.
 
+use std::{env, path::Path, process::Command};
+
 use anyhow::Result;
 use cluster_tests::{
+    checkout,
     nanobots::{Nanobots, agent},
     until,
 };
@@ -16,6 +19,9 @@ fn a_turn_survives_its_node_and_a_revoked_token_is_named() -> Result<()> {
     assert_eq!(bots.cluster.ok(&["agent", "send", &name, "Q70 C1"]).trim(), "A70");
     let task = bots.cluster.ok(&["task", "submit", &name, "--wait", "Q71 C1 recall"]);
     assert_eq!(task.trim(), "A71 R71");
+    let submit = ["task", "submit", &name, "--wait", "--attempts", "1", "Q73 say nothing"];
+    let empty = bots.cluster.cli(&submit);
+    assert!(empty.code != 0 && format!("{empty:?}").contains("without a reply"), "{empty:?}");
     let ignored = r#"{"tools": {"deny": ["exec"]}}"#;
     let create = ["agent", "create", "shop/b", "--runtime", "nanobot", "--config", ignored];
     let refused = bots.cluster.cli(&create);
@@ -41,5 +47,15 @@ fn a_turn_survives_its_node_and_a_revoked_token_is_named() -> Result<()> {
     });
     let log = bots.cluster.ok(&["agent", "logs", &name, "--lines", "2000"]);
     assert!(!format!("{status}{log}").contains("1000:polling0"), "{status}{log}");
+    Ok(())
+}
+
+#[test]
+fn an_inbox_of_the_first_format_is_replayed() -> Result<()> {
+    let home = tempfile::tempdir()?;
+    let runtimes = env::var("FLEET_RUNTIMES")?;
+    let mut python = Command::new(Path::new(&runtimes).join("nanobot-0.3.5/bin/python"));
+    python.arg("-IB").arg(checkout("cluster-tests/tests/nanobot_inbox.py"));
+    assert!(python.env("HOME", home.path()).status()?.success());
     Ok(())
 }

@@ -20,6 +20,7 @@ function numbers(entries, role, pattern) {
 
 /** @type {(entries: Entry[]) => string} */
 function reply(entries) {
+  if (numbers(entries, "user", /\bQ(\d+) say nothing/g).length > 0) return "";
   const asked = numbers(entries, "user", /\bQ(\d+) C\d/g);
   const recall = numbers(entries, "user", /\bQ(\d+) C\d+ recall/g).at(-1);
   // A recall answers no earlier message, so that a dropped turn stays unanswered.
