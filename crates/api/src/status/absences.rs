@@ -12,7 +12,7 @@ use std::{
 use fleet_control::{leader::Observed, lease::table::Leases};
 use fleet_core::{Agent, Desired, Lifecycle};
 use fleet_proto::{
-    host::Observation,
+    host::{Observation, Restarted},
     v1::{agent::State, channel_status::State as ChannelState},
 };
 use fleet_runtime::clock;
@@ -59,6 +59,11 @@ pub(super) fn silent_nodes(state: &fleet_core::State, leases: &Leases) -> BTreeS
 
 /// Returns why an agent in this state does not serve; none if it serves.
 fn obstacle(observed: &Observed, agent: &Agent, state: State) -> Option<String> {
+    if matches!(state, State::Starting | State::Provisioning)
+        && let Some(why) = observed.report_on(agent, start_after_exit).flatten()
+    {
+        return Some(why);
+    }
     let is_moving: bool = agent.placement.as_ref().is_some_and(|placement| placement.evicting);
     let what: &str = match state {
         State::Ready => return observed.report_on(agent, unconnected_channel).flatten(),
@@ -73,6 +78,15 @@ fn obstacle(observed: &Observed, agent: &Agent, state: State) -> Option<String> 
     };
     let detail: String = observed.report_on(agent, |it| it.message.clone()).unwrap_or_default();
     Some(if detail.is_empty() { what.into() } else { format!("{what} ({detail})") })
+}
+
+/// Describes a start that directly follows an exit, so that a crash loop does not look like one
+/// slow start.
+fn start_after_exit(report: &Observation) -> Option<String> {
+    let exit: &Restarted = report.restarted.as_ref().filter(|exit| !exit.is_for_repair)?;
+    let ended: u32 = report.starts.saturating_sub(u32::from(report.state() == State::Starting));
+    (exit.start == ended)
+        .then(|| format!("run {ended} has ended ({}), and it starts again", exit.why))
 }
 
 fn unconnected_channel(report: &Observation) -> Option<String> {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use fleet_proto::{
-    host::Observation,
+    host::{Observation, Restarted},
     v1::{
         self, ChannelStatus, ClusterStatus, Fleet, GrantRole, ModelRoute, NotifierTarget, Role,
         agent::State, channel_status, cluster_service_client::ClusterServiceClient, model_route,
@@ -159,6 +159,56 @@ fn every_long_absence_is_named_within_a_minute() {
         );
         pass(15).await;
         assert_eq!(status(bed).await.problems, []);
+    });
+}
+
+#[test]
+fn a_crash_loop_is_no_slow_start() {
+    fn after_exit(report: &mut Observation, state: State, starts: u32) {
+        report.set_state(state);
+        report.starts = starts;
+        report.restarted = Some(Restarted { start: 4, why: "code 1".into(), ..Default::default() });
+    }
+    run(async |bed| {
+        bed.create_fleet("f").await;
+        create(bed, "f/crashed", |it| after_exit(it, State::Starting, 5)).await;
+        create(bed, "f/queued", |it| after_exit(it, State::Provisioning, 4)).await;
+        create(bed, "f/restarted", |it| after_exit(it, State::Starting, 6)).await;
+        pass(55).await;
+        let problems = status(bed).await.problems;
+        let again = "run 4 has ended (code 1), and it starts again";
+        for (index, why) in [again, again, "it is still starting"].into_iter().enumerate() {
+            assert!(problems[index].message.contains(why), "{problems:?}");
+        }
+    });
+}
+
+#[test]
+fn a_notifier_follows_one_migration_of_a_telegram_group() {
+    run(async |bed| {
+        let server = Server::start(|request| {
+            let body: Value = serde_json::from_str(request.body()).unwrap();
+            let next = match body["chat_id"].as_str().unwrap() {
+                "-1001234567890" => return Response::new(String::new()),
+                "-1" => -1_001_234_567_890_i64,
+                _ => -2,
+            };
+            let body = serde_json::json!({"ok": false, "parameters": {"migrate_to_chat_id": next}});
+            Response::builder().status(400).body(body.to_string()).unwrap()
+        })
+        .await;
+        for (chat, arrives, requests) in [("-1", true, 2), ("-2", false, 4)] {
+            let target = Some(NotifierTarget {
+                kind: Kind::Telegram.into(),
+                url: format!("http://{}/", server.address),
+                chat: chat.into(),
+                ..Default::default()
+            });
+            let notifier_id = format!("n{chat}");
+            let request = v1::CreateNotifierRequest { notifier_id, target, ..Default::default() };
+            let made = NotifierServiceClient::new(bed.admin()).create_notifier(request).await;
+            assert_eq!((made.is_ok(), server.requests().len()), (arrives, requests), "{made:?}");
+        }
     });
 }
 
