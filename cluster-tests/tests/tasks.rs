@@ -190,6 +190,10 @@ fn texts_stay_sealed_on_disks_and_in_logs() {
             || (1..=2).any(|host| path.starts_with(cluster.folder(host, "fleets")))
     };
     assert!(found.iter().all(|path| may_have(path)), "{found:?}");
+    // A purge by a later release finds the fleet's output through this link.
+    let id = secret.rsplit('/').next().unwrap();
+    let link = |host| cluster.folder(host, "data").join(format!("task-logs/{id}.f")).read_link();
+    assert_eq!(link(1).or_else(|_| link(2)).unwrap(), Path::new(id));
     let told = [cluster.log(1), cluster.log(2), cluster.ok(&["events"]), cluster.ok(&["audit"])];
     assert!(!told.concat().contains(marker));
 }

@@ -12,7 +12,10 @@ use fleet_client::{
 use fleet_host::task_files::TaskFiles;
 use fleet_proto::{
     error::reason,
-    host::{RunAttemptRequest, run_attempt_response::End},
+    host::{
+        FillFolderRequest, RunAttemptRequest, run_attempt_response::End,
+        task_file_service_server::TaskFileService,
+    },
     v1::{
         GrantRole, Role, SubmitTaskRequest, UploadTaskFilesRequest,
         task::{Reason, State},
@@ -246,5 +249,34 @@ fn an_upload_and_a_download_outlast_their_leader() {
         // hosts renew their leases only with the first voter.
         let second = submit(&client, request).await;
         assert!(second.starts_with("fleets/f/tasks/"), "{second}");
+    });
+}
+
+#[test]
+fn the_marks_of_a_folder_keep_their_path_and_format() {
+    run(async |bed| {
+        let home = bed.node(1).home("f/a");
+        fs::create_dir_all(&home).unwrap();
+        let homes = home.ancestors().nth(2).unwrap();
+        // Each call stands for a new daemon, which knows only the disk.
+        let was_filled = async |path: &str, is_last: bool| {
+            let request = tonic::Request::new(FillFolderRequest {
+                agent: "f/a".into(),
+                task: 26,
+                revision: 17,
+                path: path.into(),
+                is_last,
+                ..Default::default()
+            });
+            let files = TaskFiles::open(homes, homes);
+            files.fill_folder(request).await.unwrap().into_inner().was_filled
+        };
+        let mark = || fs::read_to_string(homes.join("task-folders/f/a")).unwrap();
+        assert!(!was_filled("first", false).await);
+        assert_eq!(mark(), "000000000000001a-17");
+        assert!(!was_filled("second", true).await);
+        assert_eq!(mark(), "000000000000001a-17 filled");
+        assert!(was_filled("third", true).await);
+        assert!(home.join(".tasks/000000000000001a/first").exists());
     });
 }
