@@ -7,8 +7,8 @@
 //!
 //! A file imports only from files that stand before it in this list:
 //!
-//! 1. `error`, `thread`, `acknowledged`, `high_water`, `changes`, `snapshot_file` need no other
-//!    file.
+//! 1. `error`, `thread`, `acknowledged`, `silences`, `high_water`, `changes`, `snapshot_file` need
+//!    no other file.
 //! 2. `type_config` names the types that openraft works with, and `codec` converts them to
 //!    messages.
 //! 3. `tail`, `store`, `integrity` and `log_store` keep votes and log entries in RocksDB.
@@ -49,6 +49,7 @@ mod removal;
 mod saved;
 mod service;
 mod shared;
+mod silences;
 mod snapshot;
 mod snapshot_file;
 mod state_machine;

@@ -28,6 +28,7 @@ use tonic::{Request, Status, transport::Channel};
 use crate::{
     acknowledged::Acknowledged,
     codec::{get_log_id, get_vote, put_entry, put_log_id, put_meta, put_vote},
+    silences::Silences,
     snapshot_file::SnapshotFile,
     type_config::{Address, Snapshot, TypeConfig, Vote},
 };
@@ -52,6 +53,7 @@ pub(crate) struct Network {
     pub(crate) find: Find,
     pub(crate) acknowledged: Arc<Acknowledged>,
     pub(crate) answered: Arc<Acknowledged>,
+    pub(crate) silences: Arc<Silences>,
     /// The runtime that sends snapshots. On the thread of consensus, encrypting a snapshot would
     /// delay heartbeats and votes.
     pub(crate) aside: Handle,
@@ -68,6 +70,7 @@ pub(crate) struct Peer {
     find: Find,
     acknowledged: Arc<Acknowledged>,
     answered: Arc<Acknowledged>,
+    silences: Arc<Silences>,
     aside: Handle,
     removed: watch::Sender<bool>,
     client: Result<RaftServiceClient<Channel>, Status>,
@@ -83,7 +86,19 @@ impl RaftNetworkFactory<TypeConfig> for Network {
         let (dial, aside) = (self.dial.clone(), self.aside.clone());
         let (acknowledged, removed) = (self.acknowledged.clone(), self.removed.clone());
         let answered = self.answered.clone();
-        Peer { target, address, dial, own, find, acknowledged, answered, aside, removed, client }
+        Peer {
+            target,
+            address,
+            dial,
+            own,
+            find,
+            acknowledged,
+            answered,
+            silences: self.silences.clone(),
+            aside,
+            removed,
+            client,
+        }
     }
 }
 
@@ -145,6 +160,11 @@ impl Peer {
             // A voter of release 0.2.0 names only the first time.
             let answered = Duration::from_millis(answer.answered_ms_ago).max(ago);
             self.answered.voted(rpc.vote.leader_id.term, answered);
+            self.silences.voted(
+                rpc.vote.leader_id.term,
+                Duration::from_millis(answer.silence_ms),
+                Duration::from_millis(answer.silence_ended_ms_ago),
+            );
         }
         Ok(VoteResponse::new(vote, last, answer.granted))
     }
@@ -367,7 +387,9 @@ mod tests {
         let (own, find): (String, Find) = (String::new(), Arc::new(|_| None));
         let removed = watch::Sender::new(false);
         let answered = acknowledged.clone();
-        let mut network = Network { dial, own, find, acknowledged, answered, aside, removed };
+        let silences = Arc::new(Silences::new(Duration::MAX, Duration::ZERO));
+        let mut network =
+            Network { dial, own, find, acknowledged, answered, silences, aside, removed };
         let mut peer = network.new_client(2, &Address::default()).await;
         let vote = Vote { leader_id: LeaderId { term: 1, node_id: 1 }, committed: true };
         let request =

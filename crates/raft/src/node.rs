@@ -8,6 +8,7 @@ use std::{
     fmt::Display,
     fs::{self, File},
     io,
+    ops::Range,
     sync::Arc,
     time::Duration,
 };
@@ -39,6 +40,7 @@ use crate::{
     purge, removal,
     service::Service,
     shared::Inner,
+    silences::Silences,
     snapshot,
     state_machine::StateMachine,
     store::Store,
@@ -103,6 +105,8 @@ impl Node {
         let (applied, index) = (machine.shared(), machine.index());
         let acknowledged = Arc::new(Acknowledged::new());
         let answered = Arc::new(Acknowledged::after(options.downtime));
+        let lease: Duration = Duration::from_millis(options.timing.holder_ms());
+        let silences: Arc<Silences> = Arc::new(Silences::new(lease, options.downtime));
         let (dial, aside) = (options.dial, Handle::current());
         let dial_first = dial.clone();
         let directory = Arc::new(Directory::new(applied.clone()));
@@ -116,6 +120,7 @@ impl Node {
             find,
             acknowledged: acknowledged.clone(),
             answered: answered.clone(),
+            silences: silences.clone(),
             aside,
             removed: removed.clone(),
         };
@@ -135,6 +140,7 @@ impl Node {
                 snapshots,
                 acknowledged,
                 answered,
+                silences,
                 longest_gap: std::sync::Mutex::default(),
                 directory,
                 applied,
@@ -266,6 +272,15 @@ impl Node {
         let gap: Duration = self.inner.answered.last_quorum(current).elapsed();
         *longest = (current, gap).max(*longest);
         self.inner.answered.answering(term);
+        self.inner.silences.hear();
+    }
+
+    /// Returns the latest long time in which none of the voters that elected this node in `term`
+    /// heard a leader. The range is empty if they share no such time.
+    ///
+    /// The result relies on calendar clocks, so no fence may depend on the result.
+    pub fn shared_silence(&self, term: u64) -> Range<Instant> {
+        self.inner.silences.shared(term)
     }
 
     /// Returns the longest time without a quorum that this node has ended as the leader of `term`
@@ -312,6 +327,14 @@ impl Node {
     /// Returns a receiver that holds the index of the last applied entry.
     pub fn applied_index(&self) -> watch::Receiver<u64> {
         self.inner.index.clone()
+    }
+
+    /// Returns the number of entries that this node's log holds.
+    pub fn log_length(&self) -> u64 {
+        let metrics = self.inner.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        let first: u64 = metrics.purged.map_or(0, |id| id.index() + 1);
+        metrics.last_log_index.map_or(0, |last| (last + 1).saturating_sub(first))
     }
 
     /// Returns a receiver for the keys of all records that change from now on.

@@ -103,6 +103,7 @@ impl RaftService for Service {
                 service.check(caller, target, &rpc.vote)?;
                 service.inner.acknowledged.answering(rpc.vote.leader_id.term);
                 service.inner.answered.answering(rpc.vote.leader_id.term);
+                service.inner.silences.hear();
                 Ok(rpc)
             });
             futures::future::ready(match checked {
@@ -136,7 +137,10 @@ impl RaftService for Service {
         // Read this time after voting, because this node answers no older leader from then on.
         let ago = self.inner.acknowledged.before(vote.leader_id.term).elapsed();
         let answered = self.inner.answered.before(vote.leader_id.term).elapsed();
+        let std::ops::Range { start, end } = self.inner.silences.latest();
         Ok(Response::new(wire::RequestVoteResponse {
+            silence_ms: u64::try_from((end - start).as_millis()).unwrap_or(0),
+            silence_ended_ms_ago: u64::try_from(end.elapsed().as_millis()).unwrap_or(0),
             vote: Some(put_vote(&answer.vote)),
             granted: answer.vote_granted,
             last_log_id: answer.last_log_id.as_ref().map(put_log_id),
@@ -159,6 +163,7 @@ impl RaftService for Service {
         self.check(caller, header.target, &vote)?;
         self.inner.acknowledged.answering(vote.leader_id.term);
         self.inner.answered.answering(vote.leader_id.term);
+        self.inner.silences.hear();
         let meta = get_meta(header.meta).map_err(invalid)?;
         let failed =
             |e: std::io::Error| Status::unavailable(format!("cannot store the snapshot: {e}"));

@@ -8,7 +8,7 @@ use tokio::sync::{broadcast, watch};
 
 use crate::{
     acknowledged::Acknowledged, applied::SharedState, changes::Changes, directory::Directory,
-    state_machine::StateMachine, thread::Thread, type_config::TypeConfig,
+    silences::Silences, state_machine::StateMachine, thread::Thread, type_config::TypeConfig,
 };
 
 /// The shared parts. They live as long as any handle or service of the node.
@@ -24,6 +24,7 @@ pub(crate) struct Inner {
     /// The latest term in which this node led, and the longest time without a quorum that ended
     /// in that term.
     pub(crate) longest_gap: std::sync::Mutex<(u64, Duration)>,
+    pub(crate) silences: Arc<Silences>,
     pub(crate) directory: Arc<Directory>,
     pub(crate) applied: Arc<SharedState>,
     /// Index of the last applied entry.

@@ -1,28 +1,56 @@
 //! Records each time without a majority that has outlasted a lease.
 //!
 //! The leader measures the time between two confirmations by a quorum. Its voters tell a new leader
-//! when they last heard the previous leader, so a voter that was only cut off adds no outage.
+//! when they last heard the previous leader, so a voter that was only cut off adds no outage. They
+//! also tell of their latest silence, which a short-lived leader may have left unrecorded.
 
-use std::time::Duration;
+use std::{ops::Range, time::Duration};
 
 use fleet_core::{Operation, commands::RecordOutage};
 use fleet_runtime::clock;
-use tokio::time::sleep;
+use fleet_types::Timestamp;
+use tokio::time::{Instant, sleep};
 
 use super::{Leader, RETRY};
 
 /// Pause between two checks. The record must precede the first fence, which moves agents away.
 const POLL: Duration = Duration::from_millis(250);
+/// Age from which on an outage stays unrecorded, because its event would mislead.
+const INHERITED_MAX: Duration = Duration::from_secs(60);
+
+fn milliseconds(time: Duration) -> u64 {
+    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
+}
+
+/// Returns the record of a gap that has ended `ago`; none if the leases have outlasted the gap.
+fn outage(leader: &Leader, gap: Duration, ago: Duration) -> Option<RecordOutage> {
+    let length_ms: u64 = milliseconds(gap);
+    (length_ms >= leader.timing.holder_ms()).then(|| RecordOutage {
+        ended: Timestamp(clock::now().0.saturating_sub(milliseconds(ago))),
+        length_ms,
+        lease_ms: leader.timing.lease_ms,
+    })
+}
+
+/// Returns the outage that an earlier leader has ended, but has not recorded.
+fn inherited(leader: &Leader, term: u64) -> Option<RecordOutage> {
+    let silence: Range<Instant> = leader.raft.shared_silence(term);
+    let ago: Duration = Some(silence.end.elapsed()).filter(|ago| *ago < INHERITED_MAX)?;
+    let found: RecordOutage =
+        outage(leader, silence.end.saturating_duration_since(silence.start), ago)?;
+    // The middle tells this outage's event from earlier events, even if the clocks differ a little.
+    let middle: Timestamp = Timestamp(found.ended.0.saturating_sub(found.length_ms / 2));
+    leader.raft.read(|state| state.outages_since(middle).next().is_none()).then_some(found)
+}
 
 pub(super) async fn run(leader: Leader, term: u64) {
+    let measure = || outage(&leader, leader.raft.take_longest_gap(term), Duration::ZERO);
+    let mut due: Option<RecordOutage> = measure().or_else(|| inherited(&leader, term));
     loop {
-        let gap: Duration = leader.raft.take_longest_gap(term);
-        let length_ms: u64 = u64::try_from(gap.as_millis()).unwrap_or(u64::MAX);
-        if length_ms >= leader.timing.holder_ms() {
+        if let Some(outage) = due {
+            let length_ms: u64 = outage.length_ms;
             tracing::warn!(length_ms, "the cluster had no majority for longer than a lease");
-            let lease_ms: u64 = leader.timing.lease_ms;
-            let record: Operation =
-                Operation::RecordOutage(RecordOutage { ended: clock::now(), length_ms, lease_ms });
+            let record: Operation = Operation::RecordOutage(outage);
             while leader.proposer.allows(&record)
                 && leader.proposer.submit(record.clone()).await.is_err()
             {
@@ -30,5 +58,6 @@ pub(super) async fn run(leader: Leader, term: u64) {
             }
         }
         sleep(POLL).await;
+        due = measure();
     }
 }
