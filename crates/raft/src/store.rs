@@ -80,7 +80,11 @@ impl Store {
         // Write data out little by little. Otherwise syncing a whole file delays the sync of the
         // next entry.
         options.set_bytes_per_sync(512 << 10);
+        // RocksDB appends statistics to its text log every 10 minutes. By default only a restart
+        // begins a new text log, and the list of changes to the tables grows to 1 GiB.
+        options.set_max_log_file_size(1 << 20);
         options.set_keep_log_file_num(5);
+        options.set_max_manifest_file_size(16 << 20);
         options.set_max_background_jobs(2);
         // The unsorted memtable of `state` supports only one writer at a time.
         options.set_allow_concurrent_memtable_write(false);

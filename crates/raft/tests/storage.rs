@@ -400,3 +400,45 @@ async fn continuous_reads_do_not_block_apply() {
     node.shutdown().await;
     assert!(before_the_last < READS, "twenty entries waited for {before_the_last} reads");
 }
+
+/// `scripts/lib/machine.sh` of any release reads this file.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_rise_of_the_rules_has_a_fixed_path_and_format() {
+    let dir = TempDir::new().unwrap();
+    let node = first(dir.path()).await;
+    for (rules, expected) in
+        [(8, None), (9, Some("9 4\n")), (9, Some("9 4\n")), (10, Some("10 6\n"))]
+    {
+        let report = fleet_core::NodeReport {
+            port_range: fleet_types::PortRange::new(10_240, 32_767).unwrap(),
+            runtimes: [].into(),
+            older_versions: [].into(),
+            capacity: fleet_types::Resources::default(),
+            disk_bytes: 0,
+            swap_bytes: 0,
+            labels: Labels::default(),
+            version: "0.4.0".into(),
+            rules,
+            boot: String::new(),
+            degraded: Vec::new(),
+            unfit: Vec::new(),
+        };
+        let register =
+            fleet_core::RegisterNode { node: NodeId(1), storage: "s1".into(), held: None, report };
+        propose(&node, Operation::RegisterNode(register)).await;
+        assert_eq!(fs::read_to_string(dir.path().join("rules-raised")).ok().as_deref(), expected);
+    }
+    node.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_text_log_and_the_manifest_of_the_database_have_limits() {
+    let dir = TempDir::new().unwrap();
+    open(1, dir.path()).await.unwrap().shutdown().await;
+    let log = fs::read_to_string(dir.path().join("db/LOG")).unwrap();
+    for limit in
+        ["max_log_file_size: 1048576", "keep_log_file_num: 5", "max_manifest_file_size: 16777216"]
+    {
+        assert!(log.contains(limit), "{limit}");
+    }
+}
