@@ -276,6 +276,7 @@ fn a_purge_reaches_a_node_that_returns_later_and_spares_the_next_agent() {
     assert_eq!(hosts_with(&cluster, "customer-two").len(), 2);
     cluster.ok(&["agent", "delete", "f/a", "--purge"]);
     assert_eq!(hosts_with(&cluster, "customer-two"), [0; 0]);
+    assert!((1..=3).all(|it| !cluster.folder(it, "data").join("starts/f/a").exists()));
     assert_purge_of_fleet(&mut cluster);
 }
 
@@ -310,6 +311,7 @@ fn assert_purge_of_fleet(cluster: &mut Cluster) {
     assert_eq!(hosts_with(cluster, "customer-three"), [0; 0]);
     assert!(!has_output(cluster, "customer-three") && !has_logs(cluster));
     assert!(has_output(cluster, "neighbour"));
+    assert!((1..=3).all(|it| !cluster.folder(it, "fleets").join("f").exists()));
 }
 
 /// Returns the earlier states of `f/a` on a host.

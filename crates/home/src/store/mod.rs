@@ -29,7 +29,7 @@ use std::{
 };
 
 use fleet_proto::host::Point;
-use fleet_types::{AgentId, ClusterId, ExactVersion};
+use fleet_types::{AgentId, ClusterId, ExactVersion, FleetName};
 
 use self::labels::HomeFile;
 pub(crate) use self::{growth::Growth, install::Basis, work::Work};
@@ -80,6 +80,20 @@ impl Homes {
             store,
             cluster: self.cluster,
             purpose: Purpose::Cluster,
+        }
+    }
+
+    /// Returns whether [`Homes::all`] would list an agent.
+    pub fn contains(&self, id: &AgentId) -> bool {
+        let files: HomeStore = self.of(id);
+        files.home.exists() || files.store.exists()
+    }
+
+    /// Removes the empty directories of a fleet. No agent of the fleet may start meanwhile.
+    pub fn remove_empty(&self, fleet: &FleetName) {
+        for root in [self.root.clone(), self.root.join(STORE)] {
+            // A directory that is not empty stays.
+            let _ = fs::remove_dir(root.join(fleet.as_str()));
         }
     }
 

@@ -25,7 +25,7 @@ type Begun = BTreeMap<(FleetName, u32), bool>;
 
 /// The purges of fleets on this node.
 pub(super) struct FleetPurges {
-    data_dir: PathBuf,
+    pub(super) data_dir: PathBuf,
     begun: Mutex<Begun>,
 }
 
@@ -48,6 +48,8 @@ impl NodeHomes {
                 self.erase(agent, below_uid).map_err(io::Error::other)?;
             }
         }
+        self.store.remove_empty(fleet);
+        mirrors().remove_empty(fleet);
         let data_dir: &Path = &self.fleet_purges.data_dir;
         for directory in BY_FLEET {
             match fs::remove_dir_all(data_dir.join(directory).join(fleet.as_str())) {

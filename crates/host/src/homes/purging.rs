@@ -2,6 +2,7 @@
 
 use std::{
     collections::BTreeMap,
+    fs, io,
     sync::{Arc, Mutex},
 };
 
@@ -9,7 +10,7 @@ use fleet_home::StoreError;
 use fleet_proto::{convert::host::parse_agent, host::Purge};
 use fleet_types::AgentId;
 
-use crate::homes::table::NodeHomes;
+use crate::{homes::table::NodeHomes, node::task_files::MARKS};
 
 /// Purges that have begun, each with its uid limit. The value says whether the purge has ended.
 #[derive(Default)]
@@ -20,7 +21,25 @@ impl NodeHomes {
     pub(super) fn erase(&self, agent: &AgentId, below_uid: u32) -> Result<(), StoreError> {
         let erased = self.of(agent).erase(below_uid);
         self.reread(agent);
-        erased.and_then(|()| self.backup_files.erase(agent, below_uid))
+        erased?;
+        // The notes hold no data of the agent, so a failure need not hold up the purge.
+        if let Err(error) = self.erase_notes(agent, below_uid) {
+            tracing::warn!(%agent, %error, "the notes on a purged agent are not deleted");
+        }
+        self.backup_files.erase(agent, below_uid)
+    }
+
+    /// Removes the notes on an erased HOME from the data directory. This blocks.
+    fn erase_notes(&self, agent: &AgentId, below_uid: u32) -> io::Result<()> {
+        self.starts.erase(agent, below_uid)?;
+        if self.of(agent).home().exists() {
+            // The mark may belong to the next agent of the name.
+            return Ok(());
+        }
+        match fs::remove_file(self.fleet_purges.data_dir.join(MARKS).join(agent.to_string())) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            removed => removed,
+        }
     }
 
     /// Begins the purges that are new, and returns those that have ended. `may_run` says whether a

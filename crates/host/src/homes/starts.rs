@@ -8,7 +8,7 @@ use std::{
     fs,
     io::{self, Write},
     path::PathBuf,
-    sync::Mutex,
+    sync::{Mutex, RwLock},
     time::{Duration, SystemTime},
 };
 
@@ -19,6 +19,8 @@ use fleet_types::AgentId;
 /// The latest start of each agent on this node.
 pub(crate) struct Starts {
     directory: PathBuf,
+    /// Keeps a purge from removing the note that the next agent of a name writes meanwhile.
+    erasing: RwLock<()>,
     /// Agents that cannot start, each with the time at which a daemon last renewed its lease.
     missing: Mutex<BTreeMap<AgentId, (HomeLabel, SystemTime)>>,
 }
@@ -26,7 +28,7 @@ pub(crate) struct Starts {
 impl Starts {
     /// Opens the notes in `directory`.
     pub(super) fn new(directory: PathBuf) -> Self {
-        Self { directory, missing: Mutex::default() }
+        Self { directory, erasing: RwLock::default(), missing: Mutex::default() }
     }
 
     fn path(&self, agent: &AgentId) -> PathBuf {
@@ -47,10 +49,20 @@ impl Starts {
         if self.last(agent) == Some(label) {
             return Ok(());
         }
+        let _shared = self.erasing.read().expect("no holder panics");
         fs::create_dir_all(self.directory.join(agent.fleet.as_str()))?;
         let mut note = fs::File::create(self.path(agent))?;
         note.write_all(&serde_json::to_vec(&label)?)?;
         note.sync_all()
+    }
+
+    /// Removes the note of a purged agent, whose uid is below `below_uid`. This blocks.
+    pub(super) fn erase(&self, agent: &AgentId, below_uid: u32) -> io::Result<()> {
+        let _alone = self.erasing.write().expect("no holder panics");
+        match self.last(agent) {
+            Some(label) if label.uid < below_uid => fs::remove_file(self.path(agent)),
+            _ => Ok(()),
+        }
     }
 
     /// Notes that the HOME with this label is missing. Keeps an earlier `idle_since`.

@@ -189,6 +189,10 @@ impl NodeHomes {
         self.histories.reread(agent, &store);
         // Take the lock first. Otherwise a slow thread could replace newer labels by older ones.
         let mut known = self.known.lock().expect("no holder panics");
+        if !self.store.contains(agent) {
+            known.remove(agent);
+            return;
+        }
         let copy = store.copy_label();
         let copy = copy.map(|label| Copied { label, synced: instant(label.synced) });
         known.insert(
