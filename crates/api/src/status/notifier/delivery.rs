@@ -23,6 +23,7 @@ use hyper_util::rt::TokioIo;
 use prometheus::{IntCounterVec, Opts};
 use serde_json::Value;
 use sha2::Sha256;
+use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::message::Message;
@@ -50,10 +51,12 @@ pub(super) struct Latest {
     pub(super) failure: String,
 }
 
+/// Results by the name and the salt of the notifier. A later notifier of a name has another salt.
+type Results = BTreeMap<(NotifierName, Vec<u8>), Latest>;
+
 /// The results of the latest notifications.
 pub struct Deliveries {
-    /// The results by the salt of the notifier, which a later notifier of the same name lacks.
-    latest: Mutex<BTreeMap<Vec<u8>, Latest>>,
+    latest: Mutex<Results>,
     /// The numbers of attempts, by notifier and result.
     pub(crate) attempts: IntCounterVec,
 }
@@ -101,11 +104,15 @@ fn advice(kind: Kind, status: StatusCode) -> &'static str {
     }
 }
 
-/// Makes one request. Returns the refusal if the target answers with one.
+/// Sends a message. Returns the refusal if the target answers with one.
+///
+/// If `may_follow` is set, a second request goes to the new id of a Telegram group that has become
+/// a supergroup. Telegram names that id in every refusal, so the notifier can keep the old id.
 async fn exchange(
     target: &NotifierTarget,
     uri: &Uri,
     message: &Message,
+    may_follow: bool,
 ) -> Result<Option<Failure>, Error> {
     let stream = TokioIo::new(outbound::connect(uri).await?);
     let (mut sender, connection) = http1::handshake(stream).await?;
@@ -117,6 +124,11 @@ async fn exchange(
     }
     let text = Limited::new(body, REFUSAL_BYTES_MAX).collect().await.unwrap_or_default();
     let json: Value = serde_json::from_slice(&text.to_bytes()).unwrap_or_default();
+    if may_follow && let Some(chat) = json["parameters"]["migrate_to_chat_id"].as_i64() {
+        let mut moved: NotifierTarget = target.clone();
+        moved.chat = chat.to_string();
+        return Box::pin(exchange(&moved, uri, message, false)).await;
+    }
     let in_header =
         head.headers.get(header::RETRY_AFTER).and_then(|it| it.to_str().ok()?.parse().ok());
     let in_body = || json["parameters"]["retry_after"].as_f64().or(json["retry_after"].as_f64());
@@ -127,7 +139,8 @@ async fn exchange(
 
 async fn deliver(target: &NotifierTarget, message: &Message) -> Result<(), Failure> {
     let uri: Uri = target.url.parse().unwrap_or_default();
-    let (why, pause) = match tokio::time::timeout(PATIENCE, exchange(target, &uri, message)).await {
+    let may_follow: bool = target.kind() == Kind::Telegram;
+    let (why, pause) = match timeout(PATIENCE, exchange(target, &uri, message, may_follow)).await {
         Ok(Ok(None)) => return Ok(()),
         Ok(Ok(Some(Failure { why, pause }))) => (why, pause),
         Ok(Err(error)) => (format!("cannot be reached: {error}"), None),
@@ -137,7 +150,7 @@ async fn deliver(target: &NotifierTarget, message: &Message) -> Result<(), Failu
 }
 
 impl Deliveries {
-    fn all(&self) -> MutexGuard<'_, BTreeMap<Vec<u8>, Latest>> {
+    fn all(&self) -> MutexGuard<'_, Results> {
         self.latest.lock().expect("no holder panics")
     }
 
@@ -155,7 +168,7 @@ impl Deliveries {
         let outcome = if result.is_ok() { "sent" } else { "failed" };
         self.attempts.with_label_values(&[notifier.name.as_str(), outcome]).inc();
         let mut all = self.all();
-        let latest = all.entry(notifier.salt.clone()).or_default();
+        let latest = all.entry((notifier.name.clone(), notifier.salt.clone())).or_default();
         match &result {
             Ok(()) => *latest = Latest { success: Some(clock::now()), failure: String::new() },
             Err(failure) => latest.failure.clone_from(&failure.why),
@@ -163,8 +176,9 @@ impl Deliveries {
         result
     }
 
-    /// Removes the metrics of a notifier that does not exist.
+    /// Removes the results and the metrics of a notifier that does not exist.
     pub(super) fn forget(&self, name: &NotifierName) {
+        self.all().retain(|(known, _), _| known != name);
         for outcome in ["sent", "failed"] {
             // The notifier may have had no attempt with this result.
             let _ = self.attempts.remove_label_values(&[name.as_str(), outcome]);
@@ -172,7 +186,7 @@ impl Deliveries {
     }
 
     pub(super) fn latest(&self, notifier: &Notifier) -> Latest {
-        self.all().get(&notifier.salt).cloned().unwrap_or_default()
+        self.all().get(&(notifier.name.clone(), notifier.salt.clone())).cloned().unwrap_or_default()
     }
 
     /// Returns the notifiers whose latest attempt has failed, with the reasons.

@@ -93,7 +93,7 @@ pub(in crate::leader) async fn run(leader: Leader) {
         pulse.wait(join_all(fired)).await;
         let has_swept: bool = needs_sweep
             && pulse.wait(leader.proposer.submit(Operation::SweepTasks(SweepTasks))).await.is_ok();
-        leader.observed.turns.forget_old_wishes();
+        leader.raft.read(|state| leader.observed.turns.forget_old(state));
         tokio::time::sleep(if has_swept { SWEEP_PAUSE } else { POLL }).await;
     }
 }

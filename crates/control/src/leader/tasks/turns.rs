@@ -206,7 +206,9 @@ impl Turns {
         self.inner().busy.remove(agent);
     }
 
-    pub(super) fn forget_old_wishes(&self) {
+    /// Forgets the wishes that nobody repeats, and the hurried changes of deleted fleets.
+    pub(super) fn forget_old(&self, state: &State) {
+        self.inner().hurried_changes.retain(|fleet, _| state.fleets().contains_key(fleet));
         self.inner().wishes.retain(|_, wish| wish.last.elapsed() < REMEMBERED);
     }
 }
