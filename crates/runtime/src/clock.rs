@@ -10,21 +10,21 @@ use std::sync::OnceLock;
 use fleet_types::Timestamp;
 use nix::time::{ClockId, clock_gettime};
 
-/// The clock of a test program that replaces all others. It stays empty in the product's programs.
-static REPLACEMENT: OnceLock<fn() -> u64> = OnceLock::new();
+/// The clocks of a test program. The cell stays empty in the product's programs.
+static REPLACEMENT: OnceLock<fn(ClockId) -> u64> = OnceLock::new();
 
-/// Lets all clocks of this process return `now_ms()`, for good. Only the first call counts.
+/// Lets each clock of this process return `now_ms(clock)`, for good. Only the first call counts.
 ///
 /// Clippy forbids this call outside the testbed, because leases are safe only on the kernel's
 /// clocks. No feature of cargo could draw that line, because one build unifies the features of all
 /// programs.
-pub fn replace_for_tests(now_ms: fn() -> u64) {
+pub fn replace_for_tests(now_ms: fn(ClockId) -> u64) {
     REPLACEMENT.get_or_init(|| now_ms);
 }
 
 fn milliseconds(clock: ClockId) -> u64 {
     if let Some(now_ms) = REPLACEMENT.get() {
-        return now_ms();
+        return now_ms(clock);
     }
     let now = clock_gettime(clock).expect("Linux has this clock");
     let seconds = u64::try_from(now.tv_sec()).unwrap_or(0);

@@ -29,4 +29,4 @@ pub use calls::{agent_name, agent_request, task_request};
 pub use cluster::{Testbed, run, run_with};
 pub use node::Node;
 pub use script::{Message, Outcome};
-pub use time::{jump, within};
+pub use time::{jump, skip_calendar, within};

@@ -37,6 +37,8 @@ pub struct Node {
     pub(crate) ports: Ports,
     /// The node's certificate and key.
     pub identity: Identity,
+    /// The node's data directory.
+    pub data: DataDir,
     host: ScriptedHost,
 }
 
@@ -82,7 +84,16 @@ impl Node {
         let daemon: Embedded =
             Box::pin(Embedded::start(config, host.services())).await.expect("a daemon");
         tokio::spawn(host.clone().hold_lease(identity.clone()));
-        Self { id: host.me.node, public, public_certificate, daemon, ports, identity, host }
+        Self {
+            id: host.me.node,
+            public,
+            public_certificate,
+            daemon,
+            ports,
+            identity,
+            data: data.clone(),
+            host,
+        }
     }
 
     /// Returns the node's name in the API.
@@ -128,6 +139,11 @@ impl Node {
     /// Returns the state and the keys of a voter.
     pub fn key_replacement(&self) -> Replacement<'_> {
         self.daemon.key_replacement().expect("a voter")
+    }
+
+    /// Does [`Embedded::tend_certificate`], which a real daemon repeats every 10 minutes.
+    pub async fn tend_certificate(&self, in_use: &Identity) -> bool {
+        self.daemon.tend_certificate(in_use).await
     }
 
     /// Stops the host, the listeners and Raft for the rest of the test.

@@ -206,7 +206,7 @@ impl Observed {
     }
 
     /// Forgets an agent if its last observation says that it is gone. Returns whether it did.
-    pub(crate) fn forget_gone(&self, id: &AgentId) -> bool {
+    pub fn forget_gone(&self, id: &AgentId) -> bool {
         let mut all = self.all.lock().expect("no holder panics");
         let gone = all.get(id).is_some_and(|observation| observation.gone);
         if gone {

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use anyhow::Result;
+use fleet_client::Identity;
 use fleet_control::{
     data_dir::{DataDir, NodeFile},
     leader::keys::Replacement,
@@ -15,8 +16,10 @@ use fleet_definition::Runtimes;
 use fleet_ingress::{http_api::HttpApi, models};
 use fleet_raft::Threads;
 use fleet_runtime::{Config, watchdog::Watchdog};
+use tokio::sync::watch;
 
 use super::{Daemon, assemble, host_services::HostServices, voter::VoterServices};
+use crate::membership::certificate::Renewer;
 
 /// A running daemon without guards and without an agent host of its own.
 pub struct Embedded {
@@ -57,6 +60,20 @@ impl Embedded {
     pub fn key_replacement(&self) -> Option<Replacement<'_>> {
         let VoterServices { raft, proposer, api } = self.voter.as_ref()?;
         Some(Replacement { raft, proposer, identity: &api.identity, keyring: &api.secrets.sealing })
+    }
+
+    /// Renews the stored certificate if it is due, as a daemon with the identity `in_use` would.
+    /// Returns whether that daemon would have started again by now.
+    pub async fn tend_certificate(&self, in_use: &Identity) -> bool {
+        let Daemon { data, me, config, .. } = &self.daemon;
+        let renewer: Renewer = Renewer {
+            data: data.clone(),
+            node: me.node,
+            identity: in_use.clone(),
+            members: watch::channel(me.members.clone()).1,
+            life_ms: config.timers.node_certificate_ms,
+        };
+        renewer.look(renewer.period_ms()).await
     }
 
     /// Stops the listeners and Raft. The other tasks end with the caller's runtime.

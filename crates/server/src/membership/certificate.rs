@@ -74,10 +74,9 @@ impl Renewer {
     /// Renews the stored certificate when it is due. Returns when the daemon must start again to
     /// use the stored certificate.
     pub(crate) async fn run(self) {
-        let period_ms = self.life_ms / RENEWALS_PER_LIFE;
+        let period_ms: u64 = self.period_ms();
         // Nodes that joined on one day must not all start again at one moment.
         let restart_ms = rand::random_range(period_ms..2 * period_ms);
-        let stored_ms = || self.data.identity(&self.identity.cluster).map_or(0, |it| left_ms(&it));
         if left_ms(&self.identity) == 0 {
             tracing::error!(
                 "this node's certificate has expired: correct the clock, or if the node was off for \
@@ -86,21 +85,34 @@ impl Renewer {
         }
         loop {
             tokio::time::sleep(Duration::from_millis(period_ms / 4).min(PAUSE_MAX)).await;
-            // The certificate with which a node joins lasts much longer, and is replaced at once.
-            if stored_ms().abs_diff(self.life_ms) > period_ms {
-                match self.renew().await {
-                    Ok(()) => tracing::info!("this node has a new key and certificate"),
-                    Err(why) if stored_ms() < self.life_ms / 2 => {
-                        let days = stored_ms() / (24 * 3_600 * 1_000);
-                        tracing::warn!(why, days, "this node cannot renew its certificate");
-                    }
-                    Err(why) => tracing::debug!(why, "this node's certificate was not renewed"),
-                }
-            }
-            let in_use_ms = left_ms(&self.identity);
-            if in_use_ms < restart_ms && stored_ms() > in_use_ms + period_ms {
+            if self.look(restart_ms).await {
                 return;
             }
         }
+    }
+
+    /// Renews the stored certificate if it is due. Returns whether the daemon must start again,
+    /// because the certificate in use has less than `restart_ms` left.
+    pub(crate) async fn look(&self, restart_ms: u64) -> bool {
+        let period_ms: u64 = self.period_ms();
+        let stored_ms = || self.data.identity(&self.identity.cluster).map_or(0, |it| left_ms(&it));
+        // The certificate with which a node joins lasts much longer, and is replaced at once.
+        if stored_ms().abs_diff(self.life_ms) > period_ms {
+            match self.renew().await {
+                Ok(()) => tracing::info!("this node has a new key and certificate"),
+                Err(why) if stored_ms() < self.life_ms / 2 => {
+                    let days = stored_ms() / (24 * 3_600 * 1_000);
+                    tracing::warn!(why, days, "this node cannot renew its certificate");
+                }
+                Err(why) => tracing::debug!(why, "this node's certificate was not renewed"),
+            }
+        }
+        let in_use_ms = left_ms(&self.identity);
+        in_use_ms < restart_ms && stored_ms() > in_use_ms + period_ms
+    }
+
+    /// Returns the time between two renewals, in milliseconds.
+    pub(crate) fn period_ms(&self) -> u64 {
+        self.life_ms / RENEWALS_PER_LIFE
     }
 }

@@ -71,8 +71,10 @@ impl Supervisor {
                 self.run_process(order).await;
             } else {
                 self.report(State::Stopped, 0);
-                // The sender goes with the lease.
-                let _ = self.orders.changed().await;
+                // The sender goes with the lease, or when the agent has left the node.
+                if self.orders.changed().await.is_err() {
+                    return;
+                }
             }
         }
     }

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::MutexGuard};
 
 use fleet_proto::{
     convert::host::{agent_key, parse_agent},
-    host::{Assignment, HomeReport, HomeSource, KeptCopy},
+    host::{Assignment, HomeReport, HomeSource, KeptCopy, SyncHomesRequest},
 };
 use fleet_runtime::clock;
 use fleet_types::{AgentId, NodeId};
@@ -51,6 +51,16 @@ impl ScriptedHost {
         let copy: Label = Label { copied_ms: home.copied_ms.or(Some(clock::raw_ms())), ..home };
         self.homes().labels.insert((self.me.node, id.clone()), copy);
         Some(copy.generation)
+    }
+
+    /// Forgets the HOMEs and copies of purged agents and fleets on this node.
+    pub(super) fn erase_purged(&self, request: &SyncHomesRequest) {
+        self.homes().labels.retain(|(node, id), label| {
+            let of_name = request.purges.iter().filter(|it| it.agent == Some(agent_key(id)));
+            let of_fleet: Option<u32> = request.fleet_purges.get(id.fleet.as_str()).copied();
+            *node != self.me.node
+                || of_name.map(|it| it.below_uid).chain(of_fleet).all(|below| label.uid >= below)
+        });
     }
 
     /// Follows the leader's orders for copies, and reports all HOMEs and copies on this node.

@@ -32,7 +32,7 @@ use fleet_proto::{
         attempt_service_server::AttemptServiceServer,
         task_file_service_server::TaskFileServiceServer,
     },
-    v1::Member,
+    v1::{Member, PortBlock},
 };
 use fleet_server::HostServices;
 use fleet_types::{AgentId, Epoch, NodeId, limits};
@@ -83,6 +83,8 @@ pub(crate) struct ScriptedHost {
     world: Arc<World>,
     runtimes: Arc<Runtimes>,
     members: watch::Sender<Vec<Member>>,
+    /// The quarantined ports, which are all unused because scripts bind no ports.
+    quarantined: watch::Sender<Vec<PortBlock>>,
     observed: Arc<Observed>,
     state: Arc<Mutex<State>>,
 }
@@ -96,6 +98,7 @@ impl ScriptedHost {
             listener,
             world,
             runtimes: Arc::new(Runtimes::load(&[], &BTreeMap::new()).expect("built-in runtimes")),
+            quarantined: watch::Sender::default(),
             observed: Arc::default(),
             state: Arc::default(),
         }
@@ -144,15 +147,31 @@ impl ScriptedHost {
             .map_err(|error| refusal_for_leader(&error))
     }
 
+    fn note_quarantined(&self, request: &AssignRequest) {
+        self.quarantined.send_if_modified(|known| {
+            let mut blocks: Vec<PortBlock> =
+                request.quarantined.as_ref().map_or(&*known, |all| &all.blocks).clone();
+            blocks.extend(&request.kept);
+            blocks.retain(|block| !request.freed.contains(&block.base));
+            std::mem::replace(known, blocks) != *known
+        });
+    }
+
     /// Applies an admitted message of the leader.
     fn follow(&self, request: AssignRequest) -> Result<(), AssignError> {
         let state: &mut State = &mut self.state();
         if is_late(&state.assignments, &request) {
             return Err(AssignError::Late);
         }
+        for id in state.assignments.leaving.keys() {
+            if self.observed.forget_gone(id) {
+                state.orders.remove(id);
+            }
+        }
         let change: AssignRequest =
             state.assignments.changes_by(&request, |id| state.orders.contains_key(id))?;
         state.assignments.apply(change)?;
+        self.note_quarantined(&request);
         if !request.members.is_empty() {
             self.members.send_replace(request.members);
         }

@@ -8,7 +8,7 @@ use fleet_proto::host::{
     WatchObservedRequest, WatchObservedResponse, agent_host_service_server::AgentHostService,
 };
 use futures::{StreamExt, stream};
-use tokio_stream::wrappers::BroadcastStream;
+use tokio_stream::wrappers::{BroadcastStream, WatchStream};
 use tonic::{Request, Response, Status, Streaming};
 
 use super::{ScriptedHost, lease::installed};
@@ -48,11 +48,15 @@ impl AgentHostService for ScriptedHost {
         // A report without observations ends the first list.
         first.push(WatchObservedResponse { installed: installed(), ..Default::default() });
         let host: Self = self.clone();
-        let rest = BroadcastStream::new(changes).then(move |change| {
+        let changes = BroadcastStream::new(changes).map(|change| change.map(report));
+        let ports = WatchStream::new(self.quarantined.subscribe()).map(|unused| {
+            Ok(WatchObservedResponse { unused, installed: installed(), ..Default::default() })
+        });
+        let rest = stream::select(changes, ports).then(move |change| {
             let host: Self = host.clone();
             async move {
                 host.connected().await;
-                change.map(report).map_err(|_| Status::out_of_range("too slow; watch again"))
+                change.map_err(|_| Status::out_of_range("too slow; watch again"))
             }
         });
         Ok(Response::new(stream::iter(first).map(Ok).chain(rest).boxed()))
@@ -61,7 +65,9 @@ impl AgentHostService for ScriptedHost {
     async fn sync_homes(&self, request: Request<SyncHomesRequest>) -> Answer<SyncHomesResponse> {
         let request: SyncHomesRequest = request.into_inner();
         self.admit(request.term, request.node_id, request.epoch).await?;
+        self.erase_purged(&request);
         Ok(Response::new(SyncHomesResponse {
+            purged: request.purges,
             homes: self.keep_copies(request.copies),
             purged_fleets: request.fleet_purges,
             ..Default::default()

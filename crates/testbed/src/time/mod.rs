@@ -17,6 +17,7 @@ use std::{
 };
 
 use fleet_runtime::clock;
+use nix::time::ClockId;
 use tokio::{
     runtime::{Builder, Runtime},
     sync::Notify,
@@ -34,10 +35,21 @@ const POLL: Duration = Duration::from_millis(50);
 static TURN: Mutex<()> = Mutex::new(());
 /// Time at which the current test began.
 static START: Mutex<Option<Instant>> = Mutex::new(None);
+/// Time that only the calendar has skipped in the current test.
+static SKIPPED: Mutex<Duration> = Mutex::new(Duration::ZERO);
 
-fn now_ms() -> u64 {
+fn now_ms(clock: ClockId) -> u64 {
     let start: Instant = START.lock().expect("no holder panics").expect("a test has begun");
-    START_MS + u64::try_from(start.elapsed().as_millis()).expect("a short test")
+    let mut passed: Duration = start.elapsed();
+    if clock == ClockId::CLOCK_REALTIME {
+        passed += *SKIPPED.lock().expect("no holder panics");
+    }
+    START_MS + u64::try_from(passed.as_millis()).expect("a short test")
+}
+
+/// Lets only the calendar jump ahead. Leases, sessions and timers go on undisturbed.
+pub fn skip_calendar(by: Duration) {
+    *SKIPPED.lock().expect("no holder panics") += by;
 }
 
 /// Lets the clocks of the product jump ahead, while tokio's timers stay. The jump ends all leases.
@@ -69,6 +81,7 @@ pub(crate) fn run_paused(test: impl Future<Output = ()>) {
     });
     runtime.block_on(async {
         *START.lock().expect("no holder panics") = Some(Instant::now());
+        *SKIPPED.lock().expect("no holder panics") = Duration::ZERO;
         #[expect(clippy::disallowed_methods, reason = "no real agent runs in this process")]
         clock::replace_for_tests(now_ms);
         test.await;
