@@ -67,7 +67,9 @@ impl Builder {
                 self.budget.take(1, line)?;
                 scalar(if literal.value { "true" } else { "false" }, literal.value.into())
             }
-            ast::Value::NullKeyword(_) => return Ok(Node::null(line)),
+            ast::Value::NullKeyword(_) => {
+                return self.budget.take(1, line).map(|()| Node::null(line));
+            }
             ast::Value::Array(array) => {
                 self.budget.take(1, line)?;
                 let items = array.elements.into_iter().map(|item| self.node(item, depth + 1));

@@ -1,5 +1,7 @@
 //! A tree of the values in a text. Each value knows its line.
 
+use std::collections::HashMap;
+
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
@@ -62,6 +64,26 @@ impl Node {
         let Content::Map(entries) = &self.content else { return None };
         let entry = entries.iter().find(|entry| entry.key == *first)?;
         if rest.is_empty() { Some(entry.line) } else { entry.value.line_of(rest) }
+    }
+
+    /// Returns the lines of all keys of the map that `keys` lead to, for many lookups.
+    pub fn lines_below(&self, keys: &[&str]) -> HashMap<&str, usize> {
+        let Content::Map(entries) = &self.content else { return HashMap::new() };
+        let Some((first, rest)) = keys.split_first() else {
+            return entries.iter().map(|entry| (entry.key.as_str(), entry.line)).collect();
+        };
+        let entry: Option<&Entry> = entries.iter().find(|entry| entry.key == *first);
+        entry.map(|it| it.value.lines_below(rest)).unwrap_or_default()
+    }
+
+    /// Returns the number of levels of lists and maps.
+    pub(crate) fn depth(&self) -> usize {
+        let inner: Option<usize> = match &self.content {
+            Content::Scalar { .. } => return 0,
+            Content::List(items) => items.iter().map(Self::depth).max(),
+            Content::Map(entries) => entries.iter().map(|it| it.value.depth()).max(),
+        };
+        1 + inner.unwrap_or(0)
     }
 
     /// Converts the value to plain JSON.

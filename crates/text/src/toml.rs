@@ -1,5 +1,7 @@
 //! Reads TOML.
 
+use std::thread;
+
 use serde_json::Value;
 use toml::{
     Spanned,
@@ -7,15 +9,22 @@ use toml::{
 };
 
 use crate::{
-    build::Lines,
+    build::{Lines, check_depth},
     error::{Fault, TextError},
     node::{Content, Document, Entry, Node},
     scalar,
     source::Text,
 };
 
-fn node(lines: &Lines, item: Spanned<DeValue<'_>>) -> Node {
+/// Most dots of a text that is read on the caller's stack. Each dot in a key can add a level.
+const DOTS_MAX: usize = 1_000;
+/// Stack for other texts, in bytes. The library builds up to 6,500 levels, and drops them by
+/// recursion.
+const STACK_BYTES: usize = 32 << 20;
+
+fn node(lines: &Lines, item: Spanned<DeValue<'_>>, depth: usize) -> Result<Node, Fault> {
     let line = lines.of(item.span().start);
+    check_depth(depth, line)?;
     let scalar = |typed: String, value| Content::Scalar { typed, value };
     let content = match item.into_inner() {
         DeValue::String(text) => scalar(text.to_string(), Value::String(text.into_owned())),
@@ -33,17 +42,18 @@ fn node(lines: &Lines, item: Spanned<DeValue<'_>>) -> Node {
         DeValue::Boolean(value) => scalar(value.to_string(), value.into()),
         DeValue::Datetime(time) => scalar(time.to_string(), Value::String(time.to_string())),
         DeValue::Array(items) => {
-            Content::List(items.into_iter().map(|item| node(lines, item)).collect())
+            let items = items.into_iter().map(|item| node(lines, item, depth + 1));
+            Content::List(items.collect::<Result<_, _>>()?)
         }
-        DeValue::Table(table) => Content::Map(entries(lines, table)),
+        DeValue::Table(table) => Content::Map(entries(lines, table, depth + 1)?),
     };
-    Node { line, content }
+    Ok(Node { line, content })
 }
 
-fn entries(lines: &Lines, table: DeTable<'_>) -> Vec<Entry> {
+fn entries(lines: &Lines, table: DeTable<'_>, depth: usize) -> Result<Vec<Entry>, Fault> {
     let entries = table.into_iter().map(|(key, item)| {
         let line = lines.of(key.span().start);
-        Entry { key: key.into_inner().into_owned(), line, value: node(lines, item) }
+        Ok(Entry { key: key.into_inner().into_owned(), line, value: node(lines, item, depth)? })
     });
     entries.collect()
 }
@@ -56,21 +66,39 @@ fn syntax(lines: &Lines, error: &Error) -> Fault {
     }
 }
 
+/// Returns the keys of the outermost table.
+fn parse(text: &str) -> Result<Vec<Entry>, Fault> {
+    let read = || -> Result<Vec<Entry>, Fault> {
+        let lines: Lines = Lines::new(text);
+        let table: Spanned<DeTable<'_>> = DeTable::parse(text).map_err(|it| syntax(&lines, &it))?;
+        entries(&lines, table.into_inner(), 1)
+    };
+    if text.matches('.').count() <= DOTS_MAX {
+        return read();
+    }
+    thread::scope(|scope| {
+        thread::Builder::new()
+            .stack_size(STACK_BYTES)
+            .spawn_scoped(scope, read)
+            .map_err(|error| Fault::new(format!("no thread can start to read the file: {error}")))?
+            .join()
+            .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+    })
+}
+
 /// Reads a text into a tree. An empty text is a table without keys.
 ///
 /// # Errors
 /// When the text is not TOML. A duplicate key is an error, too.
 pub fn document(text: &Text) -> Result<Document, TextError> {
     let Text { name, text } = text;
-    let lines = Lines::new(text);
-    let table = DeTable::parse(text).map_err(|error| syntax(&lines, &error).of(name))?;
-    let root = Node { line: 1, content: Content::Map(entries(&lines, table.into_inner())) };
+    let root = Node { line: 1, content: Content::Map(parse(text).map_err(|it| it.of(name))?) };
     Ok(Document { name: name.clone(), root })
 }
 
 /// Returns whether a text is TOML with at least one key.
 pub fn looks_like(text: &str) -> bool {
-    DeTable::parse(text).is_ok_and(|table| !table.get_ref().is_empty())
+    parse(text).is_ok_and(|entries| !entries.is_empty())
 }
 
 #[cfg(test)]
@@ -99,6 +127,17 @@ mod tests {
         for (text, line) in [("a = 1\nb = \n", 2), ("a = 1\n\na = 2\n", 3), ("a = 1\nb c\n", 2)] {
             let said = read(text).unwrap_err();
             assert!(said.starts_with(&format!("f, line {line}: this is not TOML")), "{said}");
+        }
+    }
+
+    #[test]
+    fn dotted_keys_count_towards_the_depth() {
+        let table = format!("{{{}a = ", "a.".repeat(78));
+        let text = |tables| format!("x = {}1{}\n", table.repeat(tables), "}".repeat(tables));
+        assert!(read(&text(1)).is_ok());
+        for tables in [2, 12, 79] {
+            assert!(read(&text(tables)).unwrap_err().contains("more than 100 deep"));
+            assert!(read(&text(tables).repeat(2)).unwrap_err().contains("duplicate"));
         }
     }
 }

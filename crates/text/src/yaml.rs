@@ -50,6 +50,10 @@ struct Builder {
     open: Vec<Open>,
     /// Values with an anchor, each with the number of values it contains.
     anchors: HashMap<usize, (Node, usize)>,
+    /// Anchors that an alias uses. Copies for nested, unused anchors would multiply the memory.
+    used: HashSet<usize>,
+    /// Counts the values in `anchors`.
+    copied: Budget,
     documents: Vec<Node>,
 }
 
@@ -154,7 +158,8 @@ impl Builder {
     /// Adds a value to the list or map that contains it. `plain` means that the value is a word
     /// without quotes.
     fn add(&mut self, node: Node, anchor: usize, before: usize, plain: bool) -> Result<(), Fault> {
-        if anchor > 0 {
+        if self.used.contains(&anchor) {
+            self.copied.share(self.budget.values - before, node.line)?;
             self.anchors.insert(anchor, (node.clone(), self.budget.values - before));
         }
         let Some(open) = self.open.last_mut() else {
@@ -199,6 +204,7 @@ impl Builder {
                 // Count the values before copying them, because a few lines could produce more than
                 // fits into memory.
                 self.budget.share(*values, line)?;
+                check_depth(self.open.len() + node.depth(), line)?;
                 let node = node.clone();
                 self.add(node, 0, before, false)
             }
@@ -263,7 +269,19 @@ fn syntax(text: &str, error: &ScanError) -> Fault {
     Fault::new(format!("this is not YAML: {why}")).at_line(line)
 }
 
+/// Returns the anchors that aliases use, up to the first mistake in the syntax.
+fn used_anchors(text: &str) -> HashSet<usize> {
+    if !(text.contains('&') && text.contains('*')) {
+        return HashSet::new();
+    }
+    let anchor = |(event, _): (Event<'_>, Span)| -> Option<usize> {
+        if let Event::Alias(anchor) = event { Some(anchor) } else { None }
+    };
+    Parser::new_from_str(text).map_while(Result::ok).filter_map(anchor).collect()
+}
+
 fn build(text: &str, mut builder: Builder) -> Result<Vec<Node>, Fault> {
+    builder.used = used_anchors(text);
     let mut parser = Parser::new_from_str(text);
     while let Some(event) = parser.next_event() {
         let (event, span) = event.map_err(|error| syntax(text, &error))?;
@@ -382,5 +400,23 @@ same: *base
         assert!(read(&long).unwrap_err().contains("values"));
         assert!(read(&"[".repeat(100_000)).unwrap_err().contains("deep"));
         assert!(read(&"- ".repeat(10_000)).unwrap_err().contains("deep"));
+    }
+
+    #[test]
+    fn an_alias_counts_towards_the_depth() {
+        let nested = |depth, value| format!("{}{value}{}", "[".repeat(depth), "]".repeat(depth));
+        let text = |depth| format!("a: &a {}\nb: {}", nested(50, "1"), nested(depth, "*a"));
+        assert!(read(&text(49)).is_ok());
+        assert!(read(&text(50)).unwrap_err().starts_with("f, line 2: lists and keys are nested"));
+    }
+
+    #[test]
+    fn nested_anchors_do_not_multiply_the_memory() {
+        let anchors: String = (0..90).map(|n| format!("&a{n} [")).collect();
+        let text = format!("a: {anchors}{}{}\n", "x".repeat(800_000), "]".repeat(90));
+        assert!(read(&format!("{text}b: *a7")).is_ok());
+        let aliases: String = (0..90).map(|n| format!("*a{n}, ")).collect();
+        let said = read(&format!("{text}b: [{aliases}]")).unwrap_err();
+        assert!(said.starts_with("f, line 1: the anchors used"), "{said}");
     }
 }

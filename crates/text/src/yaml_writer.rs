@@ -127,11 +127,12 @@ fn inline(value: &Value) -> String {
 /// with an exponent gets a point and a sign.
 fn number(value: &Number) -> String {
     let Some(float) = value.as_f64().filter(|_| value.is_f64()) else { return value.to_string() };
-    let text = format!("{float:?}");
+    // Our reader takes only JSON's notation for a number, which is `0.00001` and not `1e-5`.
+    let text: String = serde_json::Value::from(float).to_string();
     match text.split_once('e') {
         Some((digits, exponent)) => {
             let point = if digits.contains('.') { "" } else { ".0" };
-            let sign = if exponent.starts_with('-') { "" } else { "+" };
+            let sign = if exponent.starts_with(['-', '+']) { "" } else { "+" };
             format!("{digits}{point}e{sign}{exponent}")
         }
         None if float.is_finite() => text,
@@ -289,5 +290,13 @@ mod tests {
         let written = to_string(&value).unwrap();
         let read: serde_json::Value = serde_yaml_ng::from_str(&written).unwrap();
         assert_eq!(read, value, "{written}");
+    }
+
+    #[test]
+    fn fractions_of_every_size_are_read_as_numbers() {
+        let numbers = (-30..30).flat_map(|power| [format!("1e{power}"), format!("-2.5e{power}")]);
+        let value: serde_json::Value = numbers.map(|it| it.parse::<f64>().unwrap()).collect();
+        let text = crate::Text { name: "f".into(), text: to_string(&value).unwrap() };
+        assert_eq!(crate::yaml::documents(&text).unwrap().remove(0).root.into_json(), value);
     }
 }
