@@ -1,6 +1,6 @@
 //! Reads the documents of a manifest, which may be YAML or JSON.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 
 use fleet_text::{
     Content, Document, Fault, Node, Text, TextError,
@@ -91,7 +91,8 @@ pub fn lines_of_agents<T>(
     fleet: &str,
     agents: &BTreeMap<String, T>,
 ) -> BTreeMap<String, usize> {
-    let line_of = |name: &str| document.root.line_of(&["fleets", fleet, "agents", name]);
+    let lines: HashMap<&str, usize> = document.root.lines_below(&["fleets", fleet, "agents"]);
+    let line_of = |name: &str| lines.get(name).copied();
     let line = |name: &String| {
         let common = || line_of(name.rsplit_once('-')?.0);
         Some((name.clone(), line_of(name).or_else(common)?))

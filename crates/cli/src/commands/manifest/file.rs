@@ -1,6 +1,9 @@
 //! The format of a manifest, which `plan` and `apply` read and `export` writes.
 
-use std::{collections::BTreeMap, path::Path};
+use std::{
+    collections::{BTreeMap, HashMap},
+    path::Path,
+};
 
 use anyhow::{Result, anyhow, bail};
 use fleet_proto::convert::{api, bounds::default_limits};
@@ -71,8 +74,12 @@ impl File {
                     return Err(documents::fleet_twice(&document, &name));
                 }
                 entry.lines = documents::lines_of_agents(&document, &name, &entry.agents);
-                for (id, schedule) in entry.schedules.iter_mut().flatten() {
-                    schedule.line = document.root.line_of(&["fleets", &name, "schedules", id]);
+                if let Some(schedules) = &mut entry.schedules {
+                    let lines: HashMap<&str, usize> =
+                        document.root.lines_below(&["fleets", &name, "schedules"]);
+                    for (id, schedule) in schedules {
+                        schedule.line = lines.get(id.as_str()).copied();
+                    }
                 }
                 all.fleets.insert(name, entry);
             }

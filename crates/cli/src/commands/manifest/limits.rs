@@ -41,7 +41,11 @@ impl Totals {
                         "count of {fleet}/{name} is {count}: use at most {most}"
                     )));
                 }
-                let spec = agent.agent().ok().and_then(|agent| agent.spec).unwrap_or_default();
+                let spec = match agent.agent() {
+                    // The size of such an entry is unknown, so the entry must not be copied.
+                    Err(why) if count > 1 => return Err(fault(format!("{fleet}/{name}: {why}"))),
+                    agent => agent.ok().and_then(|agent| agent.spec).unwrap_or_default(),
+                };
                 let bytes = spec.encoded_len();
                 // Find a value that is too long before it is copied for each agent.
                 if count > 1 && bytes > COMMAND_WORD_BYTES_MAX {
@@ -50,7 +54,7 @@ impl Totals {
                         .map_err(|status| fault(format!("{fleet}/{name}: {}", message(&status))))?;
                 }
                 self.agents += count;
-                self.bytes += count * bytes;
+                self.bytes += count * (name.len() + bytes);
             }
         }
         self.check().map_err(|why| document.fault(Fault::new(why)))
@@ -127,6 +131,9 @@ mod tests {
         assert!(refusal(agents(1, &long)).contains("LONG has 300000 bytes"));
         let large = format!("config: {{a: {}}}", "x".repeat(60_000));
         assert!(refusal(agents(1, &large)).contains("state what agents share"));
+        assert!(refusal(agents(1, "class: odd")).contains("f/a0x: class \"odd\""));
+        let named = agents(1, "").replace("a0x", &format!("? {}", "a".repeat(20_000)));
+        assert!(refusal(named).contains("one command takes at most"));
         let fleets: String =
             (0..=FLEETS_MAX).map(|number| format!("  f{number}: {{}}\n")).collect();
         assert!(refusal(format!("fleets:\n{fleets}")).contains("10001 fleets"));

@@ -3,6 +3,8 @@
 //! A word such as `1.10` stays a text, because it may be a version. The author of
 //! `temperature: 0.70` expects a number, however, as other readers of YAML would give.
 
+use std::{cell::OnceCell, collections::HashSet};
+
 use fleet_text::{Content, Document, Node, Text};
 
 /// Most warnings for one file.
@@ -14,24 +16,42 @@ fn fraction(word: &str) -> Option<f64> {
     word.parse().ok().filter(|number: &f64| is_fraction && number.is_finite())
 }
 
-fn search(node: &Node, key: &str, in_config: bool, lines: &[&str], found: &mut Vec<String>) {
+/// The fractions that stand in quotes, with their lines. A search for each value would take
+/// quadratic time, because a program may write a whole manifest in one line.
+struct Quoted<'a> {
+    text: &'a str,
+    words: OnceCell<HashSet<(usize, &'a str)>>,
+}
+
+impl Quoted<'_> {
+    fn has(&self, line: usize, word: &str) -> bool {
+        let words: &HashSet<(usize, &str)> = self.words.get_or_init(|| {
+            let mut words: HashSet<(usize, &str)> = HashSet::new();
+            for (number, line) in (1..).zip(self.text.lines()) {
+                let pieces = line.split('"').skip(1).chain(line.split('\'').skip(1));
+                words.extend(pieces.filter(|it| fraction(it).is_some()).map(|it| (number, it)));
+            }
+            words
+        });
+        words.contains(&(line, word))
+    }
+}
+
+fn search(node: &Node, key: &str, in_config: bool, quoted: &Quoted<'_>, found: &mut Vec<String>) {
     match &node.content {
         Content::Map(entries) => {
             for entry in entries {
-                search(&entry.value, &entry.key, in_config || key == "config", lines, found);
+                search(&entry.value, &entry.key, in_config || key == "config", quoted, found);
             }
         }
         Content::List(items) => {
-            items.iter().for_each(|item| search(item, key, in_config, lines, found));
+            items.iter().for_each(|item| search(item, key, in_config, quoted, found));
         }
         Content::Scalar { typed, value } if in_config && value.is_string() => {
             let Some(number) = fraction(typed).and_then(serde_json::Number::from_f64) else {
                 return;
             };
-            let line = lines.get(node.line.saturating_sub(1)).unwrap_or(&"");
-            let is_quoted =
-                ['"', '\''].iter().any(|quote| line.contains(&format!("{quote}{typed}{quote}")));
-            if is_quoted || found.len() >= WARNINGS_MAX {
+            if quoted.has(node.line, typed) || found.len() >= WARNINGS_MAX {
                 return;
             }
             let warning = format!(
@@ -49,9 +69,9 @@ fn search(node: &Node, key: &str, in_config: bool, lines: &[&str], found: &mut V
 
 /// Returns a warning for each fraction without quotes that a configuration has as a text.
 pub(super) fn warnings(text: &Text, documents: &[Document]) -> Vec<String> {
-    let lines: Vec<&str> = text.text.lines().collect();
+    let quoted: Quoted<'_> = Quoted { text: &text.text, words: OnceCell::new() };
     let mut found = Vec::new();
-    documents.iter().for_each(|document| search(&document.root, "", false, &lines, &mut found));
+    documents.iter().for_each(|document| search(&document.root, "", false, &quoted, &mut found));
     found.into_iter().map(|warning| format!("{}, {warning}", text.name)).collect()
 }
 
