@@ -2,6 +2,7 @@
 
 use std::{
     cell::Cell,
+    collections::BTreeMap,
     ffi::OsStr,
     fs::File,
     io::{self, Read, Write},
@@ -157,7 +158,7 @@ pub(crate) fn import(
         tree: open()?,
         writer: Writer::new(open()?, uid),
         uid,
-        directories: Vec::new(),
+        directories: BTreeMap::new(),
         bytes_left: bytes_max,
     };
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
@@ -165,9 +166,14 @@ pub(crate) fn import(
     let mut entries = 0;
     progress.bytes_left.set(HEADERS_BYTES_MAX);
     for entry in archive.entries().map_err(invalid)? {
-        let entry = entry.map_err(|error| invalid(format!("it is no tar archive: {error}")))?;
-        progress.bytes_left.set(entry.size().saturating_add(HEADERS_BYTES_MAX));
-        entries += u64::from(import.add(entry)?);
+        let mut entry = entry.map_err(|error| invalid(format!("it is no tar archive: {error}")))?;
+        if !matches!(entry.header().entry_type(), EntryType::XGlobalHeader | EntryType::XHeader) {
+            progress.bytes_left.set(entry.size());
+        }
+        entries += u64::from(import.add(&mut entry)?);
+        io::copy(&mut entry, &mut io::sink()).map_err(invalid)?;
+        // The holes of a sparse file must not add to the room for the next headers.
+        progress.bytes_left.set(HEADERS_BYTES_MAX);
         let max = Limits::default().entries;
         if entries > max {
             return Err(invalid(format!("it has more than {max} files and directories")));
@@ -225,15 +231,15 @@ struct Import<'a> {
     tree: Tree,
     writer: Writer,
     uid: u32,
-    /// All directories. New files in them change their times.
-    directories: Vec<Change>,
+    /// The mode and the time in nanoseconds of each directory, because new files change the time.
+    directories: BTreeMap<Vec<u8>, (u32, i64)>,
     /// Number of bytes that further files may have.
     bytes_left: u64,
 }
 
 impl Import<'_> {
     /// Writes an entry. Returns false for an entry that is not written.
-    fn add(&mut self, mut entry: Entry<'_, impl Read>) -> Result<bool, StoreError> {
+    fn add(&mut self, entry: &mut Entry<'_, impl Read>) -> Result<bool, StoreError> {
         let path = clean(&entry.path_bytes())?;
         let shown = String::from_utf8_lossy(&path).into_owned();
         let extensions = entry.pax_extensions().map_err(invalid)?.into_iter().flatten().flatten();
@@ -261,7 +267,7 @@ impl Import<'_> {
             EntryType::Directory => {
                 let change = Change { kind: change::Kind::Directory.into(), ..change };
                 self.apply(&change)?;
-                self.directories.push(change);
+                self.directories.insert(change.path, (change.mode, modified_ns));
             }
             EntryType::Symlink => {
                 let target = entry.link_name_bytes().unwrap_or_default().into_owned();
@@ -272,7 +278,7 @@ impl Import<'_> {
                 self.copy_file(&target, &change)?;
             }
             EntryType::Regular | EntryType::Continuous | EntryType::GNUSparse => {
-                self.write_file(&mut entry, change)?;
+                self.write_file(entry, change)?;
             }
             other => return Err(invalid(format!("{shown:?} is of the kind {other:?}"))),
         }
@@ -289,7 +295,7 @@ impl Import<'_> {
         let kind = change::Kind::Directory.into();
         let change = Change { path, kind, mode: 0o700, modified_ns, ..Change::default() };
         self.apply(&change)?;
-        self.directories.push(change);
+        self.directories.insert(change.path, (change.mode, modified_ns));
         Ok(())
     }
 
@@ -339,10 +345,11 @@ impl Import<'_> {
             return Err(invalid(format!("it has a hard link to {shown:?}, which is not a file")));
         }
         self.spend(about.len())?;
+        // For this placeholder, the writer checks the path, creates parents and closes its file.
+        self.apply(&Change { kind: change::Kind::Link.into(), target: b".".into(), ..to.clone() })?;
         let (parent, name) = split(&to.path);
-        let mut copy = || {
+        let copy = || {
             let parent = self.tree.directory(parent)?;
-            self.work.trash.remove(&parent, name)?;
             let copy = replace_by_copy(
                 &self.work.tree,
                 &file,
@@ -356,8 +363,12 @@ impl Import<'_> {
     }
 
     fn finish(mut self) -> Result<(), StoreError> {
-        for change in std::mem::take(&mut self.directories) {
-            self.apply(&change)?;
+        for (path, (mode, modified_ns)) in std::mem::take(&mut self.directories) {
+            // A later entry may have replaced the directory.
+            if !self.tree.directory(&path).is_err_and(is_gone) {
+                let kind: i32 = change::Kind::Directory.into();
+                self.apply(&Change { path, kind, mode, modified_ns, ..Change::default() })?;
+            }
         }
         self.writer.sync()
     }

@@ -183,11 +183,44 @@ fn an_archive_that_is_cut_between_two_files_changes_nothing() {
 #[test]
 fn a_huge_name_is_refused_before_it_is_read() {
     let fixture = Fixture::new();
-    let mut header = Header::new_gnu();
-    header.set_entry_type(EntryType::GNULongName);
-    header.set_size(1 << 40);
-    header.set_cksum();
-    let mut endless = std::io::Read::chain(&header.as_bytes()[..], std::io::repeat(b'x'));
-    let error = fixture.store.import(&mut endless, 10, fixture.label(1)).unwrap_err();
-    assert!(error.to_string().contains("more than 1 MiB"), "{error}");
+    let header = |kind, size| {
+        let mut header = Header::new_gnu();
+        header.set_path("a").unwrap();
+        header.set_mode(0o644);
+        header.set_entry_type(kind);
+        header.set_size(size);
+        let gnu = header.as_gnu_mut().unwrap();
+        gnu.sparse[0].set_offset(4 << 20);
+        gnu.sparse[0].set_length(0);
+        gnu.set_real_size(4 << 20);
+        header.set_cksum();
+        header.as_bytes().to_vec()
+    };
+    let name = header(EntryType::GNULongName, 1 << 40);
+    let after_hole = [header(EntryType::GNUSparse, 0), name.clone()].concat();
+    for mut bytes in [name, after_hole, header(EntryType::XGlobalHeader, 1 << 40)] {
+        bytes.resize(3 << 20, b'x');
+        let error = fixture.store.import(&mut &bytes[..], 4 << 20, fixture.label(1)).unwrap_err();
+        assert!(error.to_string().contains("more than 1 MiB"), "{error}");
+    }
+}
+
+#[test]
+fn the_last_entry_of_a_name_counts() {
+    let (file, link, directory) = (EntryType::Regular, EntryType::Link, EntryType::Directory);
+    let cases: &[&[Entry]] = &[
+        &[("a", directory, ""), ("a/b", directory, ""), ("a", file, "last")],
+        &[("a", file, "x"), ("b", file, "y"), ("b", link, "a"), ("b", file, "last")],
+        &[("a", file, "last"), ("new/b", link, "a")],
+        &[("a", file, "last"), ("a", link, "a")],
+    ];
+    let fixture = Fixture::new();
+    for entries in cases {
+        fixture.store.import(&mut &archive(entries)[..], 100, fixture.label(1)).unwrap();
+        let path = fixture.store.home().join(entries.last().unwrap().0);
+        assert_eq!(fs::read(path).unwrap(), b"last", "{entries:?}");
+    }
+    let bytes = archive(&[("a", file, "x"), (".", link, "a")]);
+    let error = fixture.store.import(&mut &bytes[..], 100, fixture.label(1)).unwrap_err();
+    assert!(error.to_string().contains("HOME must be a directory"), "{error}");
 }
