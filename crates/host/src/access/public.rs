@@ -7,13 +7,31 @@
 /// Ending of a listed path that stands for everything below the path.
 const ALL_BELOW: &str = "/*";
 
+/// Decodes the escapes of a path, and drops blanks and control characters as parsers of URLs do.
+fn decoded(path: &str) -> String {
+    let mut parts: std::str::Split<'_, char> = path.split('%');
+    let mut text: String = parts.next().unwrap_or_default().into();
+    for part in parts {
+        match part.get(..2).and_then(|digits| u8::from_str_radix(digits, 16).ok()) {
+            Some(..=b' ') => text.push_str(&part[2..]),
+            Some(byte) => text.extend([char::from(byte)].into_iter().chain(part[2..].chars())),
+            None => text.extend(["%", part]),
+        }
+    }
+    text
+}
+
 /// Returns whether all programs read a path alike.
 ///
 /// Some programs resolve `..`, or decode the path before they do.
 fn is_plain(path: &str) -> bool {
     let lower = path.to_ascii_lowercase();
     let is_encoded = ["%2e", "%2f", "%5c", "%25", "%00"].iter().any(|code| lower.contains(code));
-    let has_dots = path.split('/').any(|part| part == "." || part == "..");
+    let once: String = decoded(path);
+    // A second decoding turns `%%32%65` into a dot.
+    let is_encoded: bool = is_encoded || decoded(&once) != once;
+    let has_dots: bool =
+        once.split('/').any(|part| matches!(part.split(['?', '#', ';']).next(), Some("." | "..")));
     path.starts_with('/') && !path.contains(['\\', '?', '#', ';']) && !is_encoded && !has_dots
 }
 
@@ -44,6 +62,7 @@ mod tests {
         assert_eq!(port("/telegram-webhook"), Some(111));
         assert_eq!(port("/hooks/agent"), Some(0));
         assert_eq!(port("/hooks/own"), Some(2));
+        assert_eq!(port("/hooks/a%20b%3F/%C3%BC../%aü/100%"), Some(0));
         for path in [
             "/",
             "/hooks",
@@ -67,6 +86,13 @@ mod tests {
             "/hooks/..\\tools\\invoke",
             "/hooks/..;/tools/invoke",
             "/hooks/.",
+            "/hooks/%%32%65%%32%65/tools",
+            "/hooks/%%092e./tools",
+            "/hooks/.%09./tools",
+            "/hooks/..%3B/tools",
+            "/hooks/..%3f",
+            "/hooks/..%23",
+            "/hooks/..%20",
         ] {
             assert_eq!(port(path, [("/hooks/*", 0)].into_iter()), None, "{path}");
         }

@@ -32,6 +32,7 @@ use super::{
     callers::{Caller, Exchange},
     exchange::{ANSWERING_MAX, Body, WAIT_MAX, away, for_sender, nothing_here, pass, said, whole},
     headers::clean,
+    path::addressee,
     stored::{Arrival, Inbox, Verdict, storable},
 };
 use crate::{
@@ -39,8 +40,6 @@ use crate::{
     http_api::{self, HttpApi},
 };
 
-/// Beginning of the paths of all agents.
-const PREFIX: &str = "/a/";
 /// Largest request that waits for an agent, in bytes.
 const WAITING_BYTES_MAX: usize = 256 * 1024;
 /// Most requests that may wait at the same time, in total and for one agent.
@@ -119,14 +118,6 @@ impl Drop for Place<'_> {
 /// Returns whether a later attempt may succeed. A broken connection to a node has no reason.
 fn is_away(refusal: &Status) -> bool {
     refusal.code() == Code::Unavailable || reason(refusal).is_none()
-}
-
-/// Splits the path of a request into the agent's name and the path for the agent.
-fn addressee(path: &str) -> Option<(AgentId, &str)> {
-    let mut parts = path.strip_prefix(PREFIX)?.splitn(3, '/');
-    let (fleet, agent, _) = (parts.next()?, parts.next()?, parts.next()?);
-    let id = AgentId { fleet: fleet.parse().ok()?, agent: agent.parse().ok()? };
-    Some((id, &path[PREFIX.len() + fleet.len() + 1 + agent.len()..]))
 }
 
 /// Returns the length that a caller states for the body; none if the caller states none.
@@ -447,19 +438,4 @@ fn streamed(begin: Bytes, mut body: Incoming, caller: Arc<Caller>) -> Body {
     let begin = (!begin.is_empty()).then(|| Ok(hyper::body::Frame::data(begin)));
     let frames = futures::StreamExt::chain(futures::stream::iter(begin), frames);
     Limited::new(http_body_util::StreamBody::new(frames), BODY_BYTES_MAX).boxed_unsync()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_path_names_the_agent() {
-        let (id, path) = addressee("/a/shop/support/hooks/agent").unwrap();
-        assert_eq!((id.to_string().as_str(), path), ("shop/support", "/hooks/agent"));
-        assert_eq!(addressee("/a/shop/support/").unwrap().1, "/");
-        for path in ["/", "/a/shop", "/a/shop/support", "/a//support/x", "/b/shop/support/x"] {
-            assert!(addressee(path).is_none(), "{path}");
-        }
-    }
 }

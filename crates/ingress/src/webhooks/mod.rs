@@ -13,7 +13,7 @@
 //! Read `entry.rs` first: it answers a request. `headers.rs` removes headers that must not pass.
 //! `certificate.rs` reads the certificate, and reads it again after each renewal. `callers.rs`
 //! decides which connections make room for others. `stored.rs` answers for stored paths, and
-//! `exchange.rs` sends one request to an agent.
+//! `exchange.rs` sends one request to the agent that `path.rs` has found.
 //!
 //! This folder may import `backend` and `http_api`.
 
@@ -22,6 +22,7 @@ mod certificate;
 mod entry;
 mod exchange;
 mod headers;
+mod path;
 mod stored;
 
 use std::{sync::Arc, time::Duration};
