@@ -175,7 +175,10 @@ impl Attempt {
         let text: Vec<u8> = self.masks.without_pieces(self.meter.error()?.to_string().into());
         let fault: Fault = Fault::of(StatusCode::OK, &error_in(&text));
         self.note(&fault);
-        self.held = self.masks.without_pieces(std::mem::take(&mut self.held));
+        // Masking a long line again for each of its pieces would take quadratic time.
+        if self.ready_bytes() > 0 {
+            self.held = self.masks.without_pieces(std::mem::take(&mut self.held));
+        }
         let is_private: bool = fault.cause == Cause::Account
             || fault.cause == Cause::Provider && mentions_money(&text);
         Some((fault.cause, is_private))

@@ -118,6 +118,10 @@ impl Facts {
             })?;
         } else {
             Scanner::default().read(body, &mut facts);
+            // The scanner ignores arrays, so the name may be the last item of a list of models.
+            let is_item =
+                |name: &Range<usize>| !body[..name.start].trim_ascii_end().ends_with(b":");
+            facts.names_other_models |= facts.model_span.as_ref().is_some_and(is_item);
         }
         facts.is_stream |= action == "streamGenerateContent";
         if let Some(model) = model_in(path) {
@@ -310,6 +314,8 @@ mod tests {
         assert!(facts(r#"{"model":"a","model":"b"}"#).is_none());
         assert!(facts(&format!(r#"{{"model":"{}"}}"#, "m".repeat(600))).is_none());
         assert!(facts(r#"{"model":"a","Model":"b"}"#).unwrap().names_other_models);
+        assert!(facts(r#"{"model":["b","a"]}"#).unwrap().names_other_models);
+        assert!(!facts(r#"{"model" : "a"}"#).unwrap().names_other_models);
         let deep = format!(r#"{}1{},"model":"a"}}"#, r#"{"k":"#.repeat(99), "}".repeat(98));
         assert_eq!(facts(&deep).unwrap().model, "a");
     }
