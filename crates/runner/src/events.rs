@@ -7,6 +7,9 @@ use serde_json::Value;
 
 use crate::{output::QUOTE_BYTES_MAX, progress::Progress};
 
+/// Longest id of a session, in bytes. An id may be a path.
+const SESSION_ID_BYTES_MAX: usize = 4_096;
+
 /// The findings in the lines so far.
 #[derive(Default)]
 pub struct Events {
@@ -39,6 +42,11 @@ fn found(part: Option<&Part>, line: &Value) -> Option<String> {
     texts(part?, line).filter(|it| !it.is_empty()).map(|it| it.concat())
 }
 
+/// Returns whether an id can be an argument. Another id would fail all later turns of its session.
+fn is_session_id(id: &str) -> bool {
+    (1..=SESSION_ID_BYTES_MAX).contains(&id.len()) && !id.contains('\0')
+}
+
 impl Events {
     /// Takes the next line.
     pub fn take(&mut self, turn: &Turn, line: &Value, progress: &mut Progress) {
@@ -52,7 +60,7 @@ impl Events {
         progress.text(&found(turn.delta.as_ref(), line).unwrap_or_default());
         progress.step(turn, line);
         if self.session.is_none() {
-            self.session = found(turn.session.as_ref(), line).filter(|id| !id.is_empty());
+            self.session = found(turn.session.as_ref(), line).filter(|id| is_session_id(id));
         }
         let reasons = turn.failed.iter().filter_map(|part| Some(texts(part, line)?.concat()));
         if let Some(why) = reasons.reduce(|first, next| if first.is_empty() { next } else { first })

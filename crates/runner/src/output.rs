@@ -187,4 +187,23 @@ mod tests {
         assert_eq!(decoder.text(&bytes[3..]), "🦞");
         assert_eq!(decoder.text(b"b\xff"), "b\u{fffd}");
     }
+
+    #[test]
+    fn an_impossible_session_or_cost_is_ignored() {
+        use serde_json::json;
+        let part = json!({"when": {}, "value": "/id"});
+        let usage =
+            json!({"when": {}, "input_tokens": [], "output_tokens": [], "cost_usd": ["/*"]});
+        let turn = serde_json::from_value(json!({"session": part, "usage": [usage]})).unwrap();
+        let (job, mut events) = (Job::default(), Events::default());
+        for id in ["a\0", &"a".repeat(5_000), "right"] {
+            events.take(
+                &turn,
+                &json!({"id": id, "a": 1e308, "b": 1e308}),
+                &mut Progress::new(&job),
+            );
+        }
+        assert_eq!(events.session.as_deref(), Some("right"));
+        assert_eq!(events.usage.unwrap().cost_usd, None);
+    }
 }

@@ -83,7 +83,8 @@ impl UsageSource {
             cache_write_tokens: sum(&self.cache_write_tokens, before.cache_write_tokens),
             output_tokens: sum(&self.output_tokens, before.output_tokens),
             // Programs report 0 for a model whose price they do not know.
-            cost_usd: Some(costs.chain(before.cost_usd).sum()).filter(|cost: &f64| *cost > 0.0),
+            cost_usd: Some(costs.chain(before.cost_usd).sum())
+                .filter(|cost: &f64| *cost > 0.0 && cost.is_finite()),
         });
     }
 }
