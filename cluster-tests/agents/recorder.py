@@ -1,7 +1,7 @@
 """Stands in for the providers under their real names, and records each request: recorder.py FOLDER ADDRESS PORT.
 
 The program is an HTTP proxy that connects to nobody. It answers each tunnel itself, with a certificate of the CA in
-FOLDER/ca.pem. FOLDER/requests gets a line of JSON for each request.
+FOLDER/ca.pem. FOLDER/requests gets a line of JSON for each request. On port 443, the program speaks TLS at once.
 """
 
 import json
@@ -172,5 +172,7 @@ class Recorder(BaseHTTPRequestHandler):
 
 TLS: ssl.SSLContext = make_tls()
 SERVER: ThreadingHTTPServer = ThreadingHTTPServer((sys.argv[2], int(sys.argv[3])), Recorder)
+if SERVER.server_port == 443:
+    SERVER.socket = TLS.wrap_socket(SERVER.socket, server_side=True, do_handshake_on_connect=False)
 (FOLDER / "requests").touch()
 SERVER.serve_forever()

@@ -7,10 +7,17 @@
 guest_packages=systemd-sysv,udev,dbus,iproute2,nftables,procps,openssh-server,restic,python3
 guest_packages+=,linux-image-amd64,initramfs-tools,cryptsetup-bin,dmsetup,ca-certificates
 
+# Both addresses belong to the bridge. The setting `network` takes the first address for the internet.
+public_address=192.0.2.254
+private_address=10.87.0.254
+
 inside() { ip netns exec "${work##*/}" "$@"; }
 
 # Runs a command as root on a guest: on N COMMAND...
 on() { inside ssh -n -F "$work/ssh_config" "n$1" "${@:2}"; }
+
+# Writes standard input to a file of a guest: upload N FILE.
+upload() { inside ssh -F "$work/ssh_config" "n$1" "cat >$2"; }
 
 # Runs `FUNCTION N` for all guests at once, and fails if one of the calls fails.
 on_all() {
@@ -86,7 +93,8 @@ make_guests() {
   ip netns add "${work##*/}"
   inside ip link set lo up
   inside ip link add bridge up type bridge
-  inside ip address add 192.0.2.254/24 dev bridge
+  inside ip address add "$public_address/24" dev bridge
+  inside ip address add "$private_address" dev bridge
   mke2fs -q -t ext4 -O ^has_journal -d "$work/mnt" "$work/mnt.disk" 4G
   for guest in "${guests[@]}"; do
     inside ip tuntap add "tap$guest" mode tap
@@ -109,15 +117,35 @@ Host *
 CONFIG
 }
 
+# Starts a stand-in for api.openai.com on the bridge, with a CA of its own.
+#
+# Call this before the guests start, because their slow clocks would find a later certificate not yet valid.
+start_provider() {
+  mkdir "$work/provider"
+  ip netns exec "${work##*/}" python3 "$root/cluster-tests/agents/recorder.py" "$work/provider" 0.0.0.0 443 \
+    </dev/null >"$work/provider/log" 2>&1 &
+  echo $! >"$work/provider/pid"
+  await 30 "the provider did not start" test -e "$work/provider/requests"
+}
+
+trust_provider() {
+  local roots=/etc/ssl/certs/ca-certificates.crt
+  upload "$1" provider.pem <"$work/provider/ca.pem"
+  on "$1" "cat provider.pem >>$roots && echo $public_address api.openai.com >>/etc/hosts && sync /etc/hosts $roots"
+}
+
 # Starts a guest, and waits until it answers: boot N [TIME_OF_ITS_CLOCK].
 #
 # The kernel is told a rate of the processor's counter that is `slow` times too high, so that all clocks of
 # the guest are slow. Otherwise an emulated node would miss its lease of 6 s.
 boot() {
-  local guest=$1 time=${2:-utc} khz options
+  local guest=$1 time=${2:-utc} khz options memory=1G
+  [ ! -d "$work/mnt/openclaw" ] || memory=4G
   khz=$(awk -v slow="$slow" '/^cpu MHz/ { printf "%d", $4 * 1000 * slow; exit }' /proc/cpuinfo)
   options="root=/dev/vda rw console=ttyS0 quiet mitigations=off systemd.hostname=n$guest"
-  inside qemu-system-x86_64 -accel tcg -cpu qemu64 -m 1G -nodefaults -no-reboot -display none -daemonize \
+  # These options spare the emulator the clearing of pages, and new translations of the same code.
+  options+=" init_on_alloc=0 norandmaps"
+  inside qemu-system-x86_64 -accel tcg -cpu qemu64 -m $memory -nodefaults -no-reboot -display none -daemonize \
     -pidfile "$work/n$guest.pid" -serial "file:$work/n$guest.console" -rtc "base=$time" \
     -kernel "$image/kernel" -initrd "$image/initrd" -append "$options tsc=reliable tsc_early_khz=$khz" \
     -drive "file=$work/n$guest.disk,format=raw,if=virtio,cache=unsafe" \
@@ -142,8 +170,10 @@ cut_power() {
 }
 
 remove_guests() {
-  local guest
+  local guest provider
   for guest in "${guests[@]}"; do cut_power "$guest"; done
+  provider=$(cat "$work/provider/pid" 2>/dev/null || echo 0)
+  ! grep -q -s -F "$work/provider" "/proc/$provider/cmdline" || kill "$provider"
   ip netns delete "${work##*/}" 2>/dev/null || true
   rm -rf --one-file-system "$work"
 }

@@ -67,11 +67,18 @@ installation_of() {
     /etc/systemd/system/fleet-* 2>/dev/null; systemctl show -p MainPID fleet-cluster"
 }
 
-# Takes the operator's context, and gives each node an agent.
-create_agents() {
-  local guest
+guest_of() { cli agent list | awk -v agent="$1" '$1 == agent { print substr($3, 2) }'; }
+
+# Takes the operator's context, and waits for all nodes.
+take_context() {
   (umask 077 && on 1 cat .config/fleet-cluster/context.json >"$work/context.json")
   await 90 "not all nodes are active" each_guest_is ' voter +active ' cli node list
+}
+
+# Gives each node an agent.
+create_agents() {
+  local guest
+  take_context
   on 1 fleet-cluster fleet create f
   for guest in "${guests[@]}"; do
     on 1 "fleet-cluster agent create f/a$guest --runtime exec --request-memory 16M --no-wait -- sh -c '$saver'"
@@ -226,17 +233,18 @@ step_playbook() {
   touch "$work/has-cluster"
 }
 
-# The commands of the README: three on the first machine, and two on each other one.
-step_install() {
-  local guest line
-  need_blank_guests
-  on_all install_package
-  on 1 fleet-cluster init
-  line=$(on 1 fleet-cluster token create --uses 2 --line)
-  for guest in "${guests[@]:1}"; do inside ssh -F "$work/ssh_config" "n$guest" bash <<<"$line"; done
-  create_agents
-  says ' voter +active ' on "${guests[-1]}" fleet-cluster status
-  touch "$work/has-cluster"
+# The playbook stops at a node whose agent has ended, and goes on in its next run.
+step_ended() {
+  local drop_in=/run/systemd/system/fleet-cluster.service.d/end.conf pids
+  need ansible-core ansible-playbook --no-install-recommends
+  ! on 1 'dpkg-query --show fleet-cluster | grep -q +newer' || rm -f "$work/has-cluster"
+  need_cluster
+  pids=$(on 1 "pgrep -d ' ' -f '^sleep 1000000$'") || die "n1 has no agent"
+  on 1 "mkdir -p ${drop_in%/*} && printf '[Service]\nExecStartPre=-/bin/kill $pids\n' >$drop_in"
+  refuses 'agents ended during the upgrade.*run the playbook again' play newer
+  on 1 "rm -r ${drop_in%/*} && systemctl daemon-reload"
+  [ ${#guests[@]} = 1 ] || on 2 '! dpkg-query --show fleet-cluster | grep +newer' || die "the playbook went on"
+  play newer >/dev/null
 }
 
 step_limits() {
@@ -251,6 +259,10 @@ step_limits() {
   create greedy --memory 64M -- python3 -c $'b = bytearray()\nwhile True: b += bytes(1 << 20)'
   await 60 "no end for want of memory" says 'its memory limit is reached' cli agent get f/greedy
   cli agent delete f/greedy
+  create careful --memory 64M -- sh -c 'python3 -c "import time; time.sleep(2); bytes([1]) * (99 << 20)"
+    echo tool ended with $?; exec sleep infinity'
+  await 60 "an agent does not outlive its greedy tool" says 'tool ended with 137' cli agent logs f/careful
+  cli agent delete f/careful
   create busy --cpus 0.2 -- sh -c 'while :; do :; done'
   await 60 "f/busy does not start" says '^f/busy +ready' cli agent list
   node=$(cli agent list | awk '$1 == "f/busy" { print $3 }')
@@ -271,6 +283,20 @@ step_limits() {
   for guest in "${guests[@]}"; do on "$guest" "ip link delete blocked && sed -i /^blocked_addresses/d $settings"; done
 }
 
+# Gives a guest encrypted swap, and so little memory for agents that the node uses the swap.
+add_swap() {
+  on "$1" "touch $settings && { [ -e /root/roomy.toml ] || cp $settings /root/roomy.toml; } &&
+    printf 'memory_bytes = \"100M\"\ntimers = { idle_after_ms = 2000 }\n' | cat - /root/roomy.toml >$settings &&
+    fleet-cluster-swap on 256M"
+}
+
+remove_swap() { on "$1" "mv /root/roomy.toml $settings && fleet-cluster-swap off && [ ! -e /var/lib/fleet-swap ]"; }
+
+has_encrypted_marker() {
+  on "$1" "grep -q -a markermarker /dev/mapper/fleet-swap && ! grep -q -a markermarker /var/lib/fleet-swap" ||
+    die "the disk has the agent's memory in plain text, or the swap lacks it"
+}
+
 # Idle agents give their memory to encrypted swap, under control groups of version 2.
 step_swap() {
   local guest node group pid
@@ -279,9 +305,8 @@ step_swap() {
   refuses 'is not empty' on 1 fleet-cluster-swap on /dev/vdb
   refuses 'would leave less' on 1 fleet-cluster-swap on 9T
   for guest in "${guests[@]}"; do
-    on "$guest" "cp $settings /root/good.toml 2>/dev/null || : >/root/good.toml
-      printf 'memory_bytes = \"100M\"\ntimers = { idle_after_ms = 2000 }\n' | cat - /root/good.toml >$settings
-      fleet-cluster-swap on 256M && fleet-cluster-swap on 256M"
+    add_swap "$guest"
+    on "$guest" fleet-cluster-swap on 256M
   done
   await_cluster
   cli agent create f/hoard --runtime exec --idle sleep --memory 200M --request-memory 128M \
@@ -297,8 +322,7 @@ step_swap() {
   group=$(on "$guest" "find /sys/fs/cgroup -name f.hoard")
   [ "$(on "$guest" cat "$group/memory.swap.max")" = $((400 << 20)) ] || die "the swap of f/hoard has no limit"
   ! says 'in swap' cli agent get f/firm 2>/dev/null || die "an agent that stays has lost memory"
-  on "$guest" "grep -q -a markermarker /dev/mapper/fleet-swap && ! grep -q -a markermarker /var/lib/fleet-swap" ||
-    die "the disk has the agent's memory in plain text, or the swap lacks it"
+  has_encrypted_marker "$guest"
   pid=$(on "$guest" cat "$group/cgroup.procs")
   on "$guest" "systemctl restart fleet-cluster && grep -q 'frozen 1' $group/cgroup.events" ||
     die "a new daemon woke f/hoard"
@@ -318,9 +342,7 @@ step_swap() {
   await 30 "the emulated disk has no partition" on "$guest" 'ls /dev/disk/by-id/*-part1'
   refuses 'is not empty' on "$guest" fleet-cluster-swap on /dev/sda
   on "$guest" "fleet-cluster-swap on /dev/sda1 && fleet-cluster-swap on /dev/sda1 && grep -q dm- /proc/swaps"
-  for guest in "${guests[@]}"; do
-    on "$guest" "cp /root/good.toml $settings && fleet-cluster-swap off && [ ! -e /var/lib/fleet-swap ]"
-  done
+  for guest in "${guests[@]}"; do remove_swap "$guest"; done
   await_cluster
 }
 
@@ -409,19 +431,6 @@ step_clock() {
   await 120 "status still names the clock" is_quiet_about 'clock of'
 }
 
-# The package of OpenClaw works for an agent's user, on a machine without Node.js and internet.
-step_runtime() {
-  local package=fleet-runtime-openclaw-$openclaw_version
-  need_cluster
-  on 1 "$apt_install /mnt/runtime/${package}_*.deb" >/dev/null
-  await 60 "n1 does not offer OpenClaw" says "openclaw.*$openclaw_version" cli node get n1
-  says "$openclaw_version" on 1 setpriv --reuid=65534 --regid=65534 --clear-groups \
-    env HOME=/tmp "/opt/openclaw-$openclaw_version/openclaw" --version
-  on 1 "/opt/openclaw-$openclaw_version/node --eval 'setTimeout(() => {}, 1e9)' >/dev/null 2>&1 & echo \$! >/run/node.pid"
-  refuses 'still run openclaw' on 1 dpkg --remove "$package"
-  on 1 'kill $(cat /run/node.pid)'
-}
-
 step_removal() {
   local last=${guests[-1]} guest
   need_cluster
@@ -431,7 +440,7 @@ step_removal() {
     on "$guest" 'file=/proc/sys/net/ipv4/ip_local_reserved_ports; echo "8080,$(cat $file)" >$file'
   done
   on "$last" "fleet-cluster agent create f/last --runtime exec --request-memory 16M -- sh -c '$saver'"
-  guest=$(cli agent list | awk '$1 == "f/last" { print substr($3, 2) }')
+  guest=$(guest_of f/last)
   says 'kept homes' on "$guest" apt-get purge --yes fleet-cluster
   has_nothing_left "$guest"
   on "$guest" 'test -s /var/lib/fleet-cluster/node.json && find /var/lib/fleets -path "*last*" -name saved | grep -q .' ||

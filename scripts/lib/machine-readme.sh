@@ -1,0 +1,96 @@
+# shellcheck shell=bash disable=SC2154,SC2016
+# The steps of scripts/test-machine that type the commands of README.md.
+#
+# The folders /mnt/nanobot and /mnt/openclaw of a guest have the package and the package of that runtime.
+
+provider_key=sk-key-of-the-test
+
+# Prints the commands of a numbered step in the README's section on three machines: readme_commands NUMBER.
+readme_commands() {
+  awk -v wanted="$1." '
+    /^## / { in_section = /three machines/ }
+    /^[^ ]/ { in_step = in_section && $1 == wanted }
+    !in_step { next }
+    /^ *```/ { in_block = !in_block; next }
+    in_block { sub(/^ */, ""); print; next }
+    { count = split($0, parts, "`"); for (at = 2; at < count; at += 2) print parts[at] }
+  ' "$root/README.md" | grep . || die "the README's section on three machines has no command in step $1"
+}
+
+# Installs the packages of a folder in /mnt, and forms the cluster: follow_readme FOLDER.
+follow_readme() {
+  local folder=$1 install create guest line
+  install=$(readme_commands 1)
+  create=$(readme_commands 2)
+  need_blank_guests
+  # shellcheck disable=SC2317
+  install_by_readme() { on "$1" "cd /mnt/$folder && $install" >"$work/n$1.apt" || ! cat "$work/n$1.apt"; }
+  on_all install_by_readme
+  line=$(on 1 "set -e; $create" | tail -n 1)
+  for guest in "${guests[@]:1}"; do inside ssh -F "$work/ssh_config" "n$guest" bash <<<"$line"; done
+}
+
+step_install() {
+  follow_readme package
+  create_agents
+  says ' voter +active ' on "${guests[-1]}" fleet-cluster status
+  touch "$work/has-cluster"
+}
+
+# Requires that a call with the route's key and with these words has reached the provider: provider_got PATTERN.
+provider_got() {
+  grep -q -E "\"authorization\": \"Bearer $provider_key\".*$1" "$work/provider/requests" ||
+    die "no call with the key and with '$1' has reached the provider"
+}
+
+# Types the last step of the README: create_first_agent [OPTIONS_OF_AGENT_CREATE].
+create_first_agent() {
+  local commands
+  commands=$(readme_commands 4 | sed "/ agent create /s/\$/ ${1:-}/")
+  take_context
+  on_all trust_provider
+  : >"$work/provider/requests"
+  on 1 "echo $provider_key >key.txt; set -e -x; $commands" | tee "$work/answer"
+  [ "$(tail -n 1 "$work/answer")" = recorded ] || die "the last command has not printed the provider's answer"
+  provider_got hello
+}
+
+# Requires an answer for which the gateway has sent the earlier conversation: remembers N EARLIER_MESSAGE MESSAGE.
+remembers() {
+  says '^recorded$' on "$1" fleet-cluster --connect-timeout 60 agent send shop/support "$3" ||
+    die "shop/support has not answered $3"
+  provider_got "$2.*recorded.*$3"
+}
+
+# A real gateway answers through a route over TLS, also after a power cut of its machine, and of all machines.
+#
+# The gateway is nanobot, because three emulated machines are too slow for OpenClaw.
+step_readme() {
+  local guest
+  follow_readme nanobot
+  create_first_agent '--runtime nanobot'
+  guest=$(guest_of shop/support)
+  await 90 "no other node has the conversation" has_conversation "$guest"
+  say "n$guest loses its power"
+  cut_power "$guest"
+  remembers $((guest % 3 + 1)) hello after-one-cut
+  say "all machines lose their power"
+  on_all cut_power
+  on_all boot
+  on_all set_clock
+  await 90 "not all nodes are active" each_guest_is ' voter +active ' cli node list
+  remembers "$guest" hello after-all-cuts
+}
+
+# Succeeds if a guest other than this one has the provider's answer in a copy: has_conversation N.
+has_conversation() {
+  local search="grep -r -q --include '*.jsonl' '\"recorded\"' /var/lib/fleets"
+  on $(($1 % 3 + 1)) "$search" || on $((($1 + 1) % 3 + 1)) "$search"
+}
+
+# OpenClaw from its package answers by the README's unchanged commands, on a machine without Node.js and internet.
+step_runtime() {
+  follow_readme openclaw
+  create_first_agent
+  refuses 'still run openclaw' on 1 dpkg --remove "fleet-runtime-openclaw-$openclaw_version"
+}
