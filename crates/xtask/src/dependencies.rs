@@ -138,6 +138,10 @@ const TABLE: &[(&str, &[&str])] = &[
             "fleet-ingress",
         ],
     ),
+    (
+        "fleet-fuzz",
+        &["fleet-types", "fleet-core", "fleet-proto", "fleet-text", "fleet-home", "fleet-runner"],
+    ),
     ("xtask", &[]),
     ("fleet-bench", &["fleet-types", "fleet-core", "fleet-client", "fleet-proto", "cluster-tests"]),
     ("cluster-tests", &["fleet-client", "fleet-proto"]),

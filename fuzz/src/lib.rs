@@ -1,0 +1,42 @@
+//! Targets for libFuzzer, which check properties of our parsers. `scripts/fuzz` runs the targets.
+//!
+//! A target includes private modules by their paths, because instrumenting whole crates such as
+//! `fleet-ingress` takes longer than fuzzing them. `input.rs` describes the format of the seeds.
+#![allow(dead_code, reason = "the targets use only parts of the included modules")]
+
+mod input;
+mod resources;
+mod targets {
+    pub mod archive;
+    pub mod manifest;
+    pub mod output;
+    pub mod provider;
+    pub mod webhook;
+}
+
+use std::sync::LazyLock;
+
+use input::Input;
+// The modules of the runner find each other at the root of their crate.
+use targets::output::{board, events, output, process, progress, spool};
+
+/// Panics if a parser breaks a property. Returns none for an input that the parser refuses.
+type Check = fn(&Input) -> Option<()>;
+
+/// The checks of the target that `FUZZ_TARGET` names.
+static CHECKS: LazyLock<&[Check]> =
+    LazyLock::new(|| match std::env::var("FUZZ_TARGET").as_deref() {
+        Ok("archive") => targets::archive::CHECKS,
+        Ok("manifest") => targets::manifest::CHECKS,
+        Ok("output") => targets::output::CHECKS,
+        Ok("provider") => targets::provider::CHECKS,
+        Ok("webhook") => targets::webhook::CHECKS,
+        other => panic!("FUZZ_TARGET is {other:?}: run scripts/fuzz"),
+    });
+
+/// Runs one input of the fuzzer, and panics for a find.
+pub fn run(bytes: &[u8]) {
+    if let Some(input) = Input::new(bytes) {
+        resources::bounded(input.bytes.len(), || CHECKS[input.check % CHECKS.len()](&input));
+    }
+}

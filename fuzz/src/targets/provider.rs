@@ -1,0 +1,127 @@
+//! Calls of models: the answers of providers, and the requests of agents.
+
+#[path = "../../../crates/ingress/src/models/answer.rs"]
+mod answer;
+#[path = "../../../crates/ingress/src/models/estimate.rs"]
+mod estimate;
+#[path = "../../../crates/ingress/src/models/faults.rs"]
+mod faults;
+#[path = "../../../crates/ingress/src/models/figures.rs"]
+mod figures;
+#[path = "../../../crates/ingress/src/models/formats.rs"]
+mod formats;
+#[path = "../../../crates/ingress/src/models/mask.rs"]
+mod mask;
+#[path = "../../../crates/ingress/src/models/request.rs"]
+mod request;
+#[path = "../../../crates/ingress/src/models/scanner.rs"]
+mod scanner;
+
+use std::collections::BTreeMap;
+
+use fleet_proto::v1::model_route::Api;
+use http::{HeaderMap, HeaderValue, Method, StatusCode, Uri, header::CONTENT_TYPE, request::Parts};
+use hyper::body::Bytes;
+use memchr::memmem;
+use serde_json::Value;
+
+use self::{
+    faults::Fault, figures::Figures, formats::Call, mask::Masks, request::Facts, scanner::Scanner,
+};
+use crate::{Check, Input};
+
+type Body = http_body_util::combinators::UnsyncBoxBody<Bytes, std::io::Error>;
+
+pub const CHECKS: &[Check] = &[
+    figures_ignore_pieces,
+    keys_never_pass,
+    model_agrees_with_serde,
+    form_changes_only_its_model,
+    call_stays_below_its_base,
+];
+
+/// The second key overlaps itself and the first key.
+const KEYS: [&str; 2] = ["sk-0123456789abab", "abababababababab"];
+
+/// Describes all findings in an answer.
+fn findings(answer: &[u8], piece_bytes: usize) -> String {
+    let mut scanner: Scanner = Scanner::default();
+    let mut found: Figures = Figures::default();
+    answer.chunks(piece_bytes).for_each(|piece| scanner.read(piece, &mut found));
+    assert!(found.counts.is_none_or(|it| it.cache_write <= it.input));
+    let flags: [bool; 4] =
+        [found.has_finished, found.is_cut, found.are_final(), found.has_output()];
+    let tokens: [u64; 2] = [found.output_tokens(), found.uncounted_output()];
+    format!("{:?}", (found.counts, found.seconds, found.error, flags, tokens))
+}
+
+fn figures_ignore_pieces(input: &Input) -> Option<()> {
+    assert_eq!(findings(&input.bytes, usize::MAX), findings(&input.bytes, input.piece_bytes()));
+    Some(())
+}
+
+fn keys_never_pass(input: &Input) -> Option<()> {
+    let mut masks: Masks = Masks::new(&KEYS);
+    let mut passed: Vec<u8> = Vec::new();
+    for piece in input.bytes.chunks(input.piece_bytes()) {
+        passed.extend_from_slice(&masks.pass(Bytes::copy_from_slice(piece), false));
+    }
+    passed.extend_from_slice(&masks.pass(Bytes::new(), true));
+    assert_eq!(passed, masks.pass(input.bytes.clone().into(), true));
+    let error: Vec<u8> = masks.without_pieces(input.bytes.clone());
+    for masked in [&passed, &error] {
+        assert_eq!(masked.len(), input.bytes.len());
+        assert!(KEYS.iter().all(|key| memmem::find(masked, key.as_bytes()).is_none()));
+    }
+    let status: StatusCode =
+        StatusCode::from_u16([200, 400, 403, 404, 429][input.variant % 5]).ok()?;
+    let why: String = Fault::of(status, &faults::error_in(&error)).why;
+    assert!(why.len() < 200 && !why.contains(char::is_control), "{why:?}");
+    Some(())
+}
+
+fn model_agrees_with_serde(input: &Input) -> Option<()> {
+    let path: &str = ["chat/completions", "embeddings", "audio/speech"][input.variant % 3];
+    let facts: Facts = Facts::of(path, &HeaderMap::new(), &input.bytes).ok()?;
+    assert!(facts.ceiling().input >= facts.input.tokens());
+    let changed: Bytes = facts.body_with_model(&input.bytes.clone().into(), "other");
+    let mut request: Value = serde_json::from_slice(&input.bytes).ok().filter(Value::is_object)?;
+    let Some(model) = request["model"].as_str() else {
+        assert!(facts.model.is_empty() || facts.names_other_models, "{request} names no model");
+        return None;
+    };
+    // The scanner does not tell escaped control characters or surrogates apart.
+    if faults::is_word(model) || faults::is_word(&facts.model) {
+        assert_eq!(facts.model, model);
+    }
+    request["model"] = "other".into();
+    assert_eq!(serde_json::from_slice(&changed).ok(), Some(request));
+    Some(())
+}
+
+fn form_changes_only_its_model(input: &Input) -> Option<()> {
+    let format: HeaderValue = HeaderValue::from_static("multipart/form-data; boundary=b");
+    let headers: HeaderMap = HeaderMap::from_iter([(CONTENT_TYPE, format)]);
+    let read = |body: &[u8]| -> Option<Facts> { Facts::of("images/edits", &headers, body).ok() };
+    let body: Bytes = input.with_crlf().into();
+    let facts: Facts = read(&body).filter(|it| !it.model.is_empty())?;
+    let changed: Facts = read(&facts.body_with_model(&body, "other")).expect("a valid form");
+    assert_eq!((changed.model.as_str(), changed.ceiling()), ("other", facts.ceiling()));
+    Some(())
+}
+
+fn call_stays_below_its_base(input: &Input) -> Option<()> {
+    const BASE: &str = "https://provider.invalid/base/";
+    let head: Parts = input.head()?;
+    let api: Api = [Api::Openai, Api::Anthropic, Api::Gemini][input.variant % 3];
+    let method: &Method = &[Method::POST, Method::GET][input.variant % 2];
+    let call: Call<'_> = Call::of(api, method, head.uri.path().strip_prefix('/')?)?;
+    let address: String = call.at(api, BASE, None);
+    let decoded: String = percent_encoding::percent_decode_str(&address).decode_utf8_lossy().into();
+    let below: &str = decoded.strip_prefix(BASE).expect("the base stays");
+    assert!(!below.contains(['?', '#', '\\', '%']), "{address}");
+    assert!(below.split('/').all(|it| !["", ".", ".."].contains(&it)), "{address}");
+    let uri: Uri = (address + &formats::query(&head.uri, &BTreeMap::new())).parse().expect("a URL");
+    assert_eq!(formats::shown_keys(&formats::request_headers(&head), &uri).next(), None);
+    Some(())
+}

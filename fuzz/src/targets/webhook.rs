@@ -1,0 +1,112 @@
+//! Requests at the public listener: paths, headers and forms.
+
+#[path = "../../../crates/ingress/src/http_api/form.rs"]
+mod form;
+#[path = "../../../crates/ingress/src/webhooks/headers.rs"]
+mod headers;
+#[path = "../../../crates/ingress/src/webhooks/path.rs"]
+mod path;
+#[path = "../../../crates/host/src/access/public.rs"]
+mod public;
+
+use std::{
+    pin::pin,
+    task::{Context, Poll, Waker},
+};
+
+use fleet_types::AgentId;
+use http::{HeaderMap, request::Parts};
+use percent_encoding::percent_decode_str;
+
+use self::{body::Arriving, form::Form, refusal::Refusal};
+use crate::{Check, Input};
+
+pub const CHECKS: &[Check] = &[path_stays_public, headers_pass_unchanged, form_ignores_pieces];
+
+/// Replaces the connection of a form.
+mod body {
+    pub struct Arriving(pub std::collections::VecDeque<Vec<u8>>);
+
+    impl Arriving {
+        pub async fn next(&mut self) -> Result<Option<Vec<u8>>, super::Refusal> {
+            Ok(self.0.pop_front())
+        }
+    }
+}
+
+/// Replaces the answer to a malformed form.
+mod refusal {
+    #[derive(Debug, PartialEq)]
+    pub struct Refusal(String);
+
+    impl Refusal {
+        pub fn invalid(why: String) -> Self {
+            Self(why)
+        }
+    }
+}
+
+fn header<'a>(head: &'a Parts, name: &str) -> Result<Option<&'a str>, Refusal> {
+    Ok(head.headers.get(name).and_then(|it| it.to_str().ok()))
+}
+
+/// Returns a path as a careless server reads it, which decodes the path and then parses a URL.
+fn reread(path: &str) -> String {
+    let decoded: String =
+        percent_decode_str(path).decode_utf8_lossy().replace(['\t', '\n', '\r'], "");
+    let path: &str = decoded.split(['?', '#', '\0']).next().unwrap_or_default();
+    path.trim_end_matches(|it: char| it <= ' ').replace('\\', "/")
+}
+
+fn path_stays_public(input: &Input) -> Option<()> {
+    let head: Parts = input.head()?;
+    let (id, path): (AgentId, &str) = path::addressee(head.uri.path())?;
+    assert_eq!(format!("/a/{id}{path}"), head.uri.path());
+    let port: u32 = public::port(path, [("/h/*", 0), ("/h/own", 1)].into_iter())?;
+    assert_eq!(port == 1, path == "/h/own");
+    let once: String = reread(path);
+    for read in [path, &once, &reread(&once)] {
+        let climbs: bool = read.split('/').any(|it| it.split(';').next() == Some(".."));
+        assert!(read.starts_with("/h/") && !climbs, "{path:?} is read as {read:?}");
+    }
+    Some(())
+}
+
+fn headers_pass_unchanged(input: &Input) -> Option<()> {
+    let head: Parts = input.head()?;
+    let mut cleaned: HeaderMap = head.headers.clone();
+    headers::clean(&mut cleaned);
+    for name in cleaned.keys() {
+        assert_eq!(cleaned.get_all(name), head.headers.get_all(name));
+        assert!(!["connection", "cookie", "upgrade", "x-forwarded-for"].contains(&name.as_str()));
+    }
+    assert!((1..=70).contains(&form::boundary(&head).ok()??.len()));
+    Some(())
+}
+
+/// The name, the file's name and the content of each part of a form.
+type Fields = Vec<(String, Option<String>, Vec<u8>)>;
+
+async fn fields(bytes: &[u8], piece_bytes: usize) -> Result<Fields, Refusal> {
+    let mut body: Arriving = Arriving(bytes.chunks(piece_bytes).map(Vec::from).collect());
+    let mut form: Form<'_> = Form::new(&mut body, "b");
+    let mut fields: Fields = Vec::new();
+    while let Some(field) = form.field().await? {
+        let mut content: Vec<u8> = Vec::new();
+        while let Some(data) = form.data().await? {
+            content.extend(data);
+        }
+        assert!(memchr::memmem::find(&content, b"\r\n--b").is_none());
+        fields.push((field.name, field.file_name, content));
+    }
+    Ok(fields)
+}
+
+fn form_ignores_pieces(input: &Input) -> Option<()> {
+    let bytes: Vec<u8> = input.with_crlf();
+    let read = |piece_bytes: usize| -> Poll<Result<Fields, Refusal>> {
+        pin!(fields(&bytes, piece_bytes)).poll(&mut Context::from_waker(Waker::noop()))
+    };
+    assert_eq!(read(usize::MAX), read(input.piece_bytes()));
+    Some(())
+}
