@@ -12,6 +12,7 @@ read_clocks() {
 # Empties a folder for the reports, and lets the script end with the table: begin_phases FOLDER
 begin_phases() {
   reports=$1
+  failed_phases=()
   rm -rf "$reports"
   mkdir -p "$reports"
   trap end_phases EXIT
@@ -24,6 +25,23 @@ phase() {
   current_phase=$1
   say "$1"
   printf '%s\t%s\n' "$1" "$(read_clocks)" >>"$reports/phases.tsv"
+}
+
+# Runs a command as a phase whose failure fails the script only at its end: try_phase NAME COMMAND...
+try_phase() {
+  local -i status
+  phase "$1"
+  # Bash would ignore `set -e` in a subshell that is part of a condition.
+  set +e
+  (
+    set -e
+    "${@:2}"
+  )
+  status=$?
+  set -e
+  [ $status != 0 ] || return 0
+  say "$1 failed"
+  failed_phases+=("$1")
 }
 
 # Runs tests, and keeps nextest's JUnit file for the table: run_tests PROFILE [OPTION...]
@@ -39,6 +57,8 @@ end_phases() {
   local status=$?
   printf 'end\t%s\n' "$(read_clocks)" >>"$reports/phases.tsv"
   python3 scripts/lib/test-report.py "$reports" || true
-  if [ $status = 0 ]; then say "passed"; else say "FAILED in the phase \"$current_phase\""; fi
-  exit $status
+  [ $status = 0 ] || failed_phases+=("$current_phase")
+  [ ${#failed_phases[@]} -gt 0 ] || { say "passed" && exit 0; }
+  say "FAILED in: ${failed_phases[*]}"
+  exit $((status ? status : 1))
 }

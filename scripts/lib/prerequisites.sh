@@ -77,7 +77,5 @@ check_prerequisites() {
   done
   [ "$mode" = --quick ] ||
     require "the network of the quickstart, which is up: run scripts/quickstart down" test ! -e /run/netns/fleet-switch
-  [ "$mode" != --long ] ||
-    require "micromamba, which installs backup servers: see https://mamba.readthedocs.io" command -v micromamba
   report_lacks
 }

@@ -6,7 +6,7 @@ use std::{
     process::{Child, Command},
 };
 
-use cluster_tests::{Cluster, binary, until};
+use cluster_tests::{Cluster, until};
 use tokio::net::TcpStream;
 
 /// Address of the switch.
@@ -18,8 +18,8 @@ pub const S3_LOCATION: &str = "s3:http://10.87.0.254:8333/backups/shop";
 
 /// Returns a path in the build folder, where `scripts/test --long` installs programs.
 pub fn installed(path: &str) -> PathBuf {
-    let path = binary().ancestors().nth(2).unwrap().join(path);
-    assert!(path.exists(), "{} is missing: run `scripts/test --long` once", path.display());
+    let path = Path::new(env!("CARGO_TARGET_TMPDIR")).with_file_name(path);
+    assert!(path.exists(), "{} is missing: run `scripts/test --long backups`", path.display());
     path
 }
 

@@ -67,8 +67,15 @@ pub fn run_program(root: &Path, program: &str, args: &[String]) -> Result<()> {
 }
 
 /// Builds the programs, and runs nextest with the arguments `chosen`.
+///
+/// Only slow tests take their programs from `FLEET_BIN_DIR`, because the other tests need the
+/// planted mistakes of this build.
 pub fn nextest(root: &Path, chosen: &[&str]) -> Result<()> {
-    let programs: PathBuf = build(root)?;
+    let built: PathBuf = build(root)?;
+    let is_long: bool = chosen.windows(2).any(|pair| pair == ["--profile", "long"]);
+    let programs: PathBuf = env::var_os("FLEET_BIN_DIR")
+        .filter(|folder| is_long && !folder.is_empty())
+        .map_or(built, PathBuf::from);
     let programs: &str = programs.to_str().context("the build folder's name is not UTF-8")?;
     let cores = thread::available_parallelism().map_or(1, NonZero::get);
     let threads = env::var("NEXTEST_TEST_THREADS");

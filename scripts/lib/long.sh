@@ -1,0 +1,145 @@
+# shellcheck shell=bash disable=SC2154
+# The parts of `scripts/test --long`. Source common.sh and phases.sh first.
+
+declare -a all_parts=()
+declare -A command_of=() filter_of=()
+# The filterset of the slow tests that belong to the parts so far.
+taken_tests='none()'
+
+# Adds a part: part NAME COMMAND...
+part() {
+  all_parts+=("$1")
+  command_of[$1]=${*:2}
+}
+
+# Adds a part with the slow tests that match and are in no earlier part: tests_part NAME REGEX TOOL...
+tests_part() {
+  filter_of[$1]="test(/$2/) & not ($taken_tests)"
+  taken_tests+=" | test(/$2/)"
+  part "$1" run_slow_tests "$1" "${@:3}"
+}
+
+part dependencies scripts/lib/check-dependencies
+part rustdoc with_compilers cargo xtask doc
+part build with_compilers cargo xtask build
+part without-root with_compilers test_without_root
+
+tests_part days '^days::'
+tests_part soak '^customers::' last-release
+tests_part upgrades '^long::(upgrade|stolen)::' last-release second-release
+tests_part backups '^long::backups::' backup-servers openclaw
+tests_part backup-faults '^long::backup_faults::' backup-servers
+tests_part gateway-benchmarks '^long::benchmarks::(starts|moves|density|nanobots)$' openclaw nanobot
+tests_part benchmarks '^long::benchmarks::' etcd
+tests_part gateways '^long::(hosting|moving_in|resting_gateways)::|^page::.*gateway' openclaw browser
+tests_part page '^(long::)?(page|overview)::|chromium' browser monitors
+tests_part models '^(long::models|model_libraries)::' openclaw model-tools
+tests_part parity '^long::parity::' openclaw runtimes
+tests_part programs '^(long::programs|long::attachments|task_commands)::' openclaw runtimes
+tests_part load '^(tasks|idle|long::many_agents|long::webhooks)::'
+# This pattern matches every name, so that no slow test falls between the parts.
+tests_part clusters .
+part openclaw test_openclaw
+
+part fuzz-streams scripts/fuzz webhook provider output
+part fuzz-files scripts/fuzz archive manifest
+
+part packages scripts/package --openclaw --runtime nanobot
+part machines-readme scripts/test-machine readme
+part machines-openclaw scripts/test-machine --guests 1 runtime
+part machines-12 scripts/test-machine --guests 1 --slow 3 apart network limits doze task backup
+part machines-13 scripts/test-machine --guests 1 --slow 3 --debian 13 apart network limits doze task backup
+part machines-single scripts/test-machine --guests 1 --slow 3 linters script return swap page typo
+part machines-playbook scripts/test-machine playbook ended
+part machines-release scripts/test-machine release
+part machines-faults scripts/test-machine install reboot power-cut port clock removal
+
+install_tool() {
+  case $1 in
+    last-release) scripts/lib/build-release "$last_release" ;;
+    second-release) scripts/lib/build-release 61913fe ;;
+    backup-servers) install_backup_servers ;;
+    openclaw) install_openclaw "$openclaw_of_tests" ;;
+    nanobot) install_runtimes_of_tests nanobot ;;
+    runtimes) install_runtimes_of_tests "${command_line_runtimes[@]}" ;;
+    etcd) need etcd-server etcd ;;
+    browser) scripts/lib/install-page-tools ;;
+    monitors)
+      need prometheus prometheus --no-install-recommends
+      need tmux tmux
+      ;;
+    model-tools)
+      install_litellm
+      scripts/lib/install-model-tool libraries
+      scripts/lib/install-model-tool llama.cpp
+      ;;
+    *) die "$1 is no tool: add the tool to install_tool in scripts/lib/long.sh" ;;
+  esac >/dev/null
+}
+
+with_compilers() {
+  scripts/setup
+  "$@"
+}
+
+# Installs the tools of a part, and runs its tests: run_slow_tests PART TOOL...
+run_slow_tests() {
+  local tool
+  # The build comes first, because the builds of releases reuse its dependencies.
+  with_compilers cargo xtask build
+  for tool in "${@:2}"; do install_tool "$tool"; done
+  run_tests long --filterset "${filter_of[$1]}"
+}
+
+test_openclaw() {
+  [ -n "${FLEET_BIN_DIR:-}" ] || with_compilers cargo xtask build
+  FLEET_BIN_DIR=${FLEET_BIN_DIR:-$CARGO_TARGET_DIR/debug} scripts/test-openclaw --long
+}
+
+# Runs the tests of plain `cargo test` as the user nobody.
+#
+# The tests may read every file, because the checkout and the build folder may lie in root's HOME.
+test_without_root() {
+  local as_nobody='["setpriv", "--reuid=65534", "--regid=65534", "--clear-groups",
+    "--inh-caps=+dac_read_search", "--ambient-caps=+dac_read_search"]'
+  cargo nextest run --workspace --features fleet-mutants/planted,fleet-sim/planted \
+    --config "target.'cfg(unix)'.runner = $as_nobody" --filterset 'not package(cluster-tests)'
+}
+
+# Ends the script unless the parts give a script every word of its array: check_covered SCRIPT ARRAY
+check_covered() {
+  local words word
+  words=$(grep -zoP "\b$2=\(\K[^)]+" "$1" | tr -d '\0') || die "$1 has no array $2: correct scripts/lib/long.sh"
+  for word in $words; do
+    grep -qE "^$1( .*)? $word( |\$)" < <(printf '%s\n' "${command_of[@]}") ||
+      die "no part runs \`$1 $word\`: add $word to a part in scripts/lib/long.sh"
+  done
+}
+
+# Checks the names of parts and FLEET_BIN_DIR, before anything is installed: check_long_run PART...
+check_long_run() {
+  local name
+  for name in "$@"; do
+    [[ -n $name && -n ${command_of[$name]:-} ]] || die "'$name' is no part: choose from ${all_parts[*]}"
+  done
+  check_covered scripts/test-machine all_steps
+  check_covered scripts/fuzz known
+  [ -n "${FLEET_BIN_DIR:-}" ] || return 0
+  # The run continues in the build tree, where a relative path would name another folder.
+  FLEET_BIN_DIR=$(realpath -m "$FLEET_BIN_DIR")
+  for name in "${programs[@]}" fleet-bench fleet-stamp; do
+    [ -x "$FLEET_BIN_DIR/$name" ] ||
+      die "FLEET_BIN_DIR is $FLEET_BIN_DIR, which has no $name: run cargo build --release --workspace --bins"
+  done
+}
+
+# Runs the named parts, or all parts, also after a failure: long_run PART...
+long_run() {
+  local name
+  local -a words
+  [ $# -gt 0 ] || set -- "${all_parts[@]}"
+  for name in "$@"; do
+    read -r -a words <<<"${command_of[$name]}"
+    try_phase "$name" "${words[@]}"
+  done
+}
