@@ -100,7 +100,9 @@ impl Content {
         about: &Attributes,
         archive: &mut Builder<&mut dyn Write>,
     ) -> io::Result<()> {
-        let name = Path::new(OsStr::from_bytes(path));
+        // The library refuses a long name unless the name begins with UTF-8.
+        let start: &Path = Path::new(if str::from_utf8(path).is_ok() { "" } else { "." });
+        let name: &Path = &start.join(OsStr::from_bytes(path));
         let mut header = Header::new_gnu();
         header.set_mode(about.mode);
         header.set_uid(about.uid.into());
@@ -115,11 +117,14 @@ impl Content {
             }
             Self::Link(target) => {
                 header.set_entry_type(EntryType::Symlink);
-                if header.set_link_name_literal(&target).is_ok() {
-                    archive.append_data(&mut header, name, io::empty())
-                } else {
-                    archive.append_link(&mut header, name, OsStr::from_bytes(&target))
+                if header.set_link_name_literal(&target).is_err() {
+                    // `append_link` would shorten a target with `//` or `/./`.
+                    let mut long: Header = header.clone();
+                    long.set_entry_type(EntryType::GNULongLink);
+                    long.set_size(target.len() as u64 + 1);
+                    archive.append_data(&mut long, "@LongLink", target.chain(&b"\0"[..]))?;
                 }
+                archive.append_data(&mut header, name, io::empty())
             }
             Self::File(file, size) => {
                 header.set_entry_type(EntryType::Regular);

@@ -224,3 +224,15 @@ fn the_last_entry_of_a_name_counts() {
     let error = fixture.store.import(&mut &bytes[..], 100, fixture.label(1)).unwrap_err();
     assert!(error.to_string().contains("HOME must be a directory"), "{error}");
 }
+
+#[test]
+fn long_names_and_targets_keep_their_bytes() {
+    use std::{ffi::OsStr, os::unix::ffi::OsStrExt};
+    let fixture = Fixture::new();
+    let (name, target) = (OsStr::from_bytes(&[0xe4; 120]), "a//./".repeat(30));
+    symlink(&target, fixture.home.join(name)).unwrap();
+    let mut exported = Vec::new();
+    fixture.source().export(&mut exported).unwrap();
+    fixture.store.import(&mut exported.as_slice(), 100, fixture.label(1)).unwrap();
+    assert_eq!(fs::read_link(fixture.store.home().join(name)).unwrap().to_str(), Some(&*target));
+}

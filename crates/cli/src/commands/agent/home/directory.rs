@@ -70,7 +70,9 @@ impl Directory {
     fn pack_entry(&self, entry: &DirEntry, archive: &mut Builder<impl Write>) -> io::Result<()> {
         let (path, kind) = (entry.path(), entry.file_type());
         let below = path.strip_prefix(&self.path).map_err(io::Error::other)?;
-        let name = self.name.join(below);
+        // The library refuses a long name unless the name begins with UTF-8.
+        let start: &Path = Path::new(if below.to_str().is_some() { "" } else { "." });
+        let name: PathBuf = start.join(&self.name).join(below);
         if name.as_os_str().is_empty() {
             return Ok(());
         }
@@ -165,5 +167,13 @@ mod tests {
         let refused = Directory::open(home.path()).unwrap_err().to_string();
         assert!(refused.ends_with("has no files"), "{refused}");
         assert!(Directory::open(&home.path().join("b")).is_err());
+    }
+
+    #[test]
+    fn a_long_name_need_not_be_utf8() {
+        use std::{ffi::OsStr, os::unix::ffi::OsStrExt};
+        let home = tempfile::tempdir().unwrap();
+        fs::write(home.path().join(OsStr::from_bytes(&[0xe4; 120])), "").unwrap();
+        Directory::open(home.path()).unwrap().pack(io::sink()).unwrap();
     }
 }
