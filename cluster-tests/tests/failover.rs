@@ -37,7 +37,10 @@ fn with_agents(count: u32) -> Cluster {
 
 #[test]
 fn slow_a_returned_node_gets_agents_after_a_while() {
-    let mut cluster = with_agents(6);
+    // A nearly empty node keeps ten small agents, so each survivor gives up its youngest of eleven.
+    let mut cluster = with_agents(0);
+    (1..=16).for_each(|number| cluster.create_sleeper(&format!("f/old{number}")));
+    (1..=6).for_each(|number| create(&cluster, &format!("a{number}")));
     let lost = (1..=3).find(|n| *n != cluster.leader()).expect("three nodes");
     let agents = |cluster: &Cluster| {
         let node = cluster.json(&["node", "get", &format!("n{lost}")]);
@@ -50,7 +53,7 @@ fn slow_a_returned_node_gets_agents_after_a_while() {
     cluster.start(lost);
     cluster.wait_active(3);
     assert_eq!(agents(&cluster).1, 0, "it takes nothing back at once");
-    until(120, "two agents a node", || (agents(&cluster).1 == 2).then_some(()));
+    until(120, "two agents on the node", || (agents(&cluster).1 == 2).then_some(()));
     let events = cluster.ok(&["events", "--fleet", "f"]);
     assert_eq!(events.matches("another node has more room").count(), 2, "{events}");
     never_twice(&cluster);

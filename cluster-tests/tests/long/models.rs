@@ -113,6 +113,8 @@ fn the_example_of_litellm_fails_over_and_moves() {
 
     bring(&cluster, "shop/plain", host_of(&cluster.agent("models/litellm")));
     cluster.ok(&["agent", "stop", "shop/support"]);
+    // Only the comparison calls LiteLLM from another fleet without a route.
+    cluster.ok(&["agent", "update", "models/litellm", "--open-port", "0"]);
     compare_first_bytes(&cluster, &shell(&cluster, "models/litellm", "printf $PORT_BASE").out);
 }
 

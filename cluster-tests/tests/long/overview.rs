@@ -96,7 +96,10 @@ fn of_guide(language: &str, folder: &Path) -> String {
     let (_, rest) = guide.split_once("\n## Prometheus\n").unwrap();
     let block =
         rest.split(&format!("```{language}\n")).nth(1).unwrap().split("```").next().unwrap();
-    block.replace("/etc/prometheus", folder.to_str().unwrap()).replace("192.0.2.", "10.87.0.")
+    block
+        .replace("/etc/prometheus", folder.to_str().unwrap())
+        .replace("/usr/share/doc/fleet-cluster/", "")
+        .replace("192.0.2.", "10.87.0.")
 }
 
 /// Returns the queries of the dashboard.
