@@ -75,7 +75,10 @@ mod tests {
     #[test]
     fn each_lost_change_is_found() {
         let passes = |seen: &str, names: &[&str]| {
-            let agent = |it: &&str| json!({"name": format!("fleets/lab/agents/{it}"), "state": "STATE_READY"});
+            let agent = |it: &&str| {
+                let name = format!("fleets/lab/agents/{it}");
+                json!({"name": name, "state": "STATE_READY"})
+            };
             compare(2, seen, &json!({"agents": Vec::from_iter(names.iter().map(agent))})).is_ok()
         };
         assert!(passes("2 2", &["reader", "guest-2"]));

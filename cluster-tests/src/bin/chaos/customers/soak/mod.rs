@@ -1,7 +1,7 @@
 //! Everything at once: `cargo xtask chaos --customers --soak`.
 //!
-//! Beside the customers, `tasks`, `changes`, `writes` and `backups` each work in a thread, and check
-//! that nothing acknowledged is lost. Between the faults, the run samples the daemons' `levels`.
+//! Beside the customers, `tasks`, `changes`, `writes` and `backups` each work in a thread, and
+//! check that nothing acknowledged is lost. Between faults, the run samples the daemons' `levels`.
 
 mod backups;
 mod changes;
