@@ -24,7 +24,7 @@ follow_readme() {
   create=$(readme_commands 2)
   need_blank_guests
   # shellcheck disable=SC2317
-  install_by_readme() { on "$1" "cd /mnt/$folder && $install" >"$work/n$1.apt" || ! cat "$work/n$1.apt"; }
+  install_by_readme() { on "$1" "cd /mnt/$folder && echo y | $install" >"$work/n$1.apt" || ! cat "$work/n$1.apt"; }
   on_all install_by_readme
   line=$(on 1 "set -e; $create" | tail -n 1)
   for guest in "${guests[@]:1}"; do inside ssh -F "$work/ssh_config" "n$guest" bash <<<"$line"; done
@@ -88,8 +88,28 @@ has_conversation() {
   on $(($1 % 3 + 1)) "$search" || on $((($1 + 1) % 3 + 1)) "$search"
 }
 
+# Unpacks the package of OpenClaw onto the disk of n1, which must be off. The guest's apt then configures the package.
+#
+# An emulated machine is too slow to unpack 58,000 files, and to build the compile cache.
+unpack_openclaw() {
+  mkdir -p "$work/disk"
+  unshare --mount sh -e -c 'mount -o loop "$0/n1.disk" "$0/disk"
+    dpkg --root "$0/disk" --log /dev/null --force-unsafe-io --path-exclude "*/tuning/build-cache" \
+      --unpack "$0"/mnt/openclaw/fleet-runtime-*.deb
+    umount "$0/disk"' "$work"
+}
+
 # OpenClaw from its package answers by the README's unchanged commands, on a machine without Node.js and internet.
 step_runtime() {
+  if ! is_off 1; then
+    need_blank_guests
+    on 1 sync
+    cut_power 1
+  fi
+  unpack_openclaw
+  boot 1
+  # apt refuses to begin while an unpacked package lacks a dependency.
+  on 1 'dpkg --unpack /mnt/openclaw/fleet-cluster_*.deb'
   follow_readme openclaw
   create_first_agent
   refuses 'still run openclaw' on 1 dpkg --remove "fleet-runtime-openclaw-$openclaw_version"

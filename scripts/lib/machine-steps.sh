@@ -3,7 +3,7 @@
 #
 # Guests find these folders in /mnt: `package` (the output of scripts/package), `archive` (its archive,
 # unpacked), `newer` (a later package with other programs), `broken` (programs and a package whose daemon fails)
-# and `release` (the archive of the last release).
+# and `release` (the archive of the last release). machine-readme.sh and machine-features.sh have further steps.
 
 apt_install='apt-get install --yes'
 settings=/etc/fleet-cluster/config.toml
