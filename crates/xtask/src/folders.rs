@@ -101,6 +101,7 @@ const ORDER: &[(&str, &[&str])] = &[
             "state_machine",
             "saved",
             "directory",
+            "silences",
             "network",
             "config",
             "purge",
