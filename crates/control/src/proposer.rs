@@ -299,9 +299,8 @@ async fn run(raft: Node, mut queue: mpsc::Receiver<Job>) {
                 }
             }
             Err(error) => {
-                let failed = failed(&error);
                 for reply in replies {
-                    let _ = reply.send(Err(failed.clone()));
+                    let _ = reply.send(Err(failed(&error)));
                 }
             }
         }

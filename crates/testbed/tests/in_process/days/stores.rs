@@ -110,13 +110,12 @@ impl Stores {
     pub fn assert_bounded(&self, bed: &Testbed) {
         let mut grown = Vec::new();
         for (name, &(bound, [first, second])) in &self.0 {
-            println!("{name:36} {first:9} {second:9} {bound:?}");
             let is_kept = match bound {
                 Level => second <= first + (first / 5).max(2),
                 Reached(limit) => first.max(second) == limit,
                 Limit(limit) => first.max(second) <= limit,
             };
-            grown.extend((!is_kept).then_some(name));
+            grown.extend((!is_kept).then_some((name, first, second, bound)));
         }
         assert!(grown.is_empty(), "{grown:?}");
         let raft = bed.node(1).key_replacement().raft;
