@@ -2,7 +2,9 @@
 //!
 //! `long/backups.rs` has the tests with servers, and with targets that fail.
 
-use std::{fs, path::Path, process::Command};
+use std::{
+    env, fs, os::unix::fs::PermissionsExt, path::Path, process::Command, thread, time::Duration,
+};
 
 use cluster_tests::{CALM, Cluster, Said, until};
 
@@ -158,4 +160,41 @@ fn a_folder_brings_back_one_agent_and_then_the_whole_cluster() {
     assert_fails(&cluster.cli(&restore), "belonged to a purged fleet");
     cluster.ok(&["backup", "off"]);
     assert!(cluster.ok(&["backup", "status"]).contains("no target"));
+}
+
+#[test]
+fn slow_a_purge_during_a_backup_leaves_the_backup_complete() {
+    let mut cluster = Cluster::hosts(1);
+    let [wrapper, gate, waits, folder] =
+        ["restic", "gate", "waits", "backups"].map(|name| cluster.shared().join(name));
+    let path = env::var("PATH").unwrap();
+    let script = format!(
+        "#!/bin/sh\nPATH={path:?}\n\
+         while [ -e {gate:?} ]; do touch {waits:?}; sleep 0.1; done\nexec restic \"$@\"\n"
+    );
+    fs::write(&wrapper, script).unwrap();
+    fs::set_permissions(&wrapper, fs::Permissions::from_mode(0o755)).unwrap();
+    let path = format!("{}:{path}", cluster.shared().display());
+    assert_eq!(cluster.init(CALM).code, 0);
+    cluster.start_with(1, |command| {
+        command.env("PATH", &path);
+    });
+    cluster.wait_active(1);
+    cluster.ok(&["fleet", "create", "f"]);
+    cluster.ok(&["fleet", "create", "g"]);
+    ["f/kept", "f/purged", "g/purged"].iter().for_each(|agent| cluster.create_sleeper(agent));
+    fs::create_dir(&folder).unwrap();
+    cluster.ok(&["backup", "to", folder.to_str().unwrap()]);
+
+    fs::write(&gate, "").unwrap();
+    let operator = cluster.operator();
+    let backup = thread::spawn(move || operator.run(&["backup", "now"], ""));
+    until(30, "the start of restic", || waits.exists().then_some(()));
+    // Nothing shows when the leader has chosen the HOMEs. An earlier purge would pass, too.
+    thread::sleep(Duration::from_secs(2));
+    cluster.ok(&["agent", "delete", "f/purged", "--purge"]);
+    cluster.ok(&["fleet", "delete", "g", "--with-agents", "1", "--purge"]);
+    fs::remove_file(&gate).unwrap();
+    let said = backup.join().unwrap();
+    assert!(said.code == 0 && said.err.contains("the state and 1 HOME"), "{said:?}");
 }

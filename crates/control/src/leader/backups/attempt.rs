@@ -206,6 +206,9 @@ impl Attempt<'_> {
             let why = || "no node that is up has the HOME or a copy".to_owned();
             draft.catalog.failed.entry(name.clone()).or_insert_with(why);
         }
+        for name in self.leader.raft.read(|state| sources.purged_since(self.backups, state)) {
+            draft.catalog.failed.remove(&name);
+        }
         let backup = Stored {
             snapshot: String::new(),
             cluster: cluster.to_string(),

@@ -12,7 +12,7 @@ use std::{
     time::Duration,
 };
 
-use fleet_core::{Agent, Lifecycle, NodeStatus, Role, State, scheduler::pending::waits_for_home};
+use fleet_core::{Agent, Lifecycle, NodeStatus, Role, State, model::Backups, scheduler::pending::waits_for_home};
 use fleet_proto::{
     convert::host::agent_key,
     host::{Point, WantedHome},
@@ -65,6 +65,8 @@ pub(super) struct Sources {
     pub(super) needed: BTreeSet<String>,
     /// The agents whose HOME in use, or a current copy of it, goes into the backup.
     pub(super) current: BTreeSet<String>,
+    /// The uid of each agent whose HOME a node is to store.
+    uids: BTreeMap<AgentId, u32>,
     /// Set while an update of a copy is worth waiting for.
     awaits_copy: bool,
 }
@@ -100,6 +102,7 @@ impl Sources {
             uid: agent.map_or(u32::MAX, |agent| agent.uid),
             runtime: agent.map_or_else(String::new, |agent| agent.spec.runtime.to_string()),
         };
+        self.uids.insert(id.clone(), home.uid);
         let to_fetch: Option<OnWorker> = newest_on(node, &leader.copies.of_name(id))
             .map(|state| OnWorker { agent: id.clone(), worker: node, home: home.clone(), state });
         if is_voter(state, node) {
@@ -157,6 +160,20 @@ impl Sources {
             }
         }
         sources
+    }
+
+    /// Returns the names that an operator has purged since the attempt began with `before`.
+    ///
+    /// A backup is complete without these HOMEs.
+    pub(super) fn purged_since(&self, before: &Backups, state: &State) -> Vec<String> {
+        let is_purged = |id: &AgentId, uid: u32| {
+            let is_named: bool =
+                state.backups().is_some_and(|now| now.purged.get(id) > before.purged.get(id));
+            // The chosen HOME may be that of a new agent with the purged name.
+            let lives = |it: &Agent| it.uid == uid && it.lifecycle == Lifecycle::Live;
+            state.is_of_purged_fleet(&id.fleet, uid) || is_named && !state.agent(id).is_some_and(lives)
+        };
+        self.uids.iter().filter(|(id, uid)| is_purged(id, **uid)).map(|it| it.0.to_string()).collect()
     }
 
     /// Waits for current copies, and chooses the nodes.
