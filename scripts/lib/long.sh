@@ -46,7 +46,7 @@ part fuzz-files scripts/fuzz archive manifest
 
 part packages scripts/package --openclaw --runtime nanobot
 part machines-readme scripts/test-machine readme
-part machines-openclaw scripts/test-machine --guests 1 runtime
+part machines-openclaw scripts/test-machine --guests 1 --slow 12 runtime
 part machines-12 scripts/test-machine --guests 1 --slow 3 apart network limits doze task backup
 part machines-13 scripts/test-machine --guests 1 --slow 3 --debian 13 apart network limits doze task backup
 part machines-single scripts/test-machine --guests 1 --slow 3 linters script return swap page typo
