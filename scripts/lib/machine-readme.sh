@@ -112,5 +112,6 @@ step_runtime() {
   on 1 'dpkg --unpack /mnt/openclaw/fleet-cluster_*.deb'
   follow_readme openclaw
   create_first_agent
+  says 'drain=315000ms' cli agent logs shop/support --lines 1000 || die "the gateway would end its turns early"
   refuses 'still run openclaw' on 1 dpkg --remove "fleet-runtime-openclaw-$openclaw_version"
 }

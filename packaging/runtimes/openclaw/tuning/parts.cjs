@@ -43,6 +43,10 @@ const PARTS = {
 
   cache: { edits: [{ prefix: "../openclaw", text: "OPENCLAW_PACKAGED_COMPILE_CACHE_RESPAWNED" }] },
 
+  // A gateway takes `fleet-agents.service` for its own unit, cannot ask systemd for the unit's stop
+  // timeout, and assumes 90 s. The host stops the gateway, and waits for 330 s.
+  drain: { edits: [{ prefix: "run-", text: "await readSystemdStopTimeout()", to: "null" }] },
+
   imports: { edits: [] },
 
   // A gateway repeats its migrations whenever the hash of its configuration changes, and so after
