@@ -285,16 +285,19 @@ fn a_route_follows_its_agent_to_another_node() {
 
 #[test]
 fn status_names_a_route_whose_provider_is_down_until_a_call_succeeds() {
-    let (cluster, provider) = with_routes(1, CALM);
-    let ask = || call(&cluster, "f/a", "main/chat/completions", "good", false);
+    let (mut cluster, provider) = with_routes(1, CALM);
+    let ask = |cluster: &Cluster| call(cluster, "f/a", CHAT, "good", false);
     drop(provider);
-    (0..3).for_each(|_| assert_answer(&ask(), 502, "does not answer"));
+    (0..3).for_each(|_| assert_answer(&ask(&cluster), 502, "does not answer"));
+    cluster.end(1, "TERM");
+    cluster.start(1);
+    cluster.wait_ready_anywhere("f/a", 30);
     let is_named = || cluster.cli(&["status"]).out.contains("route main of fleet f has failing");
     until(20, "the problem", || is_named().then_some(()));
     assert!(cluster.ok(&["fleet", "get", "f"]).contains("main: failing calls on node"));
     fs::remove_dir_all(cluster.context().with_file_name("provider")).unwrap();
     let _provider = Provider::start(&cluster);
-    assert_answer(&ask(), 200, "");
+    assert_answer(&ask(&cluster), 200, "");
     until(20, "the end of the problem", || (!is_named()).then_some(()));
 }
 

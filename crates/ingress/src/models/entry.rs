@@ -128,7 +128,7 @@ impl Entry {
         Self {
             backend: backend.clone(),
             budgets: Budgets::new(counters.clone(), routes.subscribe()),
-            failures: Arc::new(Failures::new(routes.subscribe())),
+            failures: Arc::new(Failures::new(routes.subscribe(), data.join("failed-calls"))),
             buffers: Buffers::new(),
             routes,
             counters,
@@ -138,11 +138,13 @@ impl Entry {
         }
     }
 
-    /// Writes the counters to the disk.
+    /// Writes the counters of tokens and of failed calls to the disk.
     pub async fn save_counters(&self) {
         let counters = self.counters.clone();
-        if let Ok(Err(error)) = tokio::task::spawn_blocking(move || counters.save()).await {
-            tracing::debug!(%error, "the counters of tokens were not saved");
+        let failures: Arc<Failures> = self.failures.clone();
+        let save = move || counters.save().and(failures.save());
+        if let Ok(Err(error)) = tokio::task::spawn_blocking(save).await {
+            tracing::debug!(%error, "the counters of calls to models were not saved");
         }
     }
 

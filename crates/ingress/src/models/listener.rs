@@ -224,7 +224,7 @@ async fn accept(entry: Arc<Entry>, api: Arc<HttpApi>, socket: TcpListener, liste
 async fn keep_saving(entry: Arc<Entry>) {
     loop {
         tokio::time::sleep(PAUSE).await;
-        if entry.counters.is_unsaved() {
+        if entry.counters.is_unsaved() || entry.failures.is_unsaved() {
             entry.save_counters().await;
         }
     }

@@ -11,7 +11,7 @@
 //! - `target.rs` lists the routes and models for a call, and `fallback.rs` tries them in order.
 //! - `upstream.rs` connects to providers.
 //! - `attempt.rs` passes an answer on, `mask.rs` removes the key, and `answer.rs` builds errors.
-//! - `faults.rs` judges errors, and `failures.rs` turns runs of errors into pauses and problems.
+//! - `faults.rs` judges errors, and `failures/` turns runs of errors into pauses and problems.
 //! - `meter.rs` counts a call, with `scanner.rs`, `figures.rs` and `estimate.rs`.
 //! - `counters.rs` sums the counts up until the leader has them.
 //! - `service.rs` receives the routes from the leader.

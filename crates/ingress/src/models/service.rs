@@ -19,6 +19,9 @@ impl ModelEntryService for Entry {
     ) -> Result<Response<SetRoutesResponse>, Status> {
         let request = request.into_inner();
         self.backend.check_leader(request.addressee).await?;
+        if self.routes.borrow().is_none() {
+            self.failures.restore(&request);
+        }
         self.routes.send_replace(Some(Arc::new(request)));
         Ok(Response::new(SetRoutesResponse {}))
     }

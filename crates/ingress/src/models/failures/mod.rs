@@ -1,12 +1,16 @@
 //! Remembers runs of failed calls, to pause failing providers and so that `status` can name them.
 
+mod stored;
+
 use std::{
     collections::BTreeMap,
+    path::PathBuf,
     sync::{Arc, Mutex, MutexGuard},
     time::Duration,
 };
 
 use fleet_proto::host::{FleetRoutes, SetRoutesRequest};
+use fleet_runtime::clock;
 use fleet_types::{AgentId, FleetName};
 use tokio::{sync::watch, time::Instant};
 
@@ -88,6 +92,8 @@ struct Run {
     last_why: String,
     first_at: Instant,
     last_at: Instant,
+    /// The same time on the calendar, for the next daemon.
+    last_at_ms: u64,
     paused_until: Option<Instant>,
 }
 
@@ -101,6 +107,7 @@ impl Run {
             last_why: String::new(),
             first_at: Instant::now(),
             last_at: Instant::now(),
+            last_at_ms: clock::now().0,
             paused_until: None,
         }
     }
@@ -114,6 +121,7 @@ impl Run {
         }
         self.last_why.clone_from(&fault.why);
         self.last_at = Instant::now();
+        self.last_at_ms = clock::now().0;
         // A single customer who stops an answer pauses nothing.
         if fault.cause != Cause::Abandoned || self.calls >= FAILURES_MIN {
             // A pause as long as the outage so far doubles, however many calls fail at once.
@@ -153,11 +161,17 @@ type Runs = BTreeMap<RouteKey, BTreeMap<Scope, Run>>;
 pub(super) struct Failures {
     runs: Mutex<Runs>,
     routes: watch::Receiver<Option<Arc<SetRoutesRequest>>>,
+    file: PathBuf,
+    /// The content of the file; none until the daemon has read the file.
+    saved: Mutex<Option<Vec<stored::StoredRun>>>,
 }
 
 impl Failures {
-    pub(super) fn new(routes: watch::Receiver<Option<Arc<SetRoutesRequest>>>) -> Self {
-        Self { runs: Mutex::default(), routes }
+    pub(super) fn new(
+        routes: watch::Receiver<Option<Arc<SetRoutesRequest>>>,
+        file: PathBuf,
+    ) -> Self {
+        Self { runs: Mutex::default(), routes, file, saved: Mutex::default() }
     }
 
     fn runs(&self) -> MutexGuard<'_, Runs> {
@@ -230,7 +244,7 @@ impl Failures {
 
     /// Returns the problems in words, by `fleet/route` or by `fleet/route/agent`.
     pub(super) fn failing(&self) -> BTreeMap<String, String> {
-        let routes: Arc<SetRoutesRequest> = self.routes.borrow().clone().unwrap_or_default();
+        let Some(routes) = self.routes.borrow().clone() else { return BTreeMap::new() };
         let mut found: BTreeMap<String, String> = BTreeMap::new();
         self.runs().retain(|(name, route, known), runs| {
             let fleet: Option<&FleetRoutes> = routes.fleets.get(name.as_str());
