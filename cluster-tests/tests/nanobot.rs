@@ -22,6 +22,9 @@ fn a_turn_survives_its_node_and_a_revoked_token_is_named() -> Result<()> {
     let submit = ["task", "submit", &name, "--wait", "--attempts", "1", "Q73 say nothing"];
     let empty = bots.cluster.cli(&submit);
     assert!(empty.code != 0 && format!("{empty:?}").contains("without a reply"), "{empty:?}");
+    let submit = ["task", "submit", &name, "--wait", "--attempts", "1", "Q74 never finish"];
+    let endless = bots.cluster.cli(&submit);
+    assert!(endless.code != 0 && format!("{endless:?}").contains("tool calls"), "{endless:?}");
     let ignored = r#"{"tools": {"deny": ["exec"]}}"#;
     let create = ["agent", "create", "shop/b", "--runtime", "nanobot", "--config", ignored];
     let refused = bots.cluster.cli(&create);

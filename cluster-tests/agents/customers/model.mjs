@@ -33,7 +33,7 @@ function reply(entries) {
 }
 
 /** @type {import("./wire.mjs").Handler} */
-export async function complete(_path, { messages, model, stream }, response) {
+export async function complete(_path, { messages, model, stream, tools }, response) {
   const content = reply(messages);
   report("model", { content });
   const usage = { prompt_tokens: 1, completion_tokens: 1, total_tokens: 2 };
@@ -44,9 +44,13 @@ export async function complete(_path, { messages, model, stream }, response) {
     return;
   }
   await sleep(settings.thinkingMs);
+  const goesOn = tools && numbers(messages, "user", /\bQ(\d+) never finish/g).length > 0;
+  const tool = { name: "list_dir", arguments: '{"path": "."}' };
+  const call = { index: 0, id: `call${messages.length}`, type: "function", function: tool };
+  const delta = { role: "assistant", ...(goesOn ? { tool_calls: [call] } : { content }) };
   const chunks = [
-    { choices: [{ index: 0, delta: { role: "assistant", content } }] },
-    { choices: [{ index: 0, delta: {}, finish_reason: "stop" }], usage },
+    { choices: [{ index: 0, delta }] },
+    { choices: [{ index: 0, delta: {}, finish_reason: goesOn ? "tool_calls" : "stop" }], usage },
   ];
   response.writeHead(200, { "content-type": "text/event-stream" });
   for (const chunk of chunks) {

@@ -13,7 +13,7 @@ from typing import Any
 from fleet_patch import find
 
 # The module `fleet_PART` applies each part. `lean` comes first, because it makes imports cheaper.
-PARTS: list[str] = ["lean", "offline", "health", "reload", "inbox"]
+PARTS: list[str] = ["lean", "offline", "health", "reload", "inbox", "outcome"]
 FITTING: Path = Path(__file__).with_name("fitting")
 
 
