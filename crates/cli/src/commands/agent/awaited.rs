@@ -42,10 +42,14 @@ pub struct Awaited {
     pub proof: Proof,
 }
 
-/// Fails if one of the agents with these resource names keeps ending.
+/// Fails if one of the agents with these resource names keeps ending, or does not become ready.
 ///
 /// Otherwise a repeated `apply` would succeed where the first one has failed.
-pub async fn check_none_failing(client: &Client, names: BTreeSet<String>) -> Result<()> {
+pub async fn check_none_failing(
+    client: &Client,
+    names: BTreeSet<String>,
+    timeout: Duration,
+) -> Result<()> {
     let stated = Awaited { new: BTreeSet::new(), others: names, proof: Proof::stated(None)? };
     let agents = stated.list(client).await?;
     let is_down = |it: &&Agent| matches!(it.state(), State::BackingOff | State::CrashLooping);
@@ -53,9 +57,10 @@ pub async fn check_none_failing(client: &Client, names: BTreeSet<String>) -> Res
         return Err(Refused { text: failure(client, agent).await, exit: 1 }.into());
     }
     // An agent without a probe looks ready between its exits.
-    let doubtful = agents.into_iter().filter(|it| it.has_no_probe && it.state() == State::Ready);
-    let others = doubtful.filter(|it| stated.needs_trial(it)).map(|it| it.name).collect();
-    Awaited { others, ..stated }.wait(client, STALL_MAX).await
+    let is_doubtful =
+        |it: &Agent| it.state() != State::Ready || it.has_no_probe && stated.needs_trial(it);
+    let others = agents.into_iter().filter(is_doubtful).map(|it| it.name).collect();
+    Awaited { others, ..stated }.wait(client, timeout).await
 }
 
 /// Returns the agents of a fleet that a change may have tried and put back: they lack the change,

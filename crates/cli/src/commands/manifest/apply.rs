@@ -164,11 +164,14 @@ fn awaited(compared: &[Compared], created: &[Agent], proof: Proof, prunes: bool)
     let new = created.map(|agent| agent.name.clone()).chain(started.map(|(name, _)| name.clone()));
     // An earlier call may have created the agents that are to replace the deleted ones.
     let pruned = compared.iter().filter(|fleet| prunes && !fleet.unstated.is_empty());
-    Awaited {
-        new: new.collect(),
-        others: pruned.flat_map(|fleet| &fleet.existing).map(|agent| agent.name.clone()).collect(),
-        proof,
-    }
+    // An interrupted or failed call may have created agents that do not work yet.
+    let is_unproved = |agent: &&Agent| {
+        use fleet_proto::v1::agent::State::{Pending, Provisioning, Starting};
+        agent.generation <= 1 && matches!(agent.state(), Pending | Provisioning | Starting)
+    };
+    let unproved = compared.iter().flat_map(|fleet| &fleet.existing).filter(is_unproved);
+    let others = pruned.flat_map(|fleet| &fleet.existing).chain(unproved);
+    Awaited { new: new.collect(), others: others.map(|agent| agent.name.clone()).collect(), proof }
 }
 
 /// Adds to an error which steps were left out because of it.
@@ -274,7 +277,8 @@ pub(super) async fn carry_out(client: &Client, args: Apply) -> Result<Vec<Line>>
         eprintln!("nothing would change");
         if !follow.no_wait {
             let stated = compared.iter().flat_map(|fleet| &fleet.existing);
-            check_none_failing(client, stated.map(|agent| agent.name.clone()).collect()).await?;
+            let names: BTreeSet<String> = stated.map(|agent| agent.name.clone()).collect();
+            check_none_failing(client, names, Duration::from_secs(follow.timeout)).await?;
         }
     }
     rehearsal.agents = created.into_iter().map(placed).collect();

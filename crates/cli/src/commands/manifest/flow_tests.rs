@@ -5,7 +5,10 @@ use std::path::Path;
 use anyhow::Result;
 use clap::Parser;
 use fleet_client::Client;
-use fleet_proto::v1::{AgentSpec, agent::DesiredState};
+use fleet_proto::v1::{
+    AgentSpec,
+    agent::{DesiredState, State},
+};
 
 use super::{
     Manifest,
@@ -153,4 +156,24 @@ async fn fixed_fields_are_refused_before_anything_changes() {
     assert!(cluster.calls().is_empty());
     let spec = cluster.known().agents["fleets/f/agents/a"].spec.clone();
     assert_eq!(spec.map(|spec: AgentSpec| spec.priority), Some(1));
+}
+
+#[tokio::test]
+async fn a_repeated_apply_fails_while_an_agent_is_not_ready() {
+    let larger = MANIFEST.replace("count: 2", "count: 3");
+    for (state, generation, manifest) in [
+        (State::Pending, 0, MANIFEST),
+        (State::Starting, 2, MANIFEST),
+        (State::Starting, 1, &larger),
+    ] {
+        let cluster = Cluster::default();
+        let test = Test::new(&cluster);
+        test.apply(MANIFEST, &["--no-wait"]).await.unwrap();
+        cluster.known().agents.entry("fleets/f/agents/a".into()).and_modify(|agent| {
+            agent.set_state(state);
+            agent.generation = generation;
+        });
+        let error = test.apply(manifest, &["--timeout", "1"]).await.unwrap_err();
+        assert!(code_of(&error) == 7 && error.to_string().contains("f/a"), "{error}");
+    }
 }
