@@ -259,3 +259,20 @@ fn the_copy_of_a_stopped_agent_stays_current_and_follows_a_start() {
     until(20, "the second start", || in_copy(&cluster, keeper, "starts").filter(|it| it == "\n\n"));
     until(20, "a copy that is not final", || (!is_final()).then_some(()));
 }
+
+#[test]
+fn an_imported_home_survives_the_loss_of_its_node_at_once() {
+    let mut cluster = Cluster::formed(3, "fast");
+    cluster.ok(&["fleet", "create", "f"]);
+    cluster.create_sleeper("f/a");
+    cluster.ok(&["agent", "stop", "f/a"]);
+    until(30, "a copy", || cluster.agent("f/a")["homeCopies"].get(0).map(drop));
+    let host = host_of(&cluster.agent("f/a"));
+    let folder = tempfile::tempdir().unwrap();
+    fs::write(folder.path().join("note"), "imported").unwrap();
+    cluster.ok(&["agent", "home", "import", "f/a", folder.path().to_str().unwrap()]);
+    cluster.power_off(host);
+    cluster.point_at(&(1..=3).filter(|other| *other != host).collect::<Vec<_>>());
+    cluster.ok(&["agent", "start", "f/a"]);
+    assert_eq!(cluster.ok(&["agent", "exec", "f/a", "--", "cat", "note"]).trim(), "imported");
+}

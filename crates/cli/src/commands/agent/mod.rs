@@ -36,7 +36,7 @@ use fleet_proto::v1::{
 pub use change::Named;
 pub use create::{CreateAgent, home_left_behind};
 
-pub use self::home::{follow_accepted, replace_home};
+pub use self::home::{await_copy, follow_accepted, replace_home};
 use crate::{
     args::{Global, pair, unique},
     client::{call, client},

@@ -11,7 +11,7 @@ use super::target::{TARGET_MAX, ask, attempt, report};
 use crate::{
     args::{Global, Wait},
     client::{call, request_id},
-    commands::agent::{follow_accepted, replace_home},
+    commands::agent::{await_copy, follow_accepted, replace_home},
     lookup::{get_agent, parse_agent},
     output::{age, columns, number_of, print},
 };
@@ -114,5 +114,9 @@ pub async fn restore(client: &Client, agent: &str, id: Option<String>, wait: Wai
     }
     let (new, _) = download.await?;
     eprintln!("agent {agent} has {new}");
-    follow_accepted(client, &before, wait).await
+    follow_accepted(client, &before, wait).await?;
+    match get_agent(client, &before.name).await?.agent.and_then(|it| it.placement) {
+        Some(place) => await_copy(client, &before.name, &place, wait).await,
+        None => Ok(()),
+    }
 }

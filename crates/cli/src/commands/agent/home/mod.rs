@@ -2,6 +2,7 @@
 
 mod accept;
 mod archive;
+mod copied;
 mod directory;
 mod export;
 mod files;
@@ -19,7 +20,9 @@ use clap::Subcommand;
 use fleet_client::Client;
 use fleet_proto::v1::HomeCopy;
 
-pub use self::{accept::follow as follow_accepted, replace::replace as replace_home};
+pub use self::{
+    accept::follow as follow_accepted, copied::await_copy, replace::replace as replace_home,
+};
 use crate::{
     args::{Global, Wait},
     output::size,

@@ -7,6 +7,7 @@ use futures::future::OptionFuture;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tonic::Status;
 
+use super::await_copy;
 use crate::{
     args::Wait,
     commands::agent::{
@@ -73,14 +74,14 @@ pub async fn replace(
 ) -> Result<()> {
     let (_, name) = parse_agent(agent)?;
     let now = get_agent(client, &name).await?.agent.unwrap_or_default();
-    if now.placement.is_none() {
+    let Some(place) = &now.placement else {
         bail!(
             "agent {agent} has no node, and so no HOME to replace: {}\nIf it waits for its HOME, give \
              it a node without running it: `fleet-cluster agent stop {agent}`, then `fleet-cluster \
              agent home accept {agent}`. Repeat this command, and start the agent",
             ready::now(&now)
         );
-    }
+    };
     let should_run = now.desired_state() == DesiredState::Running;
     let act = async {
         if should_run {
@@ -105,6 +106,10 @@ pub async fn replace(
         eprintln!("{}", way_back(agent, &replaced));
     }
     started?;
+    if !should_run {
+        eprintln!("agent {agent} stays stopped until `fleet-cluster agent start {agent}`");
+    }
+    interruptible(await_copy(client, &name, place, wait)).await?;
     if !should_run || wait.no_wait {
         return Ok(());
     }

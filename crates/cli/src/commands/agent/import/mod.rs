@@ -16,8 +16,8 @@ use fleet_proto::{
     convert::api::home,
     v1::{
         Agent, AgentSpec, CreateAgentRequest, CreateFleetsAndAgentsRequest, Fleet,
-        GetImportRulesRequest, GetImportRulesResponse as Rules, PlanAgentsRequest, PlannedFleet,
-        agent::DesiredState, agent_service_client::AgentServiceClient,
+        GetImportRulesRequest, GetImportRulesResponse as Rules, Placement, PlanAgentsRequest,
+        PlannedFleet, agent::DesiredState, agent_service_client::AgentServiceClient,
         home_service_client::HomeServiceClient,
     },
 };
@@ -29,7 +29,7 @@ use self::{config::Moves, source::Source};
 use super::{
     change::{Change, ask},
     definition::Definition,
-    home::import::upload,
+    home::{await_copy, import::upload},
     ready::{self, wait_ready},
 };
 use crate::{
@@ -135,20 +135,20 @@ async fn create(
     Ok(())
 }
 
-/// Gives a new, stopped agent the files of the source.
+/// Gives a new, stopped agent the files of the source. Returns their number and their place.
 async fn fill(
     client: &Client,
     name: &str,
     source: Source,
     moves: Moves,
     wait: Wait,
-) -> Result<u64> {
+) -> Result<(u64, Placement)> {
     let placed = || async {
         let now = get_agent(client, name).await?.agent.unwrap_or_default();
-        Ok(if now.placement.is_some() { Ok(()) } else { Err(ready::now(&now)) })
+        Ok(now.placement.clone().ok_or_else(|| ready::now(&now)))
     };
-    wait_for(wait.timeout, "the agent has no node", placed).await?;
-    Ok(upload(client, name.into(), move |to| source.pack(to, &moves)).await?.entries)
+    let place: Placement = wait_for(wait.timeout, "the agent has no node", placed).await?;
+    Ok((upload(client, name.into(), move |to| source.pack(to, &moves)).await?.entries, place))
 }
 
 /// Carries out `agent import`.
@@ -193,8 +193,8 @@ pub async fn run(global: &Global, client: &Client, args: Import) -> Result<()> {
             "agent {agent} lacks its files: `fleet-cluster agent delete {agent}`, then import again"
         )
     };
-    let entries = match fill(client, &name, source, moves, wait).await {
-        Ok(entries) => entries,
+    let (entries, place) = match fill(client, &name, source, moves, wait).await {
+        Ok(filled) => filled,
         Err(error) => bail!("{}\n{}", crate::exit::describe(&error), again()),
     };
     eprintln!("agent {agent} is created, with {entries} files and directories");
@@ -204,6 +204,7 @@ pub async fn run(global: &Global, client: &Client, args: Import) -> Result<()> {
         ask(client, &name, Change::Start).await.context("starting the agent")?;
         result = format!("agent {agent} will start");
     }
+    await_copy(client, &name, &place, wait).await?;
     if !args.stopped && !wait.no_wait {
         let node = wait_ready(client, &name, wait).await?.placement.unwrap_or_default();
         result = format!("agent {agent} runs on {}", node.node_display_name);
