@@ -83,6 +83,9 @@ fn of_status(status: &Status) -> u8 {
 fn in_words(status: &Status) -> String {
     match std::error::Error::source(status) {
         Some(_) => format!("the connection to the node failed: {}", fleet_client::cause(status)),
+        None if status.code() == Code::Unimplemented && status.message().is_empty() => {
+            "a node runs an older version without this feature: upgrade all nodes first".into()
+        }
         None => message(status),
     }
 }
@@ -189,6 +192,11 @@ fn hint(reason: Option<&str>) -> Option<&'static str> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_unknown_call_asks_for_an_upgrade() {
+        assert!(describe(&Status::unimplemented("").into()).contains("upgrade all nodes"));
+    }
 
     #[test]
     fn an_absent_agent_does_not_send_the_operator_to_the_voters() {

@@ -243,7 +243,9 @@ fn outcome(schedule: &v1::Schedule) -> String {
     match schedule.skip_reason.as_str() {
         "" if schedule.late => format!("{task} (late)"),
         "" => task,
-        "MISSED" => "no task: the cluster missed the time by more than the catch-up".into(),
+        "MISSED" => {
+            "no task: the cluster missed the time by more than the catch-up, or was restored".into()
+        }
         "OVERLAP" => format!("no task: the previous task {task} was still open"),
         reason => format!("no task: the cluster refused it [{reason}]"),
     }
