@@ -33,10 +33,11 @@ mod workers;
 
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use clap::{Parser, ValueEnum};
 use fleet_types::LeaseProfile;
 use tempfile::TempDir;
+use tokio::runtime::Runtime;
 
 use crate::scale::Scale;
 
@@ -157,42 +158,47 @@ fn main() -> Result<()> {
     let all = What::value_variants().iter().copied().filter(|what| *what != What::FalseFences);
     let what = if args.what.is_empty() { all.collect() } else { args.what.clone() };
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
-    let scale: Scale = if args.tiny { Scale::Tiny } else { Scale::Full };
+    let mut failed: Vec<What> = Vec::new();
     for what in what {
-        match what {
-            What::Throughput => runtime.block_on(throughput(&binary, &args))?,
-            What::Failover => runtime.block_on(failover::run(&binary, args.kills))?,
-            What::FalseFences => false_fences::run(&binary, args.minutes.unwrap_or(60))?,
-            What::Starts => starts::run(&binary, args.turns)?,
-            What::Moves => starts::compare_nodes(&binary, args.turns)?,
-            What::Density => {
-                let Args { gateways, memory_mib, rounds, heartbeats: has_heartbeats, .. } = args;
-                let minutes = args.minutes.unwrap_or(10);
-                density::run(
-                    &binary,
-                    &density::Size { gateways, memory_mib, rounds, minutes, has_heartbeats },
-                )?;
-            }
-            What::Fence => fence::run(&binary, args.agents, scale)?,
-            What::Batch => runtime.block_on(batch::run(&binary, args.turns, scale))?,
-            What::Leases => runtime.block_on(leases::run(&binary, &args.workers, scale))?,
-            What::Snapshot => runtime.block_on(snapshot::run(&binary, scale))?,
-            What::Growth => growth::run(scale)?,
-            What::Imbalance => imbalance::run(scale)?,
-            What::Restart => restart::run(&binary, args.agents, scale)?,
-            What::Callers => callers::run(&binary, scale)?,
-            What::Nanobots => nanobots::run(&binary, args.nanobots, args.turns)?,
-            What::Tasks => tasks::run(&binary, &args.tasks)?,
-            What::Reach => reach::run(&binary, scale)?,
-            What::Homes => homes::run(&binary, &args.homes, scale)?,
-            What::NodeLost => {
-                node_lost::run(
-                    &binary,
-                    args.kills.saturating_sub(2).max(1),
-                    &args.profiles,
-                    scale,
-                )?;
-            }
+        if let Err(error) = run(what, &binary, &args, &runtime) {
+            eprintln!("Error: {error:#}");
+            failed.push(what);
+        }
+    }
+    ensure!(failed.is_empty(), "these benchmarks failed or missed a goal: {failed:?}");
+    Ok(())
+}
+
+fn run(what: What, binary: &Path, args: &Args, runtime: &Runtime) -> Result<()> {
+    let scale: Scale = if args.tiny { Scale::Tiny } else { Scale::Full };
+    match what {
+        What::Throughput => runtime.block_on(throughput(binary, args))?,
+        What::Failover => runtime.block_on(failover::run(binary, args.kills))?,
+        What::FalseFences => false_fences::run(binary, args.minutes.unwrap_or(60))?,
+        What::Starts => starts::run(binary, args.turns)?,
+        What::Moves => starts::compare_nodes(binary, args.turns)?,
+        What::Density => {
+            let Args { gateways, memory_mib, rounds, heartbeats: has_heartbeats, .. } = *args;
+            let minutes = args.minutes.unwrap_or(10);
+            density::run(
+                binary,
+                &density::Size { gateways, memory_mib, rounds, minutes, has_heartbeats },
+            )?;
+        }
+        What::Fence => fence::run(binary, args.agents, scale)?,
+        What::Batch => runtime.block_on(batch::run(binary, args.turns, scale))?,
+        What::Leases => runtime.block_on(leases::run(binary, &args.workers, scale))?,
+        What::Snapshot => runtime.block_on(snapshot::run(binary, scale))?,
+        What::Growth => growth::run(scale)?,
+        What::Imbalance => imbalance::run(scale)?,
+        What::Restart => restart::run(binary, args.agents, scale)?,
+        What::Callers => callers::run(binary, scale)?,
+        What::Nanobots => nanobots::run(binary, args.nanobots, args.turns)?,
+        What::Tasks => tasks::run(binary, &args.tasks)?,
+        What::Reach => reach::run(binary, scale)?,
+        What::Homes => homes::run(binary, &args.homes, scale)?,
+        What::NodeLost => {
+            node_lost::run(binary, args.kills.saturating_sub(2).max(1), &args.profiles, scale)?;
         }
     }
     Ok(())

@@ -152,7 +152,8 @@ pub(crate) fn run(binary: &Path, agents: u32, scale: Scale) -> Result<()> {
     ensure!(restarted == 0, "agents restarted");
     ensure!(
         scale.passes(took < ADOPTED_MS_MAX && each <= KIB_MAX && idle <= IDLE_MAX),
-        "a limit is exceeded"
+        "a goal is missed: adoption within {ADOPTED_MS_MAX} ms, {KIB_MAX} KiB an agent, or \
+         {IDLE_MAX} % of a core while idle"
     );
     Ok(())
 }
