@@ -12,7 +12,9 @@ use std::{
     time::Duration,
 };
 
-use fleet_core::{Agent, Lifecycle, NodeStatus, Role, State, model::Backups, scheduler::pending::waits_for_home};
+use fleet_core::{
+    Agent, Lifecycle, NodeStatus, Role, State, model::Backups, scheduler::pending::waits_for_home,
+};
 use fleet_proto::{
     convert::host::agent_key,
     host::{Point, WantedHome},
@@ -171,9 +173,14 @@ impl Sources {
                 state.backups().is_some_and(|now| now.purged.get(id) > before.purged.get(id));
             // The chosen HOME may be that of a new agent with the purged name.
             let lives = |it: &Agent| it.uid == uid && it.lifecycle == Lifecycle::Live;
-            state.is_of_purged_fleet(&id.fleet, uid) || is_named && !state.agent(id).is_some_and(lives)
+            state.is_of_purged_fleet(&id.fleet, uid)
+                || is_named && !state.agent(id).is_some_and(lives)
         };
-        self.uids.iter().filter(|(id, uid)| is_purged(id, **uid)).map(|it| it.0.to_string()).collect()
+        self.uids
+            .iter()
+            .filter(|(id, uid)| is_purged(id, **uid))
+            .map(|it| it.0.to_string())
+            .collect()
     }
 
     /// Waits for current copies, and chooses the nodes.
