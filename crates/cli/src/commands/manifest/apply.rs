@@ -165,13 +165,9 @@ fn awaited(compared: &[Compared], created: &[Agent], proof: Proof, prunes: bool)
     // An earlier call may have created the agents that are to replace the deleted ones.
     let pruned = compared.iter().filter(|fleet| prunes && !fleet.unstated.is_empty());
     // An interrupted or failed call may have created agents that do not work yet.
-    let is_unproved = |agent: &&Agent| {
-        use fleet_proto::v1::agent::State::{Pending, Provisioning, Starting};
-        agent.generation <= 1 && matches!(agent.state(), Pending | Provisioning | Starting)
-    };
-    let unproved = compared.iter().flat_map(|fleet| &fleet.existing).filter(is_unproved);
-    let others = pruned.flat_map(|fleet| &fleet.existing).chain(unproved);
-    Awaited { new: new.collect(), others: others.map(|agent| agent.name.clone()).collect(), proof }
+    let unstarted = compared.iter().flat_map(|fleet| &fleet.unstarted);
+    let replacing = pruned.flat_map(|fleet| &fleet.existing).map(|agent| &agent.name);
+    Awaited { new: new.collect(), others: replacing.chain(unstarted).cloned().collect(), proof }
 }
 
 /// Adds to an error which steps were left out because of it.

@@ -6,7 +6,10 @@ use std::collections::BTreeMap;
 
 use anyhow::{Context as _, Result};
 use fleet_client::Client;
-use fleet_proto::v1::{Agent, AgentSpec, Fleet, agent::DesiredState};
+use fleet_proto::v1::{
+    Agent, AgentSpec, Fleet,
+    agent::{DesiredState, State},
+};
 
 use super::{
     Stated,
@@ -50,6 +53,8 @@ pub struct Compared {
     pub missing: Vec<(String, Agent)>,
     /// Agents that exist, as the manifest states them.
     pub existing: Vec<Agent>,
+    /// Names of the existing agents that wait for their first node, or start there.
+    pub unstarted: Vec<String>,
     /// Agents that exist and would have to be created anew.
     pub fixed: Vec<Fixed>,
     /// Names of agents that the manifest wants to run, or to be stopped, unlike now.
@@ -124,6 +129,11 @@ impl Compared {
         }
         if is_switch_stated && stated.desired_state() != there.desired_state() {
             self.switched.push((there.name.clone(), stated.desired_state()));
+        }
+        if let (0, State::Pending) | (1, State::Provisioning | State::Starting) =
+            (there.generation, there.state())
+        {
+            self.unstarted.push(there.name.clone());
         }
         let (name, etag) = (there.name, there.etag);
         self.existing.push(Agent { name, etag, spec: Some(spec), ..Agent::default() });
