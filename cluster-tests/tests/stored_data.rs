@@ -391,3 +391,27 @@ fn backups_of_the_third_version_are_opened() {
     assert_homes_and_secret(&cluster);
     assert_eq!(shell(&cluster, "kept/follow", "cat version").out.trim(), "in the backup");
 }
+
+#[test]
+fn data_with_bounds_prices_and_files_of_tasks_is_opened_whole() {
+    let stored = unpacked("data-rules-10.tar.xz");
+    let mut cluster = hosts_with(&stored);
+    start_at_stored_time(&mut cluster, &stored, &[1, 2, 3]);
+    cluster.wait_active(3);
+    assert_same_export(&cluster, &stored);
+    assert_eq!(key_of(&cluster, "kept/follow"), "second");
+    assert_eq!(note(&cluster, "kept/shell"), "memory of shell");
+    let bill = cluster.ok(&["usage", "kept", "--since", "2026-01-01", "-o", "csv"]);
+    assert_eq!(bill.trim(), text_of(&stored, "bill.csv"));
+    let owner = stored.path().join("owner.json");
+    let listed = cluster.ok(&["agent", "list", "--context", owner.to_str().unwrap()]);
+    assert!(listed.contains("kept/shell"), "{listed}");
+
+    cluster.ok(&["agent", "start", "kept/stopped"]);
+    for name in ["done", "open"] {
+        let task = text_of(&stored, &format!("task-{name}.txt"));
+        let folder = stored.path().join(name);
+        cluster.ok(&["task", "wait", &task, "--timeout", "60", "--save", folder.to_str().unwrap()]);
+        assert_eq!(text_of(&stored, &format!("{name}/letter")), "text of the letter");
+    }
+}
