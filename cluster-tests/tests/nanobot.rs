@@ -58,7 +58,7 @@ fn an_inbox_of_the_first_format_is_replayed() -> Result<()> {
     let home = tempfile::tempdir()?;
     let runtimes = env::var("FLEET_RUNTIMES")?;
     let mut python = Command::new(Path::new(&runtimes).join("nanobot-0.3.5/bin/python"));
-    python.arg("-IB").arg(checkout("cluster-tests/tests/nanobot_inbox.py"));
+    python.arg("-IB").arg(checkout("cluster-tests/agents/nanobot_inbox.py"));
     assert!(python.env("HOME", home.path()).status()?.success());
     Ok(())
 }
