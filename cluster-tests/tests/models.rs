@@ -78,7 +78,8 @@ pub fn voter_and_worker() -> Cluster {
 /// Moves an agent to a host, unless the agent is there.
 pub fn bring(cluster: &Cluster, agent: &str, host: u32) {
     if host_of(&cluster.agent(agent)) != host {
-        cluster.ok(&["agent", "move", agent, &format!("n{host}")]);
+        // An open connection of a route would count as work, and delay the move.
+        cluster.ok(&["agent", "move", "--now", agent, &format!("n{host}")]);
     }
 }
 
