@@ -22,7 +22,7 @@ fn archive(entries: &[(&str, EntryType, &str)]) -> Vec<u8> {
         // Writes also paths that the library refuses.
         header.as_old_mut().name[..path.len()].copy_from_slice(path.as_bytes());
         header.set_entry_type(*kind);
-        header.set_mode(0o644);
+        header.set_mode(if kind.is_dir() { 0o755 } else { 0o644 });
         header.set_size(0);
         let mut data: &[u8] = b"";
         if matches!(kind, EntryType::Symlink | EntryType::Link) {
