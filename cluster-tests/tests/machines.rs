@@ -262,3 +262,14 @@ fn a_daemon_whose_program_was_replaced_is_not_ready() {
     daemon.kill().unwrap();
     daemon.wait().unwrap();
 }
+
+#[test]
+fn a_leader_whose_api_port_is_blocked_hands_over() {
+    let cluster = Cluster::hosts(3).timers("port_check_pause_ms = 200").form(3, CALM);
+    let leader = cluster.leader();
+    let others: Vec<u32> = (1..=3).filter(|other| *other != leader).collect();
+    others.iter().for_each(|other| block(&cluster, "add", *other, leader, 7400));
+    cluster.point_at(&others);
+    await_problem(&cluster, &format!("(n{leader}) at 10.87.0.{leader}:7400"), true);
+    assert_ne!(cluster.leader(), leader);
+}

@@ -500,10 +500,7 @@ impl Node {
             }
         };
         if tokio::time::timeout(patience, handed_over).await.is_err() {
-            tracing::warn!(
-                to = to.0,
-                "the other node did not take over leadership in time; stopping anyway"
-            );
+            tracing::warn!(to = to.0, "the other node did not take over leadership in time");
         }
     }
 

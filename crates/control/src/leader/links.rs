@@ -31,6 +31,8 @@ const POLL: Duration = Duration::from_secs(1);
 const RECHECK: Duration = Duration::from_secs(2);
 /// Shortest pause between two rounds, for each node. It limits the load in a large cluster.
 const PAUSE_FOR_EACH_NODE: Duration = Duration::from_millis(50);
+/// Longest wait for another voter to take over.
+const HANDOVER_MAX: Duration = Duration::from_secs(2);
 
 /// A port that one node cannot reach.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -140,6 +142,19 @@ fn judge(members: &[Member], reactions: &BTreeMap<NodeId, Reaction>) -> Findings
     findings
 }
 
+/// Returns whether no other voter reaches the API of the leader `own`, so that all calls fail.
+///
+/// No port of another voter may be blocked, because the leadership could otherwise go in a circle.
+fn should_hand_over(own: NodeId, members: &[Member], findings: &Findings) -> bool {
+    let Some(leader) = members.iter().find(|it| it.id == own) else { return false };
+    let others: Vec<&Member> = members.iter().filter(|it| it.is_voter && it.id != own).collect();
+    let is_better = |voter: &&Member| {
+        let link: Link = Link { to: own, address: leader.address.api.clone(), from: voter.id };
+        findings.blocked.contains_key(&link) && findings.blocked.keys().all(|it| it.to != voter.id)
+    };
+    !others.is_empty() && others.iter().all(is_better)
+}
+
 async fn round(leader: &Leader, members: &[Member]) -> Findings {
     let mut calls = Vec::new();
     for (from, tried) in pairs(members) {
@@ -167,7 +182,12 @@ pub(super) async fn run(leader: Leader) {
         findings.blocked.retain(|link, _| suspected.contains(link));
         suspected = failed;
         log_news(&leader.links.findings(), &findings);
+        let hands_over: bool = should_hand_over(leader.raft.id(), &known, &findings);
         leader.links.publish(findings);
+        if hands_over {
+            tracing::warn!("no voter reaches this leader's API port, so another voter takes over");
+            leader.raft.transfer_leadership(HANDOVER_MAX).await;
+        }
         let next = Instant::now() + if is_calm { usual_pause } else { usual_pause.min(RECHECK) };
         sleep(PAUSE_FOR_EACH_NODE * u32::try_from(known.len()).unwrap_or(u32::MAX)).await;
         while Instant::now() < next && leader.raft.read(members) == known {
@@ -208,6 +228,16 @@ mod tests {
 
     fn judged(reactions: [Reaction; 3]) -> Findings {
         judge(&cluster(3), &(1..).map(NodeId).zip(reactions).collect())
+    }
+
+    #[test]
+    fn a_leader_hands_over_only_to_voters_that_are_better_off() {
+        let hands_over = |reactions| should_hand_over(NodeId(1), &cluster(3), &judged(reactions));
+        let shut_out = || tried(&["n1:7400"], 0);
+        assert!(hands_over([tried(&[], 0), shut_out(), shut_out()]));
+        assert!(!hands_over([tried(&[], 0), shut_out(), tried(&[], 0)]));
+        assert!(!hands_over([tried(&["n2:7400"], 0), shut_out(), shut_out()]));
+        assert!(!should_hand_over(NodeId(1), &cluster(1), &Findings::default()));
     }
 
     #[test]
