@@ -1,9 +1,15 @@
 //! The daemon restarts without its agents noticing. The agents end when the daemon stays away for
 //! too long.
 
-use std::{fs, process::Command};
+use std::{
+    fs,
+    io::{BufRead, BufReader},
+    process::{Command, Stdio},
+};
 
 use cluster_tests::{CALM, Cluster, exclusive, host_of, oracle, until};
+
+use crate::overview::Running;
 
 /// Creates a one-node cluster whose agent writes a numbered line every 50 ms. Returns the cluster
 /// and the agent's pid.
@@ -344,6 +350,31 @@ fn a_launcher_that_hangs_is_ended_and_starts_nothing_later() {
     assert_ne!(launcher(&init), Some(first));
     assert_eq!(cluster.ok(&["agent", "logs", "f/b"]).matches("here").count(), 1);
     same(&cluster, pid);
+}
+
+#[test]
+fn an_agent_without_a_probe_is_not_ready_before_its_program_runs() {
+    let cluster = Cluster::formed(1, CALM);
+    cluster.ok(&["fleet", "create", "f"]);
+    let program = cluster.shared().join("sleep");
+    fs::copy("/bin/sleep", &program).unwrap();
+    let mut python = Command::new("python3");
+    python.args(["-c", include_str!("../agents/hold_program.py")]).arg(&program);
+    let mut holder = Running(python.stdout(Stdio::piped()).spawn().unwrap());
+    let mut lines = BufReader::new(holder.0.stdout.take().unwrap()).lines();
+    assert_eq!(lines.next().unwrap().unwrap(), "held");
+
+    let create = ["agent", "create", "f/a", "--runtime", "exec", "--no-wait", "--"];
+    cluster.ok(&[&create[..], &[program.to_str().unwrap(), "infinity"]].concat());
+    assert_eq!(lines.next().unwrap().unwrap(), "awaited");
+    // A wrong report on the first agent would arrive before the report on this later agent.
+    cluster.create_sleeper("f/b");
+    assert_eq!(cluster.agent("f/a")["state"], "STATE_STARTING");
+
+    drop(holder);
+    cluster.wait_ready("f/a", 1, 10);
+    let name = fs::read_to_string(format!("/proc/{}/comm", cluster.agent("f/a")["pid"]));
+    assert_eq!(name.unwrap(), "sleep\n");
 }
 
 /// `systemd-oomd` kills control groups in the same way. Linux then kills every process that is

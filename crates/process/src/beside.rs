@@ -28,7 +28,6 @@ use nix::{
     fcntl::OFlag,
     pty::{posix_openpt, ptsname_r, unlockpt},
 };
-use procfs::process::{Process, StatFlags};
 use rustix::{
     net::{AddressFamily, SocketFlags, SocketType, socketpair},
     process::{Pid, PidfdFlags, pidfd_open},
@@ -40,7 +39,7 @@ use tokio::{
     sync::oneshot,
 };
 
-use crate::{Group, LaunchSpec, Launcher, cgroup::has_process};
+use crate::{Group, LaunchSpec, Launcher, cgroup::has_process, runs_program};
 
 /// Most bytes of one part of the output.
 const PART_BYTES: usize = 32 * 1024;
@@ -91,11 +90,9 @@ impl AgentProcess {
         if !has_process(group.path(), pid) {
             return Err(ended());
         }
-        let stat = Process::new(number.as_raw_pid()).and_then(|process| process.stat());
-        let stat = stat.map_err(io::Error::other)?;
         // A copy of the launcher may still have the node's namespaces, and a process in the middle
         // of `execve` has no environment.
-        if stat.flags & StatFlags::PF_FORKNOEXEC.bits() != 0 || stat.env_end == Some(0) {
+        if !runs_program(pid)? {
             return Err(io::Error::other("it is starting"));
         }
         let environment = variables(&fs::read(format!("/proc/{pid}/environ"))?);

@@ -17,6 +17,7 @@ use std::{
 };
 
 use fleet_init::{Report, Request, receive, send};
+use procfs::process::{Process, Stat, StatFlags};
 use rustix::{
     fs::{MemfdFlags, memfd_create},
     net::{AddressFamily, SocketAddrUnix, SocketFlags, SocketType, connect, socket_with},
@@ -352,6 +353,21 @@ impl Child {
             let _ = pidfd.readable().await;
         }
     }
+}
+
+/// Returns whether a launched process has loaded its own program, and has not ended.
+///
+/// Until its `execve` is complete, the process is a copy of the launcher.
+///
+/// # Errors
+/// If the kernel no longer knows the process.
+pub fn runs_program(pid: u32) -> io::Result<bool> {
+    let process: Process = Process::new(pid.cast_signed()).map_err(io::Error::other)?;
+    let stat: Stat = process.stat().map_err(io::Error::other)?;
+    let is_launcher: bool = stat.flags & StatFlags::PF_FORKNOEXEC.bits() != 0;
+    // The kernel sets the address of the code after the arguments and the environment. The address
+    // is also 0 for a program that runs on without its first thread.
+    Ok(!is_launcher && (stat.startcode != 0 || stat.num_threads > 1))
 }
 
 /// Returns the signal that ended a process as `Ok`, or its exit code as `Err`.

@@ -37,7 +37,7 @@ mod user_name;
 pub use beside::{AgentProcess, BesideAgent, Input, Output, TerminalSize};
 pub use capacity::{DiskUse, capacity, disk_bytes, disk_room, disk_use, is_in_memory};
 pub use cgroup::{Group, GroupError};
-pub use child::{Child, Launcher, signal_or_code};
+pub use child::{Child, Launcher, runs_program, signal_or_code};
 pub use egress_lease::EgressLease;
 pub use fleet_init::{LAUNCH_FAILED, LAUNCH_HINDERED};
 pub use freezer::{Freezer, thaw_all};

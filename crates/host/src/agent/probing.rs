@@ -7,6 +7,7 @@ use fleet_definition::{
     idle::IdleMode,
     launch_plan::block,
 };
+use fleet_process::{Child, runs_program};
 use fleet_supervision::{
     Event, State,
     rest::{Event as RestEvent, State as RestState},
@@ -43,6 +44,23 @@ fn delays(pid: u32) -> Option<(Duration, u64)> {
     Some((waited_for_processor(pid)?, faults))
 }
 
+/// Pauses between the checks whether a program runs, in milliseconds. Most launches need few.
+const PROGRAM_PAUSES_MS: [u64; 10] = [1, 1, 2, 4, 8, 16, 32, 64, 128, 256];
+
+/// Waits until the process of an agent without a probe runs the agent's program.
+///
+/// Otherwise an agent whose program is missing would be ready until its launcher gives up.
+async fn await_program(pid: u32) -> Result<(), String> {
+    for pause_ms in PROGRAM_PAUSES_MS {
+        // The exit of a process that is gone cancels this wait, and has the better message.
+        if runs_program(pid).unwrap_or(false) {
+            return Ok(());
+        }
+        tokio::time::sleep(Duration::from_millis(pause_ms)).await;
+    }
+    Err("its process has not loaded the program yet".into())
+}
+
 impl Task {
     /// Cancels the running probes.
     pub(super) fn stop_probing(&mut self) {
@@ -57,7 +75,7 @@ impl Task {
         };
         let starting = self.life.state() == State::Starting;
         let probe = &plan.probe;
-        // Agents without a probe count as ready, so that one probe is enough.
+        // An agent without a probe stays ready once its program runs.
         if self.readiness_probe.is_none() && (starting || probe.kind != ProbeKind::None) {
             let pace = if starting { probe.starting_interval_ms } else { probe.interval_ms };
             // A change must know soon which channels it has to keep up.
@@ -105,7 +123,9 @@ impl Task {
         let is_excused = may_rest
             && self.life.state() != State::Starting
             && self.answered_at.elapsed() < EXCUSED_MAX;
-        let pid = self.child.as_ref().filter(|_| is_excused).map(fleet_process::Child::pid);
+        let pid = self.child.as_ref().filter(|_| is_excused).map(Child::pid);
+        let unprobed: Option<u32> =
+            self.child.as_ref().filter(|_| probe.kind == ProbeKind::None).map(Child::pid);
         let rest = self.idling.rest.clone();
         Box::pin(async move {
             tokio::time::sleep(Duration::from_millis(pause_ms)).await;
@@ -113,6 +133,11 @@ impl Task {
             rest.until(|state| state != RestState::Held).await;
             if is_rare {
                 rest.on(&[RestEvent::Probed]);
+            }
+            if let Some(pid) = unprobed
+                && let Err(why) = await_program(pid).await
+            {
+                return Some(Err(why));
             }
             let before = pid.and_then(delays);
             let answer = probe::ask(&probe, block).await;

@@ -1,6 +1,6 @@
 //! Decides when an agent that a command has started counts as working.
 //!
-//! An agent without a probe is ready as soon as its process runs, and may end a moment later. Such
+//! An agent without a probe is ready as soon as its program runs, and may end a moment later. Such
 //! an agent must therefore keep its process for a short time. A probe is proof enough, so other
 //! agents get a trial only if the user states one.
 
