@@ -63,6 +63,11 @@ pub const SHORT_TRIAL: &str = "change_trial_ms = 3000";
 /// test builds have these times, and the cluster reports the profile `default`.
 pub const CALM: &str = "calm";
 
+/// Option of `ip link set` that keeps link-local IPv6 addresses off the switch.
+///
+/// Such addresses appear up to 2 s after their links, and Chromium then aborts all its requests.
+const NO_LINK_LOCAL: &str = "addrgenmode none";
+
 /// Result of a command.
 #[derive(Debug)]
 pub struct Said {
@@ -173,7 +178,8 @@ impl Cluster {
         fs::set_permissions(dir.path(), fs::Permissions::from_mode(0o755)).unwrap();
         let switch = format!("{prefix}s");
         sh(&format!("ip netns add {switch}"));
-        ip(&switch, "link set lo up\nlink add br0 up type bridge\naddr add 10.87.0.254/24 dev br0");
+        ip(&switch, &format!("link add br0 type bridge\nlink set br0 {NO_LINK_LOCAL}"));
+        ip(&switch, "link set lo up\nlink set br0 up\naddr add 10.87.0.254/24 dev br0");
         disks::isolate(dir.path());
         let timers = String::new();
         let observer = Observer::new(&switch, dir.path().join("context.json"));
@@ -263,6 +269,7 @@ impl Cluster {
             Some(quality) => cable::lay([(&netns, "eth0"), (&switch, &port)], quality),
             None => at_switch += &format!("link add {port} type veth peer name eth0 netns {netns}"),
         }
+        at_switch += &format!("\nlink set {port} {NO_LINK_LOCAL}");
         ip(&switch, &format!("{at_switch}\nlink set {port} master br0 up"));
         let address = format!("addr add 10.87.0.{number}/24 dev eth0");
         ip(&netns, &format!("link set lo up\n{address}\nlink set eth0 up"));
