@@ -3,6 +3,7 @@
 use std::fs;
 
 use cluster_tests::{Cluster, browser::Browser, host_of, until};
+use serde_json::json;
 
 use crate::{
     grants::grant,
@@ -145,7 +146,14 @@ fn the_page_lists_tasks_and_schedules_without_their_texts() {
     cluster.ok(&["agent", "create", "shop/echo", "--runtime", "command", "--", "/bin/cat"]);
     let (_web, link) = serve_page(&cluster, &cluster.context());
     let mut browser = Browser::start(&cluster, &[]);
+    // A page that has lost a script names the way out, and has not used up its link.
+    browser.call("Network.enable", &json!({}));
+    browser.call("Network.setBlockedURLs", &json!({"urls": ["*/dom.js"]}));
     browser.open(&link);
+    until(30, "the load", || (browser.value("document.readyState") == "complete").then_some(()));
+    browser.wait_for("reload the page");
+    browser.call("Network.setBlockedURLs", &json!({"urls": []}));
+    browser.call("Page.reload", &json!({}));
     browser.wait_for("1 agent is ready");
     assert_eq!(browser.value("document.querySelectorAll('.work').length"), 0);
 
