@@ -55,6 +55,7 @@ const RELEASES: &[(u32, &[u8])] = &[
     (5, include_bytes!("../../../cluster-tests/fixtures/api-c8c66d2.bin")),
     (8, include_bytes!("../../../cluster-tests/fixtures/api-61913fe.bin")),
     (9, include_bytes!("../../../cluster-tests/fixtures/api-a9bab24.bin")),
+    (10, include_bytes!("../../../cluster-tests/fixtures/api-fc3ad30.bin")),
 ];
 
 fn address() -> core::NodeAddress {
