@@ -7,6 +7,7 @@ use std::{
     fs::File,
     sync::{
         Arc,
+        atomic::{AtomicU64, Ordering},
         mpsc::{Receiver, RecvTimeoutError, channel},
     },
     thread,
@@ -33,13 +34,24 @@ pub struct Quality {
 /// A frame on its way, with its due time and its number. The earliest frame comes first.
 type OnItsWay = Reverse<(Instant, u64, Vec<u8>)>;
 
+/// Returns whether a frame is an IPv4 packet that neither comes from the operator nor goes there.
+fn is_between_hosts(frame: &[u8]) -> bool {
+    const IPV4: [u8; 2] = [8, 0];
+    const OPERATOR: u8 = 254;
+    // Bytes 29 and 33 end the addresses of sender and receiver.
+    frame.len() > 33 && frame[12..14] == IPV4 && frame[29] != OPERATOR && frame[33] != OPERATOR
+}
+
 /// Connects two network namespaces with a cable. Each end is given by the names of its namespace
 /// and its new interface. The cable exists as long as the namespaces.
-pub fn lay(ends: [(&str, &str); 2], quality: Quality) {
+///
+/// A packet between hosts passes two cables, so each cable adds half of `one_way_us`.
+pub fn lay(ends: [(&str, &str); 2], quality: Quality, one_way_us: &Arc<AtomicU64>) {
     let [one, other] = ends.map(|(netns, name)| Arc::new(end(netns, name)));
     for (from, to) in [(one.clone(), other.clone()), (other, one)] {
         let (sender, frames) = channel();
         thread::spawn(move || deliver(&frames, &to));
+        let one_way_us = one_way_us.clone();
         thread::spawn(move || {
             let (mut bytes, mut rng) = ([0; FRAME_BYTES_MAX], rand::rng());
             let mut number = 0;
@@ -48,7 +60,10 @@ pub fn lay(ends: [(&str, &str); 2], quality: Quality) {
                 if rng.random_ratio(quality.lost_permille, 1_000) {
                     continue;
                 }
-                let due = Instant::now() + quality.delay_max.mul_f64(rng.random());
+                let mut due = Instant::now() + quality.delay_max.mul_f64(rng.random());
+                if is_between_hosts(&bytes[..length]) {
+                    due += Duration::from_micros(one_way_us.load(Ordering::Relaxed) / 2);
+                }
                 number += 1;
                 if sender.send(Reverse((due, number, bytes[..length].to_vec()))).is_err() {
                     return;

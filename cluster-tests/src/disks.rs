@@ -160,6 +160,27 @@ impl Cluster {
         file
     }
 
+    /// As [`Cluster::leave_free`], but leaves no byte, not even of root's reserve.
+    pub fn fill_disk(&self, number: u32, folder: &str) -> PathBuf {
+        let file = self.leave_free(number, folder, 2);
+        sh(&format!("! cat /dev/zero >>{}", file.display()));
+        file
+    }
+
+    /// Lets the separate disk at a directory turn read-only after an error, until
+    /// [`Cluster::cut_power`].
+    pub fn make_read_only(&self, number: u32, folder: &str) {
+        let disk = self.disk(number, folder);
+        assert_eq!(disk.kind, "ext4", "only ext4 turns read-only: choose an odd host");
+        // A plain remount fails while files are open.
+        sh(&format!(
+            "mount -o remount,errors=remount-ro {0} && \
+             device=$(findmnt -no SOURCE --mountpoint {0}) && \
+             echo test >/sys/fs/ext4/loop${{device#/dev/loop}}/trigger_fs_error",
+            disk.folder.display()
+        ));
+    }
+
     /// Blocks all writes to a directory's separate disk until the returned value is dropped.
     #[must_use]
     pub fn freeze_disk(&self, number: u32, folder: &str) -> Frozen {

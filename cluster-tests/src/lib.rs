@@ -14,12 +14,15 @@ pub mod api;
 pub mod browser;
 pub mod cable;
 mod disks;
+pub mod elections;
 mod environment;
 mod keeper;
 mod leftovers;
 mod logs;
+mod machine_faults;
 mod namespaces;
 pub mod nanobots;
+mod network_faults;
 mod observer;
 mod operator;
 pub mod oracle;
@@ -33,13 +36,17 @@ use std::{
     os::unix::fs::{PermissionsExt, symlink},
     path::{Path, PathBuf},
     process::{Child, Command, Output, Stdio},
-    sync::atomic::{AtomicBool, AtomicU32, Ordering},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering},
+    },
     thread,
     time::{Duration, Instant},
 };
 
 pub use disks::{Frozen, keep_files_in_memory};
 pub use keeper::{Keeper, cgroup_root};
+pub use network_faults::OUTSIDE_NAME;
 use nix::{
     sched::{CloneFlags, setns},
     sys::signal::{Signal, kill},
@@ -153,6 +160,8 @@ pub struct Cluster {
     /// Loss and delay of the network cables. `None` uses the kernel's virtual cables, which are
     /// perfect.
     cables: Option<cable::Quality>,
+    /// Time that `cables` add to a packet from one host to another, in microseconds.
+    one_way_us: Arc<AtomicU64>,
     /// Lines of every host's configuration that set timers.
     timers: String,
     /// True if the cluster has the profile [`CALM`].
@@ -190,6 +199,7 @@ impl Cluster {
             dir,
             mutant: None,
             cables,
+            one_way_us: Arc::default(),
             timers,
             is_calm,
             observer,
@@ -266,7 +276,9 @@ impl Cluster {
         let port = format!("p{number}");
         let mut at_switch = String::new();
         match self.cables {
-            Some(quality) => cable::lay([(&netns, "eth0"), (&switch, &port)], quality),
+            Some(quality) => {
+                cable::lay([(&netns, "eth0"), (&switch, &port)], quality, &self.one_way_us)
+            }
             None => at_switch += &format!("link add {port} type veth peer name eth0 netns {netns}"),
         }
         at_switch += &format!("\nlink set {port} {NO_LINK_LOCAL}");
@@ -516,6 +528,7 @@ impl Cluster {
         let log = fs::File::options().create(true).append(true).open(log).unwrap();
         let mut command = self.command(number, &["run"]);
         command.stdin(Stdio::null()).stdout(log.try_clone().unwrap()).stderr(log);
+        self.preload_faults(number, &mut command);
         change(&mut command);
         self.host(number).daemon = Some(command.spawn().unwrap());
     }

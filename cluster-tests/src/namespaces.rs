@@ -24,6 +24,12 @@ const FOLDERS: [(&str, &str); 4] = [
     ("etc", "/etc/fleet-cluster"),
     ("secrets", "/run/fleet-secrets"),
 ];
+/// Files of the machine that a host can have its own version of, each with its place.
+const FILES: [(&str, &str); 3] = [
+    ("boot_id", "/proc/sys/kernel/random/boot_id"),
+    ("hosts", "/etc/hosts"),
+    ("resolv.conf", "/etc/resolv.conf"),
+];
 const NONE: Option<&str> = None;
 
 /// Returns a command without cargo's folders of libraries, which each program would search first.
@@ -47,9 +53,8 @@ pub(crate) fn on_host(netns: &str, own: &Path) -> Command {
     FOLDERS.iter().for_each(|(_, place)| fs::create_dir_all(place).unwrap());
     let mut mounts: Vec<(PathBuf, &str)> =
         FOLDERS.map(|(name, place)| (own.join(name), place)).into();
-    if own.join("boot_id").exists() {
-        mounts.push((own.join("boot_id"), "/proc/sys/kernel/random/boot_id"));
-    }
+    let files = FILES.map(|(name, place)| (own.join(name), place));
+    mounts.extend(files.into_iter().filter(|(file, _)| file.exists()));
     let enter = move || -> io::Result<()> {
         unshare(CloneFlags::CLONE_NEWNS)?;
         mount(NONE, "/", NONE, MsFlags::MS_REC | MsFlags::MS_PRIVATE, NONE)?;
