@@ -26,11 +26,12 @@ use tonic::{Code, Request, Response, Status};
 
 use super::{
     Api, backup, idempotency,
-    status::{agent_counts::AgentCounts, listing, problems},
+    status::{agent_counts::AgentCounts, listing, problems, sick_nodes},
     task,
 };
 
-fn parse(policy: &v1::MovePolicy) -> Result<MovePolicy, Status> {
+/// Parses a policy. Healing stays as in `present` unless the caller names it.
+fn parse(policy: &v1::MovePolicy, present: MovePolicy) -> Result<MovePolicy, Status> {
     let rule = match policy.rule() {
         Rule::Automatic => MoveRule::Automatic,
         Rule::Always => MoveRule::Always,
@@ -46,9 +47,10 @@ fn parse(policy: &v1::MovePolicy) -> Result<MovePolicy, Status> {
         let (field, value) = ("move_policy.lost_percent_max", policy.lost_percent_max.to_string());
         invalid_field("LOST_PERCENT_INVALID", field, &value, "use 1 to 100, or 0 for 50")
     })?;
+    let heals = policy.heal.unwrap_or(present.heals);
     // A caller that names no share sends 0. Store the share that applies from now on.
-    let lost_percent_max = MovePolicy { rule, lost_percent_max }.lost_percent();
-    Ok(MovePolicy { rule, lost_percent_max })
+    let lost_percent_max = MovePolicy { rule, lost_percent_max, heals }.lost_percent();
+    Ok(MovePolicy { rule, lost_percent_max, heals })
 }
 
 impl Api {
@@ -90,8 +92,9 @@ impl Api {
         // Nodes that do not renew their lease soon count as lost, or are held, so do not report
         // them as unreachable.
         self.not_renewing(state).iter().for_each(|node| drop(unreachable.remove(node)));
-        problems::find(state, moves, &self.leases.refused(), &unreachable, &unstable)
+        sick_nodes::find(state, &self.observed)
             .into_iter()
+            .chain(problems::find(state, moves, &self.leases.refused(), &unreachable, &unstable))
             .chain(self.own_address(state))
             .chain(problems::of_ports(state, &links))
             .chain(problems::of_clocks(state, &links))
@@ -158,6 +161,9 @@ impl Api {
         problems.extend(self.fleet_problems(state, &counts, caller));
         problems.iter_mut().for_each(|problem| problems::complete(state, problem));
         problems.extend(counts.problems);
+        if is_whole && state.nodes().values().any(|node| node.health.is_sick()) {
+            problems.iter_mut().for_each(|it| sick_nodes::name_cause(state, &self.copies, it));
+        }
         ClusterStatus {
             cluster_id: cluster.map(|c| c.id.to_string()).unwrap_or_default(),
             profile: cluster.map(|c| c.profile.to_string()).unwrap_or_default(),
@@ -198,6 +204,18 @@ impl ClusterService for Api {
         Ok(Response::new(v1::ListRuntimesResponse { runtimes }))
     }
 
+    async fn list_voters(
+        &self,
+        _: Request<v1::ListVotersRequest>,
+    ) -> Result<Response<v1::ListVotersResponse>, Status> {
+        let voters = self.raft.status().voters;
+        let api_addresses = self.raft.read(|state| {
+            let nodes = voters.iter().filter_map(|id| state.nodes().get(id));
+            nodes.map(|node| (node.name.to_string(), node.address.api.clone())).collect()
+        });
+        Ok(Response::new(v1::ListVotersResponse { api_addresses }))
+    }
+
     async fn get_cluster_status(
         &self,
         request: Request<GetClusterStatusRequest>,
@@ -232,7 +250,8 @@ impl ClusterService for Api {
         request: Request<SetMovePolicyRequest>,
     ) -> Result<Response<SetMovePolicyResponse>, Status> {
         let request = request.into_inner();
-        let policy = parse(&request.move_policy.unwrap_or_default())?;
+        let present = self.read(|state| state.cluster().map(|cluster| cluster.moves)).await?;
+        let policy = parse(&request.move_policy.unwrap_or_default(), present.unwrap_or_default())?;
         let operation = Operation::SetMovePolicy(SetMovePolicy { policy });
         self.change(&request.request_id, &request, operation).await?;
         let now = self.raft.read(|state| state.cluster().map(|c| convert::move_policy(c.moves)));

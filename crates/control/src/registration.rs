@@ -27,7 +27,7 @@ use tonic::{Code, Request, Response, Status};
 use crate::{
     auth::{membership::Membership, pki::Authority},
     data_dir::VoterSecrets,
-    lease::{machines::Machine, table::Leases},
+    lease::{machines::Machine, revocations::Stage, table::Leases},
     network::reachability,
     proposer::{Build, Proposer, SMALL},
 };
@@ -225,6 +225,15 @@ impl Service {
         Err(status(Code::FailedPrecondition, reason, message, &[("recovery", &last)]))
     }
 
+    /// Lets a sick node wait for its fence. A new epoch would keep its agents there.
+    fn check_not_revoked(&self, raft: &Node, node: NodeId) -> Result<(), Status> {
+        let epoch = raft.read(|state| state.nodes().get(&node).map(|it| it.epoch));
+        if epoch.and_then(|epoch| self.leases.revocation(node, epoch)) != Some(Stage::Revoked) {
+            return Ok(());
+        }
+        Err(Status::unavailable("other nodes cannot call this node, so its agents move away first"))
+    }
+
     /// Commits the registration and returns the epoch that the node is granted.
     async fn registered(
         &self,
@@ -271,6 +280,7 @@ impl RegistrationService for Service {
         // Catch up first. A node that is missing after that does not exist.
         raft.linearize().await.map_err(|_| self.not_leader())?;
         let registered = async {
+            self.check_not_revoked(raft, node)?;
             // A node that keeps its epoch may have agents running, so these checks must not stop
             // it.
             self.check_recovery(raft, request.recovery)?;

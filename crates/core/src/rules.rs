@@ -147,6 +147,15 @@ pub const RULES_OF_SCHEDULE_LIMITS: u32 = 10;
 /// First version with queues of groups, priorities of tasks, and pauses of failing agents.
 pub const RULES_OF_QUEUES: u32 = 10;
 
+/// Version from which on a node echoes messages, and tries other nodes and providers.
+pub const RULES_OF_SIGNS: u32 = 11;
+
+/// First version in which a move that ends on the node with the HOME expects the HOME there.
+pub(crate) const RULES_OF_MOVES_IN_PLACE: u32 = 11;
+
+/// First version that stores the health of nodes, and whose hosts hold answers before a fence.
+pub const RULES_OF_HEALING: u32 = 11;
+
 /// Returns the version that content needs: `rules` if the content `is_used`, and otherwise the
 /// version of the first release.
 pub(crate) fn needed_if(is_used: bool, rules: u32) -> u32 {

@@ -74,7 +74,7 @@ pub struct Channels {
     called: Vec<Value>,
     /// Names of channels whose accounts are all like that.
     #[serde(default)]
-    called_channels: Vec<String>,
+    pub called_channels: Vec<String>,
     /// Time for which a channel must stay connected after a change, in seconds.
     #[serde(default = "settle_s", deserialize_with = "amount::seconds")]
     pub settle_s: u64,

@@ -15,6 +15,8 @@ mod bounds;
 mod changes;
 #[path = "golden_storage/commands.rs"]
 mod commands;
+#[path = "golden_storage/healing.rs"]
+mod healing;
 #[path = "golden_storage/reseal.rs"]
 mod reseal;
 #[path = "golden_storage/routes.rs"]
@@ -299,7 +301,11 @@ fn records() -> Vec<core::Record> {
             id: "0123456789abcdef".parse().unwrap(),
             profile: LeaseProfile::Fast,
             next_uid: 2_000_001,
-            moves: core::MovePolicy { rule: core::MoveRule::Never, lost_percent_max: 40 },
+            moves: core::MovePolicy {
+                rule: core::MoveRule::Never,
+                lost_percent_max: 40,
+                heals: true,
+            },
             placement: placement_policy(),
             created: Timestamp(1),
             backed_up: Timestamp(9),
@@ -319,6 +325,7 @@ fn records() -> Vec<core::Record> {
             role: core::Role::Worker,
             may_vote: true,
             is_shut_down: false,
+            health: core::model::Health::default(),
             storage: "s".into(),
             token: Some("0123456789ab".parse().unwrap()),
             status: core::NodeStatus::Fenced,
@@ -410,6 +417,7 @@ fn records() -> Vec<core::Record> {
     ]
     .into_iter()
     .chain(happenings().into_iter().map(event))
+    .chain(healing::events().map(event))
     .chain(team::records())
     .chain([core::Record::MonthlyUsage(bills::usage())])
     .chain(tasks::records())
@@ -468,6 +476,7 @@ fn stored_bytes_stay_what_they_are() {
         .chain(team::resting_records())
         .chain(bills::changed_record())
         .chain(separation::changed_record())
+        .chain(healing::changed_records())
         .chain(tasks::changed_records())
         .chain(tasks::with_queues().0)
         .chain([tasks::limited_schedule().0])
@@ -484,6 +493,7 @@ fn stored_bytes_stay_what_they_are() {
     let all = all.chain(webhooks::operations().into_iter().enumerate());
     let all = all.chain(separation::operations().into_iter().enumerate());
     let all = all.chain([(0, routes::operation())]);
+    let all = all.chain(healing::operations().into_iter().enumerate());
     let all = all.chain(reseal::operations().into_iter().enumerate());
     let all = all.chain(bills::operations().into_iter().enumerate());
     let all = all.chain(bounds::operations().into_iter().enumerate());
@@ -573,6 +583,7 @@ fn every_kind_and_every_command_has_golden_bytes() {
         .chain(tasks::operations())
         .chain(webhooks::operations())
         .chain(separation::operations())
+        .chain(healing::operations())
         .chain(bounds::operations())
         .chain(reseal::operations());
     assert_every_choice(&operations.map(command).collect::<Vec<_>>());
@@ -665,15 +676,19 @@ fn a_command_needs_newer_rules_exactly_if_a_release_cannot_read_it() {
             .chain(tasks::with_queues().1)
             .chain(webhooks::operations())
             .chain(separation::operations())
+            .chain(healing::operations())
             .chain(reseal::operations())
             .chain([routes::operation()])
         {
             let read = Value::Message(stored_command(&pool, operation.clone()));
             let is_refused = operation.min_rules() > *rules;
-            // Roles are plain numbers, so descriptors do not show that a role is new.
+            // Roles and causes are plain numbers, so descriptors do not show that one is new.
             let is_owner = matches!(&operation, Op::CreateGrant(it)
                 if it.grant.role == core::model::GrantRole::Owner);
-            let is_unreadable = has_unknown_fields(&read) || (is_owner && *rules < 10);
+            let is_sick =
+                matches!(&operation, Op::EvictAgents(it) if it.cause == core::Cause::SickNode);
+            let is_unreadable =
+                has_unknown_fields(&read) || (is_owner && *rules < 10) || (is_sick && *rules < 11);
             assert_eq!(is_refused, is_unreadable, "rules {rules}: {operation:?}");
         }
     }

@@ -43,6 +43,12 @@ pub struct Timers {
     /// were lost together come back one after the other.
     #[serde(deserialize_with = "amount::milliseconds")]
     pub node_return_ms: u64,
+    /// Time for which a fault of a node must be present, or gone, before its condition follows.
+    #[serde(deserialize_with = "amount::milliseconds")]
+    pub sick_after_ms: u64,
+    /// Time for which a node that was sick must be well before agents return. Relapses double it.
+    #[serde(deserialize_with = "amount::milliseconds")]
+    pub sound_after_ms: u64,
     /// Time without a node coming or going before agents are moved for balance. A node that flaps
     /// is not worth a move.
     pub balance_calm_leases: u64,
@@ -92,6 +98,8 @@ impl Default for Timers {
             change_stall_ms: 120_000,
             change_give_up_ms: 900_000,
             node_return_ms: 60_000,
+            sick_after_ms: 15_000,
+            sound_after_ms: 60_000,
             balance_calm_leases: 10,
             voter_steady_leases: 5,
             voter_gone_leases: 10,
@@ -121,6 +129,8 @@ impl Timers {
             change_stall_ms,
             change_give_up_ms,
             node_return_ms,
+            sick_after_ms,
+            sound_after_ms,
             balance_calm_leases,
             voter_steady_leases,
             voter_gone_leases,
@@ -141,6 +151,8 @@ impl Timers {
             ("change_stall_ms", change_stall_ms, MILLISECONDS),
             ("change_give_up_ms", change_give_up_ms, MILLISECONDS),
             ("node_return_ms", node_return_ms, MILLISECONDS),
+            ("sick_after_ms", sick_after_ms, MILLISECONDS),
+            ("sound_after_ms", sound_after_ms, MILLISECONDS),
             ("balance_calm_leases", balance_calm_leases, LEASES),
             ("voter_steady_leases", voter_steady_leases, LEASES),
             ("voter_gone_leases", voter_gone_leases, LEASES),

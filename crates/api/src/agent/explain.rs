@@ -28,6 +28,7 @@ fn reason(obstacle: Obstacle) -> &'static str {
         Obstacle::NoLabels => "NO_LABELS",
         Obstacle::OldRuntime => "OLD_RUNTIME",
         Obstacle::NoVersion => "NO_VERSION",
+        Obstacle::Sick => "SICK",
         Obstacle::Unfit => "UNFIT",
         Obstacle::NotApart => "NOT_APART",
         Obstacle::NoRoom(Shortfall::Ports(_)) => "NO_PORTS",
@@ -64,6 +65,7 @@ fn why(node: Option<&Node>, spec: &AgentSpec, obstacle: Obstacle) -> String {
         }
         Obstacle::NoRuntime => format!("runtime {} cannot run there", spec.runtime),
         Obstacle::NoLabels => format!("the node does not have {}", convert::node_labels(spec)),
+        Obstacle::Sick => "the node is sick".into(),
         Obstacle::Unfit => format!("the node takes no strict agents: {}", unfit(node)),
         Obstacle::OldRuntime => match installed(node, spec).as_str() {
             "-" => format!("runtime {} has no version there", spec.runtime),
@@ -125,6 +127,7 @@ fn way_out(
             convert::exact_version(spec),
             spec.runtime
         ),
+        Obstacle::Sick => format!("repair the fault that `fleet-cluster node get {name}` shows"),
         Obstacle::Unfit => format!("fix this: {}", unfit(node)),
         Obstacle::NotApart => "move or delete the other agent of its fleet".into(),
         Obstacle::NoRoom(Shortfall::Ports(_)) => {
@@ -167,7 +170,7 @@ fn why_here(state: &State, agent: &Agent) -> String {
     let Some(placement) = &agent.placement else { return String::new() };
     let evidence = convert::evidence(&placement.evidence);
     let least = match is_small(&agent.spec) {
-        true => "the node with the fewest small agents",
+        true => "the node with the fewest small agents for its size",
         false => "the least full node",
     };
     let chosen = match &agent.spec.wants.spread_by {
@@ -253,7 +256,10 @@ fn compared(state: &State, agent: &Agent, id: NodeId, is_spread: bool) -> String
     let here = placement.and_then(|placement| state.room(placement.node));
     let Some((here, there)) = here.zip(state.room(id)) else {
         return match is_small {
-            true => "among suitable nodes, the one with the fewest small agents is chosen".into(),
+            true => {
+                "among suitable nodes, the one with the fewest small agents for its size is chosen"
+                    .into()
+            }
             false => "among suitable nodes, the least full one is chosen".into(),
         };
     };
@@ -266,7 +272,9 @@ fn compared(state: &State, agent: &Agent, id: NodeId, is_spread: bool) -> String
         (true, true) => {
             format!("it has {other} small agents, and the agent's node has {own}; {STAYS}")
         }
-        (true, false) => "it has at least as many small agents as the agent's node".into(),
+        (true, false) => {
+            "for its size, it has at least as many small agents as the agent's node".into()
+        }
         (false, true) => {
             format!("it is less full now than the agent's node; {STAYS}")
         }

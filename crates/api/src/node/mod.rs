@@ -37,7 +37,7 @@ use fleet_types::{LeaseTiming, NodeId, Timestamp};
 use prost::Name;
 use tonic::{Code, Request, Response, Status};
 
-use super::{Api, paging::Page};
+use super::{Api, paging::Page, status::sick_nodes::drain_obstacle};
 
 /// Most HOMEs that the answer to a removal names.
 const HOMES_NAMED_MAX: usize = 1_000;
@@ -64,6 +64,7 @@ impl Api {
         if let Some(drain) = &mut shown.drain {
             drain.homes_left = convert::count(self.copies.count_awaited_by_drain(state, id));
             drain.waits_for = self.describe_waits(state, id);
+            drain.obstacle = drain_obstacle(state, &self.observed, node).unwrap_or_default();
         }
         Some(shown)
     }
@@ -261,7 +262,7 @@ impl NodeService for Api {
         request: Request<PlanNodeLossRequest>,
     ) -> Result<Response<PlanNodeLossResponse>, Status> {
         let node = self.node_id("name", &request.into_inner().name).await?;
-        Ok(Response::new(self.raft.read(|state| self.plan_loss(state, node))))
+        Ok(Response::new(self.plan_loss(node).await))
     }
 
     async fn hold_node(

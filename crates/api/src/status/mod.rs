@@ -2,6 +2,7 @@
 //!
 //! Read `problems.rs` first, which finds the problems that `status` lists.
 //!
+//! - `sick_nodes.rs` describes the conditions of nodes.
 //! - `memory_problems.rs` finds the problems about memory and swap.
 //! - `disk_problems.rs` finds the problems about the room on disks.
 //! - `webhook_problems.rs` finds the problems about webhooks.
@@ -25,5 +26,6 @@ pub(crate) mod problems;
 pub(crate) mod remedies;
 pub(crate) mod route_problems;
 pub(crate) mod runtime_problems;
+pub(crate) mod sick_nodes;
 mod uncopied;
 pub(crate) mod webhook_problems;

@@ -11,7 +11,7 @@ use fleet_control::{
 use fleet_core::{
     Agent, ChangeState, Cluster, Desired, MoveRule, Node, NodeStatus, PendingReason, Role,
     Schedulable, State,
-    model::{Backups, Rollout},
+    model::{Backups, ConditionKind, Rollout},
     scheduler::pending::{waits_for, waits_for_its_node},
 };
 use fleet_proto::{
@@ -98,11 +98,11 @@ pub(crate) fn find(
         unreachable.iter().filter_map(|(id, why)| Some((state.nodes().get(id)?, why)))
     {
         let message = format!(
-            "node {} ({}) renews its lease, but the leader cannot call it at {}: {why}; its agents keep \
-             running, and none can be started or stopped",
+            "node {} ({}) renews its lease, but the leader cannot call it at {}: {why}; no agent can \
+             be started or stopped there",
             node.id, node.name, node.address.peer
         );
-        let action = "open that port; until then, `fleet-cluster node cordon` the node";
+        let action = "open the node's three ports; `fleet-cluster doctor` on the node tries them";
         found.push(about_node(node.id, problem("NODE_UNREACHABLE", message, action)));
     }
     let unstable = unstable.iter().filter_map(|(id, why)| Some((state.nodes().get(id)?, why)));
@@ -393,7 +393,11 @@ fn fenced(state: &State, node: &Node, name: &str) -> Problem {
             "start its machine and daemon; or cut its power, then `fleet-cluster node confirm-dead` the node",
         ),
     };
-    let why = if node.is_shut_down { "was shut down" } else { "is out of reach" };
+    let why = match node.health.condition(ConditionKind::DiskFailed) {
+        _ if node.is_shut_down => "was shut down",
+        Some(_) => "has a failed disk",
+        None => "is out of reach",
+    };
     problem("NODE_FENCED", format!("{name} {why} and was fenced; {what}"), action)
 }
 

@@ -5,27 +5,26 @@ use std::collections::BTreeMap;
 use fleet_control::{auth::caller::Caller, leader::Meters};
 use fleet_core::{
     Desired, Fleet, NodeStatus, State,
-    model::{ModelRoute, Provider},
+    model::{ConditionKind, ModelRoute, Provider},
 };
 use fleet_proto::{
     resource,
     v1::{Problem, RouteHealth},
 };
-use fleet_types::{AgentId, RouteName};
+use fleet_types::{AgentId, NodeId, RouteName};
 
 use super::problems::{called, problem};
 
-/// The name of a node and the reason why calls fail there, by `fleet/route` or `fleet/route/agent`.
-struct Reports(BTreeMap<String, (String, String)>);
+/// A node and the reason why calls fail there, by `fleet/route` or `fleet/route/agent`.
+struct Reports(BTreeMap<String, (NodeId, String)>);
 
 impl Reports {
     /// Collects the reports of the nodes that are up.
     fn of(state: &State, meters: &Meters) -> Self {
-        let mut all: BTreeMap<String, (String, String)> = BTreeMap::new();
+        let mut all: BTreeMap<String, (NodeId, String)> = BTreeMap::new();
         for (node, reports) in meters.failures() {
             if state.nodes().get(&node).is_some_and(|it| it.status == NodeStatus::Active) {
-                let name: String = called(state, node).unwrap_or_default();
-                all.extend(reports.into_iter().map(|(key, why)| (key, (name.clone(), why))));
+                all.extend(reports.into_iter().map(|(key, why)| (key, (node, why))));
             }
         }
         Self(all)
@@ -48,10 +47,16 @@ impl Reports {
                 return Some((format!("the stopped agent {id}"), action));
             }
         }
-        let (node, why): &(String, String) = self.0.get(&format!("{}/{name}", fleet.name))?;
-        let mut lack: String = format!("failing calls on {node}: {why}");
+        let (node, why): &(NodeId, String) = self.0.get(&format!("{}/{name}", fleet.name))?;
+        let mut lack: String = format!("failing calls on {}: {why}", called(state, *node)?);
         if !route.options.fallback.is_empty() {
             lack += &format!("; the fallback is {}", route.options.fallback.join(", "));
+        }
+        let node = state.nodes().get(node)?;
+        if let Some(cause) = node.health.condition(ConditionKind::ProviderUnreachable)
+            && matches!(&route.provider, Provider::Url(url) if cause.subjects.contains(url))
+        {
+            return Some((lack, super::sick_nodes::repair(node, cause.kind)));
         }
         let action: &str = "check the route's address and key, and the account at the provider; a \
                             new key ends this, and so does a good call of the kind that failed";

@@ -27,6 +27,15 @@ pub enum FailoverRule {
     Never,
 }
 
+/// Settings of healing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum Healing {
+    /// Move agents and the lead away from sick nodes
+    On,
+    /// Only name sick nodes in `status`
+    Off,
+}
+
 /// Arguments of `failover`.
 #[derive(Parser)]
 pub struct Failover {
@@ -36,13 +45,21 @@ pub struct Failover {
     /// unchanged]
     #[arg(long, value_name = "PERCENT", requires = "rule")]
     pub lost_max: Option<u32>,
+    /// Move agents away from nodes that are up but cannot serve them [default: unchanged]
+    #[arg(long, value_name = "SETTING")]
+    pub heal: Option<Healing>,
 }
 
 fn text(policy: &MovePolicy) -> String {
     let rule = short(policy.rule().as_str_name());
-    match policy.rule() {
+    let rule = match policy.rule() {
         Rule::Automatic => format!("{rule}, up to {} % of the nodes lost", policy.lost_percent_max),
         _ => rule,
+    };
+    match policy.heal {
+        Some(true) => format!("{rule}; healing is on"),
+        Some(false) => format!("{rule}; healing is off"),
+        None => rule,
     }
 }
 
@@ -51,22 +68,28 @@ pub async fn run(global: &Global, command: Failover) -> Result<ExitCode> {
     let client = client(global)?;
     let status = cluster_status(&client).await?.status.unwrap_or_default();
     let policy = status.move_policy.unwrap_or_default();
-    let Some(rule) = command.rule else {
+    if command.rule.is_none() && command.heal.is_none() {
         let paused = if status.moves_paused { "\npaused now" } else { "" };
         print(global.output, "MovePolicy", &policy, |_| format!("{}{paused}", text(&policy)))?;
         return Ok(ExitCode::SUCCESS);
-    };
-    let rule = match rule {
+    }
+    let heal = command.heal.map(|setting| setting == Healing::On);
+    anyhow::ensure!(
+        heal.is_none() || policy.heal.is_some(),
+        "the leader runs a release without healing; upgrade the voters before you use --heal"
+    );
+    let rule = match command.rule {
+        None => policy.rule(),
         // The API takes a share of 0 for one that is not given. No node may be lost here, so no
         // agent moves.
-        FailoverRule::Automatic if command.lost_max == Some(0) => Rule::Never,
-        FailoverRule::Automatic => Rule::Automatic,
-        FailoverRule::Always => Rule::Always,
-        FailoverRule::Never => Rule::Never,
+        Some(FailoverRule::Automatic) if command.lost_max == Some(0) => Rule::Never,
+        Some(FailoverRule::Automatic) => Rule::Automatic,
+        Some(FailoverRule::Always) => Rule::Always,
+        Some(FailoverRule::Never) => Rule::Never,
     };
     let lost_percent_max = command.lost_max.unwrap_or(policy.lost_percent_max);
     let request = SetMovePolicyRequest {
-        move_policy: Some(MovePolicy { rule: rule.into(), lost_percent_max }),
+        move_policy: Some(MovePolicy { rule: rule.into(), lost_percent_max, heal }),
         request_id: request_id(),
     };
     let answer = call!(client, ClusterServiceClient::set_move_policy, request).await?;

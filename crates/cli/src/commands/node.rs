@@ -183,6 +183,29 @@ fn runtimes(node: &v1::Node) -> String {
     shown.collect::<Vec<_>>().join(", ")
 }
 
+/// Returns the first condition that keeps agents of a node from serving, in words.
+fn sickness(node: &v1::Node) -> Option<&str> {
+    let found = node.conditions.iter().find(|it| it.kind() != v1::node_condition::Kind::DiskSlow);
+    found.map(|condition| condition.message.as_str())
+}
+
+/// Returns everything that `node get` shows.
+fn sheet(node: &v1::Node) -> String {
+    let shown = std::slice::from_ref(node);
+    let mut text = table(shown, true) + &idle::memory_table(shown.iter());
+    if !node.conditions.is_empty() {
+        let rows = node.conditions.iter().map(|it| {
+            vec![short(it.kind().as_str_name()), age(it.start_time.as_ref()), it.message.clone()]
+        });
+        text += &format!("\n\n{}", columns(&["CONDITION", "AGE", "THE NODE"], rows));
+    }
+    if let Some(end) = node.probation_end_time {
+        let end = prost_types::Timestamp { nanos: 0, ..end };
+        text += &format!("\n\nagents return after {end}, or after `fleet-cluster node uncordon`");
+    }
+    text
+}
+
 /// Returns nodes as a table.
 pub fn table(nodes: &[v1::Node], wide: bool) -> String {
     let mut header = vec!["NODE", "NAME", "ROLE", "STATE", "LEASE", "AGENTS", "LOAD", "ADDRESS"];
@@ -195,6 +218,11 @@ pub fn table(nodes: &[v1::Node], wide: bool) -> String {
         let mut state = short(node.state().as_str_name());
         if schedulable != "open" {
             state = format!("{state},{schedulable}");
+        }
+        if sickness(node).is_some() {
+            state += ",sick";
+        } else if node.probation_end_time.is_some() {
+            state += ",probation";
         }
         let mut row = vec![
             last(&node.name).to_owned(),
@@ -268,8 +296,10 @@ async fn drain(
         let shown = get(client, node).await?.node.unwrap_or_default();
         // A fence empties the node, too, but leaves the newest HOMEs behind.
         if was_up && shown.state() != v1::node::State::Active {
+            let fate =
+                sickness(&shown).map_or("was lost".into(), |it| format!("{it} and was fenced"));
             anyhow::bail!(
-                "node {node} was lost during the drain, so its last agents continue with copies of \
+                "node {node} {fate} during the drain, so its last agents continue with copies of \
                  their HOMEs, or wait. Keep its disk, and see `fleet-cluster status` and \
                  `fleet-cluster events --node {node}`"
             );
@@ -301,6 +331,7 @@ async fn drain(
 fn describe_drain(drain: &v1::Drain) -> String {
     let left: String = format!("{} agents are left", drain.agents_left);
     match drain.waits_for.first() {
+        _ if !drain.obstacle.is_empty() => format!("{left}; {}", drain.obstacle),
         Some(wait) => format!("{left}; {wait}; `--now` skips waits for work"),
         None if drain.agents_leaving > 0 => left,
         None => format!(
@@ -459,9 +490,8 @@ async fn ask_cluster(global: &Global, command: Node) -> Result<ExitCode> {
         }
         Node::Get { node } => {
             let answer = get(&client, &node).await?;
-            let shown = answer.node.clone().into_iter().collect::<Vec<_>>();
             print(global.output, "GetNodeResponse", &answer, |_| {
-                table(&shown, true) + &idle::memory_table(shown.iter())
+                answer.node.as_ref().map(sheet).unwrap_or_default()
             })?;
         }
         Node::Cordon { node } => {
@@ -471,8 +501,11 @@ async fn ask_cluster(global: &Global, command: Node) -> Result<ExitCode> {
         }
         Node::Uncordon { node } => {
             let request = UncordonNodeRequest { name: node_name(&node), request_id };
-            call!(client, NodeServiceClient::uncordon_node, request).await?;
-            eprintln!("node {node} takes agents again");
+            let answer = call!(client, NodeServiceClient::uncordon_node, request).await?;
+            match answer.node.as_ref().and_then(sickness) {
+                Some(fault) => eprintln!("node {node} is open, but it {fault}"),
+                None => eprintln!("node {node} takes agents again"),
+            }
         }
         Node::Ports { node } => port::of_node(global, &client, &node).await?,
         Node::Events { node, latest } => {

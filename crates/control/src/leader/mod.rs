@@ -3,9 +3,11 @@
 //! Read [`Leader::run`] first, which starts one task for each file:
 //!
 //! - `fencing.rs` fences silent nodes, and places their agents elsewhere.
+//! - `healing.rs` takes agents and the lead away from sick nodes.
 //! - `outages.rs` records times without a majority.
 //! - `placing.rs` places waiting agents.
-//! - `evictions.rs` asks agents to leave their nodes, for drains and balance.
+//! - `evictions.rs` asks agents to leave their nodes, for drains and balance. `balance.rs` finds
+//!   the idle agents for the latter.
 //! - `voters.rs` keeps the number of voters.
 //! - `raft_members.rs` keeps the members of Raft in step with the nodes.
 //! - `backups/` makes backups to the target.
@@ -13,6 +15,7 @@
 //! - `usage.rs` commits the tokens that agents have used, and `ledger.rs` sums them up.
 //! - `purges.rs` carries the purges of fleets through.
 //! - `links.rs` looks for blocked ports and wrong clocks.
+//! - `signs/` collects the measurements that show a sick node.
 //! - `hosts/` assigns agents to the hosts, and receives their reports.
 //!
 //! `copies/` decides which nodes keep copies of the HOMEs, `host_view.rs` which agents take
@@ -24,10 +27,12 @@
 //! This folder may import `registration` and the folders before it.
 
 pub mod backups;
+mod balance;
 mod changes;
 pub mod copies;
 mod evictions;
 mod fencing;
+mod healing;
 mod host_view;
 mod hosts;
 pub mod keys;
@@ -38,6 +43,7 @@ mod outages;
 mod placing;
 mod purges;
 mod raft_members;
+mod signs;
 pub mod tasks;
 mod usage;
 mod voters;
@@ -51,6 +57,7 @@ use fleet_definition::Runtimes;
 use fleet_raft::Node;
 use fleet_runtime::{Timers, watchdog::Watchdog};
 use fleet_types::LeaseTiming;
+pub use healing::Remedies;
 pub use host_view::HostView;
 pub use hosts::observations::Observed;
 pub use ledger::{Ledger, Spending};
@@ -132,6 +139,7 @@ impl Leader {
             let leader = Self { proposer: self.proposer.of(term), ..self.clone() };
             let mut loops = JoinSet::new();
             loops.spawn(fencing::run(leader.clone()));
+            loops.spawn(healing::run(leader.clone()));
             loops.spawn(outages::run(leader.clone(), term));
             loops.spawn(placing::run(leader.clone()));
             loops.spawn(evictions::run(leader.clone()));
@@ -142,6 +150,7 @@ impl Leader {
             loops.spawn(voters::run(leader.clone()));
             loops.spawn(keys::run(leader.clone()));
             loops.spawn(links::run(leader.clone()));
+            loops.spawn(signs::run(leader.clone()));
             loops.spawn(tasks::run(leader.clone(), term));
             loops.spawn(tasks::schedules::run(leader.clone()));
             loops.spawn(tasks::preparing::run(leader.clone()));

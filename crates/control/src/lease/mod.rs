@@ -5,10 +5,14 @@
 //!
 //! Read `service.rs` first, which grants leases. `table.rs` remembers the grants and finds nodes
 //! that are overdue. `machines.rs` refuses a second machine that acts as the same node.
+//! `revocations.rs` takes the lease from a sick node.
+//! `reports.rs` remembers failed disks and failed calls.
 //!
 //! This folder may import `proposer`, `network`, `auth` and `data_dir`.
 
 pub mod machines;
+pub(crate) mod reports;
+pub(crate) mod revocations;
 pub mod service;
 pub mod table;
 
@@ -21,8 +25,9 @@ pub fn timing(profile: LeaseProfile) -> LeaseTiming {
     }
     LeaseTiming {
         heartbeat_ms: 400,
-        election_min_ms: 3_000,
-        election_max_ms: 4_000,
+        election_min_ms: 5_200,
+        election_max_ms: 6_400,
+        call_timeout_ms: 5_000,
         lease_ms: 30_000,
         ..LeaseTiming::of(profile)
     }

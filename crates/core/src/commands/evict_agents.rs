@@ -11,7 +11,7 @@ use crate::{
     commands::{Apply, Context, Outcome},
     model::{Cause, EventKind, Lifecycle},
     rejection::Rejection,
-    rules::{RULES_OF_CHOSEN_NODES, needed_if},
+    rules::{RULES_OF_CHOSEN_NODES, RULES_OF_HEALING, needed_if},
     state::{Moment, State},
 };
 
@@ -38,6 +38,7 @@ pub struct EvictAgents {
 impl Apply for EvictAgents {
     fn min_rules(&self) -> u32 {
         needed_if(self.cause == Cause::Choice, RULES_OF_CHOSEN_NODES)
+            .max(needed_if(self.cause == Cause::SickNode, RULES_OF_HEALING))
     }
 
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {

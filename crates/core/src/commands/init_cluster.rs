@@ -74,6 +74,7 @@ impl Apply for InitCluster {
             hold: None,
             drain: None,
             is_shut_down: false,
+            health: crate::model::Health::default(),
             report: None,
             joined: at,
             revision,

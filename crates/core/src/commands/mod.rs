@@ -56,6 +56,7 @@ pub(crate) mod roll_agents;
 pub(crate) mod schedules;
 pub(crate) mod separate_fleets;
 pub(crate) mod set_agent_desired;
+mod set_health;
 pub(crate) mod set_move_policy;
 pub(crate) mod set_node_address;
 pub(crate) mod set_placement_policy;
@@ -122,6 +123,7 @@ pub use roll_agents::{RollAgents, RolledAgent};
 pub use schedules::{DeleteSchedule, FireSchedule, PauseSchedule, SetSchedule};
 pub use separate_fleets::SeparateFleets;
 pub use set_agent_desired::SetAgentDesired;
+pub use set_health::SetHealth;
 pub use set_move_policy::SetMovePolicy;
 pub use set_node_address::SetNodeAddress;
 pub use set_placement_policy::SetPlacementPolicy;
@@ -251,6 +253,8 @@ pub enum Operation {
     RecordTold(RecordTold),
     /// See [`RecordOutage`].
     RecordOutage(RecordOutage),
+    /// See [`SetHealth`].
+    SetHealth(SetHealth),
     /// See [`SubmitTasks`].
     SubmitTasks(SubmitTasks),
     /// See [`StartAttempt`].
@@ -351,6 +355,7 @@ impl Operation {
             Self::DeleteNotifier(op) => op,
             Self::RecordTold(op) => op,
             Self::RecordOutage(op) => op,
+            Self::SetHealth(op) => op,
             Self::SubmitTasks(op) => op,
             Self::StartAttempt(op) => op,
             Self::EndAttempt(op) => op,

@@ -4,7 +4,7 @@ use crate::{
     commands::{Apply, Context, Outcome},
     model::MovePolicy,
     rejection::Rejection,
-    rules::RULES_OF_FIRST_RELEASE,
+    rules::{RULES_OF_HEALING, needed_if},
     state::State,
 };
 
@@ -17,7 +17,7 @@ pub struct SetMovePolicy {
 
 impl Apply for SetMovePolicy {
     fn min_rules(&self) -> u32 {
-        RULES_OF_FIRST_RELEASE
+        needed_if(!self.policy.heals, RULES_OF_HEALING)
     }
 
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {

@@ -49,6 +49,9 @@ impl Apply for SetSchedulable {
         let drained = node.schedulable == Schedulable::Draining;
         let unfit = node.report.as_ref().is_some_and(|report| !report.unfit.is_empty());
         node.schedulable = self.schedulable;
+        if self.schedulable == Schedulable::Open {
+            node.health.end_probation(now.at);
+        }
         node.drain = self.drain.filter(|_| draining);
         node.revision = revision;
         state.put_node(node);

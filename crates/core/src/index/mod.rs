@@ -33,6 +33,7 @@ use crate::{
     index::node_set::places,
     model::{
         Agent, AgentSpec, Node, NodeReport, NodeStatus, PlacementPolicy, Role, accepts_agents,
+        is_trusted,
     },
 };
 
@@ -58,8 +59,8 @@ pub(crate) struct Index {
     pub(crate) open: NodeSet,
     /// Open nodes that cannot run strict agents.
     pub(crate) unfit: NodeSet,
-    /// Open nodes whose disks are short of room. Only plans read this set, and no command does.
-    pub(crate) short_of_disk: NodeSet,
+    /// Open nodes that are short of disk, sick or on probation. Only plans read this set.
+    pub(crate) avoided: NodeSet,
     /// Open nodes by runtime and by the versions that they reported.
     runtimes: BTreeMap<RuntimeName, BTreeMap<String, NodeSet>>,
     /// Load and free resources of the open nodes, in blocks of 64.
@@ -103,6 +104,13 @@ impl Index {
     pub(crate) fn open_rooms(&self) -> impl Iterator<Item = &NodeCapacity> + Clone {
         let nodes = self.open.iter().filter_map(|position| self.node_at(position));
         nodes.filter_map(|id| self.rooms.get(&id))
+    }
+
+    /// Returns the sum of the sizes of all open nodes, apart from the node `without`.
+    pub(crate) fn open_size(&self, without: Option<NodeId>) -> u64 {
+        let left_out = without.filter(|id| !self.closed.contains(id));
+        let left_out = left_out.and_then(|id| self.rooms.get(&id)).map_or(0, NodeCapacity::size);
+        self.load_blocks.iter().map(|block| block.total_size).sum::<u64>() - left_out
     }
 
     /// Returns the capacities of some open nodes, beginning with the block of the least loaded
@@ -221,8 +229,8 @@ impl Index {
                 let versions = self.runtimes.entry(name.clone()).or_default();
                 versions.entry(version.into()).or_default().insert(position);
             }
-            if report.is_short_of_disk() {
-                self.short_of_disk.insert(position);
+            if report.is_short_of_disk() || !is_trusted(node) {
+                self.avoided.insert(position);
             }
             if !report.unfit.is_empty() {
                 self.unfit.insert(position);
@@ -240,7 +248,7 @@ impl Index {
         }
         self.open.remove(position);
         self.unfit.remove(position);
-        self.short_of_disk.remove(position);
+        self.avoided.remove(position);
         for (name, version) in report.all_runtimes() {
             let Some(versions) = self.runtimes.get_mut(name) else { continue };
             if let Some(having) = versions.get_mut(version) {
@@ -320,7 +328,7 @@ impl Index {
         self.label_index.forget(position);
         self.distribution.forget(position);
         self.unfit.forget(position);
-        self.short_of_disk.forget(position);
+        self.avoided.forget(position);
         self.open.forget(position);
         let versions = self.runtimes.values_mut().flat_map(BTreeMap::values_mut);
         versions.for_each(|having| having.forget(position));

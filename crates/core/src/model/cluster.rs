@@ -66,6 +66,8 @@ pub struct MovePolicy {
     /// Largest share of lost nodes that the caller named, in percent. Read it with
     /// [`MovePolicy::lost_percent`].
     pub lost_percent_max: u8,
+    /// Says whether sick nodes lose their agents and the lead.
+    pub heals: bool,
 }
 
 impl MovePolicy {
@@ -87,7 +89,11 @@ impl Default for MovePolicy {
     /// Allows the loss of half of the nodes. Kubernetes slows evictions down when 55 % of a zone
     /// are lost.
     fn default() -> Self {
-        Self { rule: MoveRule::Automatic, lost_percent_max: Self::LOST_PERCENT_DEFAULT }
+        Self {
+            rule: MoveRule::Automatic,
+            lost_percent_max: Self::LOST_PERCENT_DEFAULT,
+            heals: true,
+        }
     }
 }
 

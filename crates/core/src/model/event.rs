@@ -7,7 +7,7 @@ use alloc::string::String;
 
 use fleet_types::{AgentId, Epoch, Generation, NodeId, PortBlock, Revision, Timestamp};
 
-use crate::model::{Cost, Evidence, PendingReason, Role, Schedulable};
+use crate::model::{Condition, ConditionKind, Cost, Evidence, PendingReason, Role, Schedulable};
 
 /// An event with its time and subject.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -59,6 +59,8 @@ pub enum Cause {
     /// The agent stays if the eviction names its present node. An eviction without a node only
     /// ends an earlier choice.
     Choice,
+    /// The node has a condition that keeps the agent from serving.
+    SickNode,
 }
 
 /// Reason why a node gets or loses its vote. The leader decides for all reasons but the first.
@@ -198,6 +200,18 @@ pub enum EventKind {
     },
     /// The node gets leases of the usual length again.
     HoldEnded,
+    /// The node has a new condition.
+    ConditionBegan(Condition),
+    /// A condition of the node has ended.
+    ConditionEnded {
+        /// Kind of the condition.
+        kind: ConditionKind,
+    },
+    /// The node works again, and must stay well for a time before agents return.
+    Probation {
+        /// That time, in milliseconds.
+        length_ms: u64,
+    },
     /// The agent logged that another copy of its session is running.
     AgentRunsTwice {
         /// Generation of the agent.
@@ -278,6 +292,9 @@ impl EventKind {
             | Self::RoleChanged { .. }
             | Self::NodeHeld { .. }
             | Self::HoldEnded
+            | Self::ConditionBegan(_)
+            | Self::ConditionEnded { .. }
+            | Self::Probation { .. }
             | Self::Outage { .. }
             | Self::PortsReleased { .. } => EventGroup::Node,
         }

@@ -14,6 +14,7 @@ mod cluster;
 mod event;
 mod fleet;
 mod grant;
+mod health;
 mod home;
 mod models;
 mod node;
@@ -49,11 +50,12 @@ pub(crate) use event::EventGroup;
 pub use event::{Cause, Event, EventKind, Outage, RoleCause};
 pub use fleet::{Fleet, Wants};
 pub use grant::{Grant, GrantRole};
+pub use health::{Condition, ConditionKind, Health, Phase, Standing};
 pub use home::{HomeMode, HomePlan, HomePolicy, HomeSource, Purge};
 pub use models::{ModelApi, ModelRoute, Models, Provider};
 pub use node::{
     Drain, Hold, Node, NodeAddress, NodeReport, NodeStatus, Quarantine, QuarantineCause, Role,
-    Schedulable, accepts_agents,
+    Schedulable, accepts_agents, is_trusted,
 };
 pub use notifier::{Notifier, ToldProblem};
 pub use parts::{

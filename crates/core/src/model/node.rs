@@ -7,6 +7,8 @@ use fleet_types::{
     Timestamp, TokenId,
 };
 
+use super::{Health, Standing};
+
 /// Role of a node in Raft.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
@@ -177,6 +179,8 @@ pub struct Node {
     pub drain: Option<Drain>,
     /// Set from the beginning of an orderly shutdown until the node registers again.
     pub is_shut_down: bool,
+    /// Its conditions, and its record of failures.
+    pub health: Health,
     /// Its last report; none before it registered.
     pub report: Option<NodeReport>,
     /// Time of its admission.
@@ -192,7 +196,16 @@ impl Node {
     }
 }
 
-/// Returns whether the node accepts new agents: it has a lease and is open.
+/// Returns whether the node accepts new agents: it has a lease, is open, and can serve them.
 pub fn accepts_agents(node: &Node) -> bool {
-    node.status == NodeStatus::Active && node.schedulable == Schedulable::Open && !node.is_shut_down
+    node.status == NodeStatus::Active
+        && node.schedulable == Schedulable::Open
+        && !node.is_shut_down
+        && node.health.standing != Standing::Closed
+}
+
+/// Returns whether the node should get its share of agents and copies, and not only those that no
+/// other node can take.
+pub fn is_trusted(node: &Node) -> bool {
+    accepts_agents(node) && node.health.standing == Standing::Trusted
 }

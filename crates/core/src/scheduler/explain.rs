@@ -3,15 +3,20 @@
 //!
 //! These functions only read the state. The planner decides.
 
-use alloc::vec::Vec;
+use alloc::{collections::BTreeMap, vec::Vec};
 
-use fleet_types::{AgentClass, AgentId, NodeId};
+use fleet_types::{AgentClass, AgentId, NodeId, Timestamp};
 
 use crate::{
     capacity::{Load, Shortfall},
     constraints,
-    model::{Agent, Desired, Node, NodeStatus, PendingReason, Schedulable},
-    scheduler::failover,
+    model::{Agent, Desired, Evidence, Node, NodeStatus, PendingReason, Schedulable},
+    scheduler::{
+        by_priority,
+        failover::{KnownAt, continue_with, lost_with},
+        homes::Homes,
+        planner::Planner,
+    },
     state::{State, placing},
 };
 
@@ -60,6 +65,8 @@ pub enum Obstacle {
     NoRuntime,
     /// The agent is strict, and the node cannot stop agents in time.
     Unfit,
+    /// The node has a condition that keeps all agents from serving.
+    Sick,
     /// The node already has an anti-affine agent of the same fleet.
     NotApart,
 }
@@ -73,7 +80,7 @@ impl Obstacle {
         match self {
             Self::NotOpen(_) => 1,
             Self::NoRoom(_) => 2,
-            Self::NotUp(_) => 3,
+            Self::NotUp(_) | Self::Sick => 3,
             Self::NoLabels => 4,
             Self::OldRuntime | Self::NoVersion | Self::NoRuntime | Self::Unfit => 5,
             Self::NotApart => 6,
@@ -118,6 +125,9 @@ fn obstacles(state: &State, agent: &Agent, node: &Node) -> Vec<Obstacle> {
         all.push(Obstacle::NotOpen(node.schedulable));
     } else if node.is_shut_down && node.status == NodeStatus::Active {
         all.push(Obstacle::NotOpen(Schedulable::Draining));
+    }
+    if node.health.standing == crate::model::Standing::Closed {
+        all.push(Obstacle::Sick);
     }
     // A node that never registered has not reported anything to compare.
     let Some(room) = state.room(node.id) else { return all };
@@ -165,17 +175,36 @@ pub struct Loss {
     pub to: Option<NodeId>,
     /// Says whether it would start on the next node.
     pub starts: bool,
+    /// Reason why the agent would wait for its HOME.
+    pub waits: Option<PendingReason>,
 }
 
 /// Returns the effect of the loss of `node` on its agents, in the order of their next placement.
-pub fn loss(state: &State, node: NodeId) -> Vec<Loss> {
-    failover::losses_in_turn(state, node)
-        .into_iter()
-        .map(|(agent, to)| Loss {
+///
+/// Plans the fences of all classes in turn. `left` returns the time until which a class may run on
+/// the lost node.
+pub fn loss(
+    state: &State,
+    node: NodeId,
+    homes: &Homes,
+    left: impl Fn(AgentClass) -> Timestamp,
+) -> Vec<Loss> {
+    let mut planner = Planner::after_loss(state, node, state.placed_on(node).len());
+    let evidence = Evidence::LeaseExpired { waited_ms: 0 };
+    let mut losses = Vec::new();
+    for class in [AgentClass::Strict, AgentClass::Sticky, AgentClass::Pinned] {
+        let lost = || by_priority(lost_with(state, node).filter(|it| it.spec.class == class));
+        let fenced = lost().filter(|_| class != AgentClass::Pinned);
+        let known = KnownAt { homes, left: left(class) };
+        let (moves, plan) = continue_with(&mut planner, node, fenced, &evidence, known);
+        let moves: BTreeMap<AgentId, NodeId> = moves.into_iter().collect();
+        losses.extend(lost().map(|agent| Loss {
             agent: agent.id.clone(),
-            class: agent.spec.class,
-            to,
+            class,
+            to: moves.get(&agent.id).copied(),
             starts: agent.desired == Desired::Running,
-        })
-        .collect()
+            waits: plan.waiting.get(&agent.id).copied(),
+        }));
+    }
+    losses
 }

@@ -83,6 +83,7 @@ fn joined(new: &NewVoter, how: &Circumstances) -> Node {
         hold: None,
         drain: None,
         is_shut_down: false,
+        health: crate::model::Health::default(),
         report: None,
         joined: how.at,
         revision: how.revision,

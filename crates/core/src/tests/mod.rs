@@ -3,6 +3,7 @@
 //! `fixtures.rs` builds clusters, agents and commands. `naive_planner.rs` is the reference for the
 //! planner. `properties.rs` runs random histories, which consist of the steps in `steps.rs`.
 
+mod balance;
 mod bounds;
 mod change;
 mod change_contents;
@@ -12,6 +13,7 @@ pub(crate) mod explain;
 mod fixed_hosts;
 pub(crate) mod fixtures;
 pub(crate) mod fleet_distribution;
+mod healing;
 mod home_choice;
 mod homes;
 pub(crate) mod loss_check;

@@ -346,7 +346,7 @@ fn agents_of_many_lost_nodes_wait_and_return_to_their_nodes() {
     assert_eq!(pending::placements(&state, 10, true), []);
     let remove = |rule| {
         let mut state = state.clone();
-        let policy = MovePolicy { rule, lost_percent_max: 50 };
+        let policy = MovePolicy { rule, ..MovePolicy::default() };
         let set = Operation::SetMovePolicy(SetMovePolicy { policy });
         apply(&mut state, 2_001, &command(set)).unwrap();
         let remove = command(Operation::RemoveNode(RemoveNode { node: nodes[2] }));
@@ -459,7 +459,8 @@ fn an_explained_loss_agrees_with_the_fence() {
     let (mut state, nodes) = with_nodes(2);
     let agents = [(6, 0), (7, 1), (6, 2)];
     with_agents(&mut state, &agents.map(|(order, n)| (spec(order, n), Some(nodes[1]))));
-    let said = loss(&state, nodes[1]);
+    let homes = scheduler::homes::Homes { is_complete: true, ..Default::default() };
+    let said = loss(&state, nodes[1], &homes, |_| super::fixtures::NOW);
     let classes: Vec<_> =
         said.iter().map(|Loss { class, to, .. }| (*class, to.is_some())).collect();
     let [strict, sticky, pinned] = AgentClass::ALL;

@@ -65,6 +65,7 @@ pub(super) enum Step {
     AwaitHome { agent: usize },
     LoseHome { agent: usize },
     ShutDown { agent: usize },
+    Health { node: usize, is_closed: bool },
     Purge { agent: usize },
     Purged { purge: usize },
     PlaceWithHome { agent: usize, source: usize },
@@ -138,6 +139,7 @@ pub(super) fn step() -> impl Strategy<Value = Step> {
         1 => any::<usize>().prop_map(|agent| Step::AwaitHome { agent }),
         1 => any::<usize>().prop_map(|agent| Step::LoseHome { agent }),
         1 => any::<usize>().prop_map(|agent| Step::ShutDown { agent }),
+        1 => any::<(usize, bool)>().prop_map(|(node, is_closed)| Step::Health { node, is_closed }),
         1 => any::<usize>().prop_map(|agent| Step::Purge { agent }),
         2 => any::<usize>().prop_map(|purge| Step::Purged { purge }),
         1 => (any::<usize>(), any::<usize>())
@@ -332,6 +334,7 @@ pub(super) fn propose(state: &State, number: usize, step: &Step) -> Option<Comma
                     _ => MoveRule::Never,
                 },
                 lost_percent_max: percent,
+                heals: true,
             },
         }),
         Step::Hold { node: n, change } => {
@@ -344,6 +347,12 @@ pub(super) fn propose(state: &State, number: usize, step: &Step) -> Option<Comma
             Operation::HoldNode(HoldNode { node: node.id, change })
         }
         Step::RemoveNode { node: n } => Operation::RemoveNode(RemoveNode { node: node(n)?.id }),
+        Step::Health { node: n, is_closed } => {
+            let standing =
+                if is_closed { model::Standing::Closed } else { model::Standing::Trusted };
+            let health = model::Health { standing, ..model::Health::default() };
+            Operation::SetHealth(commands::SetHealth { node: node(n)?.id, health })
+        }
         Step::Outage { length_ms } => {
             let ended = NOW.plus_ms(1);
             Operation::RecordOutage(commands::RecordOutage { ended, length_ms, lease_ms: 6_000 })
@@ -419,9 +428,11 @@ pub(super) fn propose(state: &State, number: usize, step: &Step) -> Option<Comma
         Step::Drains => {
             Operation::EvictAgents(drain::drains(state, NOW, &rebalance::Arriving::new()).pop()?)
         }
-        Step::Rebalance => {
-            Operation::EvictAgents(rebalance::automatic(state, &rebalance::Arriving::new())?)
-        }
+        Step::Rebalance => Operation::EvictAgents(rebalance::automatic(
+            state,
+            &rebalance::Arriving::new(),
+            &rebalance::Progress::default(),
+        )?),
         Step::Quarantine { agent: n } => {
             let agent = agent(n)?;
             let (generation, placement) =

@@ -149,6 +149,8 @@ pub fn node(
         revision: node.revision.0,
         free_ports: room.map_or(0, |room| room.ports().free_ports()),
         votes,
+        conditions: node.health.conditions.iter().map(super::health::condition).collect(),
+        probation_end_time: super::health::probation_end(&node.health),
     }
 }
 
@@ -224,7 +226,11 @@ pub fn move_policy(policy: core::MovePolicy) -> v1::MovePolicy {
         core::MoveRule::Always => Rule::Always,
         core::MoveRule::Never => Rule::Never,
     };
-    v1::MovePolicy { rule: rule.into(), lost_percent_max: policy.lost_percent().into() }
+    v1::MovePolicy {
+        rule: rule.into(),
+        lost_percent_max: policy.lost_percent().into(),
+        heal: Some(policy.heals),
+    }
 }
 
 /// Describes in words the evidence that allowed a placement.

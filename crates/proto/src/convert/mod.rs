@@ -8,6 +8,7 @@ pub mod bounds;
 pub mod change;
 mod config_text;
 pub mod files;
+pub mod health;
 pub mod host;
 pub mod models;
 mod open_ports;

@@ -278,6 +278,7 @@ pub(super) fn drain(state: &State, node: &Node) -> Option<v1::Drain> {
         agents_leaving: count(leaving.filter(|placement| placement.evicting).count()),
         homes_left: 0,
         waits_for: Vec::new(),
+        obstacle: String::new(),
     })
 }
 
@@ -337,6 +338,7 @@ pub fn cause(cause: Cause) -> &'static str {
         Cause::PortsTaken => {
             "something else listens on its ports, and its node has no others, or takes no agents"
         }
+        Cause::SickNode => "its node is sick",
         Cause::Shutdown => "the machine of its node shuts down",
         Cause::DrainOverdue => "its node is drained, and the deadline for that has passed",
     }
@@ -495,6 +497,13 @@ fn told(state: &State, event: &fleet_core::Event) -> (&'static str, String) {
         EventKind::Outage { length_ms, agents } => ("MAJORITY_LOST", outage(*length_ms, *agents)),
         EventKind::AgentEnded { outage_ms } => {
             ("AGENT_ENDED", format!("ended, because {}", without_majority(*outage_ms)))
+        }
+        EventKind::ConditionBegan(it) => ("CONDITION_BEGAN", super::health::describe(it)),
+        EventKind::ConditionEnded { kind } => {
+            ("CONDITION_ENDED", format!("no longer {}", super::health::fault(*kind)))
+        }
+        EventKind::Probation { length_ms } => {
+            ("NODE_PROBATION", format!("gets agents back after {} s of health", length_ms / 1_000))
         }
         EventKind::HoldEnded => ("HOLD_ENDED", "has leases of the usual length again".into()),
         EventKind::AgentRunsTwice { generation, former, line, .. } => {

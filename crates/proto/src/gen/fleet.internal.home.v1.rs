@@ -158,6 +158,10 @@ pub struct SyncStart {
     /// to start the agent.
     #[prost(bool, tag = "20")]
     pub inherits: bool,
+    /// The leader's `HomeSource.generation_min`. The call fails with the reason HOME_MISSING if the
+    /// node has no such state. Release 0.4.0 ignores the field.
+    #[prost(uint64, optional, tag = "21")]
+    pub generation_min: ::core::option::Option<u64>,
 }
 impl ::prost::Name for SyncStart {
     const NAME: &'static str = "SyncStart";
@@ -440,6 +444,9 @@ pub struct SyncEnd {
     /// The line with whose last state `line` began; 0 for none.
     #[prost(uint64, tag = "21")]
     pub continues: u64,
+    /// Time of the agent's last use, in milliseconds since 1970; 0 if it is unknown.
+    #[prost(uint64, tag = "22")]
+    pub used_at_ms: u64,
 }
 impl ::prost::Name for SyncEnd {
     const NAME: &'static str = "SyncEnd";

@@ -1781,6 +1781,10 @@ pub struct HomeSource {
     /// The leader's permission to read the HOME; see HomeCopyService.Sync.
     #[prost(bytes = "vec", tag = "4")]
     pub permission: ::prost::alloc::vec::Vec<u8>,
+    /// Lowest generation of the state that the node must have; 0 for any state of the agent's name.
+    /// Absent if the agent may never have had a HOME.
+    #[prost(uint64, optional, tag = "5")]
+    pub generation_min: ::core::option::Option<u64>,
 }
 impl ::prost::Name for HomeSource {
     const NAME: &'static str = "HomeSource";
@@ -1871,6 +1875,9 @@ pub struct AssignRequest {
     /// True if the cluster refuses the certificates of operators. Absent if that has not changed.
     #[prost(bool, optional, tag = "200")]
     pub certificates_ended: ::core::option::Option<bool>,
+    /// Reasons to start some agents before others. They are no part of the stored assignments.
+    #[prost(message, repeated, tag = "14")]
+    pub needs: ::prost::alloc::vec::Vec<StartNeed>,
 }
 impl ::prost::Name for AssignRequest {
     const NAME: &'static str = "AssignRequest";
@@ -1880,6 +1887,29 @@ impl ::prost::Name for AssignRequest {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "/fleet.internal.host.v1.AssignRequest".into()
+    }
+}
+/// The leader's reasons to start an agent early.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct StartNeed {
+    /// Unix user id of the agent.
+    #[prost(uint32, tag = "1")]
+    pub uid: u32,
+    /// Wait of the agent's oldest task or stored webhook, in milliseconds. Absent if none waits.
+    #[prost(uint64, optional, tag = "2")]
+    pub waited_ms: ::core::option::Option<u64>,
+    /// Time of the agent's last use, in milliseconds since 1970; 0 if it is unknown.
+    #[prost(uint64, tag = "3")]
+    pub used_at_ms: u64,
+}
+impl ::prost::Name for StartNeed {
+    const NAME: &'static str = "StartNeed";
+    const PACKAGE: &'static str = "fleet.internal.host.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.host.v1.StartNeed".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.host.v1.StartNeed".into()
     }
 }
 /// The nodes of a cluster.
@@ -2756,6 +2786,9 @@ pub struct HomeReport {
     /// Uid of the agent in an earlier cluster that made this HOME or copy. `uid` is 0 then.
     #[prost(uint32, tag = "20")]
     pub foreign_uid: u32,
+    /// Time of the agent's last use, in milliseconds since 1970; 0 if it is unknown.
+    #[prost(uint64, tag = "21")]
+    pub used_at_ms: u64,
 }
 impl ::prost::Name for HomeReport {
     const NAME: &'static str = "HomeReport";
@@ -7613,6 +7646,12 @@ pub struct ReadLoadResponse {
     /// Memory and swap of the node.
     #[prost(message, optional, tag = "3")]
     pub memory: ::core::option::Option<super::super::super::v1::NodeMemory>,
+    /// A disk that files of other programs have filled, in words.
+    #[prost(string, optional, tag = "4")]
+    pub full_disk: ::core::option::Option<::prost::alloc::string::String>,
+    /// Median duration of the latest syncs in the data directory, in milliseconds.
+    #[prost(uint64, optional, tag = "5")]
+    pub sync_ms: ::core::option::Option<u64>,
 }
 impl ::prost::Name for ReadLoadResponse {
     const NAME: &'static str = "ReadLoadResponse";
@@ -7663,6 +7702,159 @@ impl ::prost::Name for MeasuredAgent {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "/fleet.internal.host.v1.MeasuredAgent".into()
+    }
+}
+/// Request for MachineService.Echo.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct EchoRequest {
+    /// Any bytes.
+    #[prost(bytes = "vec", tag = "1")]
+    pub payload: ::prost::alloc::vec::Vec<u8>,
+}
+impl ::prost::Name for EchoRequest {
+    const NAME: &'static str = "EchoRequest";
+    const PACKAGE: &'static str = "fleet.internal.host.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.host.v1.EchoRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.host.v1.EchoRequest".into()
+    }
+}
+/// Response of MachineService.Echo.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct EchoResponse {
+    /// The bytes of the request.
+    #[prost(bytes = "vec", tag = "1")]
+    pub payload: ::prost::alloc::vec::Vec<u8>,
+}
+impl ::prost::Name for EchoResponse {
+    const NAME: &'static str = "EchoResponse";
+    const PACKAGE: &'static str = "fleet.internal.host.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.host.v1.EchoResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.host.v1.EchoResponse".into()
+    }
+}
+/// Request for MachineService.TryNode.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TryNodeRequest {
+    /// Number of the node to try.
+    #[prost(uint64, tag = "1")]
+    pub node_id: u64,
+    /// Address of its API port.
+    #[prost(string, tag = "2")]
+    pub api_address: ::prost::alloc::string::String,
+    /// Address of its peer port.
+    #[prost(string, tag = "3")]
+    pub peer_address: ::prost::alloc::string::String,
+    /// Address of its lease port.
+    #[prost(string, tag = "4")]
+    pub lease_address: ::prost::alloc::string::String,
+}
+impl ::prost::Name for TryNodeRequest {
+    const NAME: &'static str = "TryNodeRequest";
+    const PACKAGE: &'static str = "fleet.internal.host.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.host.v1.TryNodeRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.host.v1.TryNodeRequest".into()
+    }
+}
+/// Response of MachineService.TryNode.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct TryNodeResponse {
+    /// Addresses that accepted no connection, each with the reason in words.
+    #[prost(btree_map = "string, string", tag = "1")]
+    pub blocked: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
+    /// The result of the echo.
+    #[prost(enumeration = "Echoed", tag = "2")]
+    pub echoed: i32,
+}
+impl ::prost::Name for TryNodeResponse {
+    const NAME: &'static str = "TryNodeResponse";
+    const PACKAGE: &'static str = "fleet.internal.host.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.host.v1.TryNodeResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.host.v1.TryNodeResponse".into()
+    }
+}
+/// Request for MachineService.TryProviders.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TryProvidersRequest {
+    /// Addresses of providers or of their proxies, as "host:port"; at most 64.
+    #[prost(string, repeated, tag = "1")]
+    pub addresses: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+impl ::prost::Name for TryProvidersRequest {
+    const NAME: &'static str = "TryProvidersRequest";
+    const PACKAGE: &'static str = "fleet.internal.host.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.host.v1.TryProvidersRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.host.v1.TryProvidersRequest".into()
+    }
+}
+/// Response of MachineService.TryProviders.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct TryProvidersResponse {
+    /// Addresses that were not resolved or accepted no connection, each with the reason in words.
+    #[prost(btree_map = "string, string", tag = "1")]
+    pub unreached: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
+}
+impl ::prost::Name for TryProvidersResponse {
+    const NAME: &'static str = "TryProvidersResponse";
+    const PACKAGE: &'static str = "fleet.internal.host.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.host.v1.TryProvidersResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.host.v1.TryProvidersResponse".into()
+    }
+}
+/// The result of the echo of a large message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum Echoed {
+    /// The message did not return, for an unknown reason.
+    Unspecified = 0,
+    /// The message returned.
+    Returned = 1,
+    /// The message returned only over a connection with small packets.
+    OnlyInSmallPackets = 2,
+}
+impl Echoed {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "ECHOED_UNSPECIFIED",
+            Self::Returned => "ECHOED_RETURNED",
+            Self::OnlyInSmallPackets => "ECHOED_ONLY_IN_SMALL_PACKETS",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "ECHOED_UNSPECIFIED" => Some(Self::Unspecified),
+            "ECHOED_RETURNED" => Some(Self::Returned),
+            "ECHOED_ONLY_IN_SMALL_PACKETS" => Some(Self::OnlyInSmallPackets),
+            _ => None,
+        }
     }
 }
 /// Generated client implementations.
@@ -7843,6 +8035,87 @@ pub mod machine_service_client {
                 );
             self.inner.unary(req, path, codec).await
         }
+        /// Returns the bytes of the request.
+        pub async fn echo(
+            &mut self,
+            request: impl tonic::IntoRequest<super::EchoRequest>,
+        ) -> std::result::Result<tonic::Response<super::EchoResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Codec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.internal.host.v1.MachineService/Echo",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("fleet.internal.host.v1.MachineService", "Echo"),
+                );
+            self.inner.unary(req, path, codec).await
+        }
+        /// Tries the ports of another node, and lets that node echo a large message.
+        pub async fn try_node(
+            &mut self,
+            request: impl tonic::IntoRequest<super::TryNodeRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::TryNodeResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Codec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.internal.host.v1.MachineService/TryNode",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("fleet.internal.host.v1.MachineService", "TryNode"),
+                );
+            self.inner.unary(req, path, codec).await
+        }
+        /// Opens a TCP connection to each provider of models, and sends nothing.
+        pub async fn try_providers(
+            &mut self,
+            request: impl tonic::IntoRequest<super::TryProvidersRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::TryProvidersResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Codec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.internal.host.v1.MachineService/TryProviders",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new(
+                        "fleet.internal.host.v1.MachineService",
+                        "TryProviders",
+                    ),
+                );
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -7880,6 +8153,24 @@ pub mod machine_service_server {
             request: tonic::Request<super::ReadLoadRequest>,
         ) -> std::result::Result<
             tonic::Response<super::ReadLoadResponse>,
+            tonic::Status,
+        >;
+        /// Returns the bytes of the request.
+        async fn echo(
+            &self,
+            request: tonic::Request<super::EchoRequest>,
+        ) -> std::result::Result<tonic::Response<super::EchoResponse>, tonic::Status>;
+        /// Tries the ports of another node, and lets that node echo a large message.
+        async fn try_node(
+            &self,
+            request: tonic::Request<super::TryNodeRequest>,
+        ) -> std::result::Result<tonic::Response<super::TryNodeResponse>, tonic::Status>;
+        /// Opens a TCP connection to each provider of models, and sends nothing.
+        async fn try_providers(
+            &self,
+            request: tonic::Request<super::TryProvidersRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::TryProvidersResponse>,
             tonic::Status,
         >;
     }
@@ -8082,6 +8373,140 @@ pub mod machine_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ReadLoadSvc(inner);
+                        let codec = crate::codec::Codec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.internal.host.v1.MachineService/Echo" => {
+                    #[allow(non_camel_case_types)]
+                    struct EchoSvc<T: MachineService>(pub Arc<T>);
+                    impl<
+                        T: MachineService,
+                    > tonic::server::UnaryService<super::EchoRequest> for EchoSvc<T> {
+                        type Response = super::EchoResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::EchoRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as MachineService>::echo(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = EchoSvc(inner);
+                        let codec = crate::codec::Codec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.internal.host.v1.MachineService/TryNode" => {
+                    #[allow(non_camel_case_types)]
+                    struct TryNodeSvc<T: MachineService>(pub Arc<T>);
+                    impl<
+                        T: MachineService,
+                    > tonic::server::UnaryService<super::TryNodeRequest>
+                    for TryNodeSvc<T> {
+                        type Response = super::TryNodeResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::TryNodeRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as MachineService>::try_node(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = TryNodeSvc(inner);
+                        let codec = crate::codec::Codec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.internal.host.v1.MachineService/TryProviders" => {
+                    #[allow(non_camel_case_types)]
+                    struct TryProvidersSvc<T: MachineService>(pub Arc<T>);
+                    impl<
+                        T: MachineService,
+                    > tonic::server::UnaryService<super::TryProvidersRequest>
+                    for TryProvidersSvc<T> {
+                        type Response = super::TryProvidersResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::TryProvidersRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as MachineService>::try_providers(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = TryProvidersSvc(inner);
                         let codec = crate::codec::Codec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -14,6 +14,13 @@ pub struct RenewRequest {
     /// True if a voter forwards the request for a node that cannot reach the leader.
     #[prost(bool, tag = "4")]
     pub relayed: bool,
+    /// `hold_answers` of the latest grant.
+    #[prost(uint64, tag = "5")]
+    pub holds_answers: u64,
+    /// Number of agents that may have acknowledged a message which no keeper has. Counts only
+    /// together with `holds_answers`.
+    #[prost(uint32, tag = "6")]
+    pub uncopied_agents: u32,
 }
 impl ::prost::Name for RenewRequest {
     const NAME: &'static str = "RenewRequest";
@@ -39,6 +46,13 @@ pub struct RenewResponse {
     /// The node subtracts its safety margin from this length.
     #[prost(uint64, tag = "3")]
     pub lease_ms: u64,
+    /// Number of an order to release no acknowledgement without a copy; 0 for none.
+    #[prost(uint64, tag = "4")]
+    pub hold_answers: u64,
+    /// True if a call to the node has just failed, so that such an order may follow. The node holds
+    /// acknowledgements without a copy back meanwhile.
+    #[prost(bool, tag = "5")]
+    pub is_doubted: bool,
 }
 impl ::prost::Name for RenewResponse {
     const NAME: &'static str = "RenewResponse";
@@ -48,6 +62,36 @@ impl ::prost::Name for RenewResponse {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "/fleet.internal.lease.v1.RenewResponse".into()
+    }
+}
+/// Request for LeaseService.ReportFault.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReportFaultRequest {
+    /// The disk that fails or hangs, and its error, in words.
+    #[prost(string, tag = "1")]
+    pub failed_disk: ::prost::alloc::string::String,
+}
+impl ::prost::Name for ReportFaultRequest {
+    const NAME: &'static str = "ReportFaultRequest";
+    const PACKAGE: &'static str = "fleet.internal.lease.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.lease.v1.ReportFaultRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.lease.v1.ReportFaultRequest".into()
+    }
+}
+/// Response of LeaseService.ReportFault.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReportFaultResponse {}
+impl ::prost::Name for ReportFaultResponse {
+    const NAME: &'static str = "ReportFaultResponse";
+    const PACKAGE: &'static str = "fleet.internal.lease.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.lease.v1.ReportFaultResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.lease.v1.ReportFaultResponse".into()
     }
 }
 /// Generated client implementations.
@@ -168,6 +212,38 @@ pub mod lease_service_client {
                 );
             self.inner.unary(req, path, codec).await
         }
+        /// Says why the calling node does not renew its lease. The node calls every voter.
+        ///
+        /// This is a method of its own, so that no leader of any release takes the call for a renewal.
+        pub async fn report_fault(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ReportFaultRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ReportFaultResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Codec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.internal.lease.v1.LeaseService/ReportFault",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new(
+                        "fleet.internal.lease.v1.LeaseService",
+                        "ReportFault",
+                    ),
+                );
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -188,6 +264,16 @@ pub mod lease_service_server {
             &self,
             request: tonic::Request<super::RenewRequest>,
         ) -> std::result::Result<tonic::Response<super::RenewResponse>, tonic::Status>;
+        /// Says why the calling node does not renew its lease. The node calls every voter.
+        ///
+        /// This is a method of its own, so that no leader of any release takes the call for a renewal.
+        async fn report_fault(
+            &self,
+            request: tonic::Request<super::ReportFaultRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ReportFaultResponse>,
+            tonic::Status,
+        >;
     }
     /// Runs on every voter.
     ///
@@ -297,6 +383,51 @@ pub mod lease_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = RenewSvc(inner);
+                        let codec = crate::codec::Codec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.internal.lease.v1.LeaseService/ReportFault" => {
+                    #[allow(non_camel_case_types)]
+                    struct ReportFaultSvc<T: LeaseService>(pub Arc<T>);
+                    impl<
+                        T: LeaseService,
+                    > tonic::server::UnaryService<super::ReportFaultRequest>
+                    for ReportFaultSvc<T> {
+                        type Response = super::ReportFaultResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ReportFaultRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as LeaseService>::report_fault(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ReportFaultSvc(inner);
                         let codec = crate::codec::Codec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

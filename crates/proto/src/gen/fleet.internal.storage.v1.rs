@@ -1292,6 +1292,9 @@ pub struct MovePolicy {
     /// stands for 50.
     #[prost(uint32, tag = "2")]
     pub lost_percent_max: u32,
+    /// True if sick nodes keep their agents.
+    #[prost(bool, tag = "3")]
+    pub is_healing_off: bool,
 }
 impl ::prost::Name for MovePolicy {
     const NAME: &'static str = "MovePolicy";
@@ -1500,6 +1503,9 @@ pub struct NodeRecord {
     /// True from the beginning of an orderly shutdown until the node registers again.
     #[prost(bool, tag = "50")]
     pub is_shut_down: bool,
+    /// The leader's judgement of the node. Absent if the node has never failed.
+    #[prost(message, optional, tag = "51")]
+    pub health: ::core::option::Option<Health>,
 }
 impl ::prost::Name for NodeRecord {
     const NAME: &'static str = "NodeRecord";
@@ -1509,6 +1515,68 @@ impl ::prost::Name for NodeRecord {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "/fleet.internal.storage.v1.NodeRecord".into()
+    }
+}
+/// The conditions of a node, and its record of failures.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Health {
+    /// The present conditions.
+    #[prost(message, repeated, tag = "1")]
+    pub conditions: ::prost::alloc::vec::Vec<Condition>,
+    /// The phase: 0 sound, 1 sick, 2 lost, 3 probation.
+    #[prost(uint32, tag = "2")]
+    pub phase: u32,
+    /// Start of the phase, in milliseconds since 1970.
+    #[prost(uint64, tag = "3")]
+    pub since_ms: u64,
+    /// Number of failures that followed each other closely.
+    #[prost(uint32, tag = "4")]
+    pub failures: u32,
+    /// Length of the probation, in milliseconds.
+    #[prost(uint64, tag = "5")]
+    pub probation_ms: u64,
+    /// Effect on placement: 0 trusted, 1 avoided, 2 closed.
+    #[prost(uint32, tag = "6")]
+    pub standing: u32,
+    /// Time since which the node is fenced or cut off, in milliseconds since 1970.
+    #[prost(uint64, optional, tag = "7")]
+    pub absent_since_ms: ::core::option::Option<u64>,
+}
+impl ::prost::Name for Health {
+    const NAME: &'static str = "Health";
+    const PACKAGE: &'static str = "fleet.internal.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.storage.v1.Health".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.storage.v1.Health".into()
+    }
+}
+/// A lasting fault of a node.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Condition {
+    /// The kind: 1 failed disk, 2 unreachable, 3 lost packets, 4 full disk, 5 unreachable provider, 6
+    /// missing runtime, 7 slow disk.
+    #[prost(uint32, tag = "1")]
+    pub kind: u32,
+    /// The measurement, in words.
+    #[prost(string, tag = "2")]
+    pub detail: ::prost::alloc::string::String,
+    /// URLs of providers, or runtimes as "NAME" or "NAME VERSION".
+    #[prost(string, repeated, tag = "3")]
+    pub subjects: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Time of the record, in milliseconds since 1970.
+    #[prost(uint64, tag = "4")]
+    pub since_ms: u64,
+}
+impl ::prost::Name for Condition {
+    const NAME: &'static str = "Condition";
+    const PACKAGE: &'static str = "fleet.internal.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.storage.v1.Condition".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.storage.v1.Condition".into()
     }
 }
 /// Long leases for a node whose daemon may be stopped for some time.
@@ -2321,7 +2389,7 @@ pub struct EventRecord {
     /// The kind of event, with its details.
     #[prost(
         oneof = "event_record::What",
-        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 450, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 90, 210, 211"
+        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 450, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 90, 210, 211, 212, 213, 214"
     )]
     pub what: ::core::option::Option<event_record::What>,
 }
@@ -2339,7 +2407,8 @@ pub mod event_record {
         /// The agent was asked to leave its node.
         ///
         /// The value is the reason: 1 operator, 2 drain, 3 rebalance, 4 node unfit for strict agents, 5
-        /// ports taken by another program, 6 drain past its deadline, 7 shutdown of the machine.
+        /// ports taken by another program, 6 drain past its deadline, 7 shutdown of the machine, 9 sick
+        /// node.
         #[prost(uint32, tag = "12")]
         AgentEvicted(u32),
         /// The agent stays on its node after all.
@@ -2423,6 +2492,15 @@ pub mod event_record {
         /// The agent ended in an outage. The value is the outage's length, in milliseconds.
         #[prost(uint64, tag = "211")]
         AgentEnded(u64),
+        /// The node has a new condition.
+        #[prost(message, tag = "212")]
+        ConditionBegan(super::Condition),
+        /// A condition of the node has ended. The value is its kind.
+        #[prost(uint32, tag = "213")]
+        ConditionEnded(u32),
+        /// The node is on probation. The value is the length, in milliseconds.
+        #[prost(uint64, tag = "214")]
+        Probation(u64),
     }
 }
 impl ::prost::Name for EventRecord {
@@ -3697,7 +3775,7 @@ pub struct Command {
     /// The change to apply.
     #[prost(
         oneof = "command::Operation",
-        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 50, 49, 80, 60, 61, 62, 200, 201, 202, 610, 203, 204, 210, 211, 212, 213, 230, 231, 232, 233, 234, 235, 236, 237, 238, 239, 270, 271, 272, 370, 450, 451, 452"
+        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 50, 49, 80, 60, 61, 62, 200, 201, 202, 610, 203, 204, 210, 211, 212, 213, 214, 230, 231, 232, 233, 234, 235, 236, 237, 238, 239, 270, 271, 272, 370, 450, 451, 452"
     )]
     pub operation: ::core::option::Option<command::Operation>,
 }
@@ -3871,6 +3949,9 @@ pub mod command {
         /// Records a time without a majority.
         #[prost(message, tag = "213")]
         RecordOutage(super::RecordOutage),
+        /// Replaces the health of a node.
+        #[prost(message, tag = "214")]
+        SetHealth(super::SetHealth),
         /// Stores a task or a batch.
         #[prost(message, tag = "230")]
         SubmitTasks(super::SubmitTasks),
@@ -5385,5 +5466,25 @@ impl ::prost::Name for ConfirmFleetPurged {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "/fleet.internal.storage.v1.ConfirmFleetPurged".into()
+    }
+}
+/// Replaces the health of a node.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SetHealth {
+    /// Number of the node.
+    #[prost(uint64, tag = "1")]
+    pub node: u64,
+    /// The new health.
+    #[prost(message, optional, tag = "2")]
+    pub health: ::core::option::Option<Health>,
+}
+impl ::prost::Name for SetHealth {
+    const NAME: &'static str = "SetHealth";
+    const PACKAGE: &'static str = "fleet.internal.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.storage.v1.SetHealth".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.storage.v1.SetHealth".into()
     }
 }

@@ -2793,8 +2793,8 @@ pub struct AgentSpec {
     pub class: i32,
     /// Rank among waiting agents, from -1000 to 1000.
     ///
-    /// Agents with a higher priority are placed and started first; among equals the oldest agent is
-    /// first. 0 stands for the fleet's value.
+    /// Agents with a higher priority are placed and started first. Only agents for which work waits
+    /// start earlier. 0 stands for the fleet's value.
     #[prost(int32, tag = "9")]
     pub priority: i32,
     /// Labels that a node must have to run the agent. Empty stands for the fleet's labels.
@@ -3947,8 +3947,8 @@ pub struct NodeVerdict {
     /// Stable code of the assessment.
     ///
     /// PLACED: the agent is on this node. SUITS: the node is eligible. Otherwise the first obstacle:
-    /// NOT_UP, NOT_OPEN, NO_RUNTIME, NO_LABELS, OLD_RUNTIME, NO_VERSION, UNFIT, NOT_APART, NO_MEMORY,
-    /// NO_CPU or NO_PORTS.
+    /// NOT_UP, NOT_OPEN, NO_RUNTIME, NO_LABELS, OLD_RUNTIME, NO_VERSION, UNFIT, SICK, NOT_APART,
+    /// NO_MEMORY, NO_CPU or NO_PORTS.
     #[prost(string, tag = "4")]
     pub reason: ::prost::alloc::string::String,
     /// Description with every obstacle, in words.
@@ -9171,6 +9171,13 @@ pub struct Node {
     /// Present use of memory and swap. Absent while the node reports none, and in WatchService.
     #[prost(message, optional, tag = "220")]
     pub memory: ::core::option::Option<NodeMemory>,
+    /// Lasting faults of the node. Empty if the leader knows of none.
+    #[prost(message, repeated, tag = "221")]
+    pub conditions: ::prost::alloc::vec::Vec<NodeCondition>,
+    /// Time until which a node that has recovered gets only agents that no other node can take.
+    /// Absent if the node is not on probation. UncordonNode ends the probation.
+    #[prost(message, optional, tag = "222")]
+    pub probation_end_time: ::core::option::Option<::prost_types::Timestamp>,
 }
 /// Nested message and enum types in `Node`.
 pub mod node {
@@ -9361,6 +9368,9 @@ pub struct Drain {
     /// Reasons why the next agents have not left yet, in words: at most 3.
     #[prost(string, repeated, tag = "260")]
     pub waits_for: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Fault of the node that keeps the drain from moving any agent, in words. Empty if there is none.
+    #[prost(string, tag = "261")]
+    pub obstacle: ::prost::alloc::string::String,
 }
 impl ::prost::Name for Drain {
     const NAME: &'static str = "Drain";
@@ -10051,6 +10061,95 @@ impl ::prost::Name for NodePorts {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "/fleet.v1.NodePorts".into()
+    }
+}
+/// A lasting fault of a node.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct NodeCondition {
+    /// Kind of the fault. Later releases may add kinds.
+    #[prost(enumeration = "node_condition::Kind", tag = "1")]
+    pub kind: i32,
+    /// Description of the fault, with the measurement.
+    #[prost(string, tag = "2")]
+    pub message: ::prost::alloc::string::String,
+    /// Time at which the leader recorded the fault.
+    #[prost(message, optional, tag = "3")]
+    pub start_time: ::core::option::Option<::prost_types::Timestamp>,
+}
+/// Nested message and enum types in `NodeCondition`.
+pub mod node_condition {
+    /// Kind of a fault.
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Kind {
+        /// Not set.
+        Unspecified = 0,
+        /// A disk fails or hangs, so the node does not renew its lease.
+        DiskFailed = 1,
+        /// Other nodes get no connection to the node.
+        Unreachable = 2,
+        /// Other nodes get a connection, but large messages vanish.
+        PacketsLost = 3,
+        /// Files of other programs fill the disk of HOMEs.
+        DiskFull = 4,
+        /// The node cannot connect to a model provider that other nodes reach.
+        ProviderUnreachable = 5,
+        /// The node has lost a runtime, or a version of a runtime, that its agents need.
+        RuntimeMissing = 6,
+        /// Syncs take 100 ms or more. No agent moves for this kind.
+        DiskSlow = 7,
+    }
+    impl Kind {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Unspecified => "KIND_UNSPECIFIED",
+                Self::DiskFailed => "KIND_DISK_FAILED",
+                Self::Unreachable => "KIND_UNREACHABLE",
+                Self::PacketsLost => "KIND_PACKETS_LOST",
+                Self::DiskFull => "KIND_DISK_FULL",
+                Self::ProviderUnreachable => "KIND_PROVIDER_UNREACHABLE",
+                Self::RuntimeMissing => "KIND_RUNTIME_MISSING",
+                Self::DiskSlow => "KIND_DISK_SLOW",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "KIND_UNSPECIFIED" => Some(Self::Unspecified),
+                "KIND_DISK_FAILED" => Some(Self::DiskFailed),
+                "KIND_UNREACHABLE" => Some(Self::Unreachable),
+                "KIND_PACKETS_LOST" => Some(Self::PacketsLost),
+                "KIND_DISK_FULL" => Some(Self::DiskFull),
+                "KIND_PROVIDER_UNREACHABLE" => Some(Self::ProviderUnreachable),
+                "KIND_RUNTIME_MISSING" => Some(Self::RuntimeMissing),
+                "KIND_DISK_SLOW" => Some(Self::DiskSlow),
+                _ => None,
+            }
+        }
+    }
+}
+impl ::prost::Name for NodeCondition {
+    const NAME: &'static str = "NodeCondition";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.NodeCondition".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.NodeCondition".into()
     }
 }
 /// Generated client implementations.
@@ -18205,6 +18304,11 @@ pub struct MovePolicy {
     /// 0 stands for 50. To keep agents in place from the first loss on, use RULE_NEVER.
     #[prost(uint32, tag = "2")]
     pub lost_percent_max: u32,
+    /// True if sick nodes lose their affected agents and the lead; see Node.conditions.
+    ///
+    /// Healing is on by default. A request without this field leaves the setting as it is.
+    #[prost(bool, optional, tag = "3")]
+    pub heal: ::core::option::Option<bool>,
 }
 /// Nested message and enum types in `MovePolicy`.
 pub mod move_policy {
@@ -18405,8 +18509,8 @@ pub struct PlanRebalanceResponse {
     /// The planned moves, in the order in which the server would make them.
     ///
     /// The list is empty if no move is worthwhile. A move is worthwhile if it spreads the agents of a
-    /// fleet, evens out the numbers of small agents, or levels two nodes whose loads differ by more
-    /// than a tenth of the mean load.
+    /// fleet or a group, evens out the numbers of small agents by the sizes of nodes, or levels two
+    /// nodes whose loads differ by more than a tenth of the mean load.
     #[prost(message, repeated, tag = "1")]
     pub moves: ::prost::alloc::vec::Vec<AgentMove>,
     /// Difference in load between the fullest and the emptiest node, in percentage points.
@@ -18735,6 +18839,39 @@ impl ::prost::Name for Problem {
         "/fleet.v1.Problem".into()
     }
 }
+/// Request for ClusterService.ListVoters.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListVotersRequest {}
+impl ::prost::Name for ListVotersRequest {
+    const NAME: &'static str = "ListVotersRequest";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.ListVotersRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.ListVotersRequest".into()
+    }
+}
+/// Response of ClusterService.ListVoters.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListVotersResponse {
+    /// The `host:port` of each voter's API, by the voter's display name.
+    #[prost(btree_map = "string, string", tag = "1")]
+    pub api_addresses: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
+}
+impl ::prost::Name for ListVotersResponse {
+    const NAME: &'static str = "ListVotersResponse";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.ListVotersResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.ListVotersResponse".into()
+    }
+}
 /// Request for ClusterService.ListRuntimes.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListRuntimesRequest {}
@@ -18963,6 +19100,32 @@ pub mod cluster_service_client {
                 .insert(GrpcMethod::new("fleet.v1.ClusterService", "ListRuntimes"));
             self.inner.unary(req, path, codec).await
         }
+        /// Lists the voters that the called voter knows. This call needs no leader, so its answer may be
+        /// out of date. Workers do not answer it.
+        pub async fn list_voters(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListVotersRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListVotersResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Codec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.v1.ClusterService/ListVoters",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("fleet.v1.ClusterService", "ListVoters"));
+            self.inner.unary(req, path, codec).await
+        }
         /// Sets the failover policy, which decides when agents of lost nodes are placed on other nodes.
         pub async fn set_move_policy(
             &mut self,
@@ -19126,6 +19289,15 @@ pub mod cluster_service_server {
             request: tonic::Request<super::ListRuntimesRequest>,
         ) -> std::result::Result<
             tonic::Response<super::ListRuntimesResponse>,
+            tonic::Status,
+        >;
+        /// Lists the voters that the called voter knows. This call needs no leader, so its answer may be
+        /// out of date. Workers do not answer it.
+        async fn list_voters(
+            &self,
+            request: tonic::Request<super::ListVotersRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListVotersResponse>,
             tonic::Status,
         >;
         /// Sets the failover policy, which decides when agents of lost nodes are placed on other nodes.
@@ -19325,6 +19497,51 @@ pub mod cluster_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ListRuntimesSvc(inner);
+                        let codec = crate::codec::Codec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.v1.ClusterService/ListVoters" => {
+                    #[allow(non_camel_case_types)]
+                    struct ListVotersSvc<T: ClusterService>(pub Arc<T>);
+                    impl<
+                        T: ClusterService,
+                    > tonic::server::UnaryService<super::ListVotersRequest>
+                    for ListVotersSvc<T> {
+                        type Response = super::ListVotersResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ListVotersRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as ClusterService>::list_voters(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ListVotersSvc(inner);
                         let codec = crate::codec::Codec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
@@ -19628,6 +19845,7 @@ pub struct Event {
     /// AGENT_CHANGED, CHANGE_STOPPED, AGENT_RUNS_TWICE,
     /// AGENT_RESTARTED, AGENT_PARKED, AGENT_ENDED, MAJORITY_LOST, NODE_ADMITTED,
     /// NODE_REGISTERED, NODE_FENCED, NODE_SCHEDULING, NODE_REMOVED, NODE_HELD, HOLD_ENDED,
+    /// CONDITION_BEGAN, CONDITION_ENDED, NODE_PROBATION,
     /// FLEET_PURGED, ROLE_CHANGED, PORTS_QUARANTINED or PORTS_RELEASED.
     #[prost(string, tag = "4")]
     pub reason: ::prost::alloc::string::String,

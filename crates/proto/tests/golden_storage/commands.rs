@@ -88,7 +88,11 @@ pub fn operations() -> Vec<Op> {
         Op::HoldNode(core::HoldNode { node, change: core::HoldChange::Release }),
         Op::HoldNode(core::HoldNode { node, change: core::HoldChange::End { since: Revision(8) } }),
         Op::SetMovePolicy(core::SetMovePolicy {
-            policy: core::MovePolicy { rule: core::MoveRule::Always, lost_percent_max: 50 },
+            policy: core::MovePolicy {
+                rule: core::MoveRule::Always,
+                lost_percent_max: 50,
+                heals: true,
+            },
         }),
         Op::SetSchedulable(core::SetSchedulable {
             node,

@@ -3,6 +3,7 @@
 
 mod api;
 mod bad_input;
+mod balance;
 mod bills;
 mod bounds;
 mod bursts;
@@ -14,6 +15,7 @@ mod entry_sizes;
 mod fencing;
 mod grants;
 mod harness;
+mod healing;
 mod health;
 mod http_api;
 mod http_tasks;
@@ -26,6 +28,7 @@ mod queues;
 mod routes;
 mod schedules;
 mod sealing_key;
+mod signs;
 mod stored_webhooks;
 mod task_files;
 mod task_filters;

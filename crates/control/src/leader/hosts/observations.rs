@@ -42,6 +42,8 @@ pub struct Observed {
     pub loads: super::loads::Loads,
     /// The agents that work on tasks, and those that must not begin one.
     pub turns: crate::leader::tasks::Turns,
+    /// The leader's actions on sick nodes.
+    pub remedies: crate::leader::Remedies,
 }
 
 /// The progress of each running change, by fleet and number, and whether the change is stalled.

@@ -204,6 +204,7 @@ pub(super) fn put_operation(operation: &core::Operation) -> wire::command::Opera
         Op::CreateNotifier(o) => Wire::CreateNotifier(notifiers::put_notifier(&o.notifier)),
         Op::DeleteNotifier(o) => Wire::DeleteNotifier(o.name.to_string()),
         Op::Reseal(o) => Wire::Reseal(super::reseal::put(o)),
+        Op::SetHealth(o) => Wire::SetHealth(health::put_command(o)),
         Op::RecordOutage(o) => Wire::RecordOutage(super::events::put_outage(o)),
         Op::RecordTold(o) => Wire::RecordTold(notifiers::put_record_told(o)),
         Op::SubmitTasks(o) => Wire::SubmitTasks(tasks::put_submit(o)),
@@ -633,6 +634,7 @@ pub(super) fn get_operation(operation: wire::command::Operation) -> Result<core:
             Op::DeleteNotifier(core::commands::DeleteNotifier { name: parse("notifier", &name)? })
         }
         Wire::Reseal(o) => Op::Reseal(super::reseal::get(o)?),
+        Wire::SetHealth(o) => Op::SetHealth(health::get_command(o)?),
         Wire::RecordOutage(o) => Op::RecordOutage(super::events::get_outage(o)),
         Wire::RecordTold(o) => Op::RecordTold(notifiers::get_record_told(o)?),
         Wire::SubmitTasks(o) => Op::SubmitTasks(tasks::get_submit(o)?),

@@ -65,6 +65,9 @@ fn put_kind(kind: &EventKind) -> wire::event_record::What {
         }
         EventKind::AgentEnded { outage_ms } => Wire::AgentEnded(*outage_ms),
         EventKind::HoldEnded => Wire::HoldEnded(true),
+        EventKind::ConditionBegan(it) => Wire::ConditionBegan(health::put_condition(it)),
+        EventKind::ConditionEnded { kind } => Wire::ConditionEnded(put_condition_kind(*kind)),
+        EventKind::Probation { length_ms } => Wire::Probation(*length_ms),
         EventKind::AgentRunsTwice { generation, start, former, line } => {
             let (node, former) = former.map_or((0, 0), |(node, of)| (node.0, of.0));
             Wire::AgentRunsTwice(wire::AgentRunsTwice {
@@ -147,6 +150,9 @@ pub(super) fn get_event(e: wire::EventRecord) -> Result<Event> {
         Wire::Outage(w) => EventKind::Outage { length_ms: w.length_ms, agents: w.agents },
         Wire::AgentEnded(outage_ms) => EventKind::AgentEnded { outage_ms },
         Wire::HoldEnded(_) => EventKind::HoldEnded,
+        Wire::ConditionBegan(w) => EventKind::ConditionBegan(health::get_condition(w)?),
+        Wire::ConditionEnded(kind) => EventKind::ConditionEnded { kind: get_condition_kind(kind)? },
+        Wire::Probation(length_ms) => EventKind::Probation { length_ms },
         Wire::AgentRunsTwice(w) => EventKind::AgentRunsTwice {
             generation: Generation(w.generation),
             start: w.start,

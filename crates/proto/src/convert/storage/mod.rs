@@ -10,6 +10,7 @@ mod bounds;
 mod bundles;
 mod commands;
 mod events;
+mod health;
 mod homes;
 mod keys;
 mod models;
@@ -24,7 +25,9 @@ mod webhooks;
 
 use fleet_core::{
     self as core,
-    model::{AttemptEnd, PurgeStage, TaskReason, TaskState, WebhookFate},
+    model::{
+        AttemptEnd, ConditionKind, Phase, PurgeStage, Standing, TaskReason, TaskState, WebhookFate,
+    },
 };
 use fleet_types::{AgentClass, Labels, NodeId, PortBlock, SecretName};
 
@@ -124,7 +127,17 @@ coded!(put_home_mode, get_home_mode, core::HomeMode, "mode of HOME",
 coded!(put_cause, get_cause, core::Cause, "cause",
     1 => core::Cause::Operator, 2 => core::Cause::Drain, 3 => core::Cause::Rebalance,
     4 => core::Cause::UnfitNode, 5 => core::Cause::PortsTaken,
-    6 => core::Cause::DrainOverdue, 7 => core::Cause::Shutdown, 8 => core::Cause::Choice);
+    6 => core::Cause::DrainOverdue, 7 => core::Cause::Shutdown, 8 => core::Cause::Choice,
+    9 => core::Cause::SickNode);
+coded!(put_condition_kind, get_condition_kind, ConditionKind, "kind of a condition",
+    1 => ConditionKind::DiskFailed, 2 => ConditionKind::Unreachable,
+    3 => ConditionKind::PacketsLost, 4 => ConditionKind::DiskFull,
+    5 => ConditionKind::ProviderUnreachable, 6 => ConditionKind::RuntimeMissing,
+    7 => ConditionKind::DiskSlow);
+coded!(put_phase, get_phase, Phase, "phase of a node",
+    0 => Phase::Sound, 1 => Phase::Sick, 2 => Phase::Lost, 3 => Phase::Probation);
+coded!(put_standing, get_standing, Standing, "standing of a node",
+    0 => Standing::Trusted, 1 => Standing::Avoided, 2 => Standing::Closed);
 coded!(put_role_cause, get_role_cause, core::RoleCause, "role cause",
     1 => core::RoleCause::Operator, 2 => core::RoleCause::VoterGone, 3 => core::RoleCause::Gone,
     4 => core::RoleCause::TooFew, 5 => core::RoleCause::TooMany, 6 => core::RoleCause::Spread);

@@ -14,13 +14,21 @@ use crate::storage as wire;
 
 pub(super) fn put_move_policy(policy: core::MovePolicy) -> wire::MovePolicy {
     let lost_percent_max = policy.lost_percent_max.into();
-    wire::MovePolicy { rule: put_rule(policy.rule), lost_percent_max }
+    wire::MovePolicy {
+        rule: put_rule(policy.rule),
+        lost_percent_max,
+        is_healing_off: !policy.heals,
+    }
 }
 
 pub(super) fn get_move_policy(policy: wire::MovePolicy) -> Result<core::MovePolicy> {
     let lost_percent_max = u8::try_from(policy.lost_percent_max);
     let lost_percent_max = lost_percent_max.map_err(|_| Malformed::Field("share of nodes"))?;
-    Ok(core::MovePolicy { rule: get_rule(policy.rule)?, lost_percent_max })
+    Ok(core::MovePolicy {
+        rule: get_rule(policy.rule)?,
+        lost_percent_max,
+        heals: !policy.is_healing_off,
+    })
 }
 
 pub(super) fn put_placement_policy(policy: &core::PlacementPolicy) -> wire::PlacementPolicy {
@@ -333,6 +341,7 @@ fn put_node(n: &core::Node) -> wire::NodeRecord {
         drain: n.drain.map(put_drain),
         may_vote: n.may_vote,
         is_shut_down: n.is_shut_down,
+        health: health::put(&n.health),
         joined_ms: n.joined.0,
         revision: n.revision.0,
     }
@@ -358,6 +367,7 @@ fn get_node(n: wire::NodeRecord) -> Result<core::Node> {
         drain: n.drain.map(get_drain),
         may_vote: n.may_vote,
         is_shut_down: n.is_shut_down,
+        health: health::get(n.health)?,
         joined: Timestamp(n.joined_ms),
         revision: Revision(n.revision),
     })

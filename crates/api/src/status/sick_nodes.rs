@@ -1,0 +1,179 @@
+//! Describes sick nodes, and points the problems that follow from a sickness to their cause.
+
+use fleet_control::leader::{Copies, Observed};
+use fleet_core::{
+    Node, NodeStatus, State,
+    model::{ConditionKind, Phase},
+    scheduler::healing::{Hindrance, Remedy},
+};
+use fleet_proto::{convert::health::describe, v1::Problem};
+use fleet_types::{AgentId, NodeId};
+
+use super::problems::{about_node, problem};
+
+/// Returns the way to repair a fault.
+pub(super) fn repair(node: &Node, kind: ConditionKind) -> String {
+    let name = &node.name;
+    match kind {
+        ConditionKind::DiskFailed => {
+            format!(
+                "free, remount or replace that disk; `journalctl -k` on {name} shows its errors"
+            )
+        }
+        ConditionKind::Unreachable => format!(
+            "allow TCP to {}, {} and {} in the firewalls; `fleet-cluster doctor` on {name} tries \
+             the ports",
+            node.address.api, node.address.peer, node.address.lease
+        ),
+        ConditionKind::PacketsLost => {
+            format!("give {name} and its switch the same MTU; `ip link` on {name} shows the MTU")
+        }
+        ConditionKind::DiskFull => format!(
+            "remove the foreign files from that disk; `du -xh -d 2` in its mount point on {name} \
+             finds them"
+        ),
+        ConditionKind::ProviderUnreachable => format!(
+            "repair the uplink, the DNS or the firewall of {name}; `curl` with the provider's URL \
+             tries them there"
+        ),
+        ConditionKind::RuntimeMissing => {
+            format!("install the runtime again; `fleet-cluster doctor` on {name} checks runtimes")
+        }
+        ConditionKind::DiskSlow => format!(
+            "end other load on the disk of the data directory, or replace the disk; `cat \
+             /proc/pressure/io` on {name} shows the waits"
+        ),
+    }
+}
+
+fn explain(hindrance: &Hindrance) -> String {
+    match hindrance {
+        Hindrance::SwitchedOff => "healing is off".into(),
+        Hindrance::FailoverPaused => "the failover policy lets no agents move".into(),
+        Hindrance::NoMinority => "half of the nodes or more are sick".into(),
+        Hindrance::Held => "the node is held".into(),
+        Hindrance::Leads => "the node leads, and no other voter has taken over".into(),
+        Hindrance::Unconfirmed => "the node may have acknowledged messages that no copy has".into(),
+        Hindrance::Class(agent, class) => format!("{agent} is {class}"),
+        Hindrance::LocalHome(agent) => format!("{agent} has a local HOME"),
+        Hindrance::DirectChannel(agent) => {
+            format!("{agent} has a channel that acknowledges messages without a copy")
+        }
+        Hindrance::NoCopy(agent) => format!("no copy of the HOME of {agent} is current enough"),
+        Hindrance::NoRoom(agent) => format!("no sound node can take {agent}"),
+    }
+}
+
+/// Returns the command with which an operator gets the agents off the node before the repair.
+fn way_around(node: &Node, hindrance: &Hindrance) -> String {
+    let name = &node.name;
+    match hindrance {
+        Hindrance::SwitchedOff => "`fleet-cluster failover --heal on` lets the agents move".into(),
+        Hindrance::FailoverPaused => "`fleet-cluster failover always` lets the agents move".into(),
+        Hindrance::Held => format!("`fleet-cluster node release {name}` lets the agents move"),
+        Hindrance::NoRoom(agent) => {
+            format!("`fleet-cluster agent explain {agent}` shows what other nodes lack")
+        }
+        _ if node.health.is_cut_off() => {
+            format!("`fleet-cluster node plan-loss {name}` shows the cost of cutting its power")
+        }
+        Hindrance::LocalHome(agent) => {
+            format!("`fleet-cluster agent move {agent}` moves that agent without its HOME")
+        }
+        _ => format!("`fleet-cluster node drain {name} --now` moves all its agents"),
+    }
+}
+
+/// Says what becomes of the agents of a sick node.
+fn consequence(state: &State, node: &Node, remedy: Option<&Remedy>) -> String {
+    match remedy {
+        _ if node.status == NodeStatus::Fenced => "the node is fenced".into(),
+        Some(Remedy { hindrance: Some(why), .. }) => {
+            format!("agents stay there, because {}", explain(why))
+        }
+        Some(Remedy { fences: true, .. }) => "its agents move when its lease has ended".into(),
+        Some(_) => "the affected agents move when their copies are current".into(),
+        None => format!("it has {} agents now", state.placed_on(node.id).len()),
+    }
+}
+
+fn of_sickness(state: &State, observed: &Observed, node: &Node) -> Option<Problem> {
+    let conditions = node.health.conditions.iter().filter(|it| it.kind.is_sickness());
+    let mut action = repair(node, conditions.clone().next()?.kind);
+    let remedy = observed.remedies.of(node.id);
+    if let Some(hindrance) = remedy.as_ref().and_then(|remedy| remedy.hindrance.as_ref()) {
+        action += &format!("; until then, {}", way_around(node, hindrance));
+    }
+    let faults = conditions.map(describe).collect::<Vec<_>>().join(", and ");
+    let consequence = consequence(state, node, remedy.as_ref());
+    let message = format!("node {} ({}) {faults}; {consequence}", node.id, node.name);
+    Some(problem("NODE_SICK", message, &action))
+}
+
+fn of_slow_disk(node: &Node) -> Option<Problem> {
+    let slow = node.health.condition(ConditionKind::DiskSlow)?;
+    let message = format!("node {} ({}) {}", node.id, node.name, describe(slow));
+    Some(problem("NODE_DISK_SLOW", message, &repair(node, slow.kind)))
+}
+
+fn of_relapses(node: &Node) -> Option<Problem> {
+    let Node { id, name, health, .. } = node;
+    (health.phase == Phase::Probation && health.failures > 1).then(|| {
+        let message = format!(
+            "node {id} ({name}) has failed {} times in a row, so it must stay well for {} s before \
+             agents return",
+            health.failures,
+            health.probation_ms / 1_000
+        );
+        let action = format!("after a repair, `fleet-cluster node uncordon {name}` ends the wait");
+        problem("NODE_FLAPPING", message, &action)
+    })
+}
+
+/// Returns the problems that follow from the health of the nodes.
+pub(crate) fn find(state: &State, observed: &Observed) -> Vec<Problem> {
+    let of_node = |node: &Node| {
+        let all = [of_sickness(state, observed, node), of_slow_disk(node), of_relapses(node)];
+        all.map(|problem| problem.map(|problem| about_node(node.id, problem)))
+    };
+    state.nodes().values().flat_map(of_node).flatten().collect()
+}
+
+/// Says why a drain cannot move the agents of a node that the leader cannot call.
+pub(crate) fn drain_obstacle(state: &State, observed: &Observed, node: &Node) -> Option<String> {
+    if node.health.is_cut_off() {
+        return of_sickness(state, observed, node).map(|problem| problem.message);
+    }
+    let why = observed.unreachable().remove(&node.id)?;
+    Some(format!("the leader cannot call the node at {} ({why})", node.address.peer))
+}
+
+/// Returns the nodes on which the subject of a problem depends.
+fn nodes_behind(state: &State, copies: &Copies, subject: &str) -> Option<Vec<NodeId>> {
+    if let Some(number) = subject.strip_prefix("nodes/") {
+        return Some(vec![NodeId(number.parse().ok()?)]);
+    }
+    let id: AgentId = subject.strip_prefix("fleets/")?.replacen("/agents/", "/", 1).parse().ok()?;
+    let agent = state.agent(&id)?;
+    Some(agent.placement.iter().map(|it| it.node).chain(copies.keeper(agent)).collect())
+}
+
+/// Replaces the general advice of a problem if a condition of a node is its cause.
+pub(crate) fn name_cause(state: &State, copies: &Copies, problem: &mut Problem) {
+    let explains: fn(ConditionKind) -> bool = match problem.reason.as_str() {
+        "NODE_FENCED" => |kind| kind.cuts_off() || kind == ConditionKind::DiskFailed,
+        "NODE_DISK_LOW" => |kind| kind == ConditionKind::DiskFull,
+        "NODE_UNREACHABLE" | "NODE_REFUSED" | "NODE_DRAINING" | "PORT_BLOCKED" | "HOME_BEHIND"
+        | "HOME_UNKEPT" | "ANSWERS_UNCOPIED" | "AGENT_UNKNOWN" => ConditionKind::cuts_off,
+        _ => return,
+    };
+    let nodes = nodes_behind(state, copies, &problem.subject).unwrap_or_default();
+    let advice = nodes.iter().filter_map(|id| state.nodes().get(id)).find_map(|node| {
+        let kind = node.health.conditions.iter().map(|it| it.kind).find(|kind| explains(*kind))?;
+        let fault = fleet_proto::convert::health::fault(kind);
+        Some(format!("node {} {fault}: {}", node.name, repair(node, kind)))
+    });
+    if let Some(advice) = advice {
+        problem.action = advice;
+    }
+}

@@ -1,0 +1,185 @@
+//! Records the conditions of nodes, and takes the agents and the lead away from sick nodes.
+//!
+//! [`fleet_core::scheduler::healing`] decides. This task evicts agents, or revokes a lease, after
+//! which `fencing.rs` fences the node like any silent node.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::{Mutex, MutexGuard},
+    time::Duration,
+};
+
+use fleet_core::{
+    Agent, Cause, EvictAgents, NodeStatus, Operation, Role, State,
+    rules::RULES_OF_HEALING,
+    scheduler::healing::{self, Facts, Hindrance, Pending, Remedy, Signs, Waits},
+};
+use fleet_definition::config_merge;
+use fleet_runtime::clock;
+use fleet_types::NodeId;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::Leader;
+use crate::lease::revocations::{CONFIRMATION_MS, Stage};
+
+/// Shortest pause between two passes.
+const PAUSE: Duration = Duration::from_millis(500);
+/// In a large cluster the pause is this many times as long as a pass, because a pass blocks apply.
+const PAUSE_PER_PASS: u32 = 20;
+/// Longest wait for a commit. A leader whose entries do not arrive must go on to hand over.
+const COMMIT_MAX: Duration = Duration::from_secs(3);
+/// Longest wait for another voter to take over.
+const HANDOVER_MAX: Duration = Duration::from_secs(2);
+/// Pause after a handover that has failed.
+const HANDOVER_PAUSE: Duration = Duration::from_secs(10);
+/// The channel that acknowledges through its node even when it keeps a connection of its own.
+const HELD_CHANNEL: &str = "telegram";
+
+/// The leader's present action on each sick node, which `status` explains.
+#[derive(Default)]
+pub struct Remedies(Mutex<BTreeMap<NodeId, Remedy>>);
+
+impl Remedies {
+    fn all(&self) -> MutexGuard<'_, BTreeMap<NodeId, Remedy>> {
+        self.0.lock().expect("no holder panics")
+    }
+
+    /// Returns the action on a node; none if no agent is known to suffer there.
+    pub fn of(&self, node: NodeId) -> Option<Remedy> {
+        self.all().get(&node).cloned()
+    }
+}
+
+/// Returns whether an agent has a channel whose acknowledgements its node cannot hold back.
+///
+/// The configuration counts besides the reports, because a new leader gets no report from a node
+/// that it cannot call.
+fn acknowledges_directly(leader: &Leader, state: &State, agent: &Agent) -> bool {
+    let table = leader.runtimes.get(&agent.spec.runtime).and_then(|it| it.channels.as_ref());
+    let Some((table, fleet)) = table.zip(state.fleets().get(&agent.id.fleet)) else { return false };
+    let is_direct = |name: &str| {
+        let channel = name.split_once('/').map_or(name, |(channel, _account)| channel);
+        channel != HELD_CHANNEL && !table.called_channels.iter().any(|it| it == channel)
+    };
+    let reported =
+        leader.observed.report_on(agent, |said| said.channels.iter().any(|it| is_direct(&it.name)));
+    let settings = state.fleet_spec(fleet).settings;
+    let config = config_merge::combine([settings.config.as_str(), &agent.spec.config]);
+    reported == Some(true) || config.is_ok_and(|it| table.stated_in(&it).into_iter().any(is_direct))
+}
+
+fn remedies(
+    leader: &Leader,
+    state: &State,
+    signs: &BTreeMap<NodeId, Signs>,
+    is_minority: bool,
+) -> BTreeMap<NodeId, Remedy> {
+    let sick: Vec<_> = state.nodes().values().filter(|node| node.health.is_sick()).collect();
+    if sick.is_empty() {
+        return BTreeMap::new();
+    }
+    let facts = Facts {
+        signs,
+        homes: &leader.copies.known(state, sick.iter().flat_map(|node| state.placed_on(node.id))),
+        is_minority,
+        silent: &leader.leases.suspected_lost(state, &leader.timing),
+        leader: leader.raft.id(),
+        lease_end: clock::now().plus_ms(CONFIRMATION_MS + leader.timing.lease_ms),
+        acknowledges_directly: &|agent| acknowledges_directly(leader, state, agent),
+    };
+    healing::plan(state, &facts)
+}
+
+/// Revokes the leases that the remedies ask for, and notes the progress in the remedies.
+fn revoke(leader: &Leader, state: &State, remedies: &mut BTreeMap<NodeId, Remedy>) {
+    let epochs = state.nodes().values().map(|node| (node.id, node.epoch));
+    let wanted = epochs.clone().filter(|(id, _)| remedies.get(id).is_some_and(|it| it.fences));
+    leader.leases.pursue_revocations(&wanted.collect());
+    for (node, epoch) in epochs {
+        let hindrance = match leader.leases.revocation(node, epoch) {
+            Some(Stage::Abandoned) => Some(Hindrance::Unconfirmed),
+            Some(Stage::Asked | Stage::Revoked) => None,
+            None => continue,
+        };
+        let fences = hindrance.is_none();
+        remedies.insert(node, Remedy { fences, hindrance, ..Remedy::default() });
+    }
+}
+
+/// Returns the evictions whose copies are current. They do not wait until the agents are idle,
+/// because work on a sick node fails or hangs.
+fn due_evictions(leader: &Leader, state: &State, remedy: &Remedy) -> Option<Operation> {
+    let mut agents = remedy.evictions.clone();
+    agents.retain(|eviction| {
+        let planned = state.agent(&eviction.agent).zip(eviction.to);
+        planned.is_some_and(|(agent, to)| leader.copies.is_ready(agent, to))
+    });
+    let is_due = !agents.is_empty();
+    is_due.then_some(Operation::EvictAgents(EvictAgents { agents, cause: Cause::SickNode }))
+}
+
+/// The decisions of one pass.
+struct Pass {
+    operations: Vec<Operation>,
+    /// The nodes that must not take over, if this leader hands over.
+    handover: Option<BTreeSet<NodeId>>,
+}
+
+fn decide(leader: &Leader, state: &State, pending: &mut Pending) -> Pass {
+    let signs = leader.signs(state);
+    let waits = Waits {
+        sick_after_ms: leader.timers.sick_after_ms,
+        sound_after_ms: leader.timers.sound_after_ms,
+    };
+    let diagnosis = healing::diagnose(state, &signs, pending, waits, clock::now(), clock::raw_ms());
+    let mut remedies = remedies(leader, state, &signs, diagnosis.is_minority);
+    revoke(leader, state, &mut remedies);
+    let evictions = remedies.values().filter_map(|remedy| due_evictions(leader, state, remedy));
+    let operations = diagnosis.changes.into_iter().map(Operation::SetHealth).chain(evictions);
+    let operations = operations.collect();
+    *leader.observed.remedies.all() = remedies;
+    let unfit = healing::unfit_to_lead(state, &signs, diagnosis.is_minority);
+    let hands_over = unfit.contains(&leader.raft.id())
+        && state.nodes().values().any(|it| {
+            it.role == Role::Voter && it.status == NodeStatus::Active && !unfit.contains(&it.id)
+        });
+    Pass { operations, handover: hands_over.then_some(unfit) }
+}
+
+async fn commit(leader: &Leader, operation: Operation) {
+    match &operation {
+        Operation::SetHealth(set) => {
+            tracing::info!(node.id = set.node.0, health = ?set.health, "the health of a node changes");
+        }
+        _ => tracing::warn!("asking agents to leave a sick node"),
+    }
+    if let Ok(Err(status)) = timeout(COMMIT_MAX, leader.proposer.submit(operation)).await {
+        let status = fleet_client::cause(&status);
+        tracing::warn!(status, "could not record a step of healing; trying again");
+    }
+}
+
+pub(super) async fn run(leader: Leader) {
+    let pulse = leader.watchdog.watch("healing of sick nodes");
+    let mut pending = Pending::default();
+    let mut next_handover = Instant::now();
+    let mut pause = PAUSE;
+    leader.observed.remedies.all().clear();
+    loop {
+        pulse.beat();
+        pulse.wait(sleep(pause)).await;
+        if leader.raft.rules() < RULES_OF_HEALING {
+            continue;
+        }
+        let began = Instant::now();
+        let pass = leader.raft.read(|state| decide(&leader, state, &mut pending));
+        pause = PAUSE.max(began.elapsed() * PAUSE_PER_PASS);
+        let commits = pass.operations.into_iter().map(|operation| commit(&leader, operation));
+        pulse.wait(futures::future::join_all(commits)).await;
+        if let Some(unfit) = pass.handover.filter(|_| Instant::now() >= next_handover) {
+            tracing::warn!("this leader is sick, so another voter takes over");
+            pulse.wait(leader.raft.transfer_leadership_avoiding(&unfit, HANDOVER_MAX)).await;
+            next_handover = Instant::now() + HANDOVER_PAUSE;
+        }
+    }
+}

@@ -1,0 +1,122 @@
+//! The conditions of a node, and its record of failures.
+
+use alloc::{string::String, vec::Vec};
+
+use fleet_types::Timestamp;
+
+/// Kind of a fault of a node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum ConditionKind {
+    /// A disk fails or hangs, so the node does not renew its lease.
+    DiskFailed,
+    /// Other nodes get no connection to the node.
+    Unreachable,
+    /// Other nodes get a connection, but large messages vanish.
+    PacketsLost,
+    /// Files of other programs fill the disk of HOMEs.
+    DiskFull,
+    /// The node cannot connect to a model provider that other nodes reach.
+    ProviderUnreachable,
+    /// The node has lost a runtime, or a version of a runtime, that its agents need.
+    RuntimeMissing,
+    /// Syncs take long.
+    DiskSlow,
+}
+
+impl ConditionKind {
+    /// Returns whether the fault makes a node sick. A slow disk does not, because the node still
+    /// serves, and because a busy agent can slow down any disk.
+    pub fn is_sickness(self) -> bool {
+        self != Self::DiskSlow
+    }
+
+    /// Returns whether orders cannot reach the node, and copies cannot leave it.
+    pub fn cuts_off(self) -> bool {
+        matches!(self, Self::Unreachable | Self::PacketsLost)
+    }
+}
+
+/// A lasting fault of a node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Condition {
+    /// Kind of the fault.
+    pub kind: ConditionKind,
+    /// The measurement in words, such as an address with its error.
+    pub detail: String,
+    /// URLs of unreachable providers, or missing runtimes as `NAME` or `NAME VERSION`.
+    pub subjects: Vec<String>,
+    /// Time at which the leader recorded the fault.
+    pub since: Timestamp,
+}
+
+/// Stage of a node between two failures.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Phase {
+    /// The node works.
+    #[default]
+    Sound,
+    /// The node is sick, or has not returned since it was.
+    Sick,
+    /// The node has lost its lease without a known cause.
+    Lost,
+    /// The node works again, and has to stay well for a time.
+    Probation,
+}
+
+/// Effect of a node's health on placement.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Standing {
+    /// The node gets its share of agents and copies.
+    #[default]
+    Trusted,
+    /// The node gets only agents that no other node can take.
+    Avoided,
+    /// The node gets no agents and no copies.
+    Closed,
+}
+
+/// The leader's judgement of a node. It is replicated, so that a new leader continues from there.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Health {
+    /// The present conditions, at most one of each kind, sorted by kind.
+    pub conditions: Vec<Condition>,
+    /// The present phase.
+    pub phase: Phase,
+    /// Time at which the phase began.
+    pub since: Timestamp,
+    /// Number of failures that followed each other closely.
+    pub failures: u32,
+    /// Length of the probation in milliseconds; 0 in other phases.
+    pub probation_ms: u64,
+    /// Effect on placement.
+    pub standing: Standing,
+    /// Time since which the node's copies are out of reach, because it is fenced or cut off.
+    pub absent_since: Option<Timestamp>,
+}
+
+impl Health {
+    /// Returns the condition of a kind.
+    pub fn condition(&self, kind: ConditionKind) -> Option<&Condition> {
+        self.conditions.iter().find(|condition| condition.kind == kind)
+    }
+
+    /// Returns whether a condition makes the node sick.
+    pub fn is_sick(&self) -> bool {
+        self.conditions.iter().any(|condition| condition.kind.is_sickness())
+    }
+
+    /// Returns whether other nodes cannot call the node.
+    pub fn is_cut_off(&self) -> bool {
+        self.conditions.iter().any(|condition| condition.kind.cuts_off())
+    }
+
+    /// Ends the probation, if the node is on probation. The failures stay on record.
+    pub(crate) fn end_probation(&mut self, now: Timestamp) {
+        if self.phase == Phase::Probation {
+            self.phase = Phase::Sound;
+            self.since = now;
+            self.probation_ms = 0;
+            self.standing = Standing::Trusted;
+        }
+    }
+}

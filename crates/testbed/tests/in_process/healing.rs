@@ -1,0 +1,154 @@
+//! Agents leave a sick node within a minute, unless the move would cost a message.
+
+use std::time::Duration;
+
+use fleet_proto::v1::{
+    DrainNodeRequest, Fleet, ModelRoute, MovePolicy, Role, SetMovePolicyRequest,
+    cluster_service_client::ClusterServiceClient, model_route::Api, move_policy::Rule, node::State,
+    node_condition::Kind, node_service_client::NodeServiceClient,
+};
+use fleet_testbed::{Sickness, Testbed, run};
+use tokio::time::{sleep, timeout};
+
+/// Runs a test on three nodes, with the agent `f/a` on `n2`.
+fn with_agent(test: impl AsyncFnOnce(&mut Testbed)) {
+    run(async |bed| {
+        bed.join(Role::Worker).await;
+        bed.join(Role::Worker).await;
+        let url = "https://provider.invalid".into();
+        let route = ModelRoute { api: Api::Openai.into(), url, ..Default::default() };
+        let models = [("main".into(), route)].into();
+        bed.create_fleet_with("f", Fleet { models, ..Fleet::default() }).await;
+        bed.create_agent("f/a").await;
+        bed.bring("f/a", 2).await;
+        test(bed).await;
+    });
+}
+
+/// Polls only once a second, because the waits are long.
+async fn within_a_minute(what: &str, is_reached: impl AsyncFn() -> bool) {
+    let polling = async {
+        while !is_reached().await {
+            sleep(Duration::from_secs(1)).await;
+        }
+    };
+    timeout(Duration::from_secs(60), polling).await.expect(what);
+}
+
+async fn await_words(bed: &Testbed, words: &str) {
+    within_a_minute(words, async || {
+        bed.problem("NODE_SICK").await.is_some_and(|it| it.message.contains(words))
+    })
+    .await;
+}
+
+async fn await_healing(bed: &Testbed, kind: Kind) {
+    within_a_minute("the move", async || bed.get_node(2).await.agents == 0).await;
+    assert_ne!(bed.wait_ready("f/a").await, 2);
+    await_words(bed, "(n2)").await;
+    let kinds: Vec<_> = bed.get_node(2).await.conditions.iter().map(|it| it.kind()).collect();
+    assert_eq!(kinds, [kind]);
+}
+
+async fn set_healing(bed: &Testbed, heal: Option<bool>) -> Option<bool> {
+    let policy = MovePolicy { rule: Rule::Automatic.into(), heal, ..Default::default() };
+    let request = SetMovePolicyRequest { move_policy: Some(policy), ..Default::default() };
+    let answer = ClusterServiceClient::new(bed.admin()).set_move_policy(request).await;
+    answer.unwrap().into_inner().move_policy?.heal
+}
+
+#[test]
+fn a_node_without_uplink_loses_its_agent_and_recovers_without_one() {
+    with_agent(async |bed| {
+        let epoch = bed.get_node(2).await.epoch;
+        bed.node(2).set_sickness(Sickness { lacks_uplink: true, ..Sickness::default() });
+        await_healing(bed, Kind::ProviderUnreachable).await;
+        bed.node(2).set_sickness(Sickness::default());
+        within_a_minute("the probation", async || {
+            bed.get_node(2).await.probation_end_time.is_some()
+        })
+        .await;
+        assert_eq!(bed.problem("NODE_SICK").await, None);
+        assert_eq!(bed.get_node(2).await.epoch, epoch, "the node was fenced without need");
+    });
+}
+
+#[test]
+fn a_node_without_the_runtime_loses_its_agent_and_a_slow_disk_is_named() {
+    with_agent(async |bed| {
+        bed.node(3).set_sickness(Sickness { sync_ms: 250, ..Sickness::default() });
+        bed.node(2)
+            .set_sickness(Sickness { lacks_runtime: Some("command"), ..Sickness::default() });
+        await_healing(bed, Kind::RuntimeMissing).await;
+        within_a_minute("the slow disk", async || {
+            bed.problem("NODE_DISK_SLOW").await.is_some_and(|it| it.subject == bed.node(3).name())
+        })
+        .await;
+    });
+}
+
+#[test]
+fn a_full_disk_moves_agents_only_while_healing_is_on() {
+    with_agent(async |bed| {
+        set_healing(bed, Some(false)).await;
+        assert_eq!(set_healing(bed, None).await, Some(false), "an older client changes nothing");
+        bed.node(2).set_sickness(Sickness { is_disk_full: true, ..Sickness::default() });
+        await_words(bed, "healing is off").await;
+        assert_eq!(bed.wait_ready("f/a").await, 2);
+        set_healing(bed, Some(true)).await;
+        await_healing(bed, Kind::DiskFull).await;
+    });
+}
+
+#[test]
+fn a_node_that_loses_large_packets_is_fenced_although_it_could_register_again() {
+    with_agent(async |bed| {
+        bed.node(2).set_sickness(Sickness { loses_large_frames: true, ..Sickness::default() });
+        await_healing(bed, Kind::PacketsLost).await;
+    });
+}
+
+#[test]
+fn an_uncopied_answer_forbids_the_fence_and_a_drain_says_so() {
+    with_agent(async |bed| {
+        let epoch = bed.get_node(2).await.epoch;
+        let blocked = Sickness { is_blocked: true, ..Sickness::default() };
+        bed.node(2).set_sickness(Sickness { has_uncopied_answers: true, ..blocked });
+        await_words(bed, "messages that no copy has").await;
+        let request = DrainNodeRequest { name: bed.node(2).name(), ..Default::default() };
+        NodeServiceClient::new(bed.admin()).drain_node(request).await.unwrap();
+        let obstacle = bed.get_node(2).await.drain.unwrap().obstacle;
+        assert!(obstacle.contains("takes no calls"), "{obstacle}");
+        within_a_minute("the end of the hold", async || !bed.node(2).holds_answers()).await;
+        let node = bed.get_node(2).await;
+        assert_eq!((node.state(), node.epoch, node.agents), (State::Active, epoch, 1));
+    });
+}
+
+#[test]
+fn a_node_with_a_failed_disk_is_not_called_out_of_reach() {
+    with_agent(async |bed| {
+        bed.node(2).set_sickness(Sickness { is_disk_read_only: true, ..Sickness::default() });
+        await_healing(bed, Kind::DiskFailed).await;
+        await_words(bed, "Read-only file system").await;
+        let fenced = bed.problem("NODE_FENCED").await.unwrap();
+        assert!(fenced.message.contains("failed disk") && fenced.action.contains("remount"));
+    });
+}
+
+#[test]
+fn a_sick_leader_hands_over_and_the_next_leader_knows_its_condition() {
+    run(async |bed| {
+        bed.join(Role::Voter).await;
+        bed.join(Role::Voter).await;
+        bed.node(1).set_sickness(Sickness { is_disk_full: true, ..Sickness::default() });
+        within_a_minute("another leader", async || {
+            let request = fleet_proto::v1::GetClusterStatusRequest {};
+            let answer = ClusterServiceClient::new(bed.admin()).get_cluster_status(request).await;
+            let status = answer.ok().and_then(|it| it.into_inner().status);
+            status.is_some_and(|it| it.leader != bed.node(1).name())
+        })
+        .await;
+        assert_eq!(bed.problem("NODE_SICK").await.unwrap().subject, bed.node(1).name());
+    });
+}
