@@ -20,6 +20,7 @@ fleets:
           - /bin/sh
           - -ec
           - |
+            test -e "$SHARED/tool-$FLEET_NODE_NAME"
             read -r question customer wish || true
             echo " R${question#Q}" >>"$customer"
             sync "$customer" .

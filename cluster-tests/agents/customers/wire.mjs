@@ -9,7 +9,8 @@ import { createSecureContext, TLSSocket } from "node:tls";
 import { readParameters } from "../../../scripts/lib/bot-parameters.mjs";
 
 /**
- * @typedef {{nodes: string[], certificate: string, token: string, thinkingMs: number}} Settings
+ * @typedef {{nodes: string[], certificate: string, token: string, thinkingMs: number,
+ *   isPatient?: boolean, closesConnections?: boolean}} Settings
  *   By default, the model thinks long enough for a fault to hit the turn.
  * @typedef {{channel: string, customer: number, number: number, text: string}} Message
  * @typedef {{status: number, headers: object, body: string, began: number}} Response
@@ -71,6 +72,7 @@ export function inOrder({ channel, customer }, deliver) {
  */
 export async function serve(port, handle) {
   const server = createServer(async (incoming, response) => {
+    if (settings.closesConnections) response.setHeader("connection", "close");
     try {
       await handle(incoming.url, await readParameters(incoming), response);
     } catch (error) {

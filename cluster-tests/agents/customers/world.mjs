@@ -27,6 +27,8 @@ const CHAT_TIMEOUT_MS = 120_000;
 const CLIENT_PAUSES_MS = [500, 1000];
 /** Pauses of a customer who has read an error, and asks again. */
 const CUSTOMER_PAUSES_MS = [1000, 2000, 4000, 8000, 16_000];
+/** Pauses of a customer who outlasts the minute that the cluster gets for a sick machine. */
+const PATIENT_PAUSES_MS = Array(24).fill(5000);
 
 /**
  * Sends a chat's message as a client library does, and returns the last response.
@@ -52,7 +54,7 @@ async function callEntry({ customer, number, text }) {
  */
 async function chat(message) {
   const { channel, customer, number } = message;
-  for (const pause of [0, ...CUSTOMER_PAUSES_MS]) {
+  for (const pause of [0, ...(settings.isPatient ? PATIENT_PAUSES_MS : CUSTOMER_PAUSES_MS)]) {
     await sleep(pause);
     const { status, body, began } = await callEntry(message);
     const text = status === 200 ? JSON.parse(body).choices[0].message.content : `${status} ${body}`;

@@ -29,7 +29,7 @@ use std::{
 };
 
 use anyhow::{Context, Result, ensure};
-use clap::{Parser, ValueEnum};
+use clap::{Parser, ValueEnum, builder::ArgPredicate::IsPresent};
 use cluster_tests::{Cluster, oracle, until};
 use nix::{
     sys::time::{TimeSpec, TimeValLike},
@@ -73,8 +73,8 @@ struct Args {
     /// Number of agents
     #[arg(long, default_value_t = 12)]
     agents: u32,
-    /// Lease profile; the length and the frequency of faults depend on it
-    #[arg(long, default_value = "fast")]
+    /// Lease profile; the length and the frequency of faults depend on it; `default` with --sick
+    #[arg(long, default_value = "fast", default_value_if("sick", IsPresent, "default"))]
     profile: Profile,
     /// Name of a deliberate mistake that the test must detect; see fleet-mutants
     #[arg(long)]

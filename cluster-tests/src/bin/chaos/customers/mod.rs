@@ -2,13 +2,14 @@
 //!
 //! `shop` sets the cluster up, and `run` injects the `faults`. `world` fills the `record` with the
 //! experience of the customers, and the `verdict` reads nothing else. `upgrade` comes before the
-//! faults, and `soak` adds all other kinds of work.
+//! faults, and `soak` adds all other kinds of work. `sick` replaces the faults by lasting ones.
 
 mod faults;
 mod record;
 mod report;
 mod run;
 mod shop;
+mod sick;
 mod soak;
 mod upgrade;
 mod verdict;
@@ -53,6 +54,23 @@ pub struct Options {
     /// Add tasks, schedules, changes and backups; from 60 minutes on, fail if the daemons grow
     #[arg(long, conflicts_with_all = ["upgrade_from", "faults", "only", "messages"])]
     soak: bool,
+    /// In place of faults, make the bots' node sick, in a new cluster for each case [default: all]
+    #[arg(
+        long,
+        num_args = 0..,
+        value_delimiter = ',',
+        value_name = "CASES",
+        conflicts_with_all = [
+            "soak", "upgrade_from", "faults", "minutes", "only", "messages", "keep_page_cache",
+        ]
+    )]
+    sick: Option<Vec<sick::Case>>,
+    /// Roles in which the sick node runs each case
+    #[arg(long, requires = "sick", value_delimiter = ',', default_value = "leader,follower")]
+    roles: Vec<sick::Role>,
+    /// Idle agents beside the bots of a sick case; 0 skips the wait for an even spread
+    #[arg(long, requires = "sick", default_value_t = 26, value_name = "COUNT")]
+    idle_agents: u8,
     /// Give the nodes no disks of their own, so that a power loss ends only processes
     #[arg(long)]
     keep_page_cache: bool,
@@ -70,6 +88,9 @@ impl Options {
 
 /// Runs the faults, prints the figures, and fails if a promise to customers is broken.
 pub fn run(args: &Args, rng: &mut ChaCha8Rng, mutant: Option<&'static str>) -> Result<()> {
+    if let Some(cases) = &args.shop.sick {
+        return sick::run(args, cases, rng, mutant);
+    }
     if args.shop.soak {
         // A busy disk commits too few entries for the log to reach its limit.
         cluster_tests::keep_files_in_memory();

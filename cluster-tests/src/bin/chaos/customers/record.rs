@@ -71,6 +71,8 @@ pub struct Record {
     /// Texts that answer no message of their reader, each with its frequency.
     pub error_texts: BTreeMap<(Channel, String), usize>,
     pub samples: Vec<StatusSample>,
+    /// Time at which `status` first had a problem other than a hint, by subject and reason.
+    pub first_named: BTreeMap<(String, String), Duration>,
     /// Number of calls that the first provider of the route has got.
     pub first_provider_calls: usize,
 }

@@ -10,7 +10,7 @@ use super::{NODES, record::Channel, run::Run, verdict::Verdict};
 /// Most different error texts that a run prints.
 const TEXTS_MAX: usize = 30;
 
-fn verdicts(run: &Run) -> Vec<Verdict> {
+pub fn verdicts(run: &Run) -> Vec<Verdict> {
     let judge = |channel: &Channel| {
         Verdict::new(&run.world.record(), *channel, run.traits.usual_wait, run.world.now())
     };
@@ -50,8 +50,13 @@ pub fn print_verdicts(run: &Run) -> Vec<String> {
     for ((channel, text), times) in run.world.record().error_texts.iter().take(TEXTS_MAX) {
         println!("{}, {times} times: {text:.200}", channel.name());
     }
+    broken_promises(run, &verdicts)
+}
+
+/// Returns the broken promises of all channels.
+pub fn broken_promises(run: &Run, verdicts: &[Verdict]) -> Vec<String> {
     let mut broken: Vec<String> = Vec::new();
-    for (channel, verdict) in run.channels.iter().zip(&verdicts) {
+    for (channel, verdict) in run.channels.iter().zip(verdicts) {
         let name: &str = channel.name();
         broken.extend(verdict.broken_promises().iter().map(|it| format!("{name}: {it}")));
     }
@@ -80,6 +85,6 @@ pub fn save_logs(run: &Run, folder: Option<PathBuf>) -> Result<()> {
         let log: String = run.cluster.cli(&["agent", "logs", &agent, "--lines", "2000"]).out;
         fs::write(folder.join(format!("{}.log", channel.name())), sheet + &log)?;
     }
-    println!("the timeline and the logs are in {}", folder.display());
+    eprintln!("the timeline and the logs are in {}", folder.display());
     Ok(())
 }

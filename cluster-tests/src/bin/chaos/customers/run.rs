@@ -88,10 +88,6 @@ impl<'a> Run<'a> {
         let chosen: &[Channel] = &args.shop.channels;
         let mut channels: Vec<Channel> =
             if chosen.is_empty() { traits.channels } else { chosen }.to_vec();
-        if chosen.is_empty() && args.shop.upgrade_from.is_some() {
-            // Release 0.3.0 stores no webhooks.
-            channels.retain(|channel| *channel != Channel::Stored);
-        }
         channels.sort();
         channels.dedup();
         Ok(Self {
@@ -142,7 +138,7 @@ impl<'a> Run<'a> {
     }
 
     /// Returns the node of each channel's agent.
-    fn placements(&self) -> Option<BTreeMap<Channel, u32>> {
+    pub fn placements(&self) -> Option<BTreeMap<Channel, u32>> {
         let agents: Vec<Value> = self.cluster.agents()?;
         let place = |channel: &Channel| {
             let name: String = format!("fleets/shop/agents/{}", channel.name());
@@ -164,7 +160,7 @@ impl<'a> Run<'a> {
     }
 
     /// Lets the next customer of each channel write, and returns the numbers of the messages.
-    fn send_round(&mut self) -> Result<BTreeMap<Channel, usize>> {
+    pub fn send_round(&mut self) -> Result<BTreeMap<Channel, usize>> {
         self.customer = self.customer % self.traits.customers + 1;
         let send = |it: &Channel| Ok((*it, self.world.send((*it, self.customer), false)?));
         self.channels.iter().map(send).collect()

@@ -6,7 +6,7 @@ use std::{fs, path::PathBuf, sync::Arc, time::Duration};
 
 use anyhow::{Context, Result, ensure};
 use clap::ValueEnum;
-use cluster_tests::{Cluster, Said, nanobots, read_checkout};
+use cluster_tests::{Cluster, OUTSIDE_NAME, Said, nanobots, read_checkout};
 use rcgen::{CertifiedKey, KeyPair};
 use serde_json::{Value, json};
 
@@ -85,6 +85,20 @@ impl Runtime {
     }
 }
 
+/// Returns the file without which the cheap bot of `chat` fails on a node.
+pub fn tool(cluster: &Cluster, node: u32) -> PathBuf {
+    cluster.shared().join(format!("tool-n{node}"))
+}
+
+/// Lets the runtime `command` of a node require the node's [`tool`], and returns the setting.
+fn require_tool(cluster: &Cluster, node: u32) -> Result<String> {
+    let folder = cluster.folder(node, "etc").join("runtimes");
+    fs::create_dir(&folder)?;
+    let built_in = read_checkout("crates/definition/runtimes/command.toml");
+    fs::write(folder.join("command.toml"), format!("requires = [\"{{tool}}\"]\n{built_in}"))?;
+    Ok(format!("runtime_variables.tool = {:?}\n", tool(cluster, node)))
+}
+
 fn addresses() -> Vec<String> {
     (1..=NODES).map(|node| format!("10.87.0.{node}")).collect()
 }
@@ -106,7 +120,12 @@ pub fn form(mut cluster: Cluster, options: &Options, profile: &str) -> Result<Cl
         options.runtime.install(&cluster)?
     );
     for node in 1..=NODES {
-        cluster.configure(node, &settings);
+        fs::write(tool(&cluster, node), "")?;
+        let own = match (&options.sick, options.runtime) {
+            (Some(_), Runtime::Cheap) => require_tool(&cluster, node)?,
+            _ => String::new(),
+        };
+        cluster.configure(node, &(own + &settings));
         if let Some(folder) = &options.upgrade_from {
             upgrade::install_old(&mut cluster, node, folder)?;
         }
@@ -123,9 +142,10 @@ pub fn operate(cluster: &Cluster, args: &[&str], input: &str) -> Result<String> 
 
 /// Returns the fleet's routes to the two providers of `model.mjs`.
 fn routes(options: &Options) -> Value {
+    let host = if options.sick.is_some() { OUTSIDE_NAME } else { "10.87.0.254" };
     let mut routes: Value = json!({
-        "main": {"api": "openai", "url": "http://10.87.0.254:8088/v1"},
-        "spare": {"api": "openai", "url": "http://10.87.0.254:8089/v1"},
+        "main": {"api": "openai", "url": format!("http://{host}:8088/v1")},
+        "spare": {"api": "openai", "url": format!("http://{host}:8089/v1")},
     });
     if options.has_fallback() {
         routes["main"]["fallback"] = json!(["spare"]);
@@ -167,6 +187,6 @@ pub fn open(
         "token": operate(cluster, &grant, "")?.trim(),
     });
     let world: Arc<World> = World::start(cluster, &settings)?;
-    operate(cluster, &["apply", "-", "--no-wait"], &manifest.to_string())?;
+    operate(cluster, &["apply", "-", "--no-wait", "--allow-overcommit"], &manifest.to_string())?;
     Ok(world)
 }

@@ -122,7 +122,12 @@ impl World {
 
     /// Lets the first provider of the route fail in its next way, or work again.
     pub fn set_provider_failing(&self, is_failing: bool) -> Result<()> {
-        let order: String = format!("{}\n", json!({"isFailing": is_failing}));
+        self.configure(&json!({"isFailing": is_failing}))
+    }
+
+    /// Changes settings of the stand-ins.
+    pub fn configure(&self, settings: &Value) -> Result<()> {
+        let order = format!("{settings}\n");
         lock(&self.orders).write_all(order.as_bytes()).context("the stand-ins have ended")
     }
 
@@ -163,6 +168,10 @@ impl World {
         let mut named: Vec<Channel> = Channel::value_variants().to_vec();
         named.retain(|channel| problems.iter().any(|it| concerns(it, *channel)));
         self.record().samples.push(StatusSample { at: self.now(), named });
+        for problem in problems.iter().filter(|it| it.severity() != Severity::Hint) {
+            let key = (problem.subject.clone(), problem.reason.clone());
+            self.record().first_named.entry(key).or_insert(self.now());
+        }
         let reasons: Vec<String> =
             problems.iter().map(|it| format!("{} {}", it.reason, it.subject)).collect();
         if reasons != *previous {

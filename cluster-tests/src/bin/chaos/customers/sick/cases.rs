@@ -1,0 +1,120 @@
+//! The sicknesses of machines, and what the cluster must do about each. Pure.
+
+use clap::ValueEnum;
+
+use crate::customers::record::Channel;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum Case {
+    /// A file that the runtime of `chat` requires is deleted; only for cheap agents
+    RuntimeGone,
+    /// The node gets no packet from the providers
+    ProviderDropped,
+    /// The node gets no packet from the providers or from Telegram
+    NoUplink,
+    /// The node resolves no names
+    DnsFails,
+    /// A firewall drops calls to the node's ports 7400 to 7402
+    Firewall,
+    /// The switch drops the node's large frames
+    SmallMtu,
+    /// A foreign file fills the disk of the HOMEs
+    HomesFull,
+    /// The disk of the HOMEs turns read-only
+    HomesReadOnly,
+    /// Writes to the disk of the HOMEs hang
+    HomesHang,
+    /// A foreign file fills the disk of Raft
+    RaftFull,
+    /// The node returns from a power loss with a damaged MANIFEST of RocksDB
+    DamagedManifest,
+    /// Each sync of the daemon takes 250 ms
+    SlowDisk,
+    /// Each sync of all daemons takes 250 ms, and the node loses power
+    SlowDisksAndLoss,
+    /// The daemon's calendar jumps ahead by 30 minutes
+    WrongClock,
+    /// An agent beside the bots keeps all cores busy
+    ProcessorHog,
+    /// The node is cut off three times
+    Flapping,
+    /// The node loses power and returns, and then the bots' new node loses power
+    TwoLosses,
+    /// The node loses power, and one of the other voters is a witness without agents
+    Witness,
+    /// All nodes lose power and return
+    RebootAll,
+    /// No node gets a packet from the providers for 40 s
+    ProviderOutage,
+}
+
+/// The role of the sick node when its sickness begins.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum Role {
+    Leader,
+    Follower,
+}
+
+impl Case {
+    /// Returns whether all nodes are hit alike, so that roles make no difference.
+    pub fn hits_all(self) -> bool {
+        matches!(self, Self::RebootAll | Self::ProviderOutage)
+    }
+
+    /// Returns how often the sickness begins and ends.
+    pub fn rounds(self) -> u32 {
+        match self {
+            Self::Flapping => 3,
+            Self::TwoLosses => 2,
+            _ => 1,
+        }
+    }
+
+    /// Returns whether the bots must stay, because a move would only interrupt their customers.
+    pub fn forbids_moves(self) -> bool {
+        matches!(
+            self,
+            Self::SlowDisk | Self::WrongClock | Self::ProcessorHog | Self::ProviderOutage
+        )
+    }
+
+    /// Returns whether the node must lose the lead and its affected bots.
+    pub fn demands_moves(self) -> bool {
+        !self.forbids_moves() && self != Self::RebootAll
+    }
+
+    /// Returns whether the bot of a channel must leave the sick node.
+    pub fn evicts(self, channel: Channel) -> bool {
+        match self {
+            Self::RuntimeGone => channel == Channel::Chat,
+            // The cheap bot of `chat` calls no model.
+            Self::ProviderDropped | Self::NoUplink | Self::DnsFails => channel != Channel::Chat,
+            _ => self.demands_moves(),
+        }
+    }
+
+    /// Returns the reasons with one of which `status` must name the node; none for a sound node.
+    pub fn reasons(self) -> &'static [&'static str] {
+        match self {
+            Self::RuntimeGone
+            | Self::ProviderDropped
+            | Self::NoUplink
+            | Self::DnsFails
+            | Self::Firewall
+            | Self::SmallMtu
+            | Self::HomesFull
+            | Self::HomesReadOnly
+            | Self::HomesHang => &["NODE_SICK"],
+            // A daemon whose storage has failed ends, and cannot report the cause.
+            Self::RaftFull => &["NODE_SICK", "NODE_FENCED"],
+            Self::DamagedManifest
+            | Self::SlowDisksAndLoss
+            | Self::Flapping
+            | Self::TwoLosses
+            | Self::Witness => &["NODE_FENCED"],
+            Self::SlowDisk => &["NODE_DISK_SLOW"],
+            Self::WrongClock => &["CLOCKS_DIFFER"],
+            Self::ProcessorHog | Self::RebootAll | Self::ProviderOutage => &[],
+        }
+    }
+}
