@@ -39,7 +39,7 @@ use crate::{
     integrity,
     store::{Store, index_of, io_error, key},
     tail::{self, Tail},
-    type_config::{Entry, LogId, TypeConfig, Vote},
+    type_config::{Entry, LeaderId, LogId, TypeConfig, Vote},
 };
 
 /// Most appends that can wait for the disk. openraft sends far fewer at once.
@@ -103,6 +103,8 @@ pub(crate) struct LogStore {
     own: u64,
     /// The node that this node voted for last.
     voted_for: Arc<AtomicU64>,
+    /// The term and the candidate of the last vote that this handle has synced.
+    synced_vote: Option<LeaderId>,
     /// True if the append itself syncs on a leader, too.
     pub(crate) syncs_inline: bool,
 }
@@ -127,7 +129,16 @@ impl LogStore {
         let vote: Option<wire::Vote> = store.get_meta(key::VOTE)?;
         let voted_for = Arc::new(AtomicU64::new(vote.map_or(own, |vote| vote.node_id)));
         let tail = Arc::default();
-        Ok(Self { store, flusher, high_water, tail, own, voted_for, syncs_inline: false })
+        Ok(Self {
+            store,
+            flusher,
+            high_water,
+            tail,
+            own,
+            voted_for,
+            synced_vote: None,
+            syncs_inline: false,
+        })
     }
 
     fn tail(&self) -> MutexGuard<'_, Tail> {
@@ -268,7 +279,10 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let mut batch = WriteBatch::default();
         batch.put_cf(self.store.meta(), key::VOTE, put_vote(vote).encode_to_vec());
         self.voted_for.store(vote.leader_id.node_id, Ordering::Relaxed);
-        self.store.write(batch, true)?;
+        // openraft saves a vote again when its candidate has won. That mark promises nothing new, and
+        // the next append syncs it. So an election waits for three syncs instead of five.
+        self.store.write(batch, self.synced_vote != Some(vote.leader_id))?;
+        self.synced_vote = Some(vote.leader_id);
         self.high_water.voted((vote.leader_id.term, vote.leader_id.node_id));
         Ok(())
     }
