@@ -10,7 +10,10 @@ use std::{
     time::Duration,
 };
 
+use openraft::raft::AppendEntriesRequest;
 use tokio::time::Instant;
+
+use crate::type_config::TypeConfig;
 
 /// A time without a leader. An empty range stands for no such time.
 type Silence = Range<Instant>;
@@ -62,6 +65,16 @@ impl Silences {
         times.heard = now;
     }
 
+    /// Notes a call of a leader, if that leader has committed an entry of its own.
+    ///
+    /// A leader grants no lease before that, so its earlier calls must not split an outage into
+    /// parts that are each too short to count.
+    pub(crate) fn hear_append(&self, call: &AppendEntriesRequest<TypeConfig>) {
+        if call.leader_commit.is_some_and(|commit| commit.leader_id == call.vote.leader_id) {
+            self.hear();
+        }
+    }
+
     /// Returns this voter's latest long silence, which may still last.
     pub(crate) fn latest(&self) -> Silence {
         self.latest_of(&self.times(), Instant::now())
@@ -85,5 +98,35 @@ impl Silences {
             Some((stood, others)) if *stood == term => overlap(&own, others),
             _ => own,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::advance;
+
+    use super::*;
+    use crate::type_config::{LeaderId, LogId, Vote};
+
+    /// Returns the silence of a voter whom the leader of term 2 calls once within 8 s.
+    async fn silence_around_a_call(committed_term: u64) -> Duration {
+        let leader = |term| LeaderId { term, node_id: term };
+        let silences = Silences::new(Duration::from_secs(5), Duration::ZERO);
+        advance(Duration::from_secs(4)).await;
+        silences.hear_append(&AppendEntriesRequest {
+            vote: Vote { leader_id: leader(2), committed: true },
+            prev_log_id: None,
+            entries: Vec::new(),
+            leader_commit: Some(LogId::new(leader(committed_term), 9)),
+        });
+        advance(Duration::from_secs(4)).await;
+        let silence = silences.latest();
+        silence.end - silence.start
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_leader_that_never_commits_does_not_split_an_outage() {
+        assert_eq!(silence_around_a_call(1).await, Duration::from_secs(8));
+        assert_eq!(silence_around_a_call(2).await, Duration::ZERO);
     }
 }

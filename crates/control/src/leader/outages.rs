@@ -45,7 +45,9 @@ fn inherited(leader: &Leader, term: u64) -> Option<RecordOutage> {
 
 pub(super) async fn run(leader: Leader, term: u64) {
     let measure = || outage(&leader, leader.raft.take_longest_gap(term), Duration::ZERO);
-    let mut due: Option<RecordOutage> = measure().or_else(|| inherited(&leader, term));
+    // The measured gap is only the last part of an outage that a failed leader has interrupted.
+    let mut due: Option<RecordOutage> =
+        inherited(&leader, term).into_iter().chain(measure()).max_by_key(|it| it.length_ms);
     loop {
         if let Some(outage) = due {
             let length_ms: u64 = outage.length_ms;
