@@ -49,16 +49,19 @@ pub struct RaftConfig {
 
 /// Returns the configuration for openraft.
 pub(crate) fn config(timing: LeaseTiming, log: LogLimits) -> Result<Config, OpenError> {
+    // `pacing.rs` sends heartbeats and starts elections, so these three times only limit calls.
+    // openraft demands that they differ.
+    let timeout_ms: u64 = timing.call_timeout_ms;
     Config {
         cluster_name: "fleet".into(),
-        heartbeat_interval: timing.heartbeat_ms,
-        election_timeout_min: timing.election_min_ms,
-        election_timeout_max: timing.election_max_ms,
-        enable_pre_vote: Some(true),
-        // `removal.rs` enables elections.
+        heartbeat_interval: timeout_ms - 2,
+        election_timeout_min: timeout_ms - 1,
+        election_timeout_max: timeout_ms,
+        enable_heartbeat: false,
         enable_elect: false,
+        enable_pre_vote: Some(true),
         broadcast_submitted_on_append: Some(true),
-        quorum_loss_probe_interval: Some(2 * timing.election_max_ms),
+        quorum_loss_probe_interval: Some(2 * timeout_ms),
         // A restarted leader has forgotten its leases, so it must first win an election.
         enable_leader_restore: Some(false),
         purge_batch_size: log.kept,

@@ -7,16 +7,17 @@
 //!
 //! A file imports only from files that stand before it in this list:
 //!
-//! 1. `error`, `thread`, `acknowledged`, `silences`, `high_water`, `changes`, `snapshot_file` need
-//!    no other file.
+//! 1. `error`, `thread`, `acknowledged`, `high_water`, `changes`, `snapshot_file` and
+//!    `election_timer` need no other file.
 //! 2. `type_config` names the types that openraft works with, and `codec` converts them to
 //!    messages.
 //! 3. `tail`, `store`, `integrity` and `log_store` keep votes and log entries in RocksDB.
 //! 4. `snapshot` writes and reads snapshot files. `applied` holds the state in memory behind a
 //!    lock. `state_machine` applies committed entries to that state and copies changed records to
 //!    RocksDB. `saved` reads and writes the storage of a voter that does not run.
-//! 5. `network` calls other nodes over gRPC. `directory` knows their addresses.
-//! 6. `config`, `purge`, `removal`, `shared` and `service` are the parts of a running node.
+//! 5. `network` calls other nodes over gRPC. `directory` knows their addresses, and `silences`
+//!    remembers times without a leader.
+//! 6. `config`, `pacing`, `purge`, `removal`, `shared` and `service` are the parts of a running node.
 //!    [`Service`] answers the calls of other nodes.
 //! 7. `node` puts all parts together.
 //!
@@ -38,12 +39,14 @@ mod changes;
 mod codec;
 mod config;
 mod directory;
+mod election_timer;
 mod error;
 mod high_water;
 mod integrity;
 mod log_store;
 mod network;
 mod node;
+mod pacing;
 mod purge;
 mod removal;
 mod saved;
@@ -62,11 +65,12 @@ mod type_config;
 
 pub use changes::Changes;
 pub use config::{LogLimits, RaftConfig};
-pub use error::{OpenError, ProposeError, ReadError};
+pub use error::{AFTER_DAMAGE, OpenError, ProposeError, ReadError};
 pub use network::Dial;
 pub use node::{Node, RaftStatus};
 pub use removal::ask_position;
 pub use saved::{Position, Saved};
 pub use service::Service;
 pub use state_machine::longest_apply;
+pub use store::find_damage;
 pub use thread::Threads;

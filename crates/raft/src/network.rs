@@ -1,6 +1,12 @@
 //! Sends Raft messages to other nodes over gRPC. `service` is the receiving side.
 
-use std::{future::Future, pin::Pin, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    future::Future,
+    pin::Pin,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
 
 use fleet_proto::{
     error::reason,
@@ -45,7 +51,14 @@ type Boxed<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 type BoxedStream<'a, T> = Pin<Box<dyn Stream<Item = T> + Send + 'a>>;
 type StreamItem = Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>;
 
+/// For each node, the address and the connection over which it has just answered a vote.
+///
+/// openraft makes a new client for the pre-vote, the vote and the first append. Each takes over the
+/// connection of the step before, because the handshakes cost two more round trips.
+type Spares = Arc<Mutex<BTreeMap<u64, (String, RaftServiceClient<Channel>)>>>;
+
 /// Creates a [`Peer`] for each other node.
+#[derive(Clone)]
 pub(crate) struct Network {
     pub(crate) dial: Dial,
     /// Address of this node, which it says when it asks for votes.
@@ -59,6 +72,7 @@ pub(crate) struct Network {
     pub(crate) aside: Handle,
     /// Becomes true when another voter says that the cluster goes on without this node.
     pub(crate) removed: watch::Sender<bool>,
+    pub(crate) spares: Spares,
 }
 
 /// A connection to another node.
@@ -73,6 +87,7 @@ pub(crate) struct Peer {
     silences: Arc<Silences>,
     aside: Handle,
     removed: watch::Sender<bool>,
+    spares: Spares,
     client: Result<RaftServiceClient<Channel>, Status>,
 }
 
@@ -82,7 +97,10 @@ impl RaftNetworkFactory<TypeConfig> for Network {
     async fn new_client(&mut self, target: u64, node: &Address) -> Peer {
         let (own, find) = (self.own.clone(), self.find.clone());
         let address = find(NodeId(target)).unwrap_or_else(|| node.0.clone());
-        let client = connect(&self.dial, target, &address);
+        let client = match self.spares.lock().expect("no holder panics").remove(&target) {
+            Some((at, client)) if at == address => Ok(client),
+            _ => connect(&self.dial, target, &address),
+        };
         let (dial, aside) = (self.dial.clone(), self.aside.clone());
         let (acknowledged, removed) = (self.acknowledged.clone(), self.removed.clone());
         let answered = self.answered.clone();
@@ -97,8 +115,14 @@ impl RaftNetworkFactory<TypeConfig> for Network {
             silences: self.silences.clone(),
             aside,
             removed,
+            spares: self.spares.clone(),
             client,
         }
+    }
+
+    /// Leaves the spare connection to the first append, for which a new leader waits longest.
+    async fn new_heartbeat_client(&mut self, target: u64, node: &Address) -> Peer {
+        Self { spares: Spares::default(), ..self.clone() }.new_client(target, node).await
     }
 }
 
@@ -147,10 +171,15 @@ impl Peer {
             address: self.own.clone(),
         });
         request.set_timeout(ttl);
-        let answer = self.client()?.request_vote(request).await.map_err(|status| {
+        let mut client: RaftServiceClient<Channel> = self.client()?;
+        let answer = client.request_vote(request).await.map_err(|status| {
             note_removal(&self.removed, &status);
             unreachable(&status)
         })?;
+        self.spares
+            .lock()
+            .expect("no holder panics")
+            .insert(self.target, (self.address.clone(), client));
         let answer = answer.into_inner();
         let vote = get_vote(answer.vote).map_err(|e| RPCError::Network(NetworkError::new(&e)))?;
         let last = answer.last_log_id.map(get_log_id);
@@ -172,7 +201,7 @@ impl Peer {
 
 /// Least time allowed for opening an append stream.
 ///
-/// openraft allows an append one heartbeat interval. That can be too short here, because opening a
+/// The call timeout of the quickest profile can be too short here, because opening a
 /// stream may include connecting, which takes several round trips.
 const OPENING: Duration = Duration::from_secs(1);
 
@@ -388,8 +417,17 @@ mod tests {
         let removed = watch::Sender::new(false);
         let answered = acknowledged.clone();
         let silences = Arc::new(Silences::new(Duration::MAX, Duration::ZERO));
-        let mut network =
-            Network { dial, own, find, acknowledged, answered, silences, aside, removed };
+        let mut network = Network {
+            dial,
+            own,
+            find,
+            acknowledged,
+            answered,
+            silences,
+            aside,
+            removed,
+            spares: Spares::default(),
+        };
         let mut peer = network.new_client(2, &Address::default()).await;
         let vote = Vote { leader_id: LeaderId { term: 1, node_id: 1 }, committed: true };
         let request =

@@ -34,10 +34,11 @@ use crate::{
     changes::Changes,
     config::{RaftConfig, config},
     directory::Directory,
+    election_timer::ElectionTimer,
     error::{OpenError, ProposeError, ReadError},
     log_store::LogStore,
     network::{Find, Network},
-    purge, removal,
+    pacing, purge, removal,
     service::Service,
     shared::Inner,
     silences::Silences,
@@ -123,16 +124,18 @@ impl Node {
             silences: silences.clone(),
             aside,
             removed: removed.clone(),
+            spares: Arc::default(),
         };
         let config = Arc::new(config(options.timing, options.log)?);
-        let patience = Duration::from_millis(2 * options.timing.election_max_ms);
+        let patience = Duration::from_millis(options.timing.call_timeout_ms);
         let (id, thread) = (options.id, Thread::start(threads)?);
         let raft = thread.handle().spawn(Raft::new(id.0, config, network, log, machine)).await;
         let raft = raft.map_err(|e| OpenError::Raft(e.to_string()))?;
         let raft = raft.map_err(|e| OpenError::Raft(e.to_string()))?;
         thread.handle().spawn(purge::run(raft.clone(), options.log.kept));
         let asked = removal::ask_first(raft.clone(), dial_first, find_first, id.0, removed.clone());
-        tokio::spawn(asked);
+        let election_timer: Arc<ElectionTimer> =
+            pacing::start(thread.handle(), &raft, id.0, &options.timing, asked);
         Ok(Self {
             inner: Arc::new(Inner {
                 id,
@@ -141,6 +144,7 @@ impl Node {
                 acknowledged,
                 answered,
                 silences,
+                election_timer,
                 longest_gap: std::sync::Mutex::default(),
                 directory,
                 applied,
@@ -486,11 +490,30 @@ impl Node {
 
     /// Hands leadership to another voter, and waits up to `patience` until that voter leads.
     ///
-    /// Does nothing when this node does not lead or is the only voter.
+    /// Does nothing when this node does not lead, or no other voter answers.
     pub async fn transfer_leadership(&self, patience: Duration) {
+        self.transfer_leadership_avoiding(&BTreeSet::new(), patience).await;
+    }
+
+    /// Returns the voter that has answered this leader last; none if no candidate answers.
+    fn successor(&self, candidates: &BTreeSet<NodeId>) -> Option<NodeId> {
+        let metrics = self.inner.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        let answers = metrics.heartbeat.iter().flatten();
+        let answers = answers.filter_map(|(id, at)| Some((NodeId(*id), (*at)?)));
+        let eligible = answers.filter(|(id, _)| *id != self.id() && candidates.contains(id));
+        let (id, at) = eligible.min_by_key(|(_, at)| std::cmp::Reverse(*at))?;
+        (openraft::Instant::elapsed(&*at) < self.inner.patience).then_some(id)
+    }
+
+    /// Does [`Node::transfer_leadership`], but chooses none of the voters in `avoided`.
+    pub async fn transfer_leadership_avoiding(
+        &self,
+        avoided: &BTreeSet<NodeId>,
+        patience: Duration,
+    ) {
         let mut status = self.status();
-        let other = status.voters.iter().copied().find(|id| *id != self.inner.id);
-        let (true, Some(to)) = (status.is_leader, other) else { return };
+        let Some(to) = self.successor(&(&status.voters - avoided)) else { return };
         if self.inner.raft.trigger().transfer_leader(to.0).await.is_err() {
             return;
         }

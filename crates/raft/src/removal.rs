@@ -55,14 +55,14 @@ pub async fn ask_position(
     Ok(Position { term: last.term, index: last.index })
 }
 
-/// Lets the node stand for elections, unless another voter says that it was removed.
+/// Returns whether the node may stand for elections, because no voter says that it was removed.
 pub(crate) async fn ask_first(
     raft: Raft<TypeConfig, StateMachine>,
     dial: Dial,
     find: Find,
     own: u64,
     removed: watch::Sender<bool>,
-) {
+) -> bool {
     let others: Vec<(u64, String)> = {
         let metrics = raft.metrics();
         let metrics = metrics.borrow_watched();
@@ -83,7 +83,5 @@ pub(crate) async fn ask_first(
         }
     });
     join_all(answers).await;
-    if !*removed.borrow() {
-        raft.runtime_config().elect(true);
-    }
+    !*removed.borrow()
 }

@@ -10,12 +10,16 @@ use fleet_proto::raft::{
 };
 use fleet_types::{NodeId, Principal};
 use futures::{Stream, StreamExt};
-use openraft::raft::{AppendEntriesRequest, StreamAppendError, VoteRequest};
+use openraft::{
+    errors::RaftError,
+    raft::{AppendEntriesRequest, StreamAppendError, VoteRequest, VoteResponse},
+};
 use tokio::io::AsyncWriteExt;
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::{
     codec::{get_entry, get_log_id, get_meta, get_vote, put_log_id, put_vote},
+    pacing,
     shared::Inner,
     snapshot,
     type_config::{TypeConfig, Vote},
@@ -51,6 +55,29 @@ impl Service {
             return Err(Status::permission_denied("the message is not from the node it names"));
         }
         Ok(())
+    }
+
+    /// Answers a request for a vote. A voter that still hears its leader supports no pre-vote.
+    async fn answer_vote(
+        &self,
+        request: VoteRequest<TypeConfig>,
+        is_pre_vote: bool,
+    ) -> Result<VoteResponse<TypeConfig>, RaftError<TypeConfig>> {
+        let Inner { raft, id, election_timer, .. } = &*self.inner;
+        let misses_leader: bool = election_timer.misses_leader();
+        if misses_leader {
+            pacing::release_leader(raft, id.0).await?;
+        }
+        if is_pre_vote {
+            let mut answer: VoteResponse<TypeConfig> = raft.pre_vote(request).await?;
+            answer.vote_granted &= misses_leader;
+            return Ok(answer);
+        }
+        let answer: VoteResponse<TypeConfig> = raft.vote(request).await?;
+        if answer.vote_granted {
+            election_timer.reset();
+        }
+        Ok(answer)
     }
 }
 
@@ -103,7 +130,10 @@ impl RaftService for Service {
                 service.check(caller, target, &rpc.vote)?;
                 service.inner.acknowledged.answering(rpc.vote.leader_id.term);
                 service.inner.answered.answering(rpc.vote.leader_id.term);
-                service.inner.silences.hear();
+                service.inner.silences.hear_append(&rpc);
+                if rpc.vote >= pacing::vote(&service.inner.raft) {
+                    service.inner.election_timer.reset();
+                }
                 Ok(rpc)
             });
             futures::future::ready(match checked {
@@ -131,8 +161,7 @@ impl RaftService for Service {
         self.inner.directory.note(NodeId(caller), message.address);
         let mut rpc = VoteRequest::new(vote, message.last_log_id.map(get_log_id));
         rpc.leadership_transfer = message.leadership_transfer;
-        let raft = &self.inner.raft;
-        let answer = if message.pre_vote { raft.pre_vote(rpc).await } else { raft.vote(rpc).await };
+        let answer = self.answer_vote(rpc, message.pre_vote).await;
         let answer = answer.map_err(|e| Status::unavailable(e.to_string()))?;
         // Read this time after voting, because this node answers no older leader from then on.
         let ago = self.inner.acknowledged.before(vote.leader_id.term).elapsed();

@@ -8,7 +8,8 @@ use tokio::sync::{broadcast, watch};
 
 use crate::{
     acknowledged::Acknowledged, applied::SharedState, changes::Changes, directory::Directory,
-    silences::Silences, state_machine::StateMachine, thread::Thread, type_config::TypeConfig,
+    election_timer::ElectionTimer, silences::Silences, state_machine::StateMachine, thread::Thread,
+    type_config::TypeConfig,
 };
 
 /// The shared parts. They live as long as any handle or service of the node.
@@ -25,6 +26,7 @@ pub(crate) struct Inner {
     /// in that term.
     pub(crate) longest_gap: std::sync::Mutex<(u64, Duration)>,
     pub(crate) silences: Arc<Silences>,
+    pub(crate) election_timer: Arc<ElectionTimer>,
     pub(crate) directory: Arc<Directory>,
     pub(crate) applied: Arc<SharedState>,
     /// Index of the last applied entry.

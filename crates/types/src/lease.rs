@@ -60,10 +60,13 @@ impl fmt::Display for LeaseProfile {
 pub struct LeaseTiming {
     /// Interval between the heartbeats of a Raft leader.
     pub heartbeat_ms: u64,
-    /// Shortest election timeout.
+    /// Shortest silence of the leader after which a voter asks for votes.
     pub election_min_ms: u64,
-    /// Longest election timeout.
+    /// Longest such silence.
     pub election_max_ms: u64,
+    /// Longest wait for the answer to a heartbeat, a request for a vote, or a renewal. It must cover
+    /// the round trip and the syncs of the node that answers.
+    pub call_timeout_ms: u64,
     /// Interval between a node's renewals of its lease.
     pub renew_ms: u64,
     /// L: length of a lease, from the moment the node asked for it.
@@ -84,25 +87,28 @@ impl LeaseTiming {
     pub const fn of(profile: LeaseProfile) -> Self {
         match profile {
             LeaseProfile::Default => Self {
-                heartbeat_ms: 60,
-                election_min_ms: 200,
-                election_max_ms: 350,
+                heartbeat_ms: 100,
+                election_min_ms: 800,
+                election_max_ms: 1_000,
+                call_timeout_ms: 2_000,
                 renew_ms: 1_000,
                 lease_ms: 6_000,
                 kill_and_drain_ms: 400,
             },
             LeaseProfile::Fast => Self {
-                heartbeat_ms: 60,
-                election_min_ms: 200,
-                election_max_ms: 350,
+                heartbeat_ms: 70,
+                election_min_ms: 560,
+                election_max_ms: 700,
+                call_timeout_ms: 1_000,
                 renew_ms: 500,
                 lease_ms: 3_000,
                 kill_and_drain_ms: 400,
             },
             LeaseProfile::Aggressive => Self {
                 heartbeat_ms: 30,
-                election_min_ms: 100,
-                election_max_ms: 200,
+                election_min_ms: 300,
+                election_max_ms: 390,
+                call_timeout_ms: 400,
                 renew_ms: 100,
                 lease_ms: 1_000,
                 kill_and_drain_ms: 100,
@@ -129,10 +135,10 @@ impl LeaseTiming {
     /// Returns how long a new leader fences no node, even if the last lease ended long ago.
     ///
     /// After an outage of the quorum, every node needs time to return. This time is shorter than W
-    /// by two elections, so that failover after the loss of a leader takes no longer than after the
+    /// by an election, so that failover after the loss of a leader takes no longer than after the
     /// loss of another node.
     pub const fn patience_ms(&self) -> u64 {
-        self.fence_after_ms() - 2 * self.election_max_ms
+        self.fence_after_ms() - self.election_max_ms
     }
 }
 

@@ -104,6 +104,8 @@ const ORDER: &[(&str, &[&str])] = &[
             "silences",
             "network",
             "config",
+            "election_timer",
+            "pacing",
             "purge",
             "removal",
             "shared",
