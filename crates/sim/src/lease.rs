@@ -132,6 +132,7 @@ struct Lease {
     leaders: Vec<Leader>,
     rounds: Vec<Round>,
     holder_permille: i64,
+    repeats_requests: bool,
     /// End of the lease, on the holder's clock.
     deadline: i64,
     /// True time from which on the holder is cut off from the network.
@@ -180,11 +181,13 @@ impl Lease {
             .map(|_| (rng.random_range(0..3 * lease), rng.random_range(0..VOTERS)))
             .collect();
         let mut this = Self {
+            repeats_requests: rng.random_bool(0.5),
+            // Releases differ in this time, so the promise must hold for each length.
+            patience: rng.random_range(0..=us(node.fence_after_ms())),
             rng,
             mistake,
             timing,
             leases: us(timing.lease_ms) / us(node.lease_ms),
-            patience: us(node.patience_ms()),
             now: 0,
             events: BinaryHeap::new(),
             stored: Vec::new(),
@@ -272,6 +275,13 @@ impl Lease {
             // The holder may reach any member, which forwards the request to the leader it knows.
             let leader = self.rng.random_range(0..self.leaders.len());
             self.send(Event::Renew { leader, stamp });
+            // Without an answer, the holder sends the same request again, to any member. Holders
+            // of earlier releases never do.
+            if self.repeats_requests {
+                let leader: usize = self.rng.random_range(0..self.leaders.len());
+                let pause: i64 = self.rng.random_range(0..us(self.timing.call_timeout_ms));
+                self.at(self.now + pause, Event::Renew { leader, stamp });
+            }
         }
         let next = us(self.timing.renew_ms) * 1_000 / self.holder_permille;
         self.at(self.now + next, Event::Ask);
