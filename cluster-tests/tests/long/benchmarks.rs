@@ -32,7 +32,8 @@ macro_rules! tiny_runs {
 }
 
 tiny_runs! {
-    throughput failover node_lost callers false_fences fence batch leases snapshot growth imbalance
+    throughput failover elections starved
+    node_lost callers false_fences fence batch leases snapshot growth imbalance
     restart reach homes starts moves density tasks nanobots
 }
 
