@@ -288,7 +288,7 @@ impl Site {
                 continue;
             }
             let nonce = self.granted.load(Ordering::Relaxed);
-            let renew = RenewRequest { node_id: node.0, epoch, nonce, relayed: false };
+            let renew = RenewRequest { node_id: node.0, epoch, nonce, ..Default::default() };
             match client.renew(renew).await {
                 Ok(_) => self.granted.fetch_add(1, Ordering::Relaxed),
                 Err(status) => {

@@ -82,6 +82,20 @@ pub fn connect_node(identity: &Identity, node: NodeId, address: &str) -> Result<
     open(identity, &address, node_name(&identity.cluster, node), STREAM_BYTES)
 }
 
+/// Returns a connection like [`connect_node`] that also works where large packets vanish.
+///
+/// # Errors
+/// When the address is malformed.
+pub fn connect_with_small_packets(
+    identity: &Identity,
+    node: NodeId,
+    address: &str,
+) -> Result<Channel, Status> {
+    let address = identity.route(node, parse(address)?);
+    let connector = connector(identity, node_name(&identity.cluster, node))?;
+    Ok(connector.with_small_packets().into_channel(endpoint(&address, STREAM_BYTES)?))
+}
+
 /// Returns a connection to `node` for calls that carry bytes between callers and agents.
 ///
 /// # Errors

@@ -7,16 +7,20 @@
 
 use std::{
     error::Error,
+    io,
+    net::SocketAddr,
     sync::{Arc, Mutex},
     time::Duration,
 };
 
+use futures::{FutureExt, future::select_ok};
 use http::Uri;
 use hyper_util::{client::legacy::connect::HttpConnector, rt::TokioIo};
+use nix::sys::socket::{setsockopt, sockopt::TcpMaxSeg};
 use rustls::pki_types::ServerName;
 use tokio::{
-    net::TcpStream,
-    time::{Instant, timeout_at},
+    net::{TcpSocket, TcpStream, lookup_host},
+    time::{Instant, timeout, timeout_at},
 };
 use tokio_rustls::{TlsConnector, client::TlsStream};
 use tonic::{
@@ -39,6 +43,8 @@ const SLOW: Duration = Duration::from_millis(50);
 const ABANDONED: Duration = Duration::from_secs(30);
 /// Time without traffic after which the kernel probes a connection.
 const TCP_KEEPALIVE: Duration = Duration::from_secs(30);
+/// Size of the TCP segments that every IP network carries, in bytes (RFC 879).
+const SMALL_SEGMENT_BYTES: u32 = 536;
 
 type Connection = TokioIo<TlsStream<TcpStream>>;
 
@@ -59,9 +65,27 @@ impl Failure {
     }
 }
 
+/// Opens a TCP connection on which both ends send only small segments.
+async fn connect_small(uri: Uri) -> io::Result<TcpStream> {
+    let connect = async |address: SocketAddr| -> io::Result<TcpStream> {
+        let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+        setsockopt(&socket, TcpMaxSeg, &SMALL_SEGMENT_BYTES)?;
+        socket.set_nodelay(true)?;
+        socket.connect(address).await
+    };
+    let addresses =
+        lookup_host(uri.authority().map(ToString::to_string).unwrap_or_default()).await?;
+    let attempts: Vec<_> = addresses.map(|address| connect(address).boxed()).collect();
+    if attempts.is_empty() {
+        return Err(io::Error::other("the name has no address"));
+    }
+    Ok(select_ok(attempts).await?.0)
+}
+
 /// Connects one channel to its node.
 pub(crate) struct Connector {
     tcp: HttpConnector,
+    has_small_packets: bool,
     tls: TlsConnector,
     name: ServerName<'static>,
     previous: Mutex<Option<Failure>>,
@@ -76,7 +100,17 @@ impl Connector {
         tcp.set_keepalive(Some(TCP_KEEPALIVE));
         tcp.set_connect_timeout(Some(CONNECT_TIMEOUT));
         let tls: TlsConnector = Arc::new(identity.client_tls()?).into();
-        Ok(Self { tcp, tls, name: name.try_into()?, previous: Mutex::default() })
+        Ok(Self {
+            tcp,
+            has_small_packets: false,
+            tls,
+            name: name.try_into()?,
+            previous: Mutex::default(),
+        })
+    }
+
+    pub(crate) fn with_small_packets(self) -> Self {
+        Self { has_small_packets: true, ..self }
     }
 
     /// Returns a channel that connects on first use.
@@ -85,12 +119,19 @@ impl Connector {
         Channel::new(service_fn(move |uri: Uri| connector.clone().connect(uri)), endpoint)
     }
 
+    async fn connect_tcp(&self, uri: Uri) -> Result<TcpStream, BoxError> {
+        if self.has_small_packets {
+            return Ok(timeout(CONNECT_TIMEOUT, connect_small(uri)).await??);
+        }
+        Ok(self.tcp.clone().oneshot(uri).await?.into_inner())
+    }
+
     async fn attempt(&self, uri: Uri) -> Result<Connection, Failure> {
         let began: Instant = Instant::now();
-        let stream: TokioIo<TcpStream> =
-            self.tcp.clone().oneshot(uri).await.map_err(|error| Failure::new(error, began))?;
+        let stream: TcpStream =
+            self.connect_tcp(uri).await.map_err(|error| Failure::new(error, began))?;
         let began: Instant = Instant::now();
-        let handshake = self.tls.connect(self.name.clone(), stream.into_inner());
+        let handshake = self.tls.connect(self.name.clone(), stream);
         match timeout_at(began + CONNECT_TIMEOUT, handshake).await {
             Ok(Ok(stream)) => Ok(TokioIo::new(stream)),
             Ok(Err(error)) => Err(Failure::new(error, began)),

@@ -31,6 +31,7 @@ pub use api::{Client, OUTCOME_WARNING, with_unknown_outcome};
 pub use certificate_errors::is_refused_by_clock;
 pub use channel::{
     STREAMS_MAX, cause, connect_any_member, connect_for_one_call, connect_node, connect_to_agents,
+    connect_with_small_packets,
 };
 pub use context::{Context, ContextError};
 pub use grant::{Bearer, GrantToken, InvalidGrantToken, Link, with_token};

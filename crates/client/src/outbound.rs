@@ -97,6 +97,11 @@ fn check_address(address: IpAddr) -> Result<(), Error> {
 
 async fn connect_tcp(host: &str, port: u16) -> Result<TcpStream, Error> {
     let addresses: Vec<SocketAddr> = lookup_host((host, port)).await?.collect();
+    connect_first(addresses).await
+}
+
+/// Connects to the first of a server's addresses that answers.
+pub async fn connect_first(addresses: Vec<SocketAddr>) -> Result<TcpStream, Error> {
     addresses.iter().try_for_each(|it| check_address(it.ip()))?;
     let attempt = |(position, address): (u32, SocketAddr)| async move {
         if position > 0 {
@@ -125,6 +130,15 @@ fn host_of(uri: &Uri) -> &str {
 
 fn port_of(uri: &Uri) -> u16 {
     uri.port_u16().unwrap_or(if is_encrypted(uri) { 443 } else { 80 })
+}
+
+/// Returns the server of a URL as `host:port`; none if the server is the calling machine itself.
+pub fn remote_server(url: &str) -> Option<String> {
+    let uri: Uri = url.parse().ok()?;
+    let host = host_of(&uri).to_lowercase();
+    let is_own = |ip: IpAddr| ip.to_canonical().is_loopback() || ip.is_unspecified();
+    let is_local = host.parse().is_ok_and(is_own) || host.rsplit('.').next() == Some("localhost");
+    (!is_local).then_some(format!("{}:{}", uri.host()?, port_of(&uri)))
 }
 
 /// Opens a tunnel through an HTTP proxy, which resolves the host's name.

@@ -48,6 +48,9 @@ const MESSAGES_WAITING: usize = 4;
 /// Time for which an agent works before a demanded round, as a multiple of its previous freeze.
 const WORK_PER_FREEZE: u32 = 3;
 
+/// Pause between two checks whether an acknowledgement waits for a queued round.
+const AWAITED_POLL: Duration = Duration::from_millis(100);
+
 /// Implementation of the service for one host.
 pub struct HomeService {
     host: Host,
@@ -212,6 +215,7 @@ impl Call {
             self.copy.base = 0;
             return Err(not_read("the agent has started while its HOME was read"));
         }
+        self.note_use(&round);
         if round.changed || self.copy.base == 0 {
             self.copy.base = rand::random_range(1..=u64::MAX);
         }
@@ -233,9 +237,22 @@ impl Call {
             bytes: round.bytes,
             pause_ms: u64::try_from(pause.as_millis()).unwrap_or(u64::MAX),
             is_resting: self.copy.rest.is_some(),
+            used_at_ms: homes.last_uses.of(start.uid).unwrap_or(0),
         };
         let left_out = self.copy.index.left_out();
         Ok(SyncResponse { end: Some(end), left_out, ..SyncResponse::default() })
+    }
+
+    /// Notes what a round shows about the use of the agent.
+    fn note_use(&self, round: &Round) {
+        let homes = self.host.homes();
+        // A first round has changes although the agent has written nothing.
+        if round.changed && self.copy.base != 0 {
+            homes.last_uses.note_write(self.start.uid);
+        }
+        if homes.demands.is_awaited(&(self.agent.clone(), self.start.generation)) {
+            homes.last_uses.note_acknowledgement(self.start.uid);
+        }
     }
 
     /// Sends the difference between the directory `path` and the copy.
@@ -327,6 +344,9 @@ impl HomeCopyService for HomeService {
                 refused(Code::FailedPrecondition, BASE_UNKNOWN, why)
             })?
         };
+        if copy.base != 0 {
+            homes.demands.note_applied_round(&agent, reader);
+        }
         let (answers, responses) = mpsc::channel(MESSAGES_WAITING);
         let call = Call {
             host: self.host.clone(),
@@ -340,7 +360,15 @@ impl HomeCopyService for HomeService {
         tokio::spawn(async move {
             let _alone = homes.serving.alone(&call.agent, reader).await;
             if !call.answers.is_closed() {
-                homes.serving.rounds.run(move || call.answer()).await;
+                let run = (call.agent.clone(), generation);
+                let is_arrival = call.start.inherits;
+                let is_awaited = || is_arrival || homes.demands.is_awaited(&run);
+                let awaited = async {
+                    while !is_awaited() {
+                        tokio::time::sleep(AWAITED_POLL).await;
+                    }
+                };
+                homes.serving.rounds.run(awaited, move || call.answer()).await;
             }
         });
         Ok(Response::new(ReceiverStream::new(responses)))
@@ -371,7 +399,9 @@ impl HomeCopyService for HomeService {
             let Ok(agent) = parse_agent(&copy.fleet, &copy.agent) else { return false };
             let is_named: bool = host.homes().serving.readers.includes(&agent, reader);
             let rest = rest_of(&host, &agent).filter(|_| is_named);
-            rest.is_some_and(|rest| host.homes().serving.confirm(&agent, reader, copy.base, &rest))
+            rest.filter(|rest| host.homes().serving.confirm(&agent, reader, copy.base, rest))
+                .inspect(|_| host.homes().demands.note_applied_round(&agent, reader))
+                .is_some()
         };
         let confirm = move || request.get_ref().copies.iter().map(is_current).collect();
         let is_current = tokio::task::spawn_blocking(confirm).await;

@@ -11,7 +11,7 @@ use fleet_control::{
     data_dir::{DataDir, NodeFile},
     leader::keys::Replacement,
 };
-use fleet_core::NodeAddress;
+use fleet_core::{NodeAddress, scheduler::healing::Signs};
 use fleet_definition::models::entry_key;
 use fleet_runtime::{Config, Webhooks};
 use fleet_server::Embedded;
@@ -20,7 +20,7 @@ use rcgen::{CertifiedKey, KeyPair};
 use tonic::transport::Channel;
 
 use crate::{
-    host::{ScriptedHost, World},
+    host::{ScriptedHost, Sickness, World},
     http::Client,
     ports::Ports,
 };
@@ -167,6 +167,21 @@ impl Node {
     /// lease ends. The node's listeners and its Raft go on.
     pub fn fall_silent(&self) {
         self.host.set_silent(true);
+    }
+
+    /// Replaces the faults of the node's machine. The default value ends all faults.
+    pub fn set_sickness(&self, sickness: Sickness) {
+        self.host.set_sickness(sickness);
+    }
+
+    /// Returns the signs that this node, as the leader, has of another node.
+    pub fn signs_of(&self, other: &Self) -> Signs {
+        self.daemon.signs().expect("a voter").remove(&other.id).expect("a member")
+    }
+
+    /// Returns whether the leader has asked the host to release no answer without a copy.
+    pub fn holds_answers(&self) -> bool {
+        self.host.holds_answers()
     }
 
     /// Ends [`Node::fall_silent`].

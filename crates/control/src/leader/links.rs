@@ -60,22 +60,25 @@ pub struct Findings {
 
 /// The latest findings of this leader.
 #[derive(Default)]
-pub struct Links(Mutex<Findings>);
+pub struct Links {
+    findings: Mutex<Findings>,
+    pub(super) probes: super::signs::Probes,
+}
 
 impl Links {
     /// Returns the latest findings.
     pub fn findings(&self) -> Findings {
-        self.0.lock().expect("no holder panics").clone()
+        self.findings.lock().expect("no holder panics").clone()
     }
 
     /// Returns whether the node `from` cannot reach the API port of a node.
     pub(super) fn is_api_blocked(&self, from: NodeId, to: &fleet_core::Node) -> bool {
-        let findings: &Findings = &self.0.lock().expect("no holder panics");
+        let findings: &Findings = &self.findings.lock().expect("no holder panics");
         findings.blocked.contains_key(&Link { to: to.id, address: to.address.api.clone(), from })
     }
 
     fn publish(&self, findings: Findings) {
-        *self.0.lock().expect("no holder panics") = findings;
+        *self.findings.lock().expect("no holder panics") = findings;
     }
 }
 

@@ -13,16 +13,16 @@ use std::{
 };
 
 use fleet_client::{Identity, connect_node};
-use fleet_core::NodeStatus;
+use fleet_core::{NodeStatus, scheduler::healing::may_fence};
 use fleet_mutants::{Mutant, note_round, planted, takes_earlier_round};
 use fleet_proto::{
     error::status,
     lease::{
-        RenewRequest, RenewResponse, lease_service_client::LeaseServiceClient,
-        lease_service_server::LeaseService,
+        RenewRequest, RenewResponse, ReportFaultRequest, ReportFaultResponse,
+        lease_service_client::LeaseServiceClient, lease_service_server::LeaseService,
     },
 };
-use fleet_raft::Node;
+use fleet_raft::{Node, RaftStatus};
 use fleet_runtime::clock::raw_ms;
 use fleet_types::{Epoch, LeaseTiming, NodeId, Principal};
 use tonic::{Code, Request, Response, Status, transport::Channel};
@@ -94,7 +94,7 @@ impl LeaseService for Service {
         let receipt_ms = raw_ms();
         let caller = request.extensions().get::<Principal>().copied();
         let request = request.into_inner();
-        let RenewRequest { node_id, epoch, nonce, relayed } = request;
+        let RenewRequest { node_id, epoch, nonce, relayed, .. } = request;
         let (node, epoch) = (NodeId(node_id), Epoch(epoch));
         // Trust a member that forwards a request. The member could only keep a lease alive, which
         // makes others wait, but never end a lease early.
@@ -105,11 +105,16 @@ impl LeaseService for Service {
         }
         let raft = self.raft.as_ref().ok_or_else(not_leader)?;
         if raft.leader() != Some(raft.id()) && !relayed {
+            let known: RaftStatus = raft.status();
             let channel = self.to_leader(raft)?;
             let passed_on = RenewRequest { relayed: true, ..request };
-            let limit = Duration::from_millis(self.timing.renew_ms);
+            let limit = Duration::from_millis(self.timing.call_timeout_ms);
             let mut leader = LeaseServiceClient::new(channel);
-            let answer = tokio::time::timeout(limit, leader.renew(passed_on)).await;
+            let answer = tokio::select! {
+                answer = tokio::time::timeout(limit, leader.renew(passed_on)) => answer,
+                // The caller must not wait for a dead leader while the next one could answer.
+                _ = raft.status_after(&known) => return Err(not_leader()),
+            };
             return answer.map_err(|_| Status::deadline_exceeded("the leader did not answer"))?;
         }
         self.confirm(raft).await?;
@@ -131,6 +136,28 @@ impl LeaseService for Service {
         // happened before this grant was recorded.
         let hold = hold.filter(|_| hold_now() == Some(hold));
         let lease_ms = hold.map_or(self.timing.lease_ms, |hold| hold.lease_ms);
-        Ok(Response::new(RenewResponse { nonce, epoch: epoch.0, lease_ms }))
+        self.leases.reports.note_renewal(node);
+        let confirmed = if request.uncopied_agents == 0 { request.holds_answers } else { 0 };
+        let hold_answers = self.leases.exchange_holds(node, epoch, confirmed);
+        let is_doubted =
+            self.leases.reports.is_doubted(node) && raft.read(|state| may_fence(state, node));
+        Ok(Response::new(RenewResponse {
+            nonce,
+            epoch: epoch.0,
+            lease_ms,
+            hold_answers,
+            is_doubted,
+        }))
+    }
+
+    async fn report_fault(
+        &self,
+        request: Request<ReportFaultRequest>,
+    ) -> Result<Response<ReportFaultResponse>, Status> {
+        let Some(Principal::Node(node)) = request.extensions().get() else {
+            return Err(Status::permission_denied("only a node reports its faults"));
+        };
+        self.leases.reports.note_failed_disk(*node, &request.get_ref().failed_disk);
+        Ok(Response::new(ReportFaultResponse {}))
     }
 }

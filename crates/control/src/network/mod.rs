@@ -9,14 +9,18 @@
 //! - `unread.rs` reads the rest of a request that was answered early.
 //! - `reachability.rs` finds out whether nodes can be called.
 //! - `ports.rs` tries single ports, also from other nodes.
+//! - `echo.rs` finds out whether large packets reach a node.
+//! - `providers.rs` tries the providers of models.
 //!
 //! This folder may import `proposer`.
 
 pub mod connection_limits;
 pub(crate) mod deadline;
+pub mod echo;
 pub mod forwarding;
 pub mod methods;
 pub(crate) mod outcome;
 pub mod ports;
+pub mod providers;
 pub mod reachability;
 pub(crate) mod unread;

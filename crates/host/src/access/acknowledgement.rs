@@ -48,6 +48,9 @@ impl CopyBarrier {
             let was_fenced: bool = Some(lease.epoch) != self.epoch;
             return if was_fenced { Tenure::Ended } else { Tenure::HandedOver };
         }
+        if class_of(&self.assignment) == AgentClass::Pinned {
+            return Tenure::Pinned;
+        }
         if lease.deadline_ms > boot_ms() + LASTING_MS {
             return Tenure::Lasting;
         }

@@ -13,6 +13,8 @@
 //! - A timeout counts from the oldest acknowledgement without a copy, so a broken keeper delays an
 //!   agent only once.
 //! - A node that misses the renewal of a short lease lets no timeout release an acknowledgement.
+//! - While the leader prepares to fence this node, only pinned agents acknowledge without a copy.
+//!   The leader learns how many agents have earlier acknowledgements that no round has covered.
 
 #[cfg(test)]
 mod tests;
@@ -23,7 +25,11 @@ use std::{
     time::Duration,
 };
 
-use fleet_proto::{convert::host::parse_agent, host::Keepers, v1::UncopiedAnswers};
+use fleet_proto::{
+    convert::{api::count, host::parse_agent},
+    host::Keepers,
+    v1::UncopiedAnswers,
+};
 use fleet_types::{AgentId, NodeId};
 use futures::{StreamExt, future::BoxFuture, stream::FuturesUnordered};
 use tokio::{
@@ -31,6 +37,8 @@ use tokio::{
     time::{Instant, sleep, sleep_until, timeout},
 };
 use tokio_util::sync::{CancellationToken, DropGuard};
+
+use crate::lease::renewal::AnswerHold;
 
 /// Pause between two looks at the lease and the timeout while an acknowledgement waits.
 const LOOK: Duration = Duration::from_millis(50);
@@ -42,6 +50,8 @@ const RETRY_MAX: Duration = Duration::from_millis(500);
 /// Time for which a round waits for the second keeper of a planned move, because the agent could
 /// continue with either copy.
 const SECOND_KEEPER_WAIT: Duration = Duration::from_millis(400);
+/// Time for which a hold outlasts its last grant, so that a new leader can find the fault again.
+const HOLD_LINGERS: Duration = Duration::from_secs(8);
 
 /// An agent with its generation.
 pub(crate) type Run = (AgentId, u64);
@@ -68,6 +78,8 @@ pub(crate) enum Tenure {
     Renewed(Option<Instant>),
     /// The agent goes on for minutes without a leader.
     Lasting,
+    /// The agent never moves, so no fence can cost its acknowledgements.
+    Pinned,
     /// The leader has taken the agent away in good order.
     HandedOver,
     /// The lease has ended.
@@ -90,6 +102,8 @@ struct Demand {
     oldest: Option<Instant>,
     /// Time of the oldest acknowledgement that the running round does not cover.
     oldest_of_next: Option<Instant>,
+    /// Number of the latest request whose acknowledgement has left without a copy; 0 for none.
+    released: u64,
     /// Ends the task that asks the keepers.
     _stop: DropGuard,
 }
@@ -107,6 +121,30 @@ struct Tables {
     exceptions: BTreeMap<Run, Exceptions>,
     /// Times before which no round begins, so that agents can work between two freezes.
     pauses: BTreeMap<Run, Instant>,
+    /// Generations of the previous daemon's agents, until a keeper has a round of this daemon.
+    inherited: BTreeMap<AgentId, u64>,
+    /// Number of the leader's order to hold acknowledgements back; 0 for none.
+    hold: u64,
+    /// Time of the last grant with such an order, or with a doubt.
+    doubted: Option<Instant>,
+}
+
+impl Tables {
+    /// Records that the acknowledgement `number` leaves without a copy. Returns false if a hold
+    /// forbids that.
+    fn release(&mut self, run: &Run, number: u64, tenure: Tenure, cause: &'static str) -> bool {
+        if !matches!(tenure, Tenure::Pinned) {
+            if self.hold != 0 || self.doubted.is_some_and(|at| at.elapsed() < HOLD_LINGERS) {
+                return false;
+            }
+            if let Some(demand) = self.open.get_mut(run) {
+                demand.released = demand.released.max(number);
+            }
+        }
+        let count: u64 = self.exceptions.get(run).map_or(0, |it| it.count) + 1;
+        self.exceptions.insert(run.clone(), Exceptions { count, latest: Instant::now(), cause });
+        true
+    }
 }
 
 /// The requests for copies of the HOMEs on this node.
@@ -114,6 +152,24 @@ pub(crate) struct Demands {
     ask: Ask,
     named: watch::Sender<Named>,
     tables: Mutex<Tables>,
+}
+
+impl AnswerHold for Demands {
+    fn follow(&self, hold: u64, is_doubted: bool) {
+        let tables: &mut Tables = &mut self.tables();
+        tables.hold = hold;
+        if hold != 0 || is_doubted {
+            tables.doubted = Some(Instant::now());
+        }
+    }
+
+    fn confirmed(&self) -> (u64, u32) {
+        let tables: &Tables = &self.tables();
+        let uncovered = tables.open.iter().filter(|((agent, _), demand)| {
+            demand.released > *demand.copied.borrow() && !tables.inherited.contains_key(agent)
+        });
+        (tables.hold, count(uncovered.count() + tables.inherited.len()))
+    }
 }
 
 impl Demands {
@@ -144,6 +200,19 @@ impl Demands {
         tables.open.retain(|run, _| is_here(run));
         tables.exceptions.retain(|run, _| is_here(run));
         tables.pauses.retain(|run, _| is_here(run));
+        tables.inherited.retain(|agent, generation| is_here(&(agent.clone(), *generation)));
+    }
+
+    /// Notes that the previous daemon may have released acknowledgements of an agent without a copy.
+    pub(crate) fn inherit(&self, (agent, generation): Run) {
+        self.tables().inherited.insert(agent, generation);
+    }
+
+    /// Notes that `reader` has applied a round that this daemon has served.
+    pub(crate) fn note_applied_round(&self, agent: &AgentId, reader: NodeId) {
+        if self.is_keeper(agent, reader) {
+            self.tables().inherited.remove(agent);
+        }
     }
 
     pub(crate) fn is_keeper(&self, agent: &AgentId, node: NodeId) -> bool {
@@ -188,6 +257,7 @@ impl Demands {
                 copied,
                 oldest: None,
                 oldest_of_next: None,
+                released: 0,
                 _stop: stop.drop_guard(),
             }
         })
@@ -210,36 +280,44 @@ impl Demands {
             demand.oldest_of_next.get_or_insert(began);
             (demand.asked, demand.copied.subscribe())
         };
-        let cause: &'static str = loop {
+        loop {
             let oldest: Option<Instant> = self.tables().open.get(run).and_then(|it| it.oldest);
             let since: Instant = oldest.unwrap_or(began);
             if *copied.borrow_and_update() >= number {
                 return Outcome::Copied;
             }
-            let is_in_contact: bool = match tenure() {
+            let tenure: Tenure = tenure();
+            let is_in_contact: bool = match tenure {
                 Tenure::Ended => return Outcome::Lost,
-                Tenure::HandedOver => break "the agent was leaving its node",
-                Tenure::Lasting => true,
+                Tenure::HandedOver => {
+                    let has_left = self.tables().release(
+                        run,
+                        number,
+                        tenure,
+                        "the agent was leaving its node",
+                    );
+                    return if has_left { Outcome::Uncopied } else { Outcome::Lost };
+                }
+                Tenure::Lasting | Tenure::Pinned => true,
                 // An earlier renewal may have been on its way when the network failed.
                 Tenure::Renewed(at) => {
                     at.is_some_and(|at| at >= since + limit / 4 && at.elapsed() < CONTACT)
                 }
             };
-            if !self.expects_keeper(&run.0) {
-                break "no other node could keep a current copy";
-            }
-            if is_in_contact && since.elapsed() >= limit {
-                break "the keeper did not confirm the copy in time";
+            let cause: Option<&'static str> = if self.expects_keeper(&run.0) {
+                (is_in_contact && since.elapsed() >= limit)
+                    .then_some("the keeper did not confirm the copy in time")
+            } else {
+                Some("no other node could keep a current copy")
+            };
+            if cause.is_some_and(|cause| self.tables().release(run, number, tenure, cause)) {
+                return Outcome::Uncopied;
             }
             tokio::select! {
                 Ok(()) = copied.changed() => {}
                 () = sleep(LOOK) => {}
             }
-        };
-        let tables: &mut Tables = &mut self.tables();
-        let count: u64 = tables.exceptions.get(run).map_or(0, |it| it.count) + 1;
-        tables.exceptions.insert(run.clone(), Exceptions { count, latest: Instant::now(), cause });
-        Outcome::Uncopied
+        }
     }
 
     fn expects_keeper(&self, agent: &AgentId) -> bool {

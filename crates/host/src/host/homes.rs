@@ -11,7 +11,7 @@ use fleet_proto::{
     convert::host::parse_agent,
     host::{Assignment, SyncHomesRequest, SyncHomesResponse},
 };
-use fleet_types::{AgentId, Epoch, FleetName, NodeId};
+use fleet_types::{AgentClass, AgentId, Epoch, FleetName, NodeId};
 use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
@@ -23,7 +23,8 @@ use crate::{
         pacing::Pacing,
         table::NodeHomes,
     },
-    host::Host,
+    host::{Host, class_of},
+    lease::renewal::AnswerHold,
 };
 
 /// Pause before the HOME of a stopped agent is fetched again.
@@ -33,6 +34,21 @@ impl Host {
     /// Returns the HOMEs and copies on this node.
     pub(crate) fn homes(&self) -> &Arc<NodeHomes> {
         &self.shared.homes
+    }
+
+    /// Returns the means by which the leader keeps acknowledgements from leaving without a copy.
+    pub fn answer_hold(&self) -> Arc<dyn AnswerHold> {
+        self.homes().demands.clone()
+    }
+
+    /// Assumes that the previous daemon has released acknowledgements without a copy.
+    pub(super) fn inherit_answers(&self) {
+        let state = self.state.lock().expect("no holder panics");
+        for (id, assignment) in &state.assignments.agents {
+            if assignment.run && follows(assignment) && class_of(assignment) != AgentClass::Pinned {
+                self.homes().demands.inherit((id.clone(), assignment.generation));
+            }
+        }
     }
 
     /// Follows the leader's orders for copies, and reports all HOMEs and copies on this node.
@@ -181,6 +197,7 @@ impl Host {
                 let current = state.assignments.agents.get(&id);
                 current.is_some_and(|current| current.revision == assignment.revision)
             };
+            host.shared.start_queue.yield_to_urgent_starts().await;
             while is_current() {
                 let (homes, agent, assigned) =
                     (host.homes().clone(), id.clone(), assignment.clone());

@@ -60,6 +60,12 @@ impl Host {
         }
         let waiting = agents.iter().filter(|agent| agent.waiting_seconds > 0);
         memory.agents_waiting = u32::try_from(waiting.count()).unwrap_or(u32::MAX);
-        ReadLoadResponse { agents, memory: Some(memory), ..ReadLoadResponse::default() }
+        ReadLoadResponse {
+            agents,
+            memory: Some(memory),
+            full_disk: self.foreign_files.full_disk(),
+            sync_ms: self.disk.sync_ms(),
+            ..ReadLoadResponse::default()
+        }
     }
 }

@@ -62,6 +62,7 @@ use crate::{
         crash_history::CrashHistories,
         disk::DiskProbe,
         file_sets::FileSets,
+        foreign_files::{ForeignFiles, Places},
         home_usage::DiskGrowth,
         log_cleanup,
         log_watch::PollSchedule,
@@ -186,6 +187,7 @@ impl State {
 pub struct Host {
     shared: Arc<NodeState>,
     disk: DiskProbe,
+    foreign_files: ForeignFiles,
     state: Arc<Mutex<State>>,
     classes: Arc<[Arc<ClassContext>; AgentClass::ALL.len()]>,
     members: watch::Sender<Vec<Member>>,
@@ -238,6 +240,14 @@ async fn open_homes(options: &HostOptions) -> NodeHomes {
     tokio::task::spawn_blocking(open).await.expect("reading labels never panics")
 }
 
+fn watch_foreign_files(options: &HostOptions) -> ForeignFiles {
+    ForeignFiles::start(&Places {
+        homes: HOMES.into(),
+        data: options.data_dir.clone(),
+        writable: options.writable.clone(),
+    })
+}
+
 impl Host {
     /// Opens the ledger and adopts the running agents if their lease is still in force. Without a
     /// lease no agent runs, because the guard has killed them all.
@@ -256,6 +266,7 @@ impl Host {
         crash_histories.sweep();
         let (low, low_disk) = watch::channel(false);
         let homes = open_homes(&options).await;
+        let foreign_files = watch_foreign_files(&options);
         let installed = versions::find(&options.runtimes);
         let context: NodeContext = NodeContext {
             cluster: options.cluster,
@@ -296,6 +307,7 @@ impl Host {
         let host = Self {
             shared,
             disk: options.disk,
+            foreign_files,
             state: Arc::new(Mutex::new(state)),
             classes: Arc::new(options.classes.map(Arc::new)),
             members: watch::channel(options.members).0,
@@ -320,6 +332,7 @@ impl Host {
                 tokio::spawn(self.clone().restart_when_ended(class));
             }
         }
+        self.inherit_answers();
         Ok(())
     }
 
@@ -330,6 +343,7 @@ impl Host {
         tokio::spawn(self.clone().share_processor());
         tokio::spawn(self.clone().follow_versions());
         tokio::spawn(self.homes().clone().follow_writes());
+        tokio::spawn(self.homes().last_uses.clone().keep_saved());
         tokio::spawn(self.clone().remove_old_secrets());
         let trimmer = Trimmer {
             memory: self.shared.memory.clone(),
@@ -456,7 +470,14 @@ impl Host {
 
     /// Lets an agent that waits for its start go first.
     pub(crate) fn prefer_start(&self, assignment: &Assignment) {
-        self.shared.start_queue.prefer(assignment.uid);
+        self.shared.start_queue.note_work(assignment.uid, 0);
+    }
+
+    /// Notes that an agent is in use, so that the agent starts early after the loss of this node.
+    pub fn note_use(&self, id: &AgentId) {
+        if let Some(seen) = self.observed().of(id) {
+            self.homes().last_uses.note(seen.uid, fleet_runtime::clock::now().0);
+        }
     }
 
     /// Returns the observations of all agents.
@@ -547,6 +568,7 @@ impl Host {
         self.note_cluster(&request);
         self.port_watcher.update(&request);
         let secrets = take_secrets(&mut request);
+        let needs = std::mem::take(&mut request.needs);
         self.shared.file_sets.store(&request.file_sets)?;
         // The filter comes first, because a recorded agent may start.
         if let Ok(separation) = &self.shared.separation {
@@ -570,6 +592,8 @@ impl Host {
         };
         let mut pending: Vec<Arc<Assignment>> = request.put.iter().filter_map(current).collect();
         pending.extend(state.without_task());
+        needs.iter().for_each(|need| self.homes().last_uses.note(need.uid, need.used_at_ms));
+        let batch = self.shared.start_queue.batch();
         // An agent that is behind does not keep the others from their assignments.
         let mut first_error: Option<AssignError> = None;
         for assignment in pending {
@@ -577,6 +601,10 @@ impl Host {
                 first_error.get_or_insert(error);
             }
         }
+        for (uid, waited_ms) in needs.iter().filter_map(|it| Some((it.uid, it.waited_ms?))) {
+            self.shared.start_queue.note_work(uid, waited_ms);
+        }
+        drop(batch);
         let resting = request.put.iter().filter(|it| !it.run || state.is_shutting_down);
         resting.for_each(|assignment| self.bring_home(assignment));
         for tasks in &mut state.tasks {
@@ -684,7 +712,8 @@ impl Host {
         let (group, log) = (self.agent_group(class, &id), self.log(&id));
         let (orders, queue) = mpsc::channel(ORDERS_WAITING_MAX);
         let (shared, context) = (self.shared.clone(), self.class_context(class).clone());
-        let task = Task::new(id.clone(), shared, context, group, log, assignment, adopted);
+        let mut task = Task::new(id.clone(), shared, context, group, log, assignment, adopted);
+        task.join_queue_early();
         state.tasks[class as usize].spawn(Box::new(task).run(queue));
         let task = AgentTask { class, identity, revision, surroundings, removed: false, orders };
         state.agents.insert(id, task);

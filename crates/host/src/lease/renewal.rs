@@ -6,21 +6,38 @@
 //! The guard records when a renewal begins, and the granted lease counts from that moment. A late
 //! answer therefore cannot make the lease longer than the leader believes.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use fleet_client::{Identity, cause, connect_node};
 use fleet_proto::{
     error::reason,
-    lease::{RenewRequest, lease_service_client::LeaseServiceClient},
+    lease::{
+        RenewRequest, RenewResponse, ReportFaultRequest, lease_service_client::LeaseServiceClient,
+    },
     v1::Member,
 };
 use fleet_runtime::watchdog::Watchdog;
 use fleet_types::{AgentClass, Epoch, LeaseTiming, NodeId};
 use futures::{StreamExt, stream::FuturesUnordered};
-use tokio::sync::{mpsc, watch};
+use tokio::{
+    sync::{mpsc, watch},
+    time::{Instant, sleep, timeout},
+};
+use tokio_util::sync::CancellationToken;
 use tonic::{Status, transport::Channel};
 
 use crate::{lease::guard::Guard, node::disk::DiskProbe};
+
+/// Keeps acknowledgements from leaving without a copy while the leader prepares a fence.
+///
+/// The orders come with the grants, because a node that takes no calls still gets those.
+pub trait AnswerHold: Send + Sync {
+    /// Follows the latest grant. `hold` is the number of the leader's order, or 0 for none.
+    fn follow(&self, hold: u64, is_doubted: bool);
+
+    /// Returns the order in force, and the number of agents with answers that no keeper has.
+    fn confirmed(&self) -> (u64, u32);
+}
 
 /// Everything that the renewal thread needs.
 pub struct Renewal {
@@ -38,6 +55,8 @@ pub struct Renewal {
     pub guard: Guard,
     /// State of the disks. If they accept no writes, the lease is not renewed.
     pub disk: DiskProbe,
+    /// Holds acknowledgements back for the leader.
+    pub answers: Arc<dyn AnswerHold>,
     /// Receives each epoch that the leader refuses to renew.
     pub refused: mpsc::Sender<Epoch>,
     /// Length of the node's own lease, in milliseconds. The leader grants a longer lease while the
@@ -53,12 +72,15 @@ pub struct Renewal {
 const SLOWER: u64 = 15;
 
 /// Failed renewals in a row before the daemon logs a warning. A single failure is harmless.
-const UNANSWERED_MAX: u32 = 3;
+const UNANSWERED_MAX: u32 = 2;
+
+/// Number of calls to each member in one renewal period, while no leader grants the lease.
+const CALLS_PER_PERIOD: u32 = 4;
 
 enum Answer {
     Granted {
         leader: NodeId,
-        lease_ms: u64,
+        grant: RenewResponse,
     },
     Refused,
     /// No leader granted the renewal. The text holds the reply of each member.
@@ -126,10 +148,13 @@ impl Renewal {
                 return;
             }
             let epoch = *self.epoch.borrow_and_update();
-            if epoch.0 == 0 {
+            if let Some(fault) = self.disk_fault(&mut disk_worked) {
+                if is_own {
+                    self.report(&mut channels, &fault);
+                }
                 continue;
             }
-            if !self.disk_works(&mut disk_worked) {
+            if epoch.0 == 0 {
                 continue;
             }
             let nonce = match self.guard.begin() {
@@ -139,15 +164,14 @@ impl Renewal {
                     continue;
                 }
             };
-            let request =
-                RenewRequest { node_id: self.node.0, epoch: epoch.0, nonce, relayed: false };
+            let request = self.request(epoch, nonce);
             let members = self.members.borrow().clone();
             let answer = self.ask(&mut channels, &members, leader, request).await;
             match answer {
-                Answer::Granted { leader: granter, lease_ms } => {
+                Answer::Granted { leader: granter, grant } => {
                     leader = Some(granter);
                     unanswered.clear();
-                    self.take(nonce, epoch, lease_ms);
+                    self.take(epoch, grant);
                 }
                 Answer::Refused => {
                     leader = None;
@@ -167,29 +191,82 @@ impl Renewal {
         }
     }
 
-    /// Returns whether the disks accept writes, and logs each change. `worked` holds the previous
+    fn request(&self, epoch: Epoch, nonce: u64) -> RenewRequest {
+        let (holds_answers, uncopied_agents) = self.answers.confirmed();
+        RenewRequest {
+            node_id: self.node.0,
+            epoch: epoch.0,
+            nonce,
+            relayed: false,
+            holds_answers,
+            uncopied_agents,
+        }
+    }
+
+    /// Tells all members why this node does not renew. Waits for no answer, because the next period
+    /// repeats the report.
+    fn report(&self, channels: &mut BTreeMap<(NodeId, String), Channel>, fault: &str) {
+        let limit = Duration::from_millis(self.timing.call_timeout_ms);
+        let members = self.members.borrow().clone();
+        for channel in members.iter().filter_map(|member| self.channel(channels, member)) {
+            let request = ReportFaultRequest { failed_disk: fault.to_owned() };
+            let call = async { LeaseServiceClient::new(channel).report_fault(request).await };
+            tokio::spawn(timeout(limit, call));
+        }
+    }
+
+    fn channel(
+        &self,
+        channels: &mut BTreeMap<(NodeId, String), Channel>,
+        member: &Member,
+    ) -> Option<Channel> {
+        let node = NodeId(member.node_id);
+        // A member may have moved to another address.
+        let place = (node, member.lease_address.clone());
+        if let Some(channel) = channels.get(&place) {
+            return Some(channel.clone());
+        }
+        let channel =
+            connect_node(&self.identity, node, &member.lease_address).inspect_err(|error| {
+                let error = cause(error);
+                tracing::warn!(
+                    node.id = node.0,
+                    error,
+                    "cannot connect to a member to renew the lease"
+                );
+            });
+        Some(channels.entry(place).or_insert(channel.ok()?).clone())
+    }
+
+    /// Returns why a disk accepts no writes, and logs each change. `worked` holds the previous
     /// state.
-    fn disk_works(&self, worked: &mut bool) -> bool {
-        let works = self.disk.fresh();
+    fn disk_fault(&self, worked: &mut bool) -> Option<String> {
+        let fault = self.disk.fault();
+        let works = fault.is_none();
         if works != std::mem::replace(worked, works) {
             if works {
                 tracing::info!("the disk takes writes again");
             } else {
-                tracing::error!("the disk takes no writes: the lease is not renewed");
+                tracing::error!(fault, "the disk takes no writes: the lease is not renewed");
             }
         }
-        works
+        fault
     }
 
     /// Passes a granted lease to the guard. If it is the node's own lease, its length goes to the
     /// other classes.
-    fn take(&self, nonce: u64, epoch: Epoch, lease_ms: u64) {
+    fn take(&self, epoch: Epoch, grant: RenewResponse) {
+        let RenewResponse { nonce, lease_ms, hold_answers, is_doubted, .. } = grant;
         let class = self.guard.class();
         let is_own = class == AgentClass::Strict;
         let usual_ms = class.lease_ms(self.timing.lease_ms);
         let granted_ms = if is_own { lease_ms } else { lease_ms.max(usual_ms) };
         if granted_ms > usual_ms {
             self.guard.raise(granted_ms);
+        }
+        if is_own {
+            // The hold comes first, because a renewal lets overdue acknowledgements leave.
+            self.answers.follow(hold_answers, is_doubted);
         }
         self.guard.grant(nonce, epoch, granted_ms);
         if is_own {
@@ -198,7 +275,11 @@ impl Renewal {
         }
     }
 
-    /// Asks the last known leader, or all members if there is none. The first grant counts.
+    /// Asks the last known leader, and all members once that leader fails or is late. The first
+    /// grant counts.
+    ///
+    /// A member that fails is asked again, so that a new leader gets the request soon after its
+    /// election. That is safe, because the guard counts from before the first call.
     async fn ask(
         &self,
         channels: &mut BTreeMap<(NodeId, String), Channel>,
@@ -206,51 +287,54 @@ impl Renewal {
         leader: Option<NodeId>,
         request: RenewRequest,
     ) -> Answer {
-        let known = members.iter().find(|m| Some(NodeId(m.node_id)) == leader);
-        let asked: Vec<&Member> = match known {
-            Some(member) => vec![member],
-            None => members.iter().collect(),
-        };
-        // A slower answer is useless, because the next renewal is due by then.
-        let limit = Duration::from_millis(self.timing.renew_ms.max(200));
+        let period = Duration::from_millis(self.timing.renew_ms);
+        let deadline: Instant = Instant::now() + Duration::from_millis(self.timing.call_timeout_ms);
+        let ask_all = CancellationToken::new();
+        if !members.iter().any(|member| Some(NodeId(member.node_id)) == leader) {
+            ask_all.cancel();
+        }
         let calls = FuturesUnordered::new();
-        for member in asked {
+        for member in members {
             let node = NodeId(member.node_id);
-            // A member may have moved to another address.
-            let place = (node, member.lease_address.clone());
-            let channel = match channels.get(&place) {
-                Some(channel) => channel.clone(),
-                None => match connect_node(&self.identity, node, &member.lease_address) {
-                    Ok(channel) => channels.entry(place).or_insert(channel).clone(),
-                    Err(error) => {
-                        tracing::warn!(
-                            node.id = node.0,
-                            error = cause(&error),
-                            "cannot connect to a member to renew the lease"
-                        );
-                        continue;
+            let Some(channel) = self.channel(channels, member) else { continue };
+            let ask_all: &CancellationToken = &ask_all;
+            let request: &RenewRequest = &request;
+            calls.push(async move {
+                if Some(node) != leader {
+                    let _ = timeout(period, ask_all.cancelled()).await;
+                }
+                let pause: Duration = period / CALLS_PER_PERIOD;
+                loop {
+                    let limit: Duration = deadline.saturating_duration_since(Instant::now());
+                    let answer = renew(node, channel.clone(), *request, limit).await;
+                    let may_pass: bool = answer.as_ref().is_err_and(|status| !is_refusal(status));
+                    if !may_pass || Instant::now() + pause >= deadline {
+                        return (member, answer);
                     }
-                },
-            };
-            let answer = renew(node, channel, request, limit);
-            calls.push(async move { (member, answer.await) });
+                    ask_all.cancel();
+                    sleep(pause).await;
+                }
+            });
         }
         let mut calls = calls;
-        let (mut refused, mut tried) = (false, Vec::new());
+        let mut tried: Vec<String> = Vec::new();
         while let Some((member, answer)) = calls.next().await {
             match answer {
-                Ok((leader, lease_ms)) => return Answer::Granted { leader, lease_ms },
-                Err(status) if reason(&status).as_deref() == Some("LEASE_REFUSED") => {
-                    refused = true
-                }
+                Ok((leader, grant)) => return Answer::Granted { leader, grant },
+                Err(status) if is_refusal(&status) => return Answer::Refused,
                 Err(status) => {
                     let Member { node_id, lease_address, .. } = member;
                     tried.push(format!("node {node_id} at {lease_address}: {}", cause(&status)));
                 }
             }
         }
-        if refused { Answer::Refused } else { Answer::Silence(tried.join("; ")) }
+        Answer::Silence(tried.join("; "))
     }
+}
+
+/// Returns whether the leader says that the epoch is over.
+fn is_refusal(status: &Status) -> bool {
+    reason(status).as_deref() == Some("LEASE_REFUSED")
 }
 
 async fn renew(
@@ -258,13 +342,13 @@ async fn renew(
     channel: Channel,
     request: RenewRequest,
     limit: Duration,
-) -> Result<(NodeId, u64), Status> {
+) -> Result<(NodeId, RenewResponse), Status> {
     let call = async {
         let answer = LeaseServiceClient::new(channel).renew(request).await?.into_inner();
         if (answer.nonce, answer.epoch) != (request.nonce, request.epoch) {
             return Err(Status::data_loss("the answer is to another request"));
         }
-        Ok((node, answer.lease_ms))
+        Ok((node, answer))
     };
-    tokio::time::timeout(limit, call).await.map_err(|_| Status::deadline_exceeded("no answer"))?
+    timeout(limit, call).await.map_err(|_| Status::deadline_exceeded("no answer"))?
 }

@@ -1,10 +1,11 @@
 //! Watches and shares what all agents of a node have in common: disks, ports, logs and processor
 //! time.
 //!
-//! Each file has one job. Read `start_queue.rs` first, which decides when an agent
+//! Each file has one job. Read `start_queue/` first, which decides when an agent
 //! may start. This folder imports no other folder.
 //!
 //! - `disk.rs` tells whether the disks accept writes, and `home_usage.rs` how fast HOMEs grow.
+//! - `foreign_files.rs` finds out whether other programs have filled a disk.
 //! - `port_watcher.rs` finds free ports, and `reserved_ports.rs` keeps the kernel from using them.
 //! - `separation.rs` keeps agents from the listeners of other fleets.
 //! - `log_watch.rs` searches the logs of agents, and `log_cleanup.rs` removes old ones.
@@ -19,6 +20,7 @@
 pub(crate) mod crash_history;
 pub mod disk;
 pub(crate) mod file_sets;
+pub(crate) mod foreign_files;
 pub(crate) mod home_files;
 pub(crate) mod home_usage;
 pub(crate) mod log_cleanup;

@@ -3,7 +3,7 @@
 //! The daemon takes the steps of [`run`](super::run) that need no root. The caller registers the
 //! node and renews its lease.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use anyhow::Result;
 use fleet_client::Identity;
@@ -12,10 +12,12 @@ use fleet_control::{
     leader::keys::Replacement,
     lease::table::Leases,
 };
+use fleet_core::scheduler::healing::Signs;
 use fleet_definition::Runtimes;
 use fleet_ingress::{http_api::HttpApi, models};
 use fleet_raft::Threads;
 use fleet_runtime::{Config, watchdog::Watchdog};
+use fleet_types::NodeId;
 use tokio::sync::watch;
 
 use super::{Daemon, assemble, host_services::HostServices, voter::VoterServices};
@@ -60,6 +62,12 @@ impl Embedded {
     pub fn key_replacement(&self) -> Option<Replacement<'_>> {
         let VoterServices { raft, proposer, api } = self.voter.as_ref()?;
         Some(Replacement { raft, proposer, identity: &api.identity, keyring: &api.secrets.sealing })
+    }
+
+    /// Returns the signs of all nodes, as far as this voter knows them.
+    pub fn signs(&self) -> Option<BTreeMap<NodeId, Signs>> {
+        let VoterServices { raft, api, .. } = self.voter.as_ref()?;
+        Some(raft.read(|state| api.links.signs(state, &api.observed, &api.leases)))
     }
 
     /// Renews the stored certificate if it is due, as a daemon with the identity `in_use` would.

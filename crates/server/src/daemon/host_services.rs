@@ -2,7 +2,7 @@
 
 use std::{path::Path, sync::Arc};
 
-use fleet_control::auth::membership::Membership;
+use fleet_control::{auth::membership::Membership, network::echo::Witness};
 use fleet_host::{
     Attempts, Host, Logs, Readiness, home_service::HomeService, service::Service as HostService,
     task_files::TaskFiles,
@@ -49,6 +49,7 @@ impl Daemon {
                 told: self.told.clone(),
                 agents: host.clone(),
                 data: self.data.path().to_owned(),
+                witness: Witness::new(self.identity.clone()),
             });
         let mut peer: RoutesBuilder = RoutesBuilder::default();
         peer.add_service(machine.clone());

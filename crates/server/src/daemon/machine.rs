@@ -1,12 +1,17 @@
 //! `MachineService`, which tries ports, measures the load, and says whether this daemon is ready.
 
-use fleet_control::network::ports::{ADDRESSES_MAX, try_ports};
+use fleet_control::network::{
+    echo::Witness,
+    ports::{ADDRESSES_MAX, try_ports},
+    providers::try_providers,
+};
 use fleet_host::Readiness;
 use fleet_proto::{
     convert::api::{HOMES, count},
     host::{
-        GetReadinessRequest, GetReadinessResponse, ReadLoadRequest, ReadLoadResponse,
-        TryPortsRequest, TryPortsResponse, machine_service_server::MachineService,
+        EchoRequest, EchoResponse, GetReadinessRequest, GetReadinessResponse, ReadLoadRequest,
+        ReadLoadResponse, TryNodeRequest, TryNodeResponse, TryPortsRequest, TryPortsResponse,
+        TryProvidersRequest, TryProvidersResponse, machine_service_server::MachineService,
     },
 };
 use fleet_raft::Node;
@@ -34,6 +39,7 @@ pub(super) struct Service {
     pub(super) agents: fleet_host::Host,
     /// The data directory.
     pub(super) data: std::path::PathBuf,
+    pub(super) witness: Witness,
 }
 
 impl Service {
@@ -59,20 +65,43 @@ fn is_replaced() -> bool {
     program.to_string_lossy().ends_with(" (deleted)")
 }
 
+fn limited(addresses: Vec<String>) -> Result<Vec<String>, Status> {
+    if addresses.len() > ADDRESSES_MAX {
+        return Err(Status::invalid_argument(format!("at most {ADDRESSES_MAX} addresses")));
+    }
+    Ok(addresses)
+}
+
 #[tonic::async_trait]
 impl MachineService for Service {
     async fn try_ports(
         &self,
         request: Request<TryPortsRequest>,
     ) -> Result<Response<TryPortsResponse>, Status> {
-        let addresses = request.into_inner().addresses;
-        if addresses.len() > ADDRESSES_MAX {
-            return Err(Status::invalid_argument(format!("at most {ADDRESSES_MAX} addresses")));
-        }
+        let addresses = limited(request.into_inner().addresses)?;
         let time_ms = clock::now().0;
         let blocked = try_ports(addresses).await;
         let node_display_name = self.name.to_string();
         Ok(Response::new(TryPortsResponse { blocked, time_ms, node_display_name }))
+    }
+
+    async fn echo(&self, request: Request<EchoRequest>) -> Result<Response<EchoResponse>, Status> {
+        Ok(Response::new(EchoResponse { payload: request.into_inner().payload }))
+    }
+
+    async fn try_node(
+        &self,
+        request: Request<TryNodeRequest>,
+    ) -> Result<Response<TryNodeResponse>, Status> {
+        Ok(Response::new(self.witness.try_node(request.into_inner()).await))
+    }
+
+    async fn try_providers(
+        &self,
+        request: Request<TryProvidersRequest>,
+    ) -> Result<Response<TryProvidersResponse>, Status> {
+        let unreached = try_providers(limited(request.into_inner().addresses)?).await;
+        Ok(Response::new(TryProvidersResponse { unreached }))
     }
 
     async fn read_load(

@@ -436,6 +436,7 @@ impl Daemon {
                 epoch: epochs.clone(),
                 guard,
                 disk: host.disk().clone(),
+                answers: host.answer_hold(),
                 refused: refused.clone(),
                 own_ms: own_ms.clone(),
                 watchdog: self.watchdog.clone(),

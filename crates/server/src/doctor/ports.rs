@@ -9,6 +9,7 @@ use fleet_client::{JoinError, Token, check_join};
 use fleet_control::{
     data_dir::{DataDir, DataDirError, NodeFile},
     network::{
+        echo,
         ports::{self, Blocked, CLOCK_TOLERANCE_MS, Reaction, address_at, in_words, try_ports},
         reachability::{is_own, resolve},
     },
@@ -16,6 +17,7 @@ use fleet_control::{
 use fleet_core::NodeAddress;
 use fleet_proto::{
     error::reason,
+    host::Echoed,
     v1::{CheckJoinResponse, Member},
 };
 use fleet_runtime::clock;
@@ -85,6 +87,16 @@ fn describe(from: &str, to: &str, at: &NodeAddress, blocked: &Blocked) -> Vec<Fi
         Some(Finding::blocks(CHECK, message, OPEN_PORT))
     });
     or_ok(faults.collect(), CHECK, format!("{from} reaches all three ports of {to}"))
+}
+
+fn loses_packets(member: &Member) -> Finding {
+    let message = format!(
+        "large packets vanish between this machine and node {} at {}: 64 KiB return only in small packets",
+        member.node_id, member.peer_address
+    );
+    let action = "give both machines an MTU that the network between them carries, with `ip link \
+                  set DEVICE mtu BYTES`; `ping -M do -s BYTES ADDRESS` tries a size";
+    Finding::blocks(CHECK, message, action)
 }
 
 fn not_tried(node: &str) -> Finding {
@@ -194,7 +206,11 @@ pub async fn examine_voters(
                 reaction => reaction,
             }
         };
-        let (outwards, reaction) = tokio::join!(try_node(&at), asking);
+        let echoing = echo::examine(identity, NodeId(member.node_id), &at.peer);
+        let (outwards, reaction, echoed) = tokio::join!(try_node(&at), asking, echoing);
+        if echoed == Echoed::OnlyInSmallPackets {
+            return vec![loses_packets(member)];
+        }
         of_voter(member, &outwards, reaction, listens.then_some(&me.address))
     });
     Ok(join_all(checks).await.concat())

@@ -6,7 +6,7 @@ use fleet_client::{Identity, connect_node};
 use fleet_proto::{
     error::reason,
     host::{RegisterRequest, registration_service_client::RegistrationServiceClient},
-    lease::{RenewRequest, lease_service_client::LeaseServiceClient},
+    lease::{RenewRequest, ReportFaultRequest, lease_service_client::LeaseServiceClient},
     v1::{InstalledRuntime, Member, PortRange, Resources},
 };
 use fleet_types::{LeaseTiming, NodeId};
@@ -40,6 +40,7 @@ impl ScriptedHost {
             RegistrationServiceClient::new(connect(&leader.peer_address));
         loop {
             self.connected().await;
+            self.report_disk(LeaseServiceClient::new(connect(&leader.lease_address))).await;
             let Ok(registered) = registration.register(self.about()).await else {
                 sleep(RETRY).await;
                 continue;
@@ -51,14 +52,28 @@ impl ScriptedHost {
         }
     }
 
+    /// Reports a read-only disk for as long as the fault lasts.
+    async fn report_disk(&self, mut leader: LeaseServiceClient<Channel>) {
+        while self.sickness().is_disk_read_only {
+            let failed_disk = "/var/lib/fleets: Read-only file system (os error 30)".to_owned();
+            // The next report follows, whatever the answer is.
+            let _ = leader.report_fault(ReportFaultRequest { failed_disk }).await;
+            sleep(Duration::from_secs(1)).await;
+        }
+    }
+
     fn about(&self) -> RegisterRequest {
         RegisterRequest {
             node_id: self.me.node.0,
             storage_id: self.me.storage.clone(),
             boot_id: self.me.storage.clone(),
             port_range: Some(PortRange { first: 10_240, last: 32_767 }),
-            runtimes: installed().into_iter().map(|it| (it.name, it.versions[0].clone())).collect(),
-            installed: installed(),
+            runtimes: self
+                .installed()
+                .into_iter()
+                .map(|it| (it.name, it.versions[0].clone()))
+                .collect(),
+            installed: self.installed(),
             version: env!("CARGO_PKG_VERSION").into(),
             rules: fleet_core::RULES,
             capacity: Some(Resources {
@@ -75,19 +90,29 @@ impl ScriptedHost {
     async fn renew(&self, mut leader: LeaseServiceClient<Channel>, epoch: u64) {
         let timing: LeaseTiming = LeaseTiming::of(self.me.profile);
         let mut deadline: Instant = Instant::now() + Duration::from_millis(timing.holder_ms());
+        let mut holds_answers = 0;
         for nonce in 1.. {
-            let request: RenewRequest =
-                RenewRequest { node_id: self.me.node.0, epoch, nonce, relayed: false };
+            let request: RenewRequest = RenewRequest {
+                node_id: self.me.node.0,
+                epoch,
+                nonce,
+                relayed: false,
+                holds_answers,
+                uncopied_agents: self.sickness().has_uncopied_answers.into(),
+            };
             let asking = async {
                 if nonce > 1 {
                     sleep(Duration::from_millis(timing.renew_ms)).await;
                 }
                 self.connected().await;
+                self.report_disk(leader.clone()).await;
                 (Instant::now(), leader.renew(request).await)
             };
             match timeout_at(deadline, asking).await {
                 Ok((asked, Ok(granted))) => {
                     let holder_ms: u64 = LeaseTiming::holder_ms_of(granted.get_ref().lease_ms);
+                    holds_answers = granted.get_ref().hold_answers;
+                    self.state().holds_answers = holds_answers != 0 || granted.get_ref().is_doubted;
                     deadline = asked + Duration::from_millis(holder_ms);
                 }
                 Ok((_, Err(status))) if reason(&status).as_deref() != Some("LEASE_REFUSED") => {}

@@ -5,12 +5,14 @@
 //!
 //! `lease.rs` registers the node, `agent.rs` starts and stops agents, and `homes.rs` keeps the
 //! labels of HOMEs. `service.rs` and `attempts.rs` answer the leader, and `access.rs` the daemon.
+//! `machine.rs` gives the signs of a sick machine.
 
 mod access;
 mod agent;
 mod attempts;
 mod homes;
 mod lease;
+mod machine;
 mod service;
 
 use std::{
@@ -29,7 +31,7 @@ use fleet_host::{
 use fleet_proto::{
     host::{
         AssignRequest, Assignment, Nodes, agent_host_service_server::AgentHostServiceServer,
-        attempt_service_server::AttemptServiceServer,
+        attempt_service_server::AttemptServiceServer, machine_service_server::MachineServiceServer,
         task_file_service_server::TaskFileServiceServer,
     },
     v1::{Member, PortBlock},
@@ -40,6 +42,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tonic::{Status, service::RoutesBuilder};
 
+pub use self::machine::Sickness;
 use self::{agent::Process, attempts::Attempt, homes::Homes};
 use crate::{http::Client, script::Scripts};
 
@@ -50,6 +53,7 @@ pub(crate) struct World {
     homes: Mutex<Homes>,
     /// The nodes whose hosts neither call nor answer.
     silent: watch::Sender<BTreeSet<NodeId>>,
+    sickness: watch::Sender<BTreeMap<NodeId, Sickness>>,
     /// The latest process of each agent on any node.
     latest: Mutex<BTreeMap<AgentId, Process>>,
 }
@@ -70,6 +74,8 @@ struct State {
     last_pid: u32,
     nodes: Option<Nodes>,
     are_certificates_ended: bool,
+    /// True if the latest grant has asked to hold answers back.
+    holds_answers: bool,
 }
 
 /// The host of one node. Clones share the same state.
@@ -111,6 +117,7 @@ impl ScriptedHost {
             AgentHostServiceServer::new(self.clone())
                 .max_decoding_message_size(limits::ASSIGNMENT_BYTES_MAX),
         );
+        peer.add_service(MachineServiceServer::new(self.clone()));
         let mut api: RoutesBuilder = RoutesBuilder::default();
         api.add_service(TaskFileServiceServer::new(self.files.clone()));
         api.add_service(AttemptServiceServer::new(self.clone()));
@@ -141,6 +148,7 @@ impl ScriptedHost {
     /// Refuses an old leader, and a call for another node or epoch.
     async fn admit(&self, term: u64, node: u64, epoch: u64) -> Result<(), Status> {
         self.connected().await;
+        self.check_callable()?;
         let state: MutexGuard<'_, State> = self.state();
         Addressee { term: state.assignments.term, node: self.me.node, epoch: Epoch(state.epoch) }
             .check(&Addressee { term, node: NodeId(node), epoch: Epoch(epoch) })

@@ -11,7 +11,7 @@ use futures::{StreamExt, stream};
 use tokio_stream::wrappers::{BroadcastStream, WatchStream};
 use tonic::{Request, Response, Status, Streaming};
 
-use super::{ScriptedHost, lease::installed};
+use super::ScriptedHost;
 
 pub(super) type Answer<T> = Result<Response<T>, Status>;
 
@@ -46,11 +46,16 @@ impl AgentHostService for ScriptedHost {
         let (all, changes) = self.observed.watch();
         let mut first: Vec<WatchObservedResponse> = all.into_iter().map(report).collect();
         // A report without observations ends the first list.
-        first.push(WatchObservedResponse { installed: installed(), ..Default::default() });
+        first.push(WatchObservedResponse { installed: self.installed(), ..Default::default() });
         let host: Self = self.clone();
         let changes = BroadcastStream::new(changes).map(|change| change.map(report));
-        let ports = WatchStream::new(self.quarantined.subscribe()).map(|unused| {
-            Ok(WatchObservedResponse { unused, installed: installed(), ..Default::default() })
+        let machine: Self = self.clone();
+        let ports = WatchStream::new(self.quarantined.subscribe()).map(move |unused| {
+            Ok(WatchObservedResponse {
+                unused,
+                installed: machine.installed(),
+                ..Default::default()
+            })
         });
         let rest = stream::select(changes, ports).then(move |change| {
             let host: Self = host.clone();

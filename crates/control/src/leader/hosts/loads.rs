@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use fleet_core::Agent;
+use fleet_core::{Agent, scheduler::healing::Signs};
 use fleet_proto::{
     host::{ReadLoadRequest, ReadLoadResponse, machine_service_client::MachineServiceClient},
     v1::{AgentLoad, NodeMemory},
@@ -26,6 +26,8 @@ struct NodeLoad {
     sleep_obstacles: BTreeMap<String, String>,
     disks_free: BTreeMap<String, f64>,
     memory: Option<NodeMemory>,
+    full_disk: Option<String>,
+    sync_ms: Option<u64>,
 }
 
 /// The latest measurements of all hosts.
@@ -76,6 +78,8 @@ impl Loads {
                 sleep_obstacles,
                 disks_free: answer.disks_free,
                 memory: answer.memory,
+                full_disk: answer.full_disk,
+                sync_ms: answer.sync_ms,
             },
         );
     }
@@ -97,6 +101,13 @@ impl Loads {
     /// Returns the use of a node's memory and swap.
     pub fn memory(&self, node: NodeId) -> Option<NodeMemory> {
         self.all().get(&node)?.memory.clone()
+    }
+
+    /// Returns the signs of a node's disks, unless the measurement is outdated.
+    pub(crate) fn disk_signs(&self, node: NodeId) -> Option<Signs> {
+        let all = self.all();
+        let load = all.get(&node).filter(|load| load.at.elapsed() < 4 * PAUSE)?;
+        Some(Signs { full_disk: load.full_disk.clone(), sync_ms: load.sync_ms, ..Signs::default() })
     }
 
     /// Returns the free share of each disk of a node.

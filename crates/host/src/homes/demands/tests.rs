@@ -156,3 +156,45 @@ async fn exceptions_for_a_slow_keeper_end_when_the_node_is_cut_off() {
     let waiting = node.demands.copy_now(&run, LIMIT, || Tenure::Renewed(Some(cut)));
     assert!(timeout(LIMIT * 2, waiting).await.is_err());
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_hold_releases_only_the_answers_of_pinned_agents() {
+    let node = Node::with_keepers(&[]);
+    node.demands.set_keepers(&Keepers::default());
+    node.demands.follow(7, false);
+    let waiting = node.acknowledge();
+    assert_eq!(node.demands.copy_now(&run(), LIMIT, || Tenure::Pinned).await, Outcome::Uncopied);
+    assert_eq!(node.demands.copy_now(&run(), LIMIT, || Tenure::HandedOver).await, Outcome::Lost);
+    sleep(10 * LIMIT).await;
+    assert_eq!(node.demands.confirmed(), (7, 0));
+    node.demands.follow(0, true);
+    sleep(HOLD_LINGERS / 2).await;
+    assert!(!waiting.is_finished());
+    assert_eq!(waiting.await.unwrap(), Outcome::Uncopied);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_agent_counts_as_uncopied_until_rounds_cover_all_released_answers() {
+    let mut node = Node::with_keepers(&[2]);
+    for _ in 0..2 {
+        assert_eq!(node.acknowledge().await.unwrap(), Outcome::Uncopied);
+    }
+    node.demands.follow(7, false);
+    for _ in 0..2 {
+        assert_eq!(node.demands.confirmed(), (7, 1));
+        node.confirm().await;
+        sleep(LOOK).await;
+    }
+    assert_eq!(node.demands.confirmed(), (7, 0));
+}
+
+#[test]
+fn an_adopted_agent_counts_as_uncopied_until_the_keeper_has_a_round() {
+    let node = Node::with_keepers(&[2]);
+    node.demands.inherit(run());
+    node.demands.follow(7, false);
+    node.demands.note_applied_round(&run().0, NodeId(3));
+    assert_eq!(node.demands.confirmed(), (7, 1));
+    node.demands.note_applied_round(&run().0, NodeId(2));
+    assert_eq!(node.demands.confirmed(), (7, 0));
+}

@@ -1,0 +1,89 @@
+//! Lets other nodes call a node.
+//!
+//! One witness is enough while its calls work. Otherwise further witnesses try, because the fault
+//! may be the first witness's own.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use fleet_core::{NodeAddress, scheduler::healing::Call};
+use fleet_proto::host::{Echoed, TryNodeRequest, TryNodeResponse};
+use fleet_types::NodeId;
+use futures::{StreamExt, stream::FuturesUnordered};
+use tokio::time::{sleep, timeout};
+
+use super::{Client, Leader};
+
+/// Pause between two calls. A node must learn of a failure before its first acknowledgement has
+/// waited 10 s for a copy.
+const PAUSE: Duration = Duration::from_secs(3);
+/// Time for which the first witness tries alone.
+const HEAD_START: Duration = Duration::from_secs(1);
+const WITNESS_TIMEOUT: Duration = Duration::from_secs(10);
+const WITNESSES_MAX: usize = 3;
+
+/// Returns the nodes that try `node`: the leader first, and then voters before workers.
+fn witnesses(leader: &Leader, node: NodeId) -> Vec<(NodeId, Client)> {
+    let all = leader.links.probes.all();
+    let mut others: Vec<_> = all.iter().filter(|(id, _)| **id != node).collect();
+    others.sort_by_key(|(id, it)| (**id != leader.raft.id(), !it.is_voter));
+    others.iter().take(WITNESSES_MAX).map(|(id, it)| (**id, it.client.clone())).collect()
+}
+
+/// Returns none if the ports are open and the daemon is slow, because agents can cause that.
+fn judge(address: &NodeAddress, tried: &TryNodeResponse) -> Option<Call> {
+    if tried.blocked.contains_key(&address.api) || tried.blocked.contains_key(&address.peer) {
+        let ports: Vec<_> = tried.blocked.iter().map(|(at, why)| format!("{at}: {why}")).collect();
+        return Some(Call::Blocked(ports.join(", ")));
+    }
+    match tried.echoed() {
+        Echoed::Returned => Some(Call::Works),
+        Echoed::OnlyInSmallPackets => Some(Call::Stalls(address.peer.clone())),
+        Echoed::Unspecified => None,
+    }
+}
+
+async fn ask(mut witness: Client, node: NodeId, address: &NodeAddress) -> Option<Call> {
+    let request = TryNodeRequest {
+        node_id: node.0,
+        api_address: address.api.clone(),
+        peer_address: address.peer.clone(),
+        lease_address: address.lease.clone(),
+    };
+    let tried = timeout(WITNESS_TIMEOUT, witness.try_node(request)).await.ok()?.ok()?;
+    judge(address, tried.get_ref())
+}
+
+/// Collects the results of the witnesses, until the call of one witness works.
+async fn round(leader: &Leader, node: NodeId, address: &NodeAddress) -> BTreeMap<NodeId, Call> {
+    let mut pending = FuturesUnordered::new();
+    for (position, (witness, client)) in witnesses(leader, node).into_iter().enumerate() {
+        pending.push(async move {
+            if position > 0 {
+                sleep(HEAD_START).await;
+            }
+            Some((witness, ask(client, node, address).await?))
+        });
+    }
+    let mut calls = BTreeMap::new();
+    while let Some(result) = pending.next().await {
+        let Some((witness, call)) = result else { continue };
+        let works = call == Call::Works;
+        calls.insert(witness, call);
+        if works {
+            break;
+        }
+    }
+    calls
+}
+
+pub(super) async fn run(leader: &Leader, node: NodeId, address: &NodeAddress) {
+    loop {
+        let calls = round(leader, node, address).await;
+        if !calls.is_empty() {
+            let have_failed = calls.values().all(|call| *call != Call::Works);
+            leader.leases.reports.set_doubted(node, have_failed && leader.leases.is_renewed(node));
+        }
+        leader.links.probes.update(node, |probed| probed.calls = calls);
+        sleep(leader.links.probes.pause(PAUSE)).await;
+    }
+}

@@ -1,0 +1,161 @@
+//! Collects the signs from which the conditions of nodes follow.
+//!
+//! Each active node has a task of its own, so that a silent node delays no other node's signs.
+//! `calls.rs` lets other nodes call the node, and `providers.rs` lets the node try the providers of
+//! models. The signs of disks arrive with the node's load, or in place of its renewal.
+//! `lease_port.rs` acts on the one sign that cannot wait.
+
+mod calls;
+mod lease_port;
+mod providers;
+
+use std::{
+    collections::BTreeMap,
+    sync::{Mutex, MutexGuard},
+    time::Duration,
+};
+
+use fleet_client::connect_with_small_packets;
+use fleet_core::{
+    Node, NodeAddress, NodeStatus, Role, State,
+    rules::RULES_OF_SIGNS,
+    scheduler::healing::{Call, Check, Signs},
+};
+use fleet_proto::host::machine_service_client::MachineServiceClient;
+use fleet_types::NodeId;
+use tokio::{
+    task::{AbortHandle, JoinSet},
+    time::sleep,
+};
+use tonic::transport::Channel;
+
+use super::{Leader, Observed, links::Links};
+use crate::lease::table::Leases;
+
+/// Pause between two checks whether nodes have come or gone.
+const POLL: Duration = Duration::from_secs(1);
+/// Number of nodes beyond which the pauses between probes grow, so that the load stays the same.
+const NODES_AT_FULL_RATE: usize = 50;
+
+type Client = MachineServiceClient<Channel>;
+
+/// A node that the leader probes, with the latest results.
+struct Probed {
+    address: NodeAddress,
+    is_voter: bool,
+    /// Has small packets, so that even a leader with a wrong MTU gets answers.
+    client: Client,
+    task: AbortHandle,
+    calls: BTreeMap<NodeId, Call>,
+    providers: BTreeMap<String, Check>,
+}
+
+/// The probed nodes.
+#[derive(Default)]
+pub(super) struct Probes(Mutex<BTreeMap<NodeId, Probed>>);
+
+impl Probes {
+    fn all(&self) -> MutexGuard<'_, BTreeMap<NodeId, Probed>> {
+        self.0.lock().expect("no holder panics")
+    }
+
+    fn update(&self, node: NodeId, change: impl FnOnce(&mut Probed)) {
+        self.all().entry(node).and_modify(change);
+    }
+
+    /// Returns the pause between two probes of a node, which is `usual` in a small cluster.
+    fn pause(&self, usual: Duration) -> Duration {
+        let factor = self.all().len().div_ceil(NODES_AT_FULL_RATE).max(1);
+        usual * u32::try_from(factor).unwrap_or(1)
+    }
+}
+
+impl Links {
+    /// Returns the latest signs of all nodes.
+    pub fn signs(
+        &self,
+        state: &State,
+        observed: &Observed,
+        leases: &Leases,
+    ) -> BTreeMap<NodeId, Signs> {
+        let of_node = |node: NodeId| {
+            let mut signs = observed.loads.disk_signs(node).unwrap_or_default();
+            signs.failed_disk = leases.reports.failed_disk(node);
+            // A daemon that is down or restarts takes no calls either, but is not sick.
+            if leases.is_renewed(node)
+                && let Some(probed) = self.probes.all().get(&node)
+            {
+                signs.calls.clone_from(&probed.calls);
+                signs.providers.clone_from(&probed.providers);
+            }
+            (node, signs)
+        };
+        state.nodes().keys().copied().map(of_node).collect()
+    }
+}
+
+impl Leader {
+    /// Returns the latest signs of all nodes.
+    pub fn signs(&self, state: &State) -> BTreeMap<NodeId, Signs> {
+        self.links.signs(state, &self.observed, &self.leases)
+    }
+}
+
+/// Forgets the results when the term ends, because they would be outdated in the next term.
+struct Term(Leader);
+
+impl Drop for Term {
+    fn drop(&mut self) {
+        self.0.links.probes.all().clear();
+    }
+}
+
+fn gives_signs(node: &Node) -> bool {
+    node.status == NodeStatus::Active
+        && node.report.as_ref().is_some_and(|report| report.rules >= RULES_OF_SIGNS)
+}
+
+async fn probe(leader: Leader, node: NodeId, address: NodeAddress, client: Client) {
+    leader.leases.reports.set_doubted(node, false);
+    tokio::join!(calls::run(&leader, node, &address), providers::run(&leader, node, client));
+}
+
+/// Starts the tasks of nodes that have come, and ends those of nodes that have gone.
+fn follow_nodes(leader: &Leader, state: &State, tasks: &mut JoinSet<()>) {
+    let mut all = leader.links.probes.all();
+    let has_gone = |id: &NodeId, probed: &mut Probed| {
+        state.nodes().get(id).is_none_or(|it| !gives_signs(it) || it.address != probed.address)
+    };
+    all.extract_if(.., has_gone).for_each(|(_, probed)| probed.task.abort());
+    for node in state.nodes().values().filter(|node| gives_signs(node)) {
+        let is_voter = node.role == Role::Voter;
+        if let Some(probed) = all.get_mut(&node.id) {
+            probed.is_voter = is_voter;
+            continue;
+        }
+        let channel = connect_with_small_packets(&leader.identity, node.id, &node.address.peer);
+        let Ok(client) = channel.map(Client::new) else { continue };
+        let address = node.address.clone();
+        let task = tasks.spawn(probe(leader.clone(), node.id, address.clone(), client.clone()));
+        let probed = Probed {
+            address,
+            is_voter,
+            client,
+            task,
+            calls: BTreeMap::new(),
+            providers: BTreeMap::new(),
+        };
+        all.insert(node.id, probed);
+    }
+}
+
+pub(super) async fn run(leader: Leader) {
+    let _term = Term(leader.clone());
+    let mut tasks = JoinSet::new();
+    tasks.spawn(lease_port::run(leader.clone()));
+    loop {
+        leader.raft.read(|state| follow_nodes(&leader, state, &mut tasks));
+        while tasks.try_join_next().is_some() {}
+        sleep(POLL).await;
+    }
+}

@@ -1,0 +1,57 @@
+//! Remembers the faults and doubts that travel over the lease port, which a sick node may still reach.
+//!
+//! Nothing here grants a lease or delays a fence.
+
+use std::{collections::BTreeMap, sync::Mutex, time::Duration};
+
+use fleet_types::NodeId;
+use tokio::time::Instant;
+
+/// Time for which the report of a failed disk counts. A node repeats its report each second.
+const REPORT_KEPT: Duration = Duration::from_secs(5);
+/// Longest report, in bytes.
+const REPORT_BYTES_MAX: usize = 512;
+/// Longest time for which a node holds its answers back while the leader has not decided.
+const DOUBT_MAX: Duration = Duration::from_secs(45);
+
+#[derive(Default)]
+pub(crate) struct Reports {
+    failed_disks: Mutex<BTreeMap<NodeId, (Instant, String)>>,
+    /// Time of the first failed call to each node since the last call that worked.
+    doubts: Mutex<BTreeMap<NodeId, Instant>>,
+}
+
+impl Reports {
+    pub(super) fn note_failed_disk(&self, node: NodeId, why: &str) {
+        let why = why[..why.floor_char_boundary(REPORT_BYTES_MAX)].to_owned();
+        self.failed_disks.lock().expect("no holder panics").insert(node, (Instant::now(), why));
+    }
+
+    /// Forgets the report of a node that renews its lease again.
+    pub(super) fn note_renewal(&self, node: NodeId) {
+        self.failed_disks.lock().expect("no holder panics").remove(&node);
+    }
+
+    pub(crate) fn failed_disk(&self, node: NodeId) -> Option<String> {
+        let all = self.failed_disks.lock().expect("no holder panics");
+        all.get(&node).filter(|(at, _)| at.elapsed() < REPORT_KEPT).map(|(_, why)| why.clone())
+    }
+
+    pub(crate) fn set_doubted(&self, node: NodeId, is_doubted: bool) {
+        let mut doubts = self.doubts.lock().expect("no holder panics");
+        if is_doubted {
+            doubts.entry(node).or_insert_with(Instant::now);
+        } else {
+            doubts.remove(&node);
+        }
+    }
+
+    /// Returns whether calls to a node have just begun to fail.
+    ///
+    /// Such a node must hold its answers back before the leader decides, because a single answer
+    /// without a copy would rule the fence out.
+    pub(super) fn is_doubted(&self, node: NodeId) -> bool {
+        let doubts = self.doubts.lock().expect("no holder panics");
+        doubts.get(&node).is_some_and(|since| since.elapsed() < DOUBT_MAX)
+    }
+}

@@ -1,0 +1,133 @@
+//! `MachineService` of the scripted host. It opens no connection, and answers as a test says.
+
+use fleet_proto::{
+    host::{self, Echoed, machine_service_server::MachineService},
+    v1::InstalledRuntime,
+};
+use fleet_types::NodeId;
+use tonic::{Request, Response, Status};
+
+use super::{ScriptedHost, lease::installed, service::Answer};
+
+/// The faults of a machine whose daemon runs.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Sickness {
+    /// A runtime that is no longer installed.
+    pub lacks_runtime: Option<&'static str>,
+    /// The node reaches no provider. Providers on loopback are never tried.
+    pub lacks_uplink: bool,
+    /// No call reaches the host, while its own calls get out.
+    pub is_blocked: bool,
+    /// Large packets to and from the host vanish.
+    pub loses_large_frames: bool,
+    /// Files of another program have filled the disk of HOMEs.
+    pub is_disk_full: bool,
+    /// The host reports its disk, and neither renews its lease nor registers.
+    pub is_disk_read_only: bool,
+    /// Reported duration of a sync, in milliseconds.
+    pub sync_ms: u64,
+    /// An answer has left without a copy.
+    pub has_uncopied_answers: bool,
+}
+
+fn no_machine<T>() -> Answer<T> {
+    Err(Status::unimplemented("a scripted host has no machine"))
+}
+
+fn unanswered(address: String) -> (String, String) {
+    (address, "no answer".into())
+}
+
+impl ScriptedHost {
+    fn sickness_of(&self, node: NodeId) -> Sickness {
+        self.world.sickness.borrow().get(&node).copied().unwrap_or_default()
+    }
+
+    pub(super) fn sickness(&self) -> Sickness {
+        self.sickness_of(self.me.node)
+    }
+
+    pub(crate) fn set_sickness(&self, sickness: Sickness) {
+        self.world.sickness.send_modify(|all| all.extend([(self.me.node, sickness)]));
+        // The report on unused ports also carries the runtimes.
+        self.quarantined.send_modify(|_| {});
+    }
+
+    pub(crate) fn holds_answers(&self) -> bool {
+        self.state().holds_answers
+    }
+
+    pub(super) fn installed(&self) -> Vec<InstalledRuntime> {
+        let lacking = self.sickness().lacks_runtime;
+        installed().into_iter().filter(|it| Some(it.name.as_str()) != lacking).collect()
+    }
+
+    /// Fails if the leader's orders do not reach the host.
+    pub(super) fn check_callable(&self) -> Result<(), Status> {
+        let sickness = self.sickness();
+        if sickness.is_blocked || sickness.loses_large_frames {
+            return Err(Status::unavailable("no answer"));
+        }
+        Ok(())
+    }
+}
+
+#[tonic::async_trait]
+impl MachineService for ScriptedHost {
+    async fn try_node(
+        &self,
+        request: Request<host::TryNodeRequest>,
+    ) -> Answer<host::TryNodeResponse> {
+        self.connected().await;
+        let request = request.into_inner();
+        let node = NodeId(request.node_id);
+        let other = self.sickness_of(node);
+        let mut response = host::TryNodeResponse::default();
+        if other.is_blocked || self.world.silent.borrow().contains(&node) {
+            let ports = [request.api_address, request.peer_address, request.lease_address];
+            response.blocked = ports.map(unanswered).into();
+        } else if other.loses_large_frames || self.sickness().loses_large_frames {
+            response.set_echoed(Echoed::OnlyInSmallPackets);
+        } else {
+            response.set_echoed(Echoed::Returned);
+        }
+        Ok(Response::new(response))
+    }
+
+    async fn try_providers(
+        &self,
+        request: Request<host::TryProvidersRequest>,
+    ) -> Answer<host::TryProvidersResponse> {
+        self.connected().await;
+        let addresses = request.into_inner().addresses.into_iter();
+        let unreached =
+            addresses.filter(|_| self.sickness().lacks_uplink).map(unanswered).collect();
+        Ok(Response::new(host::TryProvidersResponse { unreached }))
+    }
+
+    async fn read_load(&self, _: Request<host::ReadLoadRequest>) -> Answer<host::ReadLoadResponse> {
+        self.connected().await;
+        let Sickness { is_disk_full, sync_ms, .. } = self.sickness();
+        Ok(Response::new(host::ReadLoadResponse {
+            full_disk: is_disk_full
+                .then(|| r#"/var/lib/fleets shares its disk with "/dump""#.into()),
+            sync_ms: Some(sync_ms),
+            ..Default::default()
+        }))
+    }
+
+    async fn try_ports(&self, _: Request<host::TryPortsRequest>) -> Answer<host::TryPortsResponse> {
+        no_machine()
+    }
+
+    async fn echo(&self, _: Request<host::EchoRequest>) -> Answer<host::EchoResponse> {
+        no_machine()
+    }
+
+    async fn get_readiness(
+        &self,
+        _: Request<host::GetReadinessRequest>,
+    ) -> Answer<host::GetReadinessResponse> {
+        no_machine()
+    }
+}
