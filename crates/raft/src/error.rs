@@ -4,6 +4,13 @@ use std::{io, path::PathBuf};
 
 use fleet_types::NodeId;
 
+/// The way out for a voter with a damaged database. It deletes nothing, because the node may have
+/// the last copy of the cluster's keys or of a HOME.
+pub const AFTER_DAMAGE: &str = "stop the daemon, rename its data directory, and keep the HOMEs. If \
+    the other voters have a leader, `fleet-cluster node remove` this node and `fleet-cluster join` \
+    again. If most voters are lost for good, first run `fleet-cluster recover` on a sound voter. If \
+    no other voter is left, `fleet-cluster restore` a backup";
+
 /// Reasons why a node cannot open its Raft storage.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
@@ -14,6 +21,14 @@ pub enum OpenError {
         path: PathBuf,
         /// The error of RocksDB.
         source: rocksdb::Error,
+    },
+    /// Files of the database are damaged.
+    #[error("the database in {} is damaged ({damage}): {AFTER_DAMAGE}", path.display())]
+    Damaged {
+        /// The database directory.
+        path: PathBuf,
+        /// The error of RocksDB.
+        damage: rocksdb::Error,
     },
     /// Acknowledged entries are missing at the end of the log.
     ///

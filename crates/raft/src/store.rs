@@ -64,6 +64,19 @@ pub(crate) fn index_of(key: &[u8]) -> io::Result<u64> {
     Ok(u64::from_be_bytes(bytes))
 }
 
+/// Returns the damage that keeps the database below Raft's directory from opening. Changes no file.
+pub fn find_damage(raft_dir: &Path) -> Option<String> {
+    let dir = &raft_dir.join("db");
+    let look = || {
+        let mut options = Options::default();
+        options.set_wal_recovery_mode(DBRecoveryMode::PointInTime);
+        let error = DB::open_cf_with_opts_for_read_only(&options, dir, families(), false).err()?;
+        (error.kind() == rocksdb::ErrorKind::Corruption).then(|| error.into_string())
+    };
+    // A daemon that starts replaces files, which looks like damage for a moment.
+    dir.exists().then(look)?.filter(|first| look().as_ref() == Some(first))
+}
+
 impl Store {
     /// Opens the database in `dir`, or creates it.
     pub(crate) fn open(dir: &Path) -> Result<Self, OpenError> {
@@ -88,8 +101,14 @@ impl Store {
         options.set_max_background_jobs(2);
         // The unsorted memtable of `state` supports only one writer at a time.
         options.set_allow_concurrent_memtable_write(false);
-        let db = DB::open_cf_with_opts(&options, dir, families())
-            .map_err(|source| OpenError::Database { path: dir.to_owned(), source })?;
+        let db = DB::open_cf_with_opts(&options, dir, families()).map_err(|source| match source
+            .kind()
+        {
+            rocksdb::ErrorKind::Corruption => {
+                OpenError::Damaged { path: dir.to_owned(), damage: source }
+            }
+            _ => OpenError::Database { path: dir.to_owned(), source },
+        })?;
         Ok(Self { db: Arc::new(db) })
     }
 

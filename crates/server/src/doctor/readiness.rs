@@ -96,6 +96,14 @@ pub async fn examine_daemon(
             return Ok((vec![Finding::warning(CHECK, EARLIER_RELEASE, RESTART)], true));
         }
         Err(status) => {
+            if let Some(damage) = fleet_raft::find_damage(&data.raft()).filter(|_| me.voter) {
+                let message =
+                    format!("the database in {} is damaged: {damage}", data.raft().display());
+                return Ok((
+                    vec![Finding::blocks(CHECK, message, fleet_raft::AFTER_DAMAGE)],
+                    false,
+                ));
+            }
             let action = "`systemctl start fleet-cluster`; `journalctl -u 'fleet-*' -p warning` \
                           says why a daemon ends";
             return Ok((vec![Finding::blocks(CHECK, silence(&status), action)], false));
