@@ -329,3 +329,19 @@ fn old_texts_make_room_and_needed_texts_refuse_a_task() {
     let gone = all.iter().filter(|id| team.state.task_text(TextKey::Prompt(**id)).is_none());
     assert_eq!(gone.collect::<Vec<_>>(), [&all[3]]);
 }
+
+#[test]
+fn only_work_that_lacks_an_agent_brings_a_start_forward() {
+    let mut team = Team::new();
+    let own = team.submit(2, |_| ()).unwrap();
+    team.submit(3, |submit| submit.terms.after.push(own)).unwrap();
+    let group = fleet_types::Group::all_of(fleet(0));
+    let shared = team.submit(5, |submit| submit.terms.group = Some(group.into())).unwrap();
+    let agent = team.agents[4].clone();
+    team.state.put_webhook(model::Webhook { agent, serial: 1, sealed: vec![1], stored: NOW });
+    let since = |id| Some(team.task(id).created);
+    assert_eq!(
+        scheduler::tasks::waiting_work(&team.state, team.agents.iter(), NOW.plus_ms(600_000)),
+        [since(shared), None, since(own), None, Some(NOW), None]
+    );
+}

@@ -30,8 +30,8 @@ pub(super) struct ChangeQueue {
 }
 
 impl ChangeQueue {
-    fn post(&self, key: Key) {
-        self.keys.lock().expect("no holder panics").insert(key);
+    fn post(&self, keys: Vec<Key>) {
+        self.keys.lock().expect("no holder panics").extend(keys);
         self.added.notify_one();
     }
 
@@ -168,9 +168,9 @@ impl ChangeRouter {
         self.removals.subscribe()
     }
 
-    fn post(&self, node: NodeId, key: &Key) {
+    fn post(&self, node: NodeId, keys: Vec<Key>) {
         if let Some(queue) = self.queues.lock().expect("no holder panics").get(&node) {
-            queue.post(key.clone());
+            queue.post(keys);
         }
     }
 
@@ -187,6 +187,9 @@ impl ChangeRouter {
         placed: &mut BTreeMap<AgentId, NodeId>,
     ) -> Vec<&'a AgentId> {
         let mut deleted: Vec<&AgentId> = Vec::new();
+        // A host must get the agents of a lost node in one message, to start them in order of need.
+        let mut by_node: BTreeMap<NodeId, Vec<Key>> = BTreeMap::new();
+        let mut add = |node: NodeId, key: &Key| by_node.entry(node).or_default().push(key.clone());
         for key in keys {
             match key {
                 Key::Agent(id) => {
@@ -197,17 +200,17 @@ impl ChangeRouter {
                         None => placed.remove(id),
                     };
                     let left: Option<NodeId> = before.filter(|_| before != now);
-                    left.into_iter().chain(now).for_each(|node| self.post(node, key));
+                    left.into_iter().chain(now).for_each(|node| add(node, key));
                     deleted.extend(agent.is_none().then_some(id));
                 }
-                Key::Quarantine(node, _) => self.post(*node, key),
+                Key::Quarantine(node, _) => add(*node, key),
                 // The value reaches the hosts with the assignments of the agents that get it.
                 Key::Secret(fleet, name) => {
                     let is_named = |of: &Fleet| state.is_secret_named(of, name);
                     if state.fleets().get(fleet).is_some_and(is_named) {
                         let agents = state.fleet_agents(fleet);
                         let placed = agents.filter_map(|it| Some((&it.id, it.placement.as_ref()?)));
-                        placed.for_each(|(id, at)| self.post(at.node, &Key::Agent(id.clone())));
+                        placed.for_each(|(id, at)| add(at.node, &Key::Agent(id.clone())));
                     }
                 }
                 Key::Node(id) => {
@@ -224,6 +227,7 @@ impl ChangeRouter {
                 _ => {}
             }
         }
+        by_node.into_iter().for_each(|(node, keys)| self.post(node, keys));
         deleted
     }
 

@@ -5,6 +5,7 @@
 //! - `changes.rs` wakes a session when a record changes that concerns its host.
 //! - `loads.rs` polls a host for the memory and the processor time of its agents.
 //! - `models.rs` sends a host its model routes, and reads the tokens that it has counted.
+//! - `needs.rs` tells a host which agents must start first.
 //! - `observations.rs` holds the reports of all hosts in memory.
 //! - `reports.rs` records in the state those reports that the state needs.
 
@@ -13,6 +14,7 @@ mod files;
 mod first_agent;
 mod loads;
 mod models;
+mod needs;
 pub(super) mod observations;
 pub(super) use changes::members;
 mod purges;
@@ -54,6 +56,11 @@ pub(super) async fn run(leader: Leader, term: u64) {
                 session.abort();
                 router.close(*node);
                 leader.observed.forget_node(*node);
+                // A node that registers again may have lost the HOME of a waiting agent.
+                if hosts.contains_key(node) && leader.raft.read(|it| it.unplaced().next().is_some())
+                {
+                    leader.copies.note_loss(&hosts.keys().copied().collect());
+                }
                 leader.copies.forget_node(*node);
                 leader.meters.note_problem(*node, String::new());
             }

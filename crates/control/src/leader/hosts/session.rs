@@ -46,6 +46,7 @@ use super::{
     files::{SentFiles, add_environment},
     first_agent::skips_test,
     models,
+    needs::track_starts,
     observations::is_about,
 };
 use crate::{
@@ -125,9 +126,7 @@ impl Session {
         let mut client = host_client(channel);
         // Step 1. The complete assignment contains all changes that were posted before this line.
         // Later changes may be sent twice, which does no harm.
-        self.changes.take();
-        self.members.mark_unchanged();
-        self.removals.mark_unchanged();
+        self.forget_changes();
         let mut files = SentFiles::default();
         let read = |it: &State| (self.complete_assignment(it, &mut files), it.separates_fleets());
         let ((mut sent, complete), is_separated) = self.leader.raft.read(read);
@@ -145,6 +144,7 @@ impl Session {
         let homes_called = self.leader.copies.calls(self.node);
         let (mut unused, mut heard) = (Vec::new(), Some(BTreeSet::new()));
         let mut installed = InstalledRuntimes::new();
+        let mut starting = BTreeSet::new();
         // The separation of fleets is part of every assignment, so a change leads back to step 1.
         while self.leader.raft.read(State::separates_fleets) == is_separated {
             tokio::select! {
@@ -167,6 +167,7 @@ impl Session {
                 report = reports.message() => {
                     let Some(report) = report? else { return Ok(()) };
                     self.store(&report.observations, &sent, &mut heard);
+                    track_starts(&mut starting, &report.observations);
                     self.leader.observed.note_paces(self.node, report.paces);
                     self.record_reports(&report.observations).await;
                     if report.observations.is_empty() {
@@ -189,11 +190,31 @@ impl Session {
                 () = homes_called.notified() => self.sync_homes(&mut client).await?,
                 _ = retry.tick() => {
                     self.send_standing(&mut client, &mut standing).await?;
+                    self.send_needs(&mut client, &starting).await?;
                     self.retry_records(&sent).await;
                     self.release_ports(&unused).await;
                     self.record_installed(&installed).await;
                 }
             }
+        }
+        Ok(())
+    }
+
+    fn forget_changes(&mut self) {
+        self.changes.take();
+        self.members.mark_unchanged();
+        self.removals.mark_unchanged();
+    }
+
+    /// Tells the host of the work that waits for its `starting` agents.
+    async fn send_needs(
+        &self,
+        client: &mut AgentHostServiceClient<Channel>,
+        starting: &BTreeSet<AgentId>,
+    ) -> Result<(), Status> {
+        let needs = self.leader.raft.read(|state| self.needs(state, starting));
+        if needs.iter().any(|need| need.waited_ms.is_some()) {
+            client.assign(AssignRequest { needs, ..self.request() }).await?;
         }
         Ok(())
     }
@@ -377,6 +398,7 @@ impl Session {
             ..self.request()
         };
         files.add_contents(state, &mut request);
+        self.add_needs(state, &mut request);
         (sent, request)
     }
 
@@ -432,6 +454,7 @@ impl Session {
             }
         }
         files.add_contents(state, &mut request);
+        self.add_needs(state, &mut request);
         let empty = request.put.is_empty()
             && request.remove.is_empty()
             && request.kept.is_empty()

@@ -6,6 +6,7 @@
 //! A decision reads only the ends of a queue, unless the tasks there cannot begin.
 
 mod pauses;
+mod waiting;
 
 use alloc::{
     collections::{BTreeMap, BTreeSet},
@@ -15,6 +16,7 @@ use core::cmp::Reverse;
 
 use fleet_types::{AgentId, FleetName, Group, TaskId, Timestamp};
 pub use pauses::paused_until;
+pub use waiting::waiting_work;
 
 use crate::{
     commands::StartAttempt,
