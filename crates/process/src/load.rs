@@ -19,11 +19,27 @@ fn resident_bytes(pid: &str) -> Option<u64> {
     Some(pages * rustix::param::page_size() as u64)
 }
 
+fn thread_wait_us(thread: &str) -> Option<u64> {
+    let times = fs::read_to_string(format!("/proc/{thread}/schedstat")).ok()?;
+    times.split(' ').nth(1)?.parse().ok().map(|nanoseconds: u64| nanoseconds / 1_000)
+}
+
 impl Group {
     /// Returns the processor time of the group since it was created, in microseconds.
     pub fn cpu_time_us(&self) -> Option<u64> {
         let times = fs::read_to_string(self.path().join("cpu.stat")).ok()?;
         times.lines().find_map(|line| line.strip_prefix("usage_usec "))?.parse().ok()
+    }
+
+    /// Returns how long the group's threads have waited for a processor, in microseconds.
+    ///
+    /// On a kernel without pressure stall information, the longest wait of a living thread counts.
+    pub fn cpu_wait_us(&self) -> Option<u64> {
+        if let Ok(pressure) = fs::read_to_string(self.path().join("cpu.pressure")) {
+            return pressure.lines().next()?.rsplit_once("total=")?.1.parse().ok();
+        }
+        let threads = fs::read_to_string(self.path().join("cgroup.threads")).ok()?;
+        threads.lines().filter_map(thread_wait_us).max()
     }
 
     /// Measures the group, whose memory is charged to `memory`; none if the group has no process.

@@ -31,7 +31,8 @@
 //! Leases, probes, clocks and random numbers are not part of this crate. The adapter refuses to
 //! launch an agent without a lease, and passes the time and the jitter with each event.
 //!
-//! The table in [`rest`] decides when ready agents doze, sleep and wake.
+//! The table in [`rest`] decides when ready agents doze, sleep and wake. [`starts`] has the order
+//! of the start queue.
 #![cfg_attr(not(test), no_std)]
 #![forbid(unsafe_code)]
 
@@ -40,6 +41,7 @@ extern crate alloc;
 mod life;
 mod policy;
 pub mod rest;
+pub mod starts;
 
 pub use life::{Action, Event, Exit, Fault, HINDERED, Life, Past, State};
 pub use policy::Policy;

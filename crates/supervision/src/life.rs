@@ -2,7 +2,10 @@
 
 use alloc::{collections::VecDeque, format, string::String, vec::Vec};
 
-use crate::policy::Policy;
+use crate::{
+    policy::Policy,
+    starts::{ProcessorUsage, Timeout},
+};
 
 /// Message of an agent that could not start because of its node or a passing condition.
 pub const HINDERED: &str = "kept from starting for now";
@@ -92,9 +95,9 @@ pub enum Event {
         /// The agent's own words.
         why: String,
     },
-    /// The time for the start is over, but the agent has mostly waited for a processor. The adapter
+    /// The deadline of a start or a repair has come, with this usage since the launch. The adapter
     /// sends this event in place of [`Event::Time`].
-    Starved,
+    StartDeadline(ProcessorUsage),
     /// The agent exceeds a limit that only a kill can enforce, such as the size of its HOME.
     OverLimit {
         /// Exceeded limit, in words.
@@ -322,6 +325,12 @@ impl Life {
         Some((now_ms.saturating_sub(self.since_ms), end - self.since_ms))
     }
 
+    /// Returns whether the start has got more time, because it waited for a processor.
+    pub fn is_start_extended(&self) -> bool {
+        self.state == State::Starting
+            && self.deadline_ms > Some(self.since_ms + self.policy.start_timeout_ms)
+    }
+
     /// Returns whether no process runs and none will start without a request.
     pub fn at_rest(&self) -> bool {
         matches!(self.state, State::Stopped | State::CrashLooping)
@@ -445,7 +454,7 @@ impl Life {
             Event::LivenessOk => self.liveness_failures = 0,
             Event::LivenessFailed { why } => self.on_liveness_failed(&why, now_ms, &mut actions),
             Event::Stuck { why } => self.on_stuck(&why, now_ms, &mut actions),
-            Event::Starved => self.on_starved(now_ms, &mut actions),
+            Event::StartDeadline(usage) => self.on_start_deadline(usage, now_ms, &mut actions),
             Event::OverLimit { why } => self.on_over_limit(why, now_ms, &mut actions),
             Event::Exited(exit) => self.on_exited(exit, now_ms, &mut actions),
             Event::Emptied => self.on_emptied(now_ms, jitter, &mut actions),
@@ -600,13 +609,28 @@ impl Life {
         }
     }
 
-    fn on_starved(&mut self, now_ms: u64, actions: &mut Vec<Action>) {
-        let is_over = self.deadline_ms.is_some_and(|deadline| now_ms >= deadline);
-        if self.state == State::Starting && is_over {
-            let seconds = self.policy.start_timeout_ms / 1_000;
-            self.message =
-                format!("not ready within {seconds} s, because it mostly waited for a processor");
-            self.stop(Next::Later, now_ms, actions);
+    fn on_start_deadline(&mut self, usage: ProcessorUsage, now_ms: u64, actions: &mut Vec<Action>) {
+        let timeout_ms = match self.state {
+            _ if self.deadline_ms.is_none_or(|deadline| now_ms < deadline) => return,
+            State::Starting => self.policy.start_timeout_ms,
+            State::Repairing => self.policy.repair_timeout_ms,
+            _ => return,
+        };
+        let elapsed_ms = now_ms.saturating_sub(self.since_ms);
+        match Timeout::check(timeout_ms, elapsed_ms, usage) {
+            Timeout::Extended(more_ms) => {
+                self.deadline_ms = Some(now_ms + more_ms);
+                // The crash window leaves this time out, so that an agent that spins gets parked.
+                self.crashes_ms.iter_mut().for_each(|at| *at += more_ms);
+            }
+            Timeout::Starved if self.state == State::Starting => {
+                let seconds = elapsed_ms / 1_000;
+                self.message = format!(
+                    "not ready within {seconds} s, because it mostly waited for a processor"
+                );
+                self.stop(Next::Later, now_ms, actions);
+            }
+            Timeout::Starved | Timeout::Expired => self.on_time(now_ms, actions),
         }
     }
 

@@ -2,7 +2,9 @@
 
 use proptest::prelude::*;
 
-use crate::{Action, Event, Exit, Fault, HINDERED, Life, Past, Policy, State};
+use crate::{
+    Action, Event, Exit, Fault, HINDERED, Life, Past, Policy, State, starts::ProcessorUsage,
+};
 
 fn policy() -> Policy {
     Policy {
@@ -68,21 +70,51 @@ fn a_stuck_agent_is_restarted() {
     assert!(life.comes_again() && life.message().ends_with("no database"), "{}", life.message());
 }
 
+/// Lets a start use and await a processor for these shares of its time, and returns its end.
+fn end_of_start(life: &mut Life, used_percent: u64, waited_percent: u64) -> u64 {
+    let launched_ms = life.deadline().unwrap() - policy().start_timeout_ms;
+    loop {
+        let now_ms = life.deadline().unwrap();
+        let share = |percent| (now_ms - launched_ms) * percent / 100;
+        let usage =
+            ProcessorUsage { used_ms: share(used_percent), waited_ms: share(waited_percent) };
+        assert_eq!(life.on(Event::StartDeadline(usage), now_ms - 1, 0), []);
+        if life.on(Event::StartDeadline(usage), now_ms, 0).contains(&Action::Terminate) {
+            return now_ms;
+        }
+        assert!(life.is_start_extended());
+    }
+}
+
 #[test]
-fn starts_without_processor_time_park_nobody() {
-    let mut life = started();
-    assert_eq!(life.on(Event::Starved, 3, 0), [], "the time for the start is not over");
-    for round in 1..=2 * u64::from(policy().crashes_max) {
-        let now_ms = round * 3_000;
-        assert!(life.on(Event::Starved, now_ms, 0).contains(&Action::Terminate));
-        let again = [Event::Exited(Exit::Code(0)), Event::Emptied];
-        for event in again {
-            life.on(event, now_ms, 0);
+fn the_start_timeout_leaves_out_the_wait_for_a_processor() {
+    for (case, used_percent, waited_percent, ends_ms) in [
+        ("hangs", 0, 1, 1_000..1_010),
+        ("spins", 100, 0, 1_000..1_010),
+        ("spins in many threads", 200, 100, 1_000..1_010),
+        ("has a quarter of a core", 25, 75, 3_800..4_010),
+        ("has no core", 0, 100, 10_000..10_010),
+    ] {
+        let end_ms = end_of_start(&mut started(), used_percent, waited_percent);
+        assert!(ends_ms.contains(&end_ms), "a start that {case} ends after {end_ms} ms");
+    }
+}
+
+#[test]
+fn a_busy_node_parks_only_agents_that_have_had_their_time() {
+    for (used_percent, state) in [(20, State::CrashLooping), (1, State::Starting)] {
+        let mut life = started();
+        life.follow(Policy { crash_window_ms: 10_000, ..policy() });
+        for _ in 0..policy().crashes_max {
+            let now_ms = end_of_start(&mut life, used_percent, 100 - used_percent);
+            for event in [Event::Exited(Exit::Code(0)), Event::Emptied] {
+                life.on(event, now_ms, 0);
+            }
+            for event in [Event::Time, Event::Permit, Event::Launched] {
+                life.on(event, now_ms + 1_000, 0);
+            }
         }
-        for event in [Event::Time, Event::Permit, Event::Launched] {
-            life.on(event, now_ms + 1_000, 0);
-        }
-        assert_eq!(life.state(), State::Starting);
+        assert_eq!(life.state(), state);
     }
 }
 
@@ -512,7 +544,9 @@ fn event() -> impl Strategy<Value = Event> {
         Just(Event::ProbeFailed { why: "no".into() }),
         Just(Event::OverLimit { why: "no".into() }),
         Just(Event::Stuck { why: "no".into() }),
-        Just(Event::Starved),
+        (0_u64..2_000, 0_u64..20_000).prop_map(|(used_ms, waited_ms)| Event::StartDeadline(
+            ProcessorUsage { used_ms, waited_ms }
+        )),
         Just(Event::LivenessOk),
         Just(Event::LivenessFailed { why: "no".into() }),
         prop_oneof![

@@ -194,6 +194,7 @@ impl Delivery {
         if !self.may_have_acted() && turns.is_in_chat(&self.id) {
             return Err(Unanswered::NotNow("the agent answers a message".into()));
         }
+        self.host.note_use(&self.id);
         let kind: TurnKind = TurnKind::of(definition, false);
         let turn: &Turn = self.turn.get_or_init(|| turns.open(&self.id, &self.request_id(), kind));
         if !self.request.is_first_call {

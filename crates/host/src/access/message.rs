@@ -278,6 +278,7 @@ impl Host {
         let ready: Ready = self.converse(target, Kind::Message, add).await?;
         let has_passing_files: bool = session.is_once() && !stored.is_empty();
         folder.store(id, stored).await?;
+        self.note_use(id);
         let is_serial: bool = definition.turn.is_some();
         let turn: Turn =
             self.observed().turns.open(id, &request_id, TurnKind::of(definition, true));

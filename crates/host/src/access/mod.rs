@@ -110,8 +110,8 @@ impl Host {
         let seen = self.observed().of(id).filter(|seen| seen.generation == assignment.generation);
         let (pid, message) =
             seen.map_or((0, String::new()), |seen| (seen.pid, seen.message.clone()));
+        self.prefer_start(&assignment);
         if pid == 0 {
-            self.prefer_start(&assignment);
             let why = if message.is_empty() { "it is starting" } else { &message };
             return Err(self.away(id, why));
         }

@@ -5,6 +5,7 @@
 //!
 //! Read [`Task::run`] first: it waits for the next event. Then follow the agent's life:
 //!
+//! - `queueing.rs` joins the start queue.
 //! - `start.rs` prepares and launches a process, which `start_key.rs` identifies.
 //! - `preflight.rs` lets a newer version of the runtime check the agent's state first.
 //! - `process.rs` takes over a launched or adopted process and explains its exit.
@@ -35,6 +36,7 @@ mod preflight;
 pub(crate) mod probe;
 mod probing;
 mod process;
+mod queueing;
 mod served;
 mod sleep;
 mod start;
@@ -49,13 +51,12 @@ use std::{fs::File, future::Future, pin::Pin, sync::Arc, time::Duration};
 
 use fleet_definition::{
     definition::PolicyTable,
-    idle::IdleMode,
     launch_plan::{Plan, Refusal},
 };
 use fleet_process::{Child, Group, LogFile};
 use fleet_proto::host::{Assignment, Restarted};
 use fleet_runtime::clock::{self, boot_ms};
-use fleet_supervision::{Action, Event, Exit, Life, Policy, State};
+use fleet_supervision::{Action, Event, Exit, Life, Policy, State, starts::ProcessorUsage};
 use fleet_types::AgentId;
 use futures::{StreamExt, channel::mpsc};
 use serde_json::Value;
@@ -77,7 +78,7 @@ use crate::{
         crash_history::CrashHistory,
         home_usage::HomeSize,
         log_watch::LogWatch,
-        start_queue::{Permit, QueuePosition, Starter},
+        start_queue::{Permit, Ticket, TicketId},
     },
 };
 
@@ -149,8 +150,12 @@ pub(crate) struct Task {
     /// Permission to start. The box saves memory, because most agents hold no permit.
     permit: Option<Box<Permit>>,
     permit_request: Pending<Permit>,
-    /// Position in the queue of agents that wait to start.
-    queue_position: Option<QueuePosition>,
+    /// Place in the start queue that the agent got before its task ran.
+    early_ticket: Option<Box<Ticket>>,
+    /// Identifies the agent's latest place in the start queue.
+    ticket_id: Option<TicketId>,
+    /// Counters of the control group at the last launch or adoption.
+    usage_at_launch: ProcessorUsage,
     /// True if the last launch was the repair command.
     is_repair: bool,
     launching: Pending<Result<Launched, Refusal>>,
@@ -242,7 +247,9 @@ impl Task {
             memory_kills: 0,
             permit: None,
             permit_request: None,
-            queue_position: None,
+            early_ticket: None,
+            ticket_id: None,
+            usage_at_launch: ProcessorUsage::default(),
             is_repair: false,
             launching: None,
             emptying: None,
@@ -278,6 +285,8 @@ impl Task {
         } else {
             let Some(event) = self.wait_until_empty(orders).await else { return false };
             self.handle(event);
+            // An order to stop may have come first.
+            self.early_ticket = None;
             self.remember();
         }
         self.report();
@@ -512,29 +521,10 @@ impl Task {
         }
     }
 
-    /// Returns the facts by which the start queue orders the agent.
-    fn starter(&self) -> Starter<'_> {
-        let spec = self.assignment.spec.as_ref();
-        let definition = self.node.context.definition(&self.assignment);
-        Starter {
-            priority: spec.map_or(0, |spec| spec.priority),
-            may_sleep: definition.is_ok_and(|it| it.idle_mode(&self.assignment) == IdleMode::Sleep),
-            uid: self.assignment.uid,
-            runtime: spec.map_or("", |spec| &spec.runtime),
-            memory_bytes: spec.and_then(|spec| spec.requests).map_or(0, |it| it.memory_bytes),
-        }
-    }
-
     /// Carries out one action of the supervision table.
     fn carry_out(&mut self, action: Action) {
         match action {
-            Action::AskPermit => {
-                let ticket = self.node.start_queue.join(self.starter());
-                self.queue_position = Some(ticket.place());
-                let group = self.group.clone();
-                let cpu_time = move || group.cpu_time_us().map(Duration::from_micros);
-                self.permit_request = Some(Box::pin(ticket.measured_turn(cpu_time)));
-            }
+            Action::AskPermit => self.ask_permit(),
             Action::ReleasePermit => {
                 self.permit_request = None;
                 if let Some(permit) = self.permit.take()

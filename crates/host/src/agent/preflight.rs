@@ -5,13 +5,31 @@ use std::{sync::Arc, time::Duration};
 use fleet_definition::launch_plan::{Preflight, Refusal};
 use fleet_home::VERSION_FILE;
 use fleet_process::{Group, LaunchSpec, LogFile};
-use fleet_supervision::Fault;
+use fleet_runtime::clock::boot_ms;
+use fleet_supervision::{Fault, starts::Timeout};
 
 use crate::{
-    agent::{context::ClassContext, start::kill_until_empty, start_key::StartKey},
+    agent::{
+        context::ClassContext, queueing::processor_usage, start::kill_until_empty,
+        start_key::StartKey,
+    },
     homes::table::NodeHomes,
     node::log_watch::last_words,
 };
+
+/// Waits until the processes of `group` have had their time, without their wait for a processor.
+async fn time_out(group: &Group, timeout: Duration) -> Timeout {
+    let timeout_ms = timeout.as_millis().try_into().unwrap_or(u64::MAX);
+    let began_ms = boot_ms();
+    let before = processor_usage(group);
+    loop {
+        let usage = processor_usage(group).since(before);
+        match Timeout::check(timeout_ms, boot_ms() - began_ms, usage) {
+            Timeout::Extended(more_ms) => tokio::time::sleep(Duration::from_millis(more_ms)).await,
+            end => return end,
+        }
+    }
+}
 
 /// Runs the check with the limits and the confinement of the agent, and leaves an empty control
 /// group.
@@ -36,7 +54,10 @@ pub(super) async fn run(
     let child = class.launcher.launch(&key.to_string(), &launch, log, group).await;
     let mut child =
         child.map_err(|e| refused(format!("its check did not start: {e}"), Fault::Node))?;
-    let ended = tokio::time::timeout(timeout, child.wait()).await;
+    let ended = tokio::select! {
+        exit = child.wait() => Ok(exit),
+        end = time_out(group, timeout) => Err(end),
+    };
     kill_until_empty(group).await;
     class.launcher.forget(&child);
     match ended {
@@ -49,6 +70,9 @@ pub(super) async fn run(
             let why =
                 format!("version {version} refuses the state of the agent: {}", last_words(log));
             Err(refused(why, Fault::Lasting))
+        }
+        Err(Timeout::Starved) => {
+            Err(refused("its check mostly waited for a processor".into(), Fault::Node))
         }
         Err(_) => {
             let seconds = Duration::as_secs(&timeout);

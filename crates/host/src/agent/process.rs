@@ -4,13 +4,11 @@ use std::{process::ExitStatus, sync::Arc, time::Duration};
 
 use fleet_definition::launch_plan::{Plan, Refusal, block};
 use fleet_process::{Child, LAUNCH_HINDERED, MemoryWatch, read_from, signal_or_code};
-use fleet_runtime::clock::boot_ms;
 use fleet_supervision::{Event, Exit, State};
 use tokio::time::Instant;
 
-use crate::{
-    agent::{Task, YOUNG_MAX, start::Launched, start_key::StartKey, update::Given},
-    node::rest::waited_for_processor,
+use crate::agent::{
+    Task, YOUNG_MAX, queueing::processor_usage, start::Launched, start_key::StartKey, update::Given,
 };
 
 /// Number of SIGKILL.
@@ -39,6 +37,7 @@ impl Task {
         tracing::info!(agent = %self.id, pid = self.child.as_ref().map_or(0, Child::pid), "adopted");
         self.load_served(&self.assignment.clone());
         self.customers.adopt();
+        self.usage_at_launch = processor_usage(&self.group);
         self.handle(Event::Adopted);
         self.adopt_memory();
         self.adopt_rest();
@@ -85,6 +84,7 @@ impl Task {
                 self.version = Some(version);
                 (self.limited, self.memory_kills) = (Some(limited), memory_kills);
                 (self.child, self.launched_at) = (Some(child), Instant::now());
+                self.usage_at_launch = processor_usage(&self.group);
                 self.was_probed = false;
                 self.take_plan(plan);
                 self.watch_memory();
@@ -157,11 +157,12 @@ impl Task {
 
     /// Returns the event for the end of the time that the supervision table waits for.
     pub(super) fn time_event(&self) -> Event {
-        let is_over = self.life.deadline().is_some_and(|deadline| deadline <= boot_ms());
-        let starting = self.child.as_ref().filter(|_| self.life.state() == State::Starting);
-        let waited = starting.and_then(|child| waited_for_processor(child.pid()));
-        let is_starved = waited.is_some_and(|waited| waited > self.launched_at.elapsed() / 2);
-        if is_over && is_starved { Event::Starved } else { Event::Time }
+        match self.life.state() {
+            State::Starting | State::Repairing => {
+                Event::StartDeadline(processor_usage(&self.group).since(self.usage_at_launch))
+            }
+            _ => Event::Time,
+        }
     }
 
     /// Stores the settings for the running agent.

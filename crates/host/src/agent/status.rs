@@ -29,8 +29,11 @@ impl Task {
             State::CrashLooping => Reported::CrashLooping,
         };
         let mut message = self.life.message().to_owned();
-        if let Some(place) = self.queue_position.filter(|_| self.life.state() == State::Waiting) {
-            message = self.node.start_queue.describe(place);
+        if let Some(ticket) = self.ticket_id.filter(|_| self.life.state() == State::Waiting) {
+            message = self.node.start_queue.describe(ticket);
+        }
+        if self.life.is_start_extended() {
+            message = format!("gets more time, because it has waited for a processor: {message}");
         }
         if self.life.state() == State::Repairing {
             message = format!("its repair runs: it {message}");

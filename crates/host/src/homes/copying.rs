@@ -85,6 +85,7 @@ impl Remote<'_> {
             agent: self.agent.agent.to_string(),
             uid: self.uid,
             generation: self.source.generation,
+            generation_min: self.source.generation_min,
             permission: self.source.permission.clone(),
             base,
             point: self.point.into(),
@@ -195,6 +196,7 @@ impl NodeHomes {
             Ok(receiver.add(response)?)
         })?;
         let end = end.ok_or(CopyError::Short)?;
+        self.last_uses.note(remote.uid, end.used_at_ms);
         let own = self.home_label(remote.agent).filter(|own| own.uid == remote.uid);
         if !remote.replaces_newer && own.is_some_and(|own| own.generation >= end.generation) {
             return Err(CopyError::NoNewer);

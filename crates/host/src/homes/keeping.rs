@@ -251,8 +251,14 @@ impl Keeper {
         let homes = Arc::clone(&self.homes);
         let mut next = Next::After(Duration::ZERO);
         while cancelled.run_until_cancelled(self.wait_unless_asked(next)).await.is_some() {
+            let mut asked = self.asked.clone();
+            let answered = *self.answered.borrow();
+            let awaited = async move {
+                // The wait fails if the copy is cancelled, and then the update ends at once.
+                let _ = asked.wait_for(|asked| *asked > answered).await;
+            };
             // Wait in turn, so that copying takes only a few threads and little of the disk.
-            let update = homes.updates.run(move || {
+            let update = homes.updates.run(awaited, move || {
                 let next = self.update();
                 (self, next)
             });

@@ -14,6 +14,7 @@
 //! `backup_files.rs` says where the files for backups lie. `demands.rs` asks keepers for a round at
 //! once, `writes.rs` does so after a write, and `peers.rs` has the connections to other nodes.
 //! `room.rs` frees room on the disk, and `marks.rs` marks agents during an operation.
+//! `last_use.rs` remembers when each agent was last used.
 
 pub(crate) mod arrival;
 pub(crate) mod backup_files;
@@ -22,6 +23,7 @@ pub(crate) mod demands;
 mod fleet_purging;
 mod histories;
 pub(crate) mod keeping;
+mod last_use;
 pub(crate) mod marks;
 pub(crate) mod pacing;
 mod peers;

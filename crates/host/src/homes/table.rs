@@ -19,8 +19,9 @@ use tonic::{Status, transport::Channel};
 
 use crate::homes::{
     backup_files::BackupFiles, demands::Demands, fleet_purging::FleetPurges,
-    histories::KnownHistories, keeping::KeptCopies, marks::Marks, peers::Peers, purging::Purges,
-    resting::RestingCopies, room::NodeRoom, serving::Serving, starts::Starts, turns::Turns,
+    histories::KnownHistories, keeping::KeptCopies, last_use::LastUses, marks::Marks, peers::Peers,
+    purging::Purges, resting::RestingCopies, room::NodeRoom, serving::Serving, starts::Starts,
+    turns::Turns,
 };
 
 /// Copies that this node updates at the same time, and long updates besides them.
@@ -61,6 +62,7 @@ pub(crate) struct NodeHomes {
     /// Agents whose HOMEs an operator is replacing.
     replacing: Mutex<BTreeSet<AgentId>>,
     pub(crate) starts: Starts,
+    pub(crate) last_uses: Arc<LastUses>,
     pub(crate) histories: KnownHistories,
     pub(crate) backup_files: BackupFiles,
     pub(super) purges: Purges,
@@ -125,6 +127,7 @@ impl NodeHomes {
             fleet_purges: FleetPurges::new(data_dir),
             backup_files: BackupFiles::default(),
             starts: Starts::new(data_dir.join("starts")),
+            last_uses: Arc::new(LastUses::open(data_dir.join("last-uses"))),
             node,
             known: Mutex::default(),
             demands: Arc::new(Demands::new(peers.clone().asking())),
@@ -297,6 +300,7 @@ impl NodeHomes {
                     uid,
                     generation,
                     foreign_uid: origin.foreign_uid,
+                    used_at_ms: self.last_uses.of(uid).unwrap_or(0),
                     uncopied_answers: self.demands.exceptions(&(agent.clone(), generation)),
                     ..HomeReport::default()
                 });
@@ -315,6 +319,7 @@ impl NodeHomes {
                     problem,
                     left_out: self.kept.left_out(agent),
                     uncopied_answers: None,
+                    used_at_ms: self.last_uses.of(label.uid).unwrap_or(0),
                 });
             }
         }

@@ -96,6 +96,7 @@ impl Host {
             self.agent_group(of, &agent).kill()?;
         }
         ended.iter().for_each(|child| context.launcher.forget(child));
+        let _batch = self.shared.start_queue.batch();
         for (id, assignment) in assigned {
             let child = adopted.remove(&id);
             let group = self.agent_group(of, &id);

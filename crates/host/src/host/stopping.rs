@@ -65,6 +65,7 @@ impl Host {
         let missing = state.assignments.agents.iter().filter(missing);
         let missing: Vec<_> =
             missing.map(|(id, assigned)| (id.clone(), state.in_force(assigned))).collect();
+        let _batch = self.shared.start_queue.batch();
         for (id, assigned) in missing {
             self.start_task(&mut state, id, assigned, None);
         }

@@ -92,8 +92,13 @@ impl LocalHost for Host {
             (outcome != CopyOutcome::Lost).then_some(outcome == CopyOutcome::Copied)
         };
         let call: fleet_host::ModelCall = self.begin_model_call(&holder.id);
+        let host = self.clone();
+        let id = holder.id.clone();
         Some(KeyHolder {
-            book_usage: Arc::new(move |counts, price, is_cut| call.book(counts, price, is_cut)),
+            book_usage: Arc::new(move |counts, price, is_cut| {
+                host.note_use(&id);
+                call.book(counts, price, is_cut);
+            }),
             id: holder.id.clone(),
             copied: copied.boxed(),
             lease_ended: holder.lease_ended().boxed(),
