@@ -111,6 +111,42 @@ impl Start {
     }
 }
 
+/// Another node's request for the newest state of a HOME.
+#[derive(Clone, Copy, Debug)]
+pub struct Fetch {
+    /// Present generation of the agent.
+    pub generation: u64,
+    /// Lowest generation of the state that the leader expects; none if there may be no state yet.
+    pub generation_min: Option<u64>,
+    /// Set if the caller is about to start the agent, and not set for a keeper.
+    pub is_for_start: bool,
+}
+
+impl Fetch {
+    /// Returns whether a node may answer with its `newest` state, or with an empty HOME if the node
+    /// has no state. A wrong answer would replace the caller's copy, and would look current.
+    ///
+    /// `last_run` reads the generation under which the agent last had a HOME on the node.
+    pub fn is_met_by(
+        self,
+        newest: Option<Standing>,
+        last_run: impl FnOnce() -> Option<u64>,
+    ) -> bool {
+        let Some(newest) = newest else {
+            return self.generation_min.is_none() && last_run().is_none();
+        };
+        let is_own = newest.owner == Owner::Present;
+        let generation = if is_own { newest.generation } else { 0 };
+        if self.generation_min.is_some_and(|least| generation < least) {
+            return false;
+        }
+        // An agent that is about to start takes the newest state that the leader has found.
+        self.is_for_start
+            || generation == self.generation
+            || is_own && last_run().is_none_or(|last| last <= generation)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

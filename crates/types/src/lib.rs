@@ -31,7 +31,7 @@ mod version;
 pub use address::{Host, HostPort, InvalidAddress};
 pub use calendar::{InvalidDate, Month};
 pub use class::{AgentClass, UnknownClass};
-pub use descent::{Descent, Owner, Standing, Start};
+pub use descent::{Descent, Fetch, Owner, Standing, Start};
 pub use file_name::check_file_name;
 pub use id::{ClusterId, Epoch, Generation, InvalidId, NodeId, RequestId, Revision, TokenId};
 pub use label::{InvalidLabel, Labels};

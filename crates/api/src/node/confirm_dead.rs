@@ -1,6 +1,6 @@
 //! Fences a node because an operator states that its machine has no power.
 
-use fleet_control::proposer::Build;
+use fleet_control::{leader::Copies, proposer::Build};
 use fleet_core::{
     Evidence, FenceNode, HomePlan, NodeStatus, Operation, RULES_OF_HOME_COPIES, Rejection, State,
     scheduler::failover::{KnownAt, continue_elsewhere, replacements},
@@ -67,6 +67,7 @@ impl Api {
         // Sticky and pinned agents may have run on without a lease until the power was cut.
         let left = clock::now();
         let copies = self.copies.clone();
+        copies.refresh_after_loss(self.raft.read(|state| Copies::survivors(state, node))).await;
         let build: Build = Box::new(move |draft| {
             let state = draft.planner.state();
             let known = copies.known(state, state.placed_on(node).chain(state.unplaced()));

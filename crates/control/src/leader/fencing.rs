@@ -66,7 +66,7 @@ async fn fence(leader: &Leader, pulse: &Pulse, overdue: OverdueNode) {
         let others = others.map(|it| it.id).filter(|id| *id != node && !suspected.contains(id));
         others.collect()
     });
-    pulse.wait(leader.copies.refresh(others)).await;
+    pulse.wait(leader.copies.refresh_after_loss(others)).await;
     loop {
         let evidence = Evidence::LeaseExpired { waited_ms };
         let has_copies = leader.raft.rules() >= RULES_OF_HOME_COPIES;

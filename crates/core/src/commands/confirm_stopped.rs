@@ -8,7 +8,7 @@ use crate::{
     commands::{Apply, Context, Outcome, evict_agents::keep_choice},
     model::{Evidence, HomeMode, HomeSource, Lifecycle, PendingReason},
     rejection::Rejection,
-    rules::{RULES_OF_DESCENT, RULES_OF_HOME_COPIES, needed_if},
+    rules::{RULES_OF_DESCENT, RULES_OF_HOME_COPIES, RULES_OF_MOVES_IN_PLACE, needed_if},
     state::State,
 };
 
@@ -77,7 +77,11 @@ impl Apply for ConfirmStopped {
         }
         if rules >= RULES_OF_HOME_COPIES && home_follows {
             let source = HomeSource { node: unfetched.unwrap_or(self.node), behind_ms: 0 };
-            state.note_home_source(&self.agent, source, now);
+            if rules >= RULES_OF_MOVES_IN_PLACE {
+                state.note_chosen_home(rules, &self.agent, Some(source), now);
+            } else {
+                state.note_home_source(&self.agent, source, now);
+            }
         }
         Ok(Outcome::Done(revision))
     }

@@ -13,6 +13,10 @@
 //! A new agent inherits the newest state of its name in the same way, from a deleted agent or from
 //! an earlier cluster.
 //!
+//! # Guarantees
+//! - No agent continues with a copy while the leader awaits a report that may name a newer state.
+//! - No agent starts empty while a live node is unheard, unless an operator accepts the loss.
+//!
 //! Example: an agent ran on node 1 until 12:00:00, and node 2 has a copy of 11:59:57. The copy is 3
 //! seconds behind, so the agent continues on node 2. If the copy were of 11:50:00, the agent would
 //! wait, because by default a copy may be 60 seconds behind.
@@ -41,10 +45,21 @@ pub struct KnownHome {
     pub generation: Generation,
     /// Set for a copy, and not set for a HOME in which the agent ran.
     pub is_copy: bool,
-    /// Set for a copy that was made after the agent had stopped for good.
+    /// Set for a copy that was made while the agent was stopped.
     pub is_final: bool,
     /// Latest time at which the copy was equal to the HOME, on the leader's clock.
     pub current: Timestamp,
+}
+
+impl KnownHome {
+    /// Returns the copy that the HOME on an agent's previous node is equal to: a copy from the time
+    /// of the move. That copy tells the age of the HOME. Returns none for other states.
+    pub fn as_of_move(self, agent: &Agent) -> Option<Self> {
+        let current = agent.placement.as_ref()?.placed;
+        let is_previous =
+            self.owner == Owner::Present && self.generation.next() == agent.generation;
+        (is_previous && !self.is_copy).then_some(Self { is_copy: true, current, ..self })
+    }
 }
 
 /// All HOMEs and copies that live nodes reported.
@@ -52,10 +67,12 @@ pub struct KnownHome {
 pub struct Homes {
     /// HOMEs and copies by agent.
     pub known: BTreeMap<AgentId, Vec<KnownHome>>,
-    /// Set when the leader waits for no further report.
+    /// Set when the leader waits for no further first report.
     pub is_complete: bool,
-    /// Live nodes that have not reported. Any of these nodes may have a HOME or a copy.
+    /// Live nodes that have not reported since the latest loss. Each may have a HOME or a copy.
     pub unheard: Vec<NodeId>,
+    /// The unheard nodes that may still answer. Only a choice that loses writes waits for them.
+    pub awaited: Vec<NodeId>,
 }
 
 /// The HOMEs with which an agent may continue.
@@ -105,6 +122,12 @@ impl Allowance {
         self.is_accepted || follows && lost_ms <= self.policy.age_max_ms()
     }
 
+    /// Returns whether a copy counts as made after the agent's last stop. A former keeper may have a
+    /// final copy of an earlier stop under the same generation.
+    fn is_of_last_stop(self, copy: &KnownHome) -> bool {
+        copy.is_final && self.left.0.saturating_sub(copy.current.0) <= self.policy.age_max_ms()
+    }
+
     /// Continues with the best of some states that may all lack the latest changes.
     fn choose(self, known: &[&KnownHome]) -> Option<Choice> {
         let (best, current) = best(known)?;
@@ -131,6 +154,10 @@ fn best<'a>(known: &[&'a KnownHome]) -> Option<(&'a KnownHome, Timestamp)> {
 }
 
 impl Homes {
+    fn awaits_report(&self, lost: Option<NodeId>) -> bool {
+        self.awaited.iter().any(|node| lost != Some(*node))
+    }
+
     /// Returns the states of a name on live nodes, without those on the node that is `lost` now.
     fn reachable(&self, state: &State, id: &AgentId, lost: Option<NodeId>) -> Vec<&KnownHome> {
         let known = self.known.get(id).into_iter().flatten();
@@ -200,21 +227,25 @@ impl Homes {
             return Choice::Any;
         }
         let known = self.reachable(state, &agent.id, from.lost);
-        // A node that has lost the HOME does not know whether the agent ran after a final copy.
-        let has_home = |home: &&KnownHome| {
-            home.node == former && !home.is_copy && home.generation >= generation
-        };
-        let is_lost = is_up(state, former) && self.is_complete && !known.iter().any(has_home);
-        let has_stopped = *from.evidence == Evidence::ConfirmedEmpty && !is_lost;
-        let newest = newest(&known, generation, has_stopped);
+        // A state of a later generation exists only after a recovery.
+        let newest = best(&known)
+            .map(|(home, _)| home)
+            .filter(|home| home.owner == Owner::Present && home.generation >= generation);
+        let without_loss =
+            |home: &KnownHome| Choice::From(vec![HomeSource { node: home.node, behind_ms: 0 }]);
         // After a recovery, the agent may have run where the state does not know of it. A node that
         // has not reported yet can then have a newer HOME.
         let is_certain = agent.generation == generation || self.is_complete;
-        if !newest.is_empty() && is_certain {
-            return Choice::From(newest);
+        if let Some(home) = newest.filter(|home| !home.is_copy && is_certain) {
+            return without_loss(home);
         }
-        if !self.is_complete {
+        if !self.is_complete || self.awaits_report(from.lost) {
             return Choice::Later;
+        }
+        // A node that is up without the HOME does not know whether the agent ran after a final copy.
+        let has_stopped = *from.evidence == Evidence::ConfirmedEmpty && !is_up(state, former);
+        if let Some(copy) = newest.filter(|copy| has_stopped && allowance.is_of_last_stop(copy)) {
+            return without_loss(copy);
         }
         allowance.choose(&known).unwrap_or_else(|| {
             // A HOME that is younger than the allowed age of a copy may be lost as a whole.
@@ -259,6 +290,9 @@ impl Homes {
         if let Some((home, _)) = best(&known).filter(|(home, _)| !home.is_copy && is_newest(home)) {
             return Choice::From(vec![HomeSource { node: home.node, behind_ms: 0 }]);
         }
+        if self.awaits_report(lost) {
+            return Choice::Later;
+        }
         // The deleted agent left nothing if all nodes are up and have nothing.
         let without_state = match are_all_up || allowance.is_accepted {
             true => Choice::Any,
@@ -268,21 +302,26 @@ impl Homes {
     }
 }
 
-/// Returns the HOMEs that lack nothing: the HOME on the previous node, and copies that were made
-/// after the agent had stopped.
+/// Returns the lowest generation of the state that `reader` may fetch as an agent's HOME; 0 for any
+/// state of the name. Returns none if the agent may never have had a HOME.
 ///
-/// A HOME of a later generation exists only after a recovery, which may have forgotten where the
-/// agent ran last.
-fn newest(known: &[&KnownHome], generation: Generation, has_stopped: bool) -> Vec<HomeSource> {
-    let lacks_nothing = |home: &&&KnownHome| {
-        let is_last = home.owner == Owner::Present && home.generation >= generation;
-        is_last && (!home.is_copy || home.is_final && has_stopped)
+/// Without this limit, a node on which the agent never ran would serve an empty HOME or an old
+/// copy, because the node cannot know what it lacks. The reader would date those files as current.
+pub fn generation_min(agent: &Agent, reader: NodeId) -> Option<u64> {
+    let Some(placement) = &agent.placement else {
+        let (_, Generation(former)) = agent.former?;
+        return (former > 1 || agent.inherits.is_some()).then_some(former);
     };
-    let mut newest: Vec<&KnownHome> = known.iter().filter(lacks_nothing).copied().collect();
-    let latest = newest.iter().map(|home| home.generation).max();
-    newest.retain(|home| Some(home.generation) == latest);
-    newest.sort_by_key(|home| home.is_copy);
-    newest.into_iter().map(|home| HomeSource { node: home.node, behind_ms: 0 }).collect()
+    match placement.home {
+        None => placement.expects_home.then_some(agent.generation.0),
+        Some(_) if reader != placement.node => Some(agent.generation.0),
+        Some(source) => {
+            // In a planned move, the previous node knows whether the agent has had a HOME there.
+            let is_handed_over = placement.evidence == Evidence::ConfirmedEmpty
+                && agent.former.is_some_and(|(node, last)| node == source && last.0 > 0);
+            (!is_handed_over).then_some(0)
+        }
+    }
 }
 
 /// Returns the names whose newest HOME is on a node without agents: those of agents that have left

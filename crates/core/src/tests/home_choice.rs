@@ -49,7 +49,7 @@ fn copy(node: NodeId, generation: u64, behind_ms: u64) -> KnownHome {
 }
 
 fn homes(known: Vec<KnownHome>) -> Homes {
-    Homes { known: [(id(), known)].into(), is_complete: true, unheard: vec![] }
+    Homes { known: [(id(), known)].into(), is_complete: true, ..Homes::default() }
 }
 
 /// Loses the node of the agent while these HOMEs are known.
@@ -157,6 +157,20 @@ fn an_agent_that_wants_its_exact_home_takes_only_final_copies() {
     apply(&mut state, 3_000, &command(Operation::FenceNode(fence))).unwrap();
     place(&mut state, &homes(vec![last]));
     assert_eq!(placed(&state), Some((nodes[1], None)));
+}
+
+#[test]
+fn a_final_copy_of_an_earlier_stop_is_an_old_copy() {
+    let (mut state, nodes) = with_agent(follow());
+    stop_for_move(&mut state);
+    stopped(&mut state, &id(), None);
+    state.note_left(&id(), LEFT);
+    let epoch = state.nodes()[&nodes[0]].epoch;
+    let evidence = Evidence::LeaseExpired { waited_ms: 6_000 };
+    let fence = failover::fence(&state, nodes[0], epoch, evidence, AgentClass::Strict, 0, None);
+    apply(&mut state, 3_000, &command(Operation::FenceNode(fence))).unwrap();
+    place(&mut state, &homes(vec![KnownHome { is_final: true, ..copy(nodes[1], 1, 90_000) }]));
+    assert_eq!(state.agent(&id()).unwrap().pending, Some(PendingReason::HomeOld));
 }
 
 fn stop_for_move(state: &mut State) {

@@ -31,7 +31,7 @@ use crate::homes::{
 /// Pause before the previous node is asked again whether the agent has stopped there.
 const STOPPING_PAUSE: Duration = Duration::from_millis(50);
 /// Time for which the previous node may be silent, for instance because its daemon restarts, before
-/// an agent starts without the last changes.
+/// the start fails and is tried again.
 const SILENCE_MAX: Duration = Duration::from_secs(15);
 /// Pause before a silent node is asked again.
 const SILENCE_PAUSE: Duration = Duration::from_millis(500);
@@ -46,8 +46,8 @@ pub(crate) fn follows(assignment: &Assignment) -> bool {
     policy.mode() != Mode::Local
 }
 
-/// Returns the largest age of a copy with which an agent starts if its previous node does not
-/// answer; none if only the newest HOME will do.
+/// Returns the largest age of a copy with which an agent continues after the loss of its
+/// node; none if only the newest HOME will do.
 pub(crate) fn age_max(assignment: &Assignment) -> Option<Duration> {
     let policy = assignment.spec.as_ref().and_then(|spec| spec.home).unwrap_or_default();
     let seconds = match policy.copy_age_max_seconds {
@@ -208,10 +208,8 @@ impl NodeHomes {
                 {
                     std::thread::sleep(SILENCE_PAUSE);
                 }
-                Err(error) if self.may_do_without(agent, assignment, &error) => {
-                    tracing::warn!(%agent, %error, "its previous node does not answer; the agent continues with the copy here");
-                    return Ok(());
-                }
+                // The copy here may be older than a keeper's copy. If the node is lost, the leader
+                // chooses among all copies, and states the loss.
                 Err(error) => {
                     let node = source.node_id;
                     return Err(refused(format!(
@@ -220,14 +218,5 @@ impl NodeHomes {
                 }
             }
         }
-    }
-
-    /// Returns whether the copy here is recent enough for an agent whose previous node is lost.
-    fn may_do_without(&self, agent: &AgentId, assignment: &Assignment, error: &CopyError) -> bool {
-        let copy = self.copy(agent).filter(|copy| copy.label.uid == assignment.uid);
-        let is_recent = copy.zip(age_max(assignment)).is_some_and(|(copy, most)| {
-            copy.label.generation + 1 == assignment.generation && copy.synced.elapsed() <= most
-        });
-        is_silent(error) && is_recent
     }
 }

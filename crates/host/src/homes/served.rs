@@ -1,7 +1,7 @@
 //! Chooses the state of a HOME that another node gets.
 
 use fleet_proto::{error::status, home::SyncStart};
-use fleet_types::{AgentId, Descent, Owner};
+use fleet_types::{AgentId, Descent, Fetch, Owner};
 use tonic::{Code, Status};
 
 use crate::homes::{copying::HOME_MISSING, table::NodeHomes};
@@ -36,14 +36,12 @@ impl NodeHomes {
             return Ok(Served { state: &start.point, generation, descent, is_new: false });
         }
         let last = || self.starts.last(agent).filter(|last| last.uid == start.uid);
-        let is_complete = match home.max(copy) {
-            // An agent that is about to start takes the newest state that the leader has found.
-            Some(_) if start.inherits => true,
-            Some(_) if generation == start.generation => true,
-            Some(_) => own.is_some() && last().is_none_or(|last| last.generation <= generation),
-            None => last().is_none(),
+        let fetch = Fetch {
+            generation: start.generation,
+            generation_min: start.generation_min,
+            is_for_start: start.inherits,
         };
-        if !is_complete {
+        if !fetch.is_met_by(home.max(copy), || last().map(|last| last.generation)) {
             let why = format!("node {} does not have the HOME of agent {agent}", self.node);
             return Err(status(Code::FailedPrecondition, HOME_MISSING, why, &[]));
         }

@@ -1,13 +1,15 @@
 //! Chooses the nodes that keep copies of HOMEs.
 //!
-//! A keeper stays until it lacks room. A new keeper must have room for the whole HOME. The newest
-//! copy tells the size of a HOME, but after a refusal the agent's node measures the HOME.
+//! A keeper stays until it lacks room, falls sick, or the rebalance moves the copy. A new keeper must
+//! have room for the whole HOME. The newest copy tells the size of a HOME, but after a refusal the
+//! agent's node measures the HOME.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use fleet_core::{
     Agent, HomeMode, Lifecycle, Node, NodeReport, NodeStatus, Schedulable, State,
-    scheduler::failover::new_keepers,
+    model::Standing,
+    scheduler::{failover::new_keepers, keepers},
 };
 use fleet_home::permission::{self, Permission};
 use fleet_proto::{
@@ -35,11 +37,13 @@ pub(super) fn source(state: &State, agent: &Agent) -> Option<NodeId> {
 }
 
 /// Chooses the nodes that keep copies.
-struct Choice<'a> {
+struct Choice<'a, 'b> {
     state: &'a State,
-    secret: &'a [u8],
-    known: &'a Inner,
+    secret: &'b [u8],
+    known: &'b Inner,
     orders: BTreeMap<NodeId, Vec<KeptCopy>>,
+    /// The lasting keeper of each agent.
+    chosen: BTreeMap<AgentId, NodeId>,
     /// Bytes that first copies will take on each node.
     promised: BTreeMap<NodeId, u64>,
     /// Agents whose HOMEs each node is to measure.
@@ -48,7 +52,21 @@ struct Choice<'a> {
     too_large: BTreeMap<AgentId, u64>,
 }
 
-impl Choice<'_> {
+impl<'a> Choice<'a, '_> {
+    /// Makes a node the lasting keeper of an agent.
+    fn appoint(&mut self, keeper: NodeId, agent: &Agent, source: NodeId) {
+        self.chosen.insert(agent.id.clone(), keeper);
+        self.order(keeper, agent, source);
+    }
+
+    /// Orders a further copy, unless the node has that order already.
+    fn order_once(&mut self, keeper: NodeId, agent: &Agent, source: NodeId) {
+        let key = Some(agent_key(&agent.id));
+        if !self.orders.get(&keeper).into_iter().flatten().any(|copy| copy.agent == key) {
+            self.order(keeper, agent, source);
+        }
+    }
+
     fn order(&mut self, keeper: NodeId, agent: &Agent, source: NodeId) {
         if !self.has_copy(keeper, agent) {
             *self.promised.entry(keeper).or_default() += self.size(agent, source);
@@ -116,8 +134,10 @@ impl Choice<'_> {
             && self.known.rooms.available(node).is_none_or(|it| needed < it)
     }
 
-    /// Orders a copy for an agent without a keeper, or whose `present` keeper lacks room. The
-    /// `preferred` node comes first, and then the node with the fewest copies.
+    /// Orders a copy for an agent without a keeper, or whose `present` keeper lacks room or is sick.
+    ///
+    /// The `preferred` node comes first, and then the node with the fewest copies for its size. A
+    /// sick node gets a copy only if the agent would have none otherwise.
     fn replace(
         &mut self,
         agent: &Agent,
@@ -130,14 +150,19 @@ impl Choice<'_> {
             rooms.available(source).is_some() && rooms.home_bytes(source, &agent.id).is_none();
         if let Some(keeper) = present.filter(|it| awaits_size && rooms.has_refused(*it, &agent.id))
         {
-            return self.order(keeper, agent, source);
+            return self.appoint(keeper, agent, source);
         }
         let bytes: u64 = self.size(agent, source);
         let suits = |node: &NodeId| self.may_keep(*node, source) && self.fits(*node, agent, bytes);
         let nodes = || self.state.nodes().keys().copied();
-        let emptiest =
-            || nodes().filter(suits).min_by_key(|it| self.orders.get(it).map_or(0, Vec::len));
-        let next: Option<NodeId> = preferred.filter(suits).or_else(emptiest);
+        let rank = |node: &NodeId| {
+            let copies = self.orders.get(node).map_or(0, Vec::len);
+            let is_sick = is_sick(self.state, *node);
+            (is_sick, present != Some(*node), keepers::rank(self.state, *node, copies))
+        };
+        let emptiest = || nodes().filter(suits).min_by_key(rank);
+        let preferred = preferred.filter(|node| suits(node) && !is_sick(self.state, *node));
+        let next: Option<NodeId> = preferred.or_else(emptiest);
         // An old copy is better than none, and small changes may still fit.
         let staying: Option<NodeId> = present.filter(|it| self.has_copy(*it, agent));
         let is_behind: bool = staying.is_none_or(|it| rooms.has_refused(it, &agent.id));
@@ -146,7 +171,7 @@ impl Choice<'_> {
             self.too_large.insert(agent.id.clone(), bytes);
         }
         if let Some(keeper) = next.or(staying) {
-            self.order(keeper, agent, source);
+            self.appoint(keeper, agent, source);
         }
     }
 
@@ -156,7 +181,6 @@ impl Choice<'_> {
         let mut empty: Vec<(&Agent, NodeId)> = Vec::new();
         let state: &State = self.state;
         let mut missing: BTreeMap<NodeId, Vec<(&Agent, Option<NodeId>)>> = BTreeMap::new();
-        let mut kept: BTreeMap<AgentId, NodeId> = BTreeMap::new();
         let known = self.known.all_keepers();
         for agent in state.agents().values() {
             let Some(source) = source(state, agent) else { continue };
@@ -165,10 +189,11 @@ impl Choice<'_> {
                 continue;
             }
             let suits = |node: &NodeId| self.may_keep(*node, source);
-            match known.get(&agent.id).into_iter().flatten().copied().find(suits) {
-                Some(keeper) if !self.lacks_room(keeper, agent) => {
-                    kept.insert(agent.id.clone(), keeper);
-                    self.order(keeper, agent, source);
+            let chosen = self.known.succession.chosen.get(&agent.id);
+            let others = known.get(&agent.id).into_iter().flatten();
+            match chosen.into_iter().chain(others).copied().find(suits) {
+                Some(keeper) if !self.lacks_room(keeper, agent) && !is_sick(state, keeper) => {
+                    self.appoint(keeper, agent, source);
                 }
                 None if self.known.is_new_and_empty(agent, now) => empty.push((agent, source)),
                 present => missing.entry(source).or_default().push((agent, present)),
@@ -182,13 +207,61 @@ impl Choice<'_> {
         }
         for (source, agents) in missing {
             let next: BTreeMap<AgentId, NodeId> =
-                new_keepers(state, source, &kept).into_iter().collect();
+                new_keepers(state, source, &self.chosen).into_iter().collect();
             for (agent, present) in agents {
                 self.replace(agent, source, present, next.get(&agent.id).copied());
             }
         }
         postpones
     }
+
+    /// Gives a few agents new keepers for balance.
+    fn spread(&mut self) {
+        let limit = self.known.succession.free_moves();
+        if limit == 0 {
+            return;
+        }
+        let state = self.state;
+        let present = self.chosen.clone();
+        keepers::moves(state, &present, limit, |agent, to| {
+            let source = source(state, agent).filter(|source| {
+                !state.nodes()[source].health.is_sick()
+                    && self.known.succession.is_settled(&agent.id)
+                    && self.known.succession.chosen.get(&agent.id) == present.get(&agent.id)
+                    && self.has_copy(present[&agent.id], agent)
+                    && self.fits(to, agent, self.size(agent, *source))
+            });
+            let Some(source) = source else { return false };
+            tracing::info!(agent = %agent.id, node.id = to.0, "moving the copy of a HOME for balance");
+            self.appoint(to, agent, source);
+            true
+        });
+    }
+
+    /// Lets replaced keepers go on with their copies, and returns them with their agents.
+    fn order_previous(&mut self) -> Vec<(&'a Agent, NodeId)> {
+        let succession = &self.known.succession;
+        let replaced = succession.chosen.iter().filter(|(id, it)| self.chosen.get(id) != Some(it));
+        let mut previous: BTreeMap<&AgentId, NodeId> = replaced.map(|(id, it)| (id, *it)).collect();
+        // After two changes in a row, only the first keeper is known to have a current copy.
+        previous.extend(succession.previous_keepers());
+        let order = |(id, keeper): (&AgentId, NodeId)| {
+            self.chosen.get(id).filter(|next| **next != keeper)?;
+            let agent = self.state.agent(id)?;
+            let source = source(self.state, agent).filter(|source| *source != keeper)?;
+            let can_serve = is_up(self.state, keeper)
+                && self.has_copy(keeper, agent)
+                && !self.lacks_room(keeper, agent);
+            can_serve.then(|| self.order_once(keeper, agent, source))?;
+            Some((agent, keeper))
+        };
+        previous.into_iter().filter_map(order).collect()
+    }
+}
+
+/// Returns whether a node is a poor place for copies, because it is sick or keeps failing.
+fn is_sick(state: &State, node: NodeId) -> bool {
+    state.nodes().get(&node).is_some_and(|node| node.health.standing != Standing::Trusted)
 }
 
 /// Returns whether the disk with a node's HOMEs is nearly full.
@@ -205,12 +278,9 @@ pub fn home_source(
     reader: NodeId,
 ) -> Option<HomeSource> {
     let generation = agent.generation.0;
-    permit(
-        state,
-        secret,
-        source,
-        &Permission { agent: &agent.id, uid: agent.uid, generation, reader },
-    )
+    let permission = Permission { agent: &agent.id, uid: agent.uid, generation, reader };
+    let generation_min = fleet_core::scheduler::homes::generation_min(agent, reader);
+    Some(HomeSource { generation_min, ..permit(state, secret, source, &permission)? })
 }
 
 /// Returns the message that carries a permission to read a HOME on the node `source`.
@@ -225,15 +295,17 @@ pub(super) fn permit(
         node_id: source.0,
         address: state.nodes().get(&source)?.address.api.clone(),
         generation,
+        generation_min: None,
         permission: permission.sign(&permission::key(secret, source)),
     })
 }
 
 impl Inner {
     /// Returns whether an agent's HOME is on the node on which the agent is placed. After a move
-    /// the host first fetches the HOME.
+    /// the host first fetches the HOME, and after a takeover the host first installs its copy.
     pub(super) fn has_arrived(&self, agent: &Agent) -> bool {
-        let Some(placement) = agent.placement.as_ref().filter(|it| it.home.is_some()) else {
+        let placement = agent.placement.as_ref();
+        let Some(placement) = placement.filter(|it| it.home.is_some() || it.expects_home) else {
             return true;
         };
         let reported = self.hosts.get(&placement.node).and_then(|host| host.homes.get(&agent.id));
@@ -297,16 +369,20 @@ impl Inner {
             // Copies that are not reported yet may exist already.
             return BTreeSet::new();
         }
+        self.finish_successions(state);
         let mut choice = Choice {
             state,
             secret,
             known: self,
             orders: BTreeMap::new(),
+            chosen: BTreeMap::new(),
             promised: BTreeMap::new(),
             measured: BTreeMap::new(),
             too_large: BTreeMap::new(),
         };
         let has_postponed: bool = choice.order_all();
+        choice.spread();
+        let previous = choice.order_previous();
         for (keeper, order) in self.last_updates(state, secret) {
             choice.orders.entry(keeper).or_default().push(order);
         }
@@ -316,10 +392,7 @@ impl Inner {
             let Some(source) = source(state, agent).filter(|source| source != to) else { continue };
             called.insert(*to);
             let key = Some(agent_key(id));
-            let ordered = |copies: &Vec<KeptCopy>| copies.iter().any(|copy| copy.agent == key);
-            if !choice.orders.get(to).is_some_and(ordered) {
-                choice.order(*to, agent, source);
-            }
+            choice.order_once(*to, agent, source);
             let copies = choice.orders.entry(*to).or_default().iter_mut();
             for copy in copies.filter(|copy| copy.agent == key) {
                 // The move waits for the copy alone.
@@ -330,7 +403,8 @@ impl Inner {
         let nodes: BTreeSet<NodeId> =
             self.orders.keys().chain(choice.orders.keys()).copied().collect();
         called.extend(nodes.into_iter().filter(|it| self.orders.get(it) != choice.orders.get(it)));
-        let Choice { orders, measured, too_large, .. } = choice;
+        let Choice { orders, chosen, measured, too_large, .. } = choice;
+        self.succession.note_choice(chosen, previous);
         self.orders = orders;
         self.burst.note_choice(state, has_postponed);
         self.rooms.measured = measured;

@@ -9,17 +9,21 @@
 //!
 //! This file stores the reports of the hosts. `keepers.rs` chooses the nodes that keep copies,
 //! `histories.rs` lets earlier states follow them, and `handover.rs` tells whether a node may go.
-//! `on_demand.rs` names the keepers to the nodes of their agents.
+//! `on_demand.rs` names the keepers to the nodes of their agents, and `succession.rs` replaces a
+//! keeper without a gap.
 //! `wishes.rs` follows the copies for planned moves, and `readers.rs` knows who may read a HOME.
+//! `losses.rs` awaits new reports after a loss.
 //! `room.rs` knows the room on disks, and `bursts.rs` postpones the copies of empty HOMEs.
 
 mod bursts;
 mod handover;
 mod histories;
 mod keepers;
+mod losses;
 mod on_demand;
 mod readers;
 mod room;
+mod succession;
 mod wishes;
 
 use std::{
@@ -63,7 +67,7 @@ const WISH_PAUSE: Duration = Duration::from_millis(200);
 const WISH_MAX: Duration = Duration::from_secs(60);
 /// Longest time to wait for the first report of a host.
 const REPORT_MAX: Duration = Duration::from_secs(2);
-/// Longest time to wait for new reports after the loss of a node.
+/// Longest time to wait for new reports in [`Copies::refresh`].
 const REFRESH_MAX: Duration = Duration::from_millis(300);
 /// Age from which on a copy counts as a problem.
 const BEHIND_MS: u64 = 30_000;
@@ -92,6 +96,8 @@ pub struct Lagging {
 /// The last report of a host.
 struct Reported {
     at: Instant,
+    /// Set if another node has lost HOMEs since the report.
+    is_outdated: bool,
     homes: BTreeMap<AgentId, Vec<HomeReport>>,
 }
 
@@ -101,6 +107,7 @@ struct Inner {
     histories: BTreeMap<NodeId, NodeHistories>,
     rooms: room::Rooms,
     burst: bursts::Burst,
+    succession: succession::Succession,
     /// Hosts that have not reported, with the time of the first look.
     awaited: BTreeMap<NodeId, Instant>,
     /// Copies that each node is to keep.
@@ -231,15 +238,16 @@ impl Copies {
                 homes.entry(agent).or_default().push(report);
             }
         }
-        let last = self.inner().hosts.insert(node, Reported { at: Instant::now(), homes });
+        let reported = Reported { at: Instant::now(), is_outdated: false, homes };
+        let last = self.inner().hosts.insert(node, reported);
         self.inner().note_rounds(node);
         self.reports.send_modify(|count| *count += 1);
-        if last.is_none() {
+        if last.is_none_or(|it| it.is_outdated) {
             self.first.notify_one();
         }
     }
 
-    /// Returns when a host has reported for the first time.
+    /// Returns when a host has reported for the first time, or for the first time since a loss.
     pub(super) async fn first_report(&self) {
         self.first.notified().await;
     }
@@ -274,8 +282,9 @@ impl Copies {
             if !inner.hosts.contains_key(&node.id) {
                 let since = inner.awaited.entry(node.id).or_insert_with(Instant::now);
                 homes.is_complete &= since.elapsed() >= REPORT_MAX;
-                homes.unheard.push(node.id);
             }
+            homes.unheard.extend(inner.is_unheard(node.id).then_some(node.id));
+            homes.awaited.extend(inner.is_awaited(node.id).then_some(node.id));
         }
         for id in agents {
             let agent = state.agent(id);
@@ -284,21 +293,16 @@ impl Copies {
             // A copy of generation 0 is not complete.
             let found = inner.of_name(id).filter(|found| found.report.generation > 0);
             let found = found.filter(|found| !state.is_purged(id, found.report.uid));
-            let known = found.map(|Found { node, report, age_ms }| {
-                let owner = Owner::of(uid, report.uid, report.foreign_uid);
-                // The HOME on the previous node is as good as a copy of the time of the move.
-                let is_previous = |agent: &&Agent| report.generation + 1 == agent.generation.0;
-                let moved = agent.filter(is_previous).and_then(|agent| agent.placement.as_ref());
-                let moved = moved.filter(|_| !report.is_copy && owner == Owner::Present);
-                let moved = moved.map(|placement| placement.placed);
-                KnownHome {
+            let known = found.flat_map(|Found { node, report, age_ms }| {
+                let home = KnownHome {
                     node,
-                    owner,
+                    owner: Owner::of(uid, report.uid, report.foreign_uid),
                     generation: Generation(report.generation),
-                    is_copy: report.is_copy || moved.is_some(),
+                    is_copy: report.is_copy,
                     is_final: report.r#final,
-                    current: moved.unwrap_or(Timestamp(now.0.saturating_sub(age_ms))),
-                }
+                    current: Timestamp(now.0.saturating_sub(age_ms)),
+                };
+                agent.and_then(|agent| home.as_of_move(agent)).into_iter().chain([home])
             });
             let known: Vec<KnownHome> = known.collect();
             if !known.is_empty() {
@@ -385,7 +389,7 @@ impl Copies {
     }
 
     /// Waits for new reports of all hosts, because the age of copies matters now.
-    pub(super) async fn refresh(&self, hosts: BTreeSet<NodeId>) {
+    pub async fn refresh(&self, hosts: BTreeSet<NodeId>) {
         let asked = Instant::now();
         let mut reports = self.reports.subscribe();
         for node in &hosts {

@@ -28,6 +28,7 @@ use super::{
     session::Session,
 };
 use crate::{
+    leader::Copies,
     lease::table::lease_end,
     proposer::{Build, SMALL},
 };
@@ -164,6 +165,10 @@ impl Session {
             });
             news.chain(self.leader.copies.stranded(state, self.node)).collect()
         });
+        if !news.is_empty() {
+            let others = self.leader.raft.read(|state| Copies::survivors(state, self.node));
+            self.leader.copies.note_loss(&others);
+        }
         for agents in news.chunks(limits::EVICTIONS_MAX) {
             let report =
                 ReportHomesLost { node: self.node, epoch: self.epoch, agents: agents.to_vec() };
