@@ -81,7 +81,7 @@ fn prices_and_budgets_of_a_manifest_are_exact_and_exported() {
 }
 
 #[test]
-fn an_upgrade_loses_no_usage() {
+fn slow_an_upgrade_from_the_third_release_loses_no_usage() {
     let mut cluster = Cluster::hosts(3).timers(&format!("{SHORT_TRIAL}, usage_pause_ms = 200"));
     (1..=3).for_each(|host| cluster.install(host, &release("a9bab24")));
     let mut cluster = cluster.form(3, CALM);

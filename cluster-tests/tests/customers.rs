@@ -4,7 +4,7 @@ use std::process::Command;
 
 use cluster_tests::{binary, release};
 
-fn chaos(args: &[&str]) {
+pub fn chaos(args: &[&str]) {
     let status = Command::new(env!("CARGO_BIN_EXE_chaos"))
         .args(["--customers", "--profile", "default", "--programs"])
         .arg(binary().parent().unwrap())
@@ -21,7 +21,7 @@ fn every_customer_gets_an_answer_while_one_node_at_a_time_fails() {
 
 #[test]
 fn slow_an_upgrade_from_the_last_release_loses_no_message() {
-    let old = release("a9bab24");
+    let old = release(crate::upgrade::LAST_RELEASE);
     let folder = old.parent().unwrap().to_str().unwrap();
     chaos(&["--upgrade-from", folder, "--faults=3", "--only=power-loss"]);
 }

@@ -1,10 +1,16 @@
 //! A running cluster of the last release is upgraded node by node, as the upgrade guide says.
 
-use std::{fs, path::Path};
+use std::{
+    collections::BTreeSet,
+    fs,
+    path::{Path, PathBuf},
+};
 
 use cluster_tests::{Cluster, binary, host_of, oracle, release, until};
 use serde_json::Value;
 
+/// Commit of the last release. `scripts/test` builds no other release without `--long`.
+pub const LAST_RELEASE: &str = "fc3ad30";
 /// Number of nodes. Three of them vote, and the last one is a worker.
 pub const NODES: u32 = 4;
 
@@ -27,12 +33,12 @@ fn create_agents(cluster: &Cluster) -> Vec<String> {
     agents
 }
 
-fn shell(cluster: &Cluster, agent: &str, script: &str) -> String {
+pub fn shell(cluster: &Cluster, agent: &str, script: &str) -> String {
     cluster.ok(&["agent", "exec", agent, "--", "sh", "-c", script]).trim().to_owned()
 }
 
 /// Returns the process and the generation of each agent, once all agents are ready.
-fn processes(cluster: &Cluster, agents: &[String]) -> Vec<(Value, Value)> {
+pub fn processes(cluster: &Cluster, agents: &[String]) -> Vec<(Value, Value)> {
     let process = |name: &String| {
         // A new leader has no reports for a moment, so one answer must have both facts.
         let agent =
@@ -75,74 +81,165 @@ pub fn assert_nodes_work_together(cluster: &Cluster, agent: &str) {
     cluster.ok(&["agent", "delete", agent]);
 }
 
-/// Checks that no old node drops the files of a message, while only n1 is new.
-fn assert_old_nodes_refuse_files(cluster: &Cluster, agents: &[String]) {
-    let agent = agents.iter().find(|it| host_of(&cluster.agent(it)) != 1).unwrap();
-    for entry in [1, 2] {
-        cluster.point_at(&[entry]);
-        let said = cluster.cli(&["agent", "send", agent, "look", "--file=/dev/null"]);
-        assert!(said.err.contains("BUILD_TOO_OLD"), "{said:?}");
-    }
+/// Holds elections until `host` leads, because a busy machine may have changed the leader.
+fn let_lead(cluster: &mut Cluster, host: u32) {
+    until(60, &format!("n{host} as the leader"), || {
+        let leader = cluster.leader();
+        if leader != host {
+            cluster.end(leader, "KILL");
+            cluster.start(leader);
+            cluster.wait_active(NODES);
+        }
+        (leader == host).then_some(())
+    });
+}
+
+fn voters_without(host: u32) -> [u32; 2] {
+    [host % 3 + 1, (host + 1) % 3 + 1]
+}
+
+/// Cuts a voter off until one of its strict agents runs elsewhere. The agents of the other nodes
+/// must keep their processes.
+///
+/// The voter keeps its power, so that an agent would run twice if the leader fenced too early.
+fn lose_voter(cluster: &Cluster, host: u32, agents: &[String]) {
+    let (lost, sound): (Vec<String>, Vec<String>) =
+        agents.iter().cloned().partition(|it| host_of(&cluster.agent(it)) == host);
+    let moving = lost.iter().find(|it| it.contains("strict")).unwrap();
+    let before = processes(cluster, &sound);
+    let generation: u64 = until(30, "a copy of the HOME", || {
+        let agent = cluster.agent(moving);
+        agent["homeCopies"].get(0)?;
+        agent["generation"].as_str()?.parse().ok()
+    });
+    cluster.cut(host);
+    cluster.point_at(&voters_without(host));
+    assert_ne!(cluster.wait_ready(moving, generation + 1, 60), host);
+    cluster.mend(host);
+    cluster.wait_active(NODES);
     cluster.point_at(&[1, 2, 3]);
+    assert_eq!(processes(cluster, &sound), before, "after the loss of n{host}");
 }
 
 #[test]
 fn a_running_cluster_is_upgraded_node_by_node() {
     let hosts = Cluster::hosts(NODES).timers("change_trial_ms = 500");
-    upgrade_node_by_node(hosts, "a9bab24", "0.3.0");
+    let mut upgrade = Upgrade::begin(hosts, LAST_RELEASE);
+    upgrade.lose_leaders_of_both_releases();
+    upgrade.upgrade_old_nodes();
+    upgrade.finish();
 }
 
-/// Forms a cluster of the release `commit`, whose programs report `old_version`, and upgrades it.
-pub fn upgrade_node_by_node(mut cluster: Cluster, commit: &str, old_version: &str) {
-    let old = release(commit);
-    (1..=NODES).for_each(|host| cluster.install(host, &old));
-    let mut cluster = cluster.form(NODES, "default");
-    cluster.ok(&["placement", "set", "--rebalance", "false"]);
-    let agents = create_agents(&cluster);
-    let before = processes(&cluster, &agents);
-    let version = cluster.ok(&["version"]);
-    let version = version.trim().strip_prefix("fleet-cluster ").unwrap();
+/// A running cluster on its way from a release to the present build.
+pub struct Upgrade {
+    pub cluster: Cluster,
+    pub agents: Vec<String>,
+    old_program: PathBuf,
+    old_version: String,
+    new_version: String,
+    /// The nodes that run the release.
+    old_nodes: BTreeSet<u32>,
+}
 
-    // An operator may go back as long as a voter has the old version.
-    install(&mut cluster, 1, &binary(), version);
-    assert_old_nodes_refuse_files(&cluster, &agents);
-    install(&mut cluster, 1, &old, old_version);
-    assert_eq!(processes(&cluster, &agents), before, "after going back");
-    let raised = cluster.folder(1, "data").join("raft/rules-raised");
-    for host in [1, NODES, 2, 3] {
-        assert!(!raised.exists(), "the installer could not go back before n{host} is upgraded");
-        install(&mut cluster, host, &binary(), version);
-        assert_nodes_work_together(&cluster, &format!("f/guest{host}"));
-        assert_eq!(processes(&cluster, &agents), before, "after the upgrade of n{host}");
+impl Upgrade {
+    /// Forms a cluster of the release `commit`, with agents on each node.
+    pub fn begin(mut cluster: Cluster, commit: &str) -> Self {
+        let old_program = release(commit);
+        (1..=NODES).for_each(|host| cluster.install(host, &old_program));
+        let cluster = cluster.form(NODES, "default");
+        cluster.ok(&["placement", "set", "--rebalance", "false"]);
+        Self {
+            agents: create_agents(&cluster),
+            old_program,
+            old_version: until(30, "the nodes", || cluster.nodes()).remove(0).version,
+            new_version: cluster.ok(&["version"]).trim().replace("fleet-cluster ", ""),
+            old_nodes: (1..=NODES).collect(),
+            cluster,
+        }
     }
 
-    assert!(raised.exists(), "the installer would go back to a release that lacks the rules");
-    assert!(cluster.cli(&["status"]).out.contains("FLEETS_NOT_SEPARATED"));
-    cluster.ok(&["access", "separate-fleets"]);
-    let bind = "/usr/bin/python3 -Sc \"from socket import *; \
-                socket(type=SOCK_DGRAM).bind(('', 7400))\" || echo refused";
-    until(30, "the separation", || (shell(&cluster, &agents[0], bind) == "refused").then_some(()));
-    assert_eq!(processes(&cluster, &agents), before, "after the separation of fleets");
-
-    // The old `fleet-init` still runs, and starts the agents with their new secret.
-    assert_eq!(cluster.cli_with(&["secret", "set", "f/key"], "second").code, 0);
-    for (pid, _) in processes(&cluster, &agents) {
-        let variables = fs::read_to_string(format!("/proc/{pid}/environ")).unwrap();
-        assert!(variables.split('\0').any(|variable| variable == "KEY=second"));
+    fn have_rules_risen(&self) -> bool {
+        self.cluster.folder(1, "data").join("raft/rules-raised").exists()
     }
 
-    let lost = agents[0].as_str();
-    until(30, "a copy of the HOME", || cluster.agent(lost)["homeCopies"].get(0).cloned());
-    let host = host_of(&cluster.agent(lost));
-    cluster.power_off(host);
-    cluster.point_at(&[host % 3 + 1]);
-    assert_ne!(cluster.wait_ready(lost, 2, 60), host);
-    cluster.mend(host);
-    cluster.start(host);
-    for agent in &agents {
-        cluster.wait_ready_anywhere(agent, 60);
-        assert_eq!(shell(&cluster, agent, "cat note"), *agent);
+    /// Installs the present build on a node. All agents must keep their processes.
+    pub fn upgrade(&mut self, host: u32) {
+        assert!(!self.have_rules_risen(), "the installer could not go back before n{host} is new");
+        let before = processes(&self.cluster, &self.agents);
+        install(&mut self.cluster, host, &binary(), &self.new_version);
+        self.old_nodes.remove(&host);
+        assert_eq!(processes(&self.cluster, &self.agents), before, "after the upgrade of n{host}");
     }
-    let found = oracle::overlaps(&oracle::runs(&cluster.stamps()));
-    assert!(found.is_empty(), "{}", found[0]);
+
+    /// Installs the release again, as an operator may while a voter has the old version.
+    pub fn go_back(&mut self, host: u32) {
+        let before = processes(&self.cluster, &self.agents);
+        install(&mut self.cluster, host, &self.old_program, &self.old_version);
+        self.old_nodes.insert(host);
+        assert_eq!(processes(&self.cluster, &self.agents), before, "after n{host} went back");
+    }
+
+    fn assert_nodes_work_together(&self, guest: &str) {
+        let before = processes(&self.cluster, &self.agents);
+        assert_nodes_work_together(&self.cluster, guest);
+        assert_eq!(processes(&self.cluster, &self.agents), before, "after the moves of {guest}");
+    }
+
+    /// Loses an old leader beside two new voters, and then a new leader beside two old voters, so
+    /// that each release fences a leader of the other release.
+    pub fn lose_leaders_of_both_releases(&mut self) {
+        let old_leader = self.cluster.leader();
+        let [first, second] = voters_without(old_leader);
+        self.upgrade(first);
+        self.upgrade(second);
+        self.assert_nodes_work_together("f/guest");
+        let_lead(&mut self.cluster, old_leader);
+        lose_voter(&self.cluster, old_leader, &self.agents);
+
+        let new_leader = if self.cluster.leader() == first { first } else { second };
+        self.go_back(if new_leader == first { second } else { first });
+        let_lead(&mut self.cluster, new_leader);
+        self.assert_nodes_work_together("f/visitor");
+        lose_voter(&self.cluster, new_leader, &self.agents);
+    }
+
+    /// Upgrades the remaining nodes. The worker comes first, because the last voter raises the rules.
+    pub fn upgrade_old_nodes(&mut self) {
+        while let Some(&host) = self.old_nodes.last() {
+            self.upgrade(host);
+            if host == NODES {
+                self.assert_nodes_work_together("f/traveller");
+            }
+        }
+        assert!(self.have_rules_risen(), "the installer would go back to a release without them");
+    }
+
+    /// Restarts all agents, cuts the power of a node, and checks that no agent has ever run twice.
+    pub fn finish(self) {
+        let Self { mut cluster, agents, .. } = self;
+        // The old `fleet-init` still runs, and starts the agents with their new secret.
+        assert_eq!(cluster.cli_with(&["secret", "set", "f/key"], "second").code, 0);
+        for (pid, _) in processes(&cluster, &agents) {
+            let variables = fs::read_to_string(format!("/proc/{pid}/environ")).unwrap();
+            assert!(variables.split('\0').any(|variable| variable == "KEY=second"));
+        }
+
+        // Strict agents come first, and two of them have never lost their nodes.
+        let lost = agents.iter().find(|it| cluster.agent(it)["generation"] == "1").unwrap();
+        until(30, "a copy of the HOME", || cluster.agent(lost)["homeCopies"].get(0).cloned());
+        let host = host_of(&cluster.agent(lost));
+        cluster.power_off(host);
+        cluster.point_at(&[host % 3 + 1]);
+        assert_ne!(cluster.wait_ready(lost, 2, 60), host);
+        cluster.mend(host);
+        cluster.start(host);
+        for agent in &agents {
+            cluster.wait_ready_anywhere(agent, 60);
+            assert_eq!(shell(&cluster, agent, "cat note"), *agent);
+        }
+        let runs = oracle::runs(&cluster.stamps());
+        assert!(runs.len() > 2 * agents.len(), "the agents have recorded {} runs", runs.len());
+        let found = oracle::overlaps(&runs);
+        assert!(found.is_empty(), "{}", found[0]);
+    }
 }

@@ -26,7 +26,12 @@ part without-root with_compilers test_without_root
 
 tests_part days '^days::'
 tests_part soak '^customers::' last-release
-tests_part upgrades '^long::(upgrade|stolen)::' last-release second-release
+tests_part sick-leader '^sick_machines::.*of_the_leader$'
+tests_part sick-follower '^sick_machines::.*of_a_follower$'
+tests_part sick-spread '^sick_machines::.*spread'
+tests_part sick-gateway '^sick_machines::' openclaw
+tests_part balance '^(long::)?balance::'
+tests_part upgrades '^long::(upgrade|stolen)::|^bills::.*upgrade' second-release third-release
 tests_part backups '^long::backups::' backup-servers openclaw
 tests_part backup-faults '^long::backup_faults::' backup-servers
 tests_part gateway-benchmarks '^long::benchmarks::(starts|moves|density|nanobots)$' openclaw nanobot
@@ -58,6 +63,7 @@ install_tool() {
   case $1 in
     last-release) scripts/lib/build-release "$last_release" ;;
     second-release) scripts/lib/build-release 61913fe ;;
+    third-release) scripts/lib/build-release a9bab24 ;;
     backup-servers) install_backup_servers ;;
     openclaw) install_openclaw "$openclaw_of_tests" ;;
     nanobot) install_runtimes_of_tests nanobot ;;

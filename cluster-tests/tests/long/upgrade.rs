@@ -1,15 +1,54 @@
-//! Nodes of the second release work beside today's nodes, and can skip the releases in between.
+//! Nodes of earlier releases work beside today's nodes, and can skip the releases in between.
 
-use cluster_tests::{Cluster, binary, release, until};
+use cluster_tests::{Cluster, binary, host_of, release, until};
 
-use crate::upgrade::{NODES, assert_nodes_work_together, install, upgrade_node_by_node};
+use crate::upgrade::{NODES, Upgrade, assert_nodes_work_together, install, processes, shell};
 
 /// Commit of the last release without grants, routes and checks of ports.
 const SECOND_RELEASE: &str = "61913fe";
+/// Commit of the last release without files in messages, and without separated fleets.
+const THIRD_RELEASE: &str = "a9bab24";
+
+/// Checks that no old node drops the files of a message, while only n1 is new.
+fn assert_old_nodes_refuse_files(cluster: &Cluster, agents: &[String]) {
+    let agent = agents.iter().find(|it| host_of(&cluster.agent(it)) != 1).unwrap();
+    for entry in [1, 2] {
+        cluster.point_at(&[entry]);
+        let said = cluster.cli(&["agent", "send", agent, "look", "--file=/dev/null"]);
+        assert!(said.err.contains("BUILD_TOO_OLD"), "{said:?}");
+    }
+    cluster.point_at(&[1, 2, 3]);
+}
+
+fn separate_fleets(cluster: &Cluster, agents: &[String]) {
+    let before = processes(cluster, agents);
+    assert!(cluster.cli(&["status"]).out.contains("FLEETS_NOT_SEPARATED"));
+    cluster.ok(&["access", "separate-fleets"]);
+    let bind = "/usr/bin/python3 -Sc \"from socket import *; \
+                socket(type=SOCK_DGRAM).bind(('', 7400))\" || echo refused";
+    until(30, "the separation", || (shell(cluster, &agents[0], bind) == "refused").then_some(()));
+    assert_eq!(processes(cluster, agents), before, "after the separation of fleets");
+}
+
+fn upgrade_node_by_node(hosts: Cluster, commit: &str) {
+    let mut upgrade = Upgrade::begin(hosts, commit);
+    upgrade.upgrade(1);
+    assert_old_nodes_refuse_files(&upgrade.cluster, &upgrade.agents);
+    upgrade.go_back(1);
+    upgrade.lose_leaders_of_both_releases();
+    upgrade.upgrade_old_nodes();
+    separate_fleets(&upgrade.cluster, &upgrade.agents);
+    upgrade.finish();
+}
 
 #[test]
 fn a_cluster_of_the_second_release_is_upgraded_node_by_node() {
-    upgrade_node_by_node(Cluster::hosts(NODES), SECOND_RELEASE, "0.1.0");
+    upgrade_node_by_node(Cluster::hosts(NODES), SECOND_RELEASE);
+}
+
+#[test]
+fn a_cluster_of_the_third_release_is_upgraded_node_by_node() {
+    upgrade_node_by_node(Cluster::hosts(NODES).timers("change_trial_ms = 500"), THIRD_RELEASE);
 }
 
 #[test]
