@@ -11,7 +11,7 @@ pub fn fault(kind: ConditionKind) -> &'static str {
         ConditionKind::DiskFailed => "has a disk that takes no writes",
         ConditionKind::Unreachable => "takes no calls from other nodes",
         ConditionKind::PacketsLost => "loses large packets",
-        ConditionKind::DiskFull => "has a disk of HOMEs that is full of other programs' files",
+        ConditionKind::DiskFull => "has a disk that is full of other programs' files",
         ConditionKind::ProviderUnreachable => "fails to reach a provider that other nodes reach",
         ConditionKind::RuntimeMissing => "lacks a runtime that its agents need",
         ConditionKind::DiskSlow => "has a slow disk",
