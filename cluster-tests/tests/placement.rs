@@ -177,8 +177,6 @@ fn agents_move_by_hand_by_drain_and_for_balance() {
 #[test]
 fn a_node_that_takes_agents_again_gets_its_share_by_itself() {
     let cluster = Cluster::hosts(3).timers("balance_calm_leases = 2");
-    // With few ports, three agents are enough that a node is not nearly empty.
-    (1..=3).for_each(|host| cluster.configure(host, "port_first = 20000\nport_last = 20127\n"));
     let cluster = cluster.form(3, "fast");
     cluster.ok(&["fleet", "create", "f"]);
     cluster.ok(&["node", "cordon", "n3"]);

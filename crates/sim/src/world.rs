@@ -375,10 +375,11 @@ impl World {
         }
         if self.now_ms.is_multiple_of(LEAVE_MS) {
             let drains = drains(&self.state, Timestamp(self.now_ms), &rebalance::Arriving::new());
-            for evict in drains
-                .into_iter()
-                .chain(rebalance::automatic(&self.state, &rebalance::Arriving::new()))
-            {
+            for evict in drains.into_iter().chain(rebalance::automatic(
+                &self.state,
+                &rebalance::Arriving::new(),
+                &rebalance::Progress::default(),
+            )) {
                 self.commit(Operation::EvictAgents(evict));
             }
         }

@@ -168,6 +168,12 @@ impl Testbed {
         self.with_script(agent, |it| it.work = work.into());
     }
 
+    /// Stalls the copies of an agent's HOME on the node `n{number}`, or on no node.
+    pub fn stall_copies(&self, agent: &str, number: Option<usize>) {
+        let node = number.map(|number| self.node(number).id);
+        self.with_script(agent, |it| it.stalled_keeper = node);
+    }
+
     /// Lets `server` answer on the port of an agent with this offset.
     pub fn serve_port(&self, agent: &str, offset: u32, server: &Server) {
         self.with_script(agent, |it| it.ports.insert(offset, server.address));

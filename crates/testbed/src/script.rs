@@ -49,6 +49,8 @@ pub(crate) struct Script {
     pub(crate) amendment: Option<fn(&mut Observation)>,
     /// The work that the host reports to the leader; empty for an idle agent.
     pub(crate) work: String,
+    /// The node on which copies of the agent's HOME make no progress.
+    pub(crate) stalled_keeper: Option<fleet_types::NodeId>,
     pub(crate) received: Vec<Message>,
 }
 

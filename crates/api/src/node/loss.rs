@@ -4,8 +4,11 @@ use std::{cmp::Reverse, collections::BTreeMap};
 
 use fleet_control::lease::table::wait_ms;
 use fleet_core::{
-    Agent, NodeStatus, Shortfall, State, is_failover_allowed,
-    scheduler::explain::{self, Obstacle, Verdict},
+    Agent, NodeStatus, PendingReason, Shortfall, State, is_failover_allowed,
+    scheduler::{
+        explain::{self, Obstacle, Verdict},
+        homes::Homes,
+    },
 };
 use fleet_proto::{
     convert::api::duration,
@@ -13,7 +16,8 @@ use fleet_proto::{
     resource,
     v1::{AgentLoss, PlanNodeLossResponse},
 };
-use fleet_types::NodeId;
+use fleet_runtime::clock;
+use fleet_types::{AgentClass, NodeId, Timestamp};
 
 use super::timing;
 use crate::{Api, status::problems::voters};
@@ -24,6 +28,13 @@ const EXPLAINED_MAX: u32 = 10;
 /// Reason for every agent that fits nowhere. The first `EXPLAINED_MAX` agents get an explanation,
 /// too.
 const NOWHERE: &str = "no other node suits the agent and has room";
+
+/// Reasons for agents that would wait for their HOMEs.
+const COPY_OLD: &str = "the agent would wait for its node, because the copy of its HOME could lack \
+                        more than `--home` and `--home-copy-age` allow";
+const NO_COPY: &str = "the agent would wait for its node, because no other node has its HOME";
+const UNREPORTED: &str =
+    "some nodes have not reported their copies yet; ask again in a few seconds";
 
 /// Explains why an agent fits nowhere without `lost`. Groups the other nodes by their obstacle,
 /// largest group first.
@@ -54,6 +65,7 @@ fn phrase(obstacle: Obstacle) -> &'static str {
         Obstacle::NoLabels => "without its labels",
         Obstacle::OldRuntime => "with an older version of its runtime",
         Obstacle::NoVersion => "without the version of its runtime that it runs",
+        Obstacle::Sick => "sick",
         Obstacle::Unfit => "unfit for strict agents",
         Obstacle::NotApart => "with another agent of its fleet, which must not share its node",
         Obstacle::NoRoom(Shortfall::Memory(_) | Shortfall::RestingMemory(_)) => {
@@ -75,13 +87,15 @@ fn ready_ms(before_us: &mut u64, pace: Pace) -> u64 {
     ready
 }
 
-/// Predicts what would become of the agents of `node`.
+/// Predicts what would become of the agents of `node`, which was last heard at the time `heard`.
 ///
 /// `pace` returns how fast agents of a runtime start on a node. Where no start was measured, the
 /// pace on `node` is assumed.
 fn losses(
     state: &State,
     node: NodeId,
+    homes: &Homes,
+    heard: Timestamp,
     pace: impl Fn(NodeId, &str) -> Option<Pace>,
 ) -> Vec<AgentLoss> {
     // Time that the agents so far take up on each node, in microseconds.
@@ -98,6 +112,9 @@ fn losses(
         });
         let message = match (to, after) {
             (Some(_), _) => String::new(),
+            _ if loss.waits == Some(PendingReason::HomeOld) => COPY_OLD.into(),
+            _ if loss.waits.is_some() => NO_COPY.into(),
+            (None, Some(_)) if !homes.is_complete => UNREPORTED.into(),
             (None, Some(_)) => {
                 left_out += 1;
                 let agent = state.agent(&loss.agent).filter(|_| left_out <= EXPLAINED_MAX);
@@ -114,12 +131,25 @@ fn losses(
             ready_after,
         }
     };
-    explain::loss(state, node).into_iter().map(shown).collect()
+    let held_ms =
+        state.nodes().get(&node).and_then(|node| node.hold).map_or(0, |hold| hold.lease_ms);
+    let left = |class: AgentClass| heard.plus_ms(class.lease_ms(timing.lease_ms).max(held_ms));
+    explain::loss(state, node, homes, left).into_iter().map(shown).collect()
 }
 
 impl Api {
     /// Predicts the loss of a node, together with the nodes that are lost already.
-    pub(super) fn plan_loss(&self, state: &State, node: NodeId) -> PlanNodeLossResponse {
+    pub(super) async fn plan_loss(&self, node: NodeId) -> PlanNodeLossResponse {
+        let others = self.raft.read(|state| {
+            let up = state.nodes().values().filter(|it| it.status == NodeStatus::Active);
+            up.map(|it| it.id).filter(|id| *id != node).collect()
+        });
+        // A fence asks for new reports, too.
+        self.copies.refresh(others).await;
+        self.raft.read(|state| self.predict_loss(state, node))
+    }
+
+    fn predict_loss(&self, state: &State, node: NodeId) -> PlanNodeLossResponse {
         let mut lost = self.suspected_lost(state);
         let is_up = state.nodes().get(&node).is_some_and(|it| it.status == NodeStatus::Active);
         if is_up && !lost.contains(&node) {
@@ -128,7 +158,10 @@ impl Api {
         let moves_paused = !is_failover_allowed(state, lost.len());
         let (voters, left) = voters(state, &lost);
         let majority_lost = 2 * left <= voters;
-        let mut losses = losses(state, node, |node, runtime| self.observed.pace(node, runtime));
+        let homes = self.copies.known(state, state.placed_on(node).chain(state.unplaced()));
+        let heard = Timestamp(clock::now().0.saturating_sub(self.leases.age_ms(node).unwrap_or(0)));
+        let pace = |node, runtime: &str| self.observed.pace(node, runtime);
+        let mut losses = losses(state, node, &homes, heard, pace);
         if majority_lost {
             // Without a majority of the voters, nobody knows when the agents start again.
             losses.iter_mut().for_each(|loss| (loss.after, loss.ready_after) = (None, None));

@@ -7,19 +7,16 @@ use std::{
 };
 
 use fleet_core::{
-    Agent, Cause, EvictAgents, Evidence, Operation, RULES_OF_HOME_COPIES, Schedulable, State,
+    Agent, EvictAgents, Evidence, Operation, RULES_OF_HOME_COPIES, Schedulable, State,
     accepts_agents,
-    scheduler::{
-        drain::drains,
-        rebalance::{self, Arriving},
-    },
+    scheduler::{drain::drains, rebalance::Arriving},
 };
 use fleet_proto::v1::agent::State as Seen;
 use fleet_runtime::clock;
 use fleet_types::{AgentId, NodeId, Timestamp};
 use tokio::time::Instant;
 
-use super::{Copies, Leader, Observed, RETRY};
+use super::{Copies, Leader, Observed, RETRY, balance::Balance};
 
 /// Longest pause between two passes.
 const POLL: Duration = Duration::from_secs(1);
@@ -27,6 +24,8 @@ const POLL: Duration = Duration::from_secs(1);
 /// the pass, because planning blocks apply.
 const PAUSE: Duration = Duration::from_millis(100);
 const PAUSE_PER_PASS: u32 = 100;
+/// Limit of that pause while moves wait, because a host's answer that an agent is idle expires.
+const PLANS_PAUSE_MAX: Duration = Duration::from_secs(2);
 
 /// Longest time for which a moved agent counts as arriving. Otherwise an agent that never gets
 /// ready would block the other moves for good.
@@ -113,7 +112,7 @@ pub fn count_moving(state: &State, observed: &Observed) -> usize {
 }
 
 /// Returns whether an agent runs, or is in a state that waiting does not change.
-fn is_up(state: Seen) -> bool {
+pub(super) fn is_up(state: Seen) -> bool {
     matches!(state, Seen::Ready | Seen::CrashLooping | Seen::Stopped)
 }
 
@@ -126,21 +125,12 @@ fn eligible_nodes(state: &State) -> Vec<(u64, u64)> {
 
 /// Lets agents stay until their next nodes have current copies of their HOMEs.
 ///
-/// An agent without a next node leaves at once, because the drain of its node is overdue. The moves
-/// of a rebalance begin together, because the first of them could make the others seem too small to
-/// be worth their price. A copy that fails or takes very long holds back its own agent alone.
+/// An agent without a next node leaves at once, because the drain of its node is overdue.
 fn hold_back(copies: &Copies, state: &State, evict: &mut EvictAgents) {
-    let is_balance = evict.cause == Cause::Rebalance;
-    let mut others_wait = false;
     evict.agents.retain(|eviction| {
         let Some((agent, to)) = state.agent(&eviction.agent).zip(eviction.to) else { return true };
-        let is_ready = copies.is_ready(agent, to);
-        others_wait |= !is_ready && copies.is_coming(agent, to);
-        is_ready
+        copies.is_ready(agent, to)
     });
-    if is_balance && others_wait {
-        evict.agents.clear();
-    }
 }
 
 /// The end of each drain's wait for idle moments, by the node and the deadline of the drain.
@@ -170,23 +160,17 @@ impl DrainWaits {
     }
 }
 
-/// Lets agents finish their work first. A rebalance never interrupts a task, and the drain of a
-/// node that is not `patient` waits only for tasks.
+/// Lets agents finish their work first. The drain of a node that is not `patient` waits only for
+/// tasks.
 fn spare_work(
     observed: &Observed,
     state: &State,
     patient: &BTreeSet<NodeId>,
     evict: &mut EvictAgents,
 ) {
-    let is_balance = evict.cause == Cause::Rebalance;
     evict.agents.retain(|eviction| {
         let Some(agent) = eviction.to.and(state.agent(&eviction.agent)) else { return true };
-        if is_balance {
-            state.running_task(&agent.id).is_none()
-                && observed.turns.request_end(state, agent).is_none()
-        } else {
-            observed.turns.request_end_for_drain(state, agent, patient).is_none()
-        }
+        observed.turns.request_end_for_drain(state, agent, patient).is_none()
     });
 }
 
@@ -197,6 +181,7 @@ pub(super) async fn run(leader: Leader) {
     let mut moved = leader.raft.read(OngoingMoves::found);
     let (mut seen, mut since) = (leader.raft.read(eligible_nodes), Instant::now());
     let mut waits: DrainWaits = DrainWaits::default();
+    let mut balance = Balance::new();
     let pulse = leader.watchdog.watch("moves for drains and balance");
     loop {
         pulse.beat();
@@ -204,6 +189,7 @@ pub(super) async fn run(leader: Leader) {
         let now = leader.raft.read(eligible_nodes);
         if now != seen {
             (seen, since) = (now, Instant::now());
+            balance = Balance::new();
         }
         let calm = since.elapsed() >= calm_after;
         let began = Instant::now();
@@ -214,23 +200,24 @@ pub(super) async fn run(leader: Leader) {
             moved.add_leaving(state);
             let arriving = moved.arriving(state, &leader.observed);
             let mut asked = drains(state, clock::now(), &arriving);
-            // Drain first. Both plans would count on the same free room, because neither knows of
-            // the other.
-            if calm && asked.is_empty() {
-                asked.extend(rebalance::automatic(state, &arriving));
-            }
-            has_plans = !asked.is_empty();
             if homes_follow {
                 let patient: BTreeSet<NodeId> =
                     waits.patient_nodes(state, leader.timers.interrupt_wait_ms);
                 asked.iter_mut().for_each(|evict| hold_back(&leader.copies, state, evict));
                 asked.iter_mut().for_each(|it| spare_work(&leader.observed, state, &patient, it));
-                asked.retain(|evict| !evict.agents.is_empty());
             }
+            // Drain first. Both plans would count on the same free room, because neither knows of
+            // the other.
+            if calm && asked.is_empty() {
+                asked.extend(balance.pass(&leader, state, &arriving, homes_follow));
+            }
+            has_plans = !asked.is_empty();
+            asked.retain(|evict| !evict.agents.is_empty());
             asked.iter().for_each(|evict| moved.add_evicted(state, evict));
             asked
         });
         let pause = PAUSE.max(began.elapsed() * PAUSE_PER_PASS);
+        let pause = if has_plans { pause.min(PLANS_PAUSE_MAX) } else { pause };
         for evict in asked {
             let (agents, cause) = (evict.agents.len(), evict.cause);
             match pulse.wait(leader.proposer.submit(Operation::EvictAgents(evict))).await {

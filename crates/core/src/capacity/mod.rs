@@ -2,6 +2,7 @@
 //!
 //! `node.rs` keeps the books of one node; read it first. `totals.rs` adds up the whole cluster,
 //! `ports.rs` hands out blocks of ports, and `rank.rs` says which of two nodes an agent prefers.
+//! `size.rs` compares nodes of different sizes.
 //!
 //! May import: `model`, `constraints`.
 
@@ -10,6 +11,7 @@ pub(crate) mod counter;
 pub(crate) mod node;
 pub(crate) mod ports;
 pub(crate) mod rank;
+pub(crate) mod size;
 pub(crate) mod totals;
 
 pub use amounts::Dimension;
@@ -20,4 +22,5 @@ pub use node::{FULL, Load, NodeCapacity, Shortfall};
 pub use ports::BuddyAllocator;
 pub(crate) use rank::{CLOSED, Order, Ranks};
 pub use rank::{Rank, is_small};
+pub(crate) use size::{Density, fair_share};
 pub(crate) use totals::{Totals, amounts, gcd, largest_block};

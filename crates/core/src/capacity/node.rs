@@ -3,7 +3,7 @@
 use fleet_types::{PortBlock, PortRange, Resources};
 
 use crate::{
-    capacity::{Amounts, BuddyAllocator, Rank, Ranks, rank},
+    capacity::{Amounts, BuddyAllocator, Density, Rank, Ranks, rank, size},
     model::{AgentSpec, NodeReport, PlacementPolicy},
 };
 
@@ -132,6 +132,15 @@ impl NodeCapacity {
         self.small
     }
 
+    /// Returns the size of the node, by which it shares small agents, groups and copies.
+    pub(crate) fn size(&self) -> u64 {
+        size::of_memory(self.limit.resting_memory_bytes)
+    }
+
+    pub(crate) fn small_density(&self) -> Density {
+        Density { count: self.small.into(), size: self.size() }
+    }
+
     /// Returns the rank of the node for an agent. The node with the lowest rank gets the agent.
     pub fn rank(&self, spec: &AgentSpec) -> Rank {
         self.ranks()[rank::Order::of(spec) as usize]
@@ -140,7 +149,7 @@ impl NodeCapacity {
     /// Returns the rank of the node in each order.
     pub(crate) fn ranks(&self) -> Ranks {
         let shares = self.shares_of(self.ports_owned, self.promised);
-        rank::ranks(shares, self.agents, self.small)
+        rank::ranks(shares, self.agents, self.small_density())
     }
 
     /// Returns how many more agents fit if none of them requests more than these amounts.

@@ -17,12 +17,15 @@ pub(crate) struct LoadBlock {
     /// Rounded free amounts by resource, see [`level`]. They fit into a byte, so that the processor
     /// compares many nodes at once.
     levels: [[u8; WORD]; Dimension::ALL.len()],
+    /// Sizes of the open nodes, and their sum.
+    sizes: [u64; WORD],
+    pub(crate) total_size: u64,
 }
 
 impl Default for LoadBlock {
     fn default() -> Self {
         let (left, levels) = ([Amounts::default(); WORD], [[0; WORD]; Dimension::ALL.len()]);
-        Self { ranks: [[CLOSED; WORD]; 2], left, levels }
+        Self { ranks: [[CLOSED; WORD]; 2], left, levels, sizes: [0; WORD], total_size: 0 }
     }
 }
 
@@ -44,6 +47,9 @@ impl LoadBlock {
             all[bit] = rank;
         }
         self.left[bit] = left;
+        self.total_size -= self.sizes[bit];
+        self.sizes[bit] = room.map_or(0, NodeCapacity::size);
+        self.total_size += self.sizes[bit];
         for (levels, left) in self.levels.iter_mut().zip(left) {
             levels[bit] = level(left);
         }

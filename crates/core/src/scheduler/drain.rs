@@ -54,7 +54,7 @@ fn drain(planner: &mut Planner<'_>, node: &Node, now: Timestamp, arriving: usize
     let most = if pace.moves_max == 0 { usize::MAX } else { pace.moves_max as usize };
     let free = most.saturating_sub(going.len() + arriving).min(EVICTIONS_MAX);
     let agents = by_priority(staying.into_iter())
-        .filter_map(|agent| Some((agent, planner.choose(&agent.id.fleet, &agent.spec)?)))
+        .filter_map(|agent| Some((agent, planner.choose_apart(&agent.id, &agent.spec)?)))
         .take(free)
         .map(|(agent, to)| eviction(agent, Some(to)))
         .collect();

@@ -56,12 +56,24 @@ pub fn continue_elsewhere(
     node: NodeId,
     reach: AgentClass,
     evidence: &Evidence,
+    known: KnownAt<'_>,
+) -> (Vec<(AgentId, NodeId)>, HomePlan) {
+    let lost = by_priority(lost_with(state, node)).filter(|agent| agent.spec.class <= reach);
+    let mut planner = Planner::after_loss(state, node, state.placed_on(node).len());
+    continue_with(&mut planner, node, lost, evidence, known)
+}
+
+/// Does [`continue_elsewhere`] for some agents of the lost node, in their order.
+pub(crate) fn continue_with<'a>(
+    planner: &mut Planner<'_>,
+    node: NodeId,
+    lost: impl Iterator<Item = &'a Agent>,
+    evidence: &Evidence,
     KnownAt { homes, left }: KnownAt<'_>,
 ) -> (Vec<(AgentId, NodeId)>, HomePlan) {
-    let mut planner = Planner::after_loss(state, node, state.placed_on(node).len());
+    let state = planner.state();
     let (mut moves, mut plan) = (Vec::new(), HomePlan::default());
-    let lost = by_priority(lost_with(state, node));
-    for agent in lost.filter(|agent| agent.spec.class <= reach) {
+    for agent in lost {
         let (id, fleet, spec) = (&agent.id, &agent.id.fleet, &agent.spec);
         let from = match agent.placement {
             Some(_) => {
@@ -91,8 +103,11 @@ pub fn continue_elsewhere(
 /// Returns the next nodes of the agents on `node` up to class `reach`, if the node were lost now.
 /// Leaves out agents that no node has room for.
 pub fn replacements(state: &State, node: NodeId, reach: AgentClass) -> Vec<(AgentId, NodeId)> {
-    let losses = losses(state, node, reach).into_iter();
-    losses.filter_map(|(agent, to)| Some((agent.id.clone(), to?))).collect()
+    let mut planner = Planner::after_loss(state, node, state.placed_on(node).len());
+    by_priority(lost_with(state, node))
+        .filter(|agent| agent.spec.class <= reach)
+        .filter_map(|agent| Some((agent.id.clone(), planner.choose(&agent.id.fleet, &agent.spec)?)))
+        .collect()
 }
 
 /// Returns the best nodes for copies of the HOMEs on `node`, for agents without a keeper.
@@ -114,43 +129,14 @@ pub fn new_keepers(
     }
     let without = lost.into_iter().filter(|agent| !keepers.contains_key(&agent.id));
     let choose =
-        |agent: &Agent| Some((agent.id.clone(), planner.choose(&agent.id.fleet, &agent.spec)?));
+        |agent: &Agent| Some((agent.id.clone(), planner.choose_apart(&agent.id, &agent.spec)?));
     without.filter_map(choose).collect()
 }
 
-/// Returns all agents that depend on `node`, each with its next node, in the order of their
-/// placement.
-///
-/// These are its agents, except for those being deleted, and the agents that wait for the node
-/// because failover is paused. An agent has no next node if no node has room, or if its class is
-/// later than `reach`.
-fn losses(state: &State, node: NodeId, reach: AgentClass) -> Vec<(&Agent, Option<NodeId>)> {
-    placed_without(state, node, reach, by_priority(lost_with(state, node)))
-}
-
-/// Like [`losses`] for all classes, but agents of short-lived classes choose first, because their
-/// time is over first.
-pub(crate) fn losses_in_turn(state: &State, node: NodeId) -> Vec<(&Agent, Option<NodeId>)> {
-    let mut agents: Vec<&Agent> = by_priority(lost_with(state, node)).collect();
-    agents.sort_by_key(|agent| agent.spec.class);
-    placed_without(state, node, AgentClass::Sticky, agents.into_iter())
-}
-
-fn lost_with(state: &State, node: NodeId) -> impl Iterator<Item = &Agent> {
+/// Returns the agents on `node`, except for those being deleted, and the agents that wait for the
+/// node because failover is paused.
+pub(crate) fn lost_with(state: &State, node: NodeId) -> impl Iterator<Item = &Agent> {
     let placed = state.placed_on(node).filter_map(|id| state.agent(id));
     let agents = placed.filter(|agent| agent.lifecycle == Lifecycle::Live);
     agents.chain(state.held_for(node))
-}
-
-fn placed_without<'a>(
-    state: &State,
-    node: NodeId,
-    reach: AgentClass,
-    agents: impl Iterator<Item = &'a Agent>,
-) -> Vec<(&'a Agent, Option<NodeId>)> {
-    let mut planner = Planner::after_loss(state, node, state.placed_on(node).len());
-    let mut place = |agent: &Agent| {
-        (agent.spec.class <= reach).then(|| planner.choose(&agent.id.fleet, &agent.spec))
-    };
-    agents.map(|agent| (agent, place(agent).flatten())).collect()
 }

@@ -6,6 +6,7 @@
 //! Read `planner.rs` first: it chooses a node for an agent. `failover.rs`, `pending.rs`,
 //! `drain.rs`, `shutdown.rs` and `rebalance.rs` decide which agents need a node, and `homes.rs`
 //! with which HOME they continue.
+//! `groups.rs` keeps the members of a group apart, and `keepers.rs` spreads the copies of HOMEs.
 //! `loss_check.rs` refuses agents that the cluster could not keep running, `explain.rs`
 //! gives reasons to users, `versions.rs` chooses the version of a runtime for new agents, and
 //! `voters.rs` chooses voters.
@@ -19,8 +20,11 @@ pub mod drain;
 pub(crate) mod eligible;
 pub mod explain;
 pub mod failover;
+pub(crate) mod groups;
+pub mod healing;
 pub mod homes;
 pub mod interruption;
+pub mod keepers;
 pub mod loss_check;
 pub mod pending;
 pub mod planner;

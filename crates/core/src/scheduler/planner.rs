@@ -8,18 +8,19 @@
 //!
 //! # Choice
 //! The agent gets the eligible node with the lowest rank, see [`crate::capacity::rank`]. This is
-//! the least loaded node, or for a small agent the node with the fewest small agents. If the agent
-//! is spread by a label, the values with the fewest agents of its fleet come first. A node
-//! whose disk is short of room gets the agent only if no other node is eligible.
+//! the least loaded node, or for a small agent the node with the fewest small agents for its size.
+//! If the agent is spread by a label, the values with the fewest agents of its fleet come first. A
+//! node that is short of disk, sick or on probation, or that has its share of the agent's group,
+//! gets the agent only if no other node is eligible.
 //!
 //! Example: three nodes have 10 GiB each, and their agents request 5, 2 and 0 GiB. A new agent with
 //! 4 GiB goes to the third node. The next one goes to the second, which now has the lowest load.
 //!
 //! # Guarantees
 //! - Each chosen node is eligible in the state that the planner sees.
-//! - Nodes stay balanced. If all nodes are eligible for all agents of a plan, the loads of two
-//!   nodes differ afterwards by no more than before, or by the share of one agent. Their numbers of
-//!   small agents differ by no more than before, or by one.
+//! - Equal nodes stay balanced. If all nodes are eligible for all agents of a plan, and no group
+//!   decides, the loads of two nodes differ afterwards by no more than before, or by the share of
+//!   one agent. Their numbers of small agents differ by no more than before, or by one.
 //! - Placed agents stay. Only [`crate::scheduler::rebalance`] moves them.
 //! - The same state and the same agents give the same plan.
 //! - Waiting agents choose by priority. No agent waits because a similar agent with a lower
@@ -41,6 +42,7 @@ use crate::{
     constraints::{NodeConstraints, matches},
     index::{EMPTY, Levels, LoadBlock, NodeSet, WORD, load_blocks},
     model::{Agent, AgentSpec, Wants, accepts_agents},
+    scheduler::groups::{Members, stem},
     state::State,
 };
 
@@ -65,6 +67,10 @@ pub struct Planner<'a> {
     share: usize,
     given: BTreeMap<usize, usize>,
     sated: NodeSet,
+    /// Groups by fleet and stem, with the members of this plan.
+    groups: BTreeMap<(FleetName, String), Option<Members>>,
+    /// Nodes that have their share of the group for which the planner is choosing.
+    crowded: NodeSet,
 }
 
 /// Agents with the same eligible nodes, apart from the distribution of their fleets.
@@ -114,6 +120,8 @@ impl<'a> Planner<'a> {
             share: usize::MAX,
             given: BTreeMap::new(),
             sated: NodeSet::default(),
+            groups: BTreeMap::new(),
+            crowded: NodeSet::default(),
         }
     }
 
@@ -181,7 +189,7 @@ impl<'a> Planner<'a> {
         let like_last = self.last.take().filter(|kind| kind.is_of(spec));
         let kind = like_last.unwrap_or_else(|| self.kind(spec));
         let position =
-            self.first_with_disk(&kind, fleet).or_else(|| self.first(&kind, &kind.nodes, fleet));
+            self.first_preferred(&kind, fleet).or_else(|| self.first(&kind, &kind.nodes, fleet));
         self.last = Some(kind);
         let position = position?;
         if self.share < usize::MAX {
@@ -194,6 +202,27 @@ impl<'a> Planner<'a> {
         let found = self.state.index().node_at(position)?;
         self.take(found, fleet, spec);
         Some(found)
+    }
+
+    /// Like [`Planner::choose`], but keeps the agent apart from the other members of its group.
+    pub fn choose_apart(&mut self, id: &AgentId, spec: &AgentSpec) -> Option<NodeId> {
+        let Some(stem) = stem(id) else { return self.choose(&id.fleet, spec) };
+        let index = self.state.index();
+        let key = (id.fleet.clone(), String::from(stem));
+        let known = self.groups.remove(&key);
+        let mut members =
+            known.unwrap_or_else(|| Members::find(self.state, &id.fleet, stem, self.without));
+        if let Some(members) = &members {
+            let full = members.full_nodes(self.state, index.open_size(self.without));
+            self.crowded = full.into_iter().filter_map(|node| index.position_of(node)).collect();
+        }
+        let chosen = self.choose(&id.fleet, spec);
+        self.crowded = NodeSet::default();
+        if let Some((members, node)) = members.as_mut().zip(chosen) {
+            members.add(node);
+        }
+        self.groups.insert(key, members);
+        chosen
     }
 
     /// Returns nodes for new agents of a fleet, in the order of the agents.
@@ -212,7 +241,9 @@ impl<'a> Planner<'a> {
         };
         let homes: Vec<Option<NodeId>> = agents.iter().map(&mut home).collect();
         let each = homes.into_iter().zip(agents);
-        each.map(|(home, (_, spec))| home.or_else(|| self.choose(fleet, spec))).collect()
+        let id = |name: &AgentName| AgentId { fleet: fleet.clone(), agent: name.clone() };
+        each.map(|(home, (name, spec))| home.or_else(|| self.choose_apart(&id(name), spec)))
+            .collect()
     }
 
     /// Chooses a given node for an agent if the node is eligible. Returns whether it is.
@@ -304,12 +335,11 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// Like [`Planner::first`] without the nodes that are short of disk; none if no node is short.
-    fn first_with_disk(&mut self, kind: &Kind, fleet: &FleetName) -> Option<usize> {
-        let short: &NodeSet =
-            Some(&self.state.index().short_of_disk).filter(|it| !it.is_empty())?;
+    /// Like [`Planner::first`] without the avoided nodes; none if no node is avoided.
+    fn first_preferred(&mut self, kind: &Kind, fleet: &FleetName) -> Option<usize> {
+        let avoided: &NodeSet = Some(&self.state.index().avoided).filter(|it| !it.is_empty())?;
         let mut among: NodeSet = kind.nodes.clone();
-        among.subtract(short);
+        among.subtract(avoided);
         self.first(kind, &among, fleet)
     }
 
@@ -329,11 +359,13 @@ impl<'a> Planner<'a> {
             load_blocks::find_lowest_rank([among, nodes], except, wanted, &self.least, load_block)
         };
         let mut except = Cow::Borrowed(close);
-        if !self.sated.is_empty() {
+        let avoids_some = !self.sated.is_empty() || !self.crowded.is_empty();
+        if avoids_some {
             except.to_mut().join(&self.sated);
+            except.to_mut().join(&self.crowded);
         }
         let first = |nodes| match of(nodes, &except) {
-            None if !self.sated.is_empty() => of(nodes, close),
+            None if avoids_some => of(nodes, close),
             found => found,
         };
         let levels = key.and_then(|key| self.fleets.get(fleet)?.spread.get(key));

@@ -5,11 +5,13 @@
 //! long as it takes to start, so a move must be worth that price.
 //!
 //! # Choice
-//! A rebalance has three steps:
+//! A rebalance has four steps:
 //! 1. Spread: while a fleet that is spread by a label has at least two agents more under one value
 //!    than under another, move an agent there.
-//! 2. Even out small agents. Their number matters, not their load, see [`crate::capacity::rank`].
-//! 3. Level loads: move the other agents from the fullest to the emptiest nodes.
+//! 2. Separate: while a node has more than its share of a group, move a member to a node with less.
+//! 3. Even out small agents by the sizes of the nodes. Their number matters, not their load, see
+//!    [`crate::capacity::rank`].
+//! 4. Level loads: move the other agents from the fullest to the emptiest nodes.
 //!
 //! Loads are levelled only while two nodes differ by more than [`COST_PERCENT`] of the mean load,
 //! and only if the fuller node stays the fuller one. Small agents move only while their numbers
@@ -19,26 +21,30 @@
 //! # Guarantees
 //! - Pinned agents never move, and neither do agents whose node an operator has chosen. Agents with
 //!   the lowest priority move first.
-//! - An automatic rebalance takes agents from a nearly empty node only to spread their fleet.
+//! - Only the first step may bring more than a node's share of a group together.
 //! - No move makes the spread of a fleet worse, or brings anti-affine agents together.
-//! - A rebalance ends. Each step reduces a sum of squares that no later step increases: of the
-//!   fleets' numbers under labels, of the numbers of small agents, or of the loads.
+//! - A rebalance ends. Each step reduces a measure that no later step increases: the squares of the
+//!   fleets' numbers under labels, the members beyond their shares, the squares of the numbers of
+//!   small agents, or the highest loads.
 //! - If agents are alike and nodes are alike, no node both gives and takes agents to level the
 //!   load, so that fewer moves could not achieve the same.
 //! - Afterwards, two nodes that are eligible for each other's agents differ by at most two agents'
 //!   shares, or by the price of a move if that is more.
 
-use alloc::{collections::BTreeMap, vec::Vec};
+use alloc::{
+    collections::{BTreeMap, BTreeSet},
+    vec::Vec,
+};
 use core::ops::Sub;
 
 use fleet_types::{AgentClass, AgentId, NodeId};
 
 use crate::{
-    capacity::{FULL, Load, NodeCapacity, Order, is_small},
+    capacity::{Density, Load, NodeCapacity, Order, is_small},
     commands::{EvictAgents, Eviction},
     constraints,
-    model::{Agent, Cause, Desired, Lifecycle, Placement, accepts_agents},
-    scheduler::{by_priority, spread::Fleets},
+    model::{Agent, Cause, Desired, Lifecycle, Node, Placement, accepts_agents, is_trusted},
+    scheduler::{by_priority, groups::Groups, spread::Fleets},
     state::State,
 };
 
@@ -47,12 +53,6 @@ pub const COST_PERCENT: Load = 10;
 
 /// Difference between numbers of small agents that is not worth a move.
 pub const SMALL_DIFFERENCE: u32 = 2;
-
-/// Load below which a node is nearly empty, so that its agents gain nothing from a move.
-const NEARLY_EMPTY: Load = FULL / 5;
-/// Largest number of small agents that a nearly empty node keeps. Further small agents move, so
-/// that the loss of the node interrupts fewer agents.
-const FEW_SMALL: u32 = 10;
 
 /// Largest number of node pairs without a useful move that one plan checks to level loads.
 const VAIN_MAX: usize = 10_000;
@@ -116,22 +116,32 @@ pub struct Plan {
 
 /// Plans a rebalance with at most `limit` moves.
 pub fn plan(state: &State, limit: usize) -> Plan {
-    let mut plan = Rebalance::new(state);
+    let progress = Progress::default();
+    let mut plan = Rebalance::new(state, &progress);
     let moves = core::iter::from_fn(|| plan.next()).take(limit).collect();
     let rooms = plan.rooms.values();
     let small_imbalance = difference(rooms.clone().map(NodeCapacity::small_agents));
     Plan { moves, imbalance: difference(rooms.map(NodeCapacity::load)), small_imbalance }
 }
 
+/// The leader's memory of an automatic rebalance.
+#[derive(Clone, Debug, Default)]
+pub struct Progress {
+    /// Agents that cannot move now, so that others move in their place.
+    pub skipped: BTreeSet<AgentId>,
+    /// Set after the first move, so that the rebalance does not end at [`SMALL_DIFFERENCE`].
+    pub has_begun: bool,
+}
+
 /// Returns the next moves that the policy allows; none if automatic rebalancing is off.
-pub fn automatic(state: &State, arriving: &Arriving) -> Option<EvictAgents> {
+pub fn automatic(state: &State, arriving: &Arriving, progress: &Progress) -> Option<EvictAgents> {
     let policy = state.placement_policy();
     if !policy.rebalance {
         return None;
     }
     let moving = state.on_the_move().count() + arriving.values().sum::<usize>();
     let free = usize::from(policy.moves_max).checked_sub(moving).filter(|free| *free > 0)?;
-    let mut plan: Rebalance<'_> = Rebalance { load_min: NEARLY_EMPTY, ..Rebalance::new(state) };
+    let mut plan = Rebalance::new(state, progress);
     let moves: Vec<Move> = core::iter::from_fn(|| plan.next()).take(free).collect();
     (!moves.is_empty()).then(|| carry_out(state, &moves, Cause::Rebalance))
 }
@@ -153,6 +163,11 @@ pub(crate) fn is_movable(agent: &Agent) -> bool {
         && !agent.placement.as_ref().is_some_and(Placement::is_chosen)
 }
 
+/// Returns whether agents or copies may move to a node for balance.
+pub(crate) fn may_receive(node: &Node) -> bool {
+    is_trusted(node) && node.report.as_ref().is_some_and(|it| !it.is_short_of_disk())
+}
+
 /// A rebalance that is being planned, on copies of the nodes' capacities.
 struct Rebalance<'a> {
     state: &'a State,
@@ -161,8 +176,12 @@ struct Rebalance<'a> {
     movable: BTreeMap<NodeId, Vec<&'a Agent>>,
     fleets: Fleets<'a>,
     price: Load,
-    /// Load below which a node keeps its agents.
-    load_min: Load,
+    groups: Groups<'a>,
+    /// Sum of the sizes of the open nodes.
+    total_size: u64,
+    /// Agents whose nodes had more than their share of a group. The best one to move is the last.
+    crowded: Vec<&'a Agent>,
+    progress: &'a Progress,
     step: Step,
     vain: usize,
 }
@@ -172,6 +191,8 @@ struct Rebalance<'a> {
 enum Step {
     /// Spreads fleets over the values of their labels.
     Spread,
+    /// Moves members of a group apart.
+    Separate,
     /// Checks whether the numbers of small agents differ too much.
     CountSmall,
     /// Evens out the numbers of small agents.
@@ -181,7 +202,7 @@ enum Step {
 }
 
 impl<'a> Rebalance<'a> {
-    fn new(state: &'a State) -> Self {
+    fn new(state: &'a State, progress: &'a Progress) -> Self {
         let nodes = state.nodes().values().filter(|node| accepts_agents(node));
         let rooms: BTreeMap<NodeId, NodeCapacity> =
             nodes.filter_map(|node| Some((node.id, state.room(node.id)?.clone()))).collect();
@@ -189,12 +210,26 @@ impl<'a> Rebalance<'a> {
         let mean = sum / (rooms.len() as u64).max(1);
         let (movable, price) = (BTreeMap::new(), mean * COST_PERCENT / 100);
         let fleets = Fleets::new(state);
-        let step = Step::Spread;
-        let mut plan = Self { state, rooms, movable, fleets, price, load_min: 0, step, vain: 0 };
+        let mut plan = Self {
+            state,
+            rooms,
+            movable,
+            fleets,
+            price,
+            groups: Groups::new(state),
+            total_size: state.index().open_size(None),
+            crowded: Vec::new(),
+            progress,
+            step: Step::Spread,
+            vain: 0,
+        };
+        let agents = state.agents().values().map(|agent| &**agent);
+        let crowded = agents.filter(|it| is_movable(it) && plan.crowded_node(it).is_some());
+        plan.crowded = by_priority(crowded).collect();
         for agent in state.on_the_move() {
             let placement = agent.placement.as_ref();
             if let Some((from, to)) = placement.and_then(|p| Some((p.node, p.next?))) {
-                plan.take(agent, from, to);
+                plan.reserve(agent, from, to);
             }
         }
         plan
@@ -212,7 +247,8 @@ impl<'a> Rebalance<'a> {
     fn next(&mut self) -> Option<Move> {
         loop {
             let (found, next) = match self.step {
-                Step::Spread => (self.spread(), Step::CountSmall),
+                Step::Spread => (self.spread(), Step::Separate),
+                Step::Separate => (self.separate(), Step::CountSmall),
                 Step::CountSmall if self.is_small_uneven() => (None, Step::EvenSmall),
                 Step::CountSmall => (None, Step::Level),
                 Step::EvenSmall => (self.even_small(), Step::Level),
@@ -226,7 +262,37 @@ impl<'a> Rebalance<'a> {
     }
 
     fn is_small_uneven(&self) -> bool {
-        difference(self.rooms.values().map(NodeCapacity::small_agents)) > SMALL_DIFFERENCE
+        let mut densities = self.rooms.values().map(NodeCapacity::small_density);
+        let Some(lowest) = densities.clone().min_by_key(|it| it.rank()) else { return false };
+        self.progress.has_begun || densities.any(|it| it.exceeds(lowest, SMALL_DIFFERENCE.into()))
+    }
+
+    /// Returns the node of an agent, if the node is open and has too much of the agent's group.
+    fn crowded_node(&self, agent: &Agent) -> Option<NodeId> {
+        let node = agent.placement.as_ref()?.node;
+        let is_crowded = self.groups.excess(agent, node, self.total_size) > 0;
+        (is_crowded && self.rooms.contains_key(&node)).then_some(node)
+    }
+
+    /// Returns a move to a node that has less than its share of the agent's group.
+    fn separate(&mut self) -> Option<Move> {
+        while let Some(agent) = self.crowded.pop().filter(|_| self.vain < SPREADS_MAX) {
+            let Some(from) = self.crowded_node(agent) else { continue };
+            let index = self.state.index();
+            let eligible = index.eligible((&*agent.spec).into());
+            let checked = eligible.len();
+            let best = index
+                .nodes_of(eligible)
+                .filter(|to| self.groups.excess(agent, *to, self.total_size) < 0)
+                .filter(|to| self.suits(agent, from, *to))
+                .min_by_key(|to| self.rooms[to].rank(&agent.spec));
+            if let Some(to) = best {
+                self.movable(from).retain(|other| other.id != agent.id);
+                return self.take(agent, from, to);
+            }
+            self.vain += checked;
+        }
+        None
     }
 
     /// Returns a move that improves the spread of a fleet.
@@ -258,31 +324,27 @@ impl<'a> Rebalance<'a> {
         });
         let ((agent, from), to) = found?;
         self.movable(from).retain(|other| other.id != agent.id);
+        self.crowded.retain(|other| other.id != agent.id);
         self.vain = vain - 1;
         self.take(agent, from, to)
     }
 
-    /// Returns a move of a small agent to a node with fewer small agents.
+    /// Returns a move of a small agent to a node with fewer small agents for its size.
     fn even_small(&mut self) -> Option<Move> {
         let rank = |(id, room): (&NodeId, &NodeCapacity)| {
-            (room.small_agents(), room.ranks()[Order::SmallAgents as usize], *id)
+            (room.small_density(), room.ranks()[Order::SmallAgents as usize], *id)
         };
         let mut nodes: Vec<_> = self.rooms.iter().map(rank).collect();
-        nodes.sort_unstable();
-        let all: Load = nodes.iter().map(|(small, ..)| Load::from(*small)).sum();
-        let count = nodes.len() as Load;
+        nodes.sort_unstable_by_key(|(_, rank, id)| (*rank, *id));
+        let count = nodes.iter().map(|(small, ..)| small.count).sum();
+        let mean = Density { count, size: self.total_size };
         // With a difference of one agent, a move would only swap the two nodes.
-        let is_worth = |more: u32, less: u32| {
-            let differ = Load::from(more.saturating_sub(less));
-            differ > 1 && differ * count * 100 > all * COST_PERCENT
+        let is_worth = |more: Density, less: Density| {
+            more.exceeds(less, 1) && more.exceeds_by_percent(less, mean, COST_PERCENT)
         };
         let fewest = nodes.first()?.0;
         for (more, _, from) in nodes.iter().rev().copied() {
-            if !is_worth(more, fewest) || self.vain == VAIN_MAX {
-                break;
-            }
-            let is_spared: bool = more <= FEW_SMALL && self.rooms[&from].load() < self.load_min;
-            if is_spared || !self.movable(from).iter().any(|agent| is_small(&agent.spec)) {
+            if !is_worth(more, fewest) || !self.movable(from).iter().any(|it| is_small(&it.spec)) {
                 continue;
             }
             for (less, _, to) in nodes.iter().copied() {
@@ -315,7 +377,7 @@ impl<'a> Rebalance<'a> {
         nodes.sort_unstable();
         let emptiest = nodes.first()?.0;
         for (full, _, from) in nodes.iter().rev().copied() {
-            if full < self.load_min || full - emptiest <= self.price || self.vain == VAIN_MAX {
+            if full - emptiest <= self.price || self.vain == VAIN_MAX {
                 break;
             }
             if self.movable(from).iter().all(|agent| is_small(&agent.spec)) {
@@ -338,8 +400,11 @@ impl<'a> Rebalance<'a> {
     /// Returns whether an agent could move from one node to the other without harm to its fleet.
     fn suits(&self, agent: &Agent, from: NodeId, to: NodeId) -> bool {
         let node = self.state.nodes().get(&to);
-        node.is_some_and(|node| constraints::matches(node, (&*agent.spec).into()))
-            && node.and_then(|node| node.report.as_ref()).is_some_and(|it| !it.is_short_of_disk())
+        let excess = |node| self.groups.excess(agent, node, self.total_size);
+        node.is_some_and(|node| {
+            may_receive(node) && constraints::matches(node, (&*agent.spec).into())
+        }) && !self.progress.skipped.contains(&agent.id)
+            && (self.step == Step::Spread || excess(to) < 0 || excess(from) > 0)
             && self.rooms.get(&to).is_some_and(|room| room.lacks(&agent.spec).is_none())
             && self.fleets.allow(agent, from, to)
     }
@@ -369,8 +434,14 @@ impl<'a> Rebalance<'a> {
         Some(self.movable(from).remove(found))
     }
 
-    /// Records a move in the copies.
+    /// Records a new move.
     fn take(&mut self, agent: &'a Agent, from: NodeId, to: NodeId) -> Option<Move> {
+        self.groups.note(agent, from, to);
+        self.reserve(agent, from, to)
+    }
+
+    /// Records a move in the capacities and the fleets.
+    fn reserve(&mut self, agent: &'a Agent, from: NodeId, to: NodeId) -> Option<Move> {
         let block = agent.placement.as_ref()?.block;
         if let Some(room) = self.rooms.get_mut(&from) {
             room.disown(&agent.spec, block);

@@ -80,7 +80,9 @@ fn moving_agents_of_a_lost_node_do_not_block_other_moves() {
     let node = nodes[2];
     let set = SetSchedulable { node, schedulable: Schedulable::Draining, drain: None };
     apply(&mut state, 3_000, &command(Operation::SetSchedulable(set))).unwrap();
-    let moves = |state: &State| rebalance::automatic(state, &rebalance::Arriving::new());
+    let moves = |state: &State| {
+        rebalance::automatic(state, &rebalance::Arriving::new(), &rebalance::Progress::default())
+    };
     assert_eq!(moves(&state), None, "as many move as may");
     lose(&mut state, node);
     assert!(moves(&state).is_some());

@@ -21,7 +21,7 @@ pub(crate) fn naive_without(
         .nodes()
         .values()
         .filter(|node| node.status == NodeStatus::Active && node.schedulable == Schedulable::Open)
-        .filter(|node| !node.is_shut_down)
+        .filter(|node| !node.is_shut_down && node.health.standing != model::Standing::Closed)
         .filter(|node| placing::obstacle(state, node, fleet, spec).is_none())
         .map(|node| node.id)
         .filter(|node| Some(*node) != lost)
@@ -56,7 +56,8 @@ fn naive_rank(state: &State, node: NodeId, spec: &AgentSpec) -> [u64; 3] {
     shares.sort_unstable();
     let (agents, small) = (specs().count(), specs().filter(|spec| is_small(spec)).count());
     if is_small(spec) {
-        return [small as u64, agents as u64, shares[2]];
+        let per_memory = ((2 * small as u64 + 1) << 14) / state.room(node).unwrap().size();
+        return [per_memory, agents as u64, shares[2]];
     }
     [shares[2], shares[1], agents as u64]
 }

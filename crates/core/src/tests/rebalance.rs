@@ -206,17 +206,3 @@ fn no_agent_moves_without_a_benefit() {
     }
     assert_eq!(rebalance::moves(&state, 10), vec![]);
 }
-
-#[test]
-fn only_an_operator_balances_nearly_empty_nodes() {
-    let size = Size { ports: 2_000, memory_gib: 64, rack: 0, version: 1 };
-    for (memory, agents, is_balanced) in
-        [(4, 2, false), (4, 30, true), (0, 10, false), (0, 11, true)]
-    {
-        let (mut state, nodes) = cluster(&[size; 3]);
-        (0..agents).for_each(|n| add(&mut state, n, Ask { memory, ..PLAIN }, Some(nodes[0])));
-        let automatic = rebalance::automatic(&state, &rebalance::Arriving::new());
-        assert_eq!(automatic.is_some(), is_balanced, "{agents} agents of {memory}");
-        assert_ne!(rebalance::moves(&state, 1), []);
-    }
-}

@@ -129,7 +129,10 @@ fn a_rebalance_moves_no_pinned_agent_and_nothing_when_it_is_off() {
     let (mut state, _) = lopsided(AgentClass::Strict);
     let policy = PlacementPolicy { rebalance: false, ..PlacementPolicy::default() };
     set_policy(&mut state, policy).unwrap();
-    assert_eq!(rebalance::automatic(&state, &Arriving::new()), None);
+    assert_eq!(
+        rebalance::automatic(&state, &Arriving::new(), &rebalance::Progress::default()),
+        None
+    );
     assert_eq!(rebalance::moves(&state, 100).len(), 5, "it can still be asked for");
 }
 
@@ -140,10 +143,16 @@ fn the_policy_limits_the_number_of_moving_agents() {
     set_policy(&mut state, policy).unwrap();
     let begun = |state: &State, arriving| {
         let arriving = Arriving::from([(nodes[0], arriving)]);
-        rebalance::automatic(state, &arriving).map_or(0, |evict| evict.agents.len())
+        rebalance::automatic(state, &arriving, &rebalance::Progress::default())
+            .map_or(0, |evict| evict.agents.len())
     };
     assert_eq!([begun(&state, 0), begun(&state, 2), begun(&state, 3)], [3, 1, 0]);
-    let first = rebalance::automatic(&state, &Arriving::from([(nodes[0], 2)])).unwrap();
+    let first = rebalance::automatic(
+        &state,
+        &Arriving::from([(nodes[0], 2)]),
+        &rebalance::Progress::default(),
+    )
+    .unwrap();
     change(&mut state, Operation::EvictAgents(first)).unwrap();
     assert_eq!([begun(&state, 0), begun(&state, 1), begun(&state, 2)], [2, 1, 0]);
 }

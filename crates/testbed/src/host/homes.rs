@@ -45,6 +45,9 @@ impl ScriptedHost {
         if self.world.silent.borrow().contains(&source) || self.assigned(id).is_some() {
             return None;
         }
+        if self.world.scripts.with(id, |script| script.stalled_keeper) == Some(self.me.node) {
+            return None;
+        }
         // An agent that has never run gets an empty copy.
         let empty: Option<Label> = (ordered.generation == 1).then_some(ordered);
         let home: Label = self.homes().labels.get(&(source, id.clone())).copied().or(empty)?;

@@ -23,6 +23,8 @@ const UNREAD_VALID: Duration = Duration::from_secs(5);
 const HOLD: Duration = Duration::from_millis(2_500);
 /// Time after the last request after which the leader forgets since when a drain has waited.
 const REMEMBERED: Duration = Duration::from_secs(60);
+/// Longest wait of the automatic rebalance for a host's answer about work.
+const ANSWER_MAX: Duration = Duration::from_secs(20);
 
 /// The uid, generation and restarts of an agent. A wait begins anew when one of them changes.
 type Occasion = (u32, Generation, u64);
@@ -121,6 +123,32 @@ impl Turns {
             return None;
         }
         self.request(state, agent, serving_node(state, agent).filter(|it| patient.contains(it)))
+    }
+
+    /// Returns the work of an agent without a task; none while its host has yet to answer.
+    ///
+    /// Unlike with [`Turns::request_end`], no timeout makes an agent count as idle.
+    pub(in crate::leader) fn ask_for_work(&self, state: &State, agent: &Agent) -> Option<Work> {
+        let now = Instant::now();
+        let inner: &mut Inner = &mut self.inner();
+        let host = serving_node(state, agent).filter(|_| !inner.busy.contains_key(&agent.id));
+        let Some(host) = host else { return Some(Work::Unknown) };
+        let occasion = (agent.uid, agent.generation, agent.restarts);
+        let new =
+            || Wish { occasion, task: None, first: now, last: now, answer: None, awaited: None };
+        let wish = inner.wishes.entry(agent.id.clone()).or_insert_with(new);
+        if wish.occasion != occasion || wish.last.elapsed() > ANSWER_MAX {
+            *wish = new();
+        }
+        let work = wish.reported_work();
+        wish.last = now;
+        let heard = wish.answer.as_ref().map_or(wish.first, |(_, at)| *at);
+        if work != Work::Unknown || heard.elapsed() > ANSWER_MAX {
+            return Some(work);
+        }
+        inner.questions.insert(agent.id.clone(), host);
+        self.asked.notify_one();
+        None
     }
 
     /// Notes a wish, and describes its wait. Without a `host` to ask, only tasks count as work.
