@@ -4,6 +4,7 @@ mod attachments;
 mod backup_faults;
 mod backup_servers;
 mod backups;
+mod balance;
 mod benchmarks;
 mod certificates;
 mod delegation;
