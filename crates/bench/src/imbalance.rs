@@ -1,12 +1,19 @@
 //! Measures how evenly a cluster is loaded after a thousand random joins, losses, creates and
 //! deletes, before and after a rebalance. Only the state machine and the planner run.
 
+use std::{
+    collections::BTreeMap,
+    hint::black_box,
+    time::{Duration, Instant},
+};
+
 use anyhow::{Result, ensure};
 use fleet_core::{
     Cause, ConfirmStopped, DeleteAgent, Evidence, FULL, Load, NodeStatus, Operation, RegisterNode,
     ReleasePorts, audit,
     scheduler::{
-        failover::fence,
+        failover::{fence, new_keepers},
+        keepers,
         pending::place,
         planner::Planner,
         rebalance::{self, COST_PERCENT},
@@ -124,13 +131,28 @@ fn bound(grown: &Grown) -> Load {
     (2 * share).max(mean * COST_PERCENT / 100) + 2
 }
 
+/// Returns the times of one plan for agents, and of one plan for copies.
+fn plan_times(grown: &Grown) -> [Duration; 2] {
+    let state = &grown.state;
+    let first = state.nodes().keys().flat_map(|node| new_keepers(state, *node, &BTreeMap::new()));
+    let copies = first.collect();
+    let began = Instant::now();
+    black_box(rebalance::moves(state, 2));
+    let agents = began.elapsed();
+    // With every move refused, the plan checks all copies.
+    black_box(keepers::moves(state, &copies, 4, |_, _| false));
+    [agents, began.elapsed() - agents]
+}
+
 /// Prints the table.
 pub(crate) fn run(scale: Scale) -> Result<()> {
     println!(
         "\nload difference between nodes after {CHANGES} random changes, in percent of a node\n"
     );
-    println!("| nodes | agents | apart before | moves | apart after | bound |");
-    println!("|---|---|---|---|---|---|");
+    println!(
+        "| nodes | agents | apart before | moves | apart after | bound | plan: agents, copies |"
+    );
+    println!("|---|---|---|---|---|---|---|");
     let percent = |load: Load| load as f64 * 100.0 / FULL as f64;
     for &count in scale.rows(&SIZES) {
         let mut grown = Grown::with_nodes(count)?;
@@ -150,12 +172,13 @@ pub(crate) fn run(scale: Scale) -> Result<()> {
             grown.apply(Operation::ReleasePorts(ReleasePorts { node: *node, epoch, blocks }))?;
         }
         let before = rebalance::imbalance(&grown.state);
+        let [agents, copies] = plan_times(&grown);
         let moves = level(&mut grown)?;
         let (after, bound) = (rebalance::imbalance(&grown.state), bound(&grown));
         ensure!(after <= bound, "{after} is more than {bound}");
         ensure!(audit(&grown.state).is_empty(), "the state breaks a rule of the audit");
         println!(
-            "| {} | {} | {:.1} | {moves} | {:.1} | {:.1} |",
+            "| {} | {} | {:.1} | {moves} | {:.1} | {:.1} | {agents:.1?}, {copies:.1?} |",
             nodes.len(),
             grown.state.agents().len(),
             percent(before),
