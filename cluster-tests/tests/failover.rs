@@ -37,10 +37,7 @@ fn with_agents(count: u32) -> Cluster {
 
 #[test]
 fn slow_a_returned_node_gets_agents_after_a_while() {
-    // A nearly empty node keeps ten small agents, so each survivor gives up its youngest of eleven.
-    let mut cluster = with_agents(0);
-    (1..=16).for_each(|number| cluster.create_sleeper(&format!("f/old{number}")));
-    (1..=6).for_each(|number| create(&cluster, &format!("a{number}")));
+    let mut cluster = with_agents(6);
     let lost = (1..=3).find(|n| *n != cluster.leader()).expect("three nodes");
     let agents = |cluster: &Cluster| {
         let node = cluster.json(&["node", "get", &format!("n{lost}")]);
