@@ -136,7 +136,8 @@ impl Nanobots {
             fleet["agents"][&name] = spec;
         }
         let manifest: String = json!({"fleets": {"shop": fleet}}).to_string();
-        let said: Said = self.cluster.cli_with(&["apply", "-", "--timeout", "10m"], &manifest);
+        let apply = ["apply", "-", "--timeout", "10m", "--allow-overcommit"];
+        let said: Said = self.cluster.cli_with(&apply, &manifest);
         ensure!(said.code == 0, "{}{}", said.out, said.err);
         for bot in 0..count {
             until(120, "a connected channel", || {
@@ -144,6 +145,15 @@ impl Nanobots {
                 sheet.contains("STATE_CONNECTED").then_some(())
             });
         }
+        Ok(())
+    }
+
+    /// Works like [`Nanobots::grow`], but places all bots on node 1.
+    pub fn grow_on_first_node(&self, count: u32) -> Result<()> {
+        let tell_others = |verb| ["n2", "n3"].map(|node| self.cluster.ok(&["node", verb, node]));
+        tell_others("cordon");
+        self.grow(count)?;
+        tell_others("uncordon");
         Ok(())
     }
 

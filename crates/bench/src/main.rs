@@ -8,6 +8,7 @@ mod batch;
 mod callers;
 mod costs;
 mod density;
+mod elections;
 mod etcd;
 mod failover;
 mod false_fences;
@@ -48,6 +49,10 @@ enum What {
     Throughput,
     /// Time from the death of the leader to the next acknowledged write, compared with etcd
     Failover,
+    /// Agents of sound nodes that end when slow or distant voters lose their leader
+    Elections,
+    /// Number of nodes that are fenced while each daemon has a tenth of a core
+    Starved,
     /// Time from the death of a node to the start of its agents on other nodes
     NodeLost,
     /// Longest wait of a hundred chats over HTTP while a node loses its power
@@ -107,13 +112,13 @@ struct Args {
     /// Repetitions of throughput, batch, starts, moves and their alternatives; the median counts
     #[arg(long, default_value_t = 3, default_value_if("tiny", "true", "1"))]
     turns: usize,
-    /// Number of kills for failover; node-lost makes two fewer
+    /// Number of kills for failover and elections; node-lost makes two fewer
     #[arg(long, default_value_t = 12, default_value_if("tiny", "true", "1"))]
     kills: u32,
     /// Lease profiles for node-lost
     #[arg(long, value_delimiter = ',', default_values_t = [LeaseProfile::Default])]
     profiles: Vec<LeaseProfile>,
-    /// Duration of false-fences and of the rest in density, in minutes [default: 60 and 10]
+    /// Duration of false-fences, starved and the rest in density, in minutes [default: 60, 10, 10]
     #[arg(long, default_value_if("tiny", "true", "1"))]
     minutes: Option<u64>,
     /// Number of gateways for density
@@ -128,9 +133,12 @@ struct Args {
     /// Leave the heartbeat of these gateways on, which is a turn every 30 minutes
     #[arg(long)]
     heartbeats: bool,
-    /// Number of agents for nanobots
+    /// Number of agents for nanobots; 0 leaves out their rows
     #[arg(long, default_value_t = 6, default_value_if("tiny", "true", "3"))]
     nanobots: u32,
+    /// Number of agents on the node that nanobots kills while three of them are in use
+    #[arg(long, default_value_t = 6, default_value_if("tiny", "true", "4"))]
+    lost_nanobots: u32,
     /// Numbers of workers for leases
     #[arg(long, value_delimiter = ',', default_values_t = [1_000, 2_500, 5_000])]
     #[arg(default_value_if("tiny", "true", "3"))]
@@ -143,6 +151,8 @@ struct Args {
     homes: Vec<homes::Row>,
     #[command(flatten)]
     tasks: tasks::Options,
+    #[command(flatten)]
+    elections: elections::Options,
 }
 
 fn main() -> Result<()> {
@@ -174,6 +184,8 @@ fn run(what: What, binary: &Path, args: &Args, runtime: &Runtime) -> Result<()> 
     match what {
         What::Throughput => runtime.block_on(throughput(binary, args))?,
         What::Failover => runtime.block_on(failover::run(binary, args.kills))?,
+        What::Elections => elections::run(binary, &args.elections, args.kills)?,
+        What::Starved => elections::starve(binary, args.minutes.unwrap_or(10))?,
         What::FalseFences => false_fences::run(binary, args.minutes.unwrap_or(60))?,
         What::Starts => starts::run(binary, args.turns)?,
         What::Moves => starts::compare_nodes(binary, args.turns)?,
@@ -193,7 +205,7 @@ fn run(what: What, binary: &Path, args: &Args, runtime: &Runtime) -> Result<()> 
         What::Imbalance => imbalance::run(scale)?,
         What::Restart => restart::run(binary, args.agents, scale)?,
         What::Callers => callers::run(binary, scale)?,
-        What::Nanobots => nanobots::run(binary, args.nanobots, args.turns)?,
+        What::Nanobots => nanobots::run(binary, args.nanobots, args.lost_nanobots, args.turns)?,
         What::Tasks => tasks::run(binary, &args.tasks)?,
         What::Reach => reach::run(binary, scale)?,
         What::Homes => homes::run(binary, &args.homes, scale)?,

@@ -18,6 +18,10 @@ use crate::{gateways::cpu_seconds, median};
 const BURST: usize = 20;
 /// Time over which the idle load is measured. The copies of HOMEs catch up meanwhile.
 const IDLE: Duration = Duration::from_secs(20);
+/// Number of bots whose customers are in a conversation when their node dies.
+const IN_USE: u32 = 3;
+/// Time for which the other bots of that node have had no message.
+const UNUSED: Duration = Duration::from_secs(60);
 
 fn row(title: &str, figure: &str) {
     println!("| {title} | {figure} |");
@@ -83,9 +87,39 @@ fn lose_single_agent(bots: &mut Nanobots, turns: usize) -> Result<()> {
     Ok(())
 }
 
-pub(crate) fn run(binary: &Path, count: u32, turns: usize) -> Result<()> {
-    ensure!(count >= 3, "--nanobots {count}: each of the three nodes needs an agent");
+/// Kills a node with `count` bots that all have a conversation, while the youngest are in use.
+fn lose_bots_in_use(bots: &mut Nanobots, count: u32) -> Result<()> {
+    let all: Vec<u32> = (0..count).collect();
+    bots.grow_on_first_node(count)?;
+    ask_in_turn(bots, &all)?;
+    thread::sleep(UNUSED);
+    // A manifest creates its agents in the order of their names.
+    let mut by_age = all.clone();
+    by_age.sort_by_key(|bot| agent(*bot));
+    let (unused, in_use) = by_age.split_at((count - IN_USE) as usize);
+    bots.ask(in_use)?;
+    // The last answers must reach the copies, because the bots would repeat these turns otherwise.
+    thread::sleep(IDLE / 4);
+    let killed = Instant::now();
+    let title = format!("node with {count} agents killed, until the {IN_USE} in use answer");
+    row_of_waits(&title, lose(bots, 1, in_use)?);
+    bots.ask(unused)?;
+    row("until all others answer, too", &format!("{:.0} s", killed.elapsed().as_secs_f64()));
+    // The nodes share the machine's cores, so a node without such an agent slows the other node.
+    let nodes: Vec<String> = in_use.iter().map(|bot| format!("n{}", bots.node_of(*bot))).collect();
+    row("new nodes of the agents in use", &nodes.join(", "));
+    Ok(())
+}
+
+pub(crate) fn run(binary: &Path, count: u32, lost: u32, turns: usize) -> Result<()> {
+    ensure!(count == 0 || count >= 3, "--nanobots {count}: each of the three nodes needs an agent");
+    ensure!(lost > IN_USE, "--lost-nanobots {lost}: state more than the {IN_USE} agents in use");
     cluster_tests::use_binary(binary);
+    println!("\n| {lost} nanobots with Telegram on one of three nodes | |\n|---|---|");
+    lose_bots_in_use(&mut Nanobots::start()?, lost)?;
+    if count == 0 {
+        return Ok(());
+    }
     println!("\n| {count} nanobots with Telegram on three nodes | |\n|---|---|");
     if turns > 0 {
         lose_single_agent(&mut Nanobots::start()?, turns)?;
