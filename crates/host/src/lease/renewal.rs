@@ -8,7 +8,7 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use fleet_client::{Identity, cause, connect_node};
+use fleet_client::{Identity, cause, connect_with_small_packets};
 use fleet_proto::{
     error::reason,
     lease::{
@@ -226,8 +226,9 @@ impl Renewal {
         if let Some(channel) = channels.get(&place) {
             return Some(channel.clone());
         }
-        let channel =
-            connect_node(&self.identity, node, &member.lease_address).inspect_err(|error| {
+        // Small packets let a node with a wrong MTU finish the TLS handshake with a new leader.
+        let channel = connect_with_small_packets(&self.identity, node, &member.lease_address)
+            .inspect_err(|error| {
                 let error = cause(error);
                 tracing::warn!(
                     node.id = node.0,
