@@ -317,3 +317,18 @@ fn slow_a_cancel_lets_a_gateway_drain() {
         until(30, "the task's end", || (state() == "STATE_CANCELLED").then_some(()));
     }
 }
+
+#[test]
+fn a_start_that_waits_for_a_processor_outlasts_its_timeout() {
+    // The start needs 5 s with its share of a core, and computes in a child of the main process.
+    let command = "echo >>starts; python3 -Sc 'import os, socket, time\n\
+                   while time.process_time() < 0.75: pass\n\
+                   listener = socket.create_server((\"127.0.0.1\", int(os.environ[\"PORT_BASE\"])))\n\
+                   while True: listener.accept()'; exit";
+    let settings = "[probe]\nkind = \"tcp\"\n[policy]\nstart_timeout_s = 3\n";
+    let cluster = host(command, settings).form(1, CALM);
+    cluster.ok(&["fleet", "create", "f"]);
+    cluster.ok(&["agent", "create", "f/a", "--runtime", "custom", "--cpus", "0.15", "--no-wait"]);
+    cluster.wait_ready("f/a", 1, 10);
+    assert_eq!(fs::read(cluster.folder(1, "fleets").join("f/a/starts")).unwrap(), b"\n");
+}
