@@ -12,6 +12,8 @@ use crate::{
     overview::{Running, at_switch},
 };
 
+mod fourth_release;
+
 /// Fields of an agent that follow from its process, which the power cut ended.
 const OF_THE_PROCESS: [&str; 3] = ["pid", "starts", "stateMessage"];
 
@@ -301,15 +303,21 @@ fn assert_tasks(cluster: &Cluster, stored: &TempDir) {
     assert_eq!(traces.out, "once\n", "{traces:?}");
 }
 
-/// Calls the route and the notifier, whose key and address the cluster stores encrypted.
-fn assert_route_and_notifier(cluster: &Cluster, stored: &TempDir) {
+/// Starts a provider at the address of the stored routes. The provider writes the file `calls`.
+fn start_provider(cluster: &Cluster, stored: &TempDir) -> Running {
     let file = stored.path().join("calls");
     let program = ["-c", include_str!("../agents/provider.py"), file.to_str().unwrap(), "8099"];
-    let _provider = Running(cluster.spawn_at_switch("python3", &program));
+    let provider = Running(cluster.spawn_at_switch("python3", &program));
     until(30, "the provider", || {
         let ask = ["curl", "--silent", "--noproxy", "*", "http://10.86.0.254:8099"];
         at_switch(cluster, &ask).contains("data").then_some(())
     });
+    provider
+}
+
+/// Calls the route and the notifier, whose key and address the cluster stores encrypted.
+fn assert_route_and_notifier(cluster: &Cluster, stored: &TempDir) {
+    let _provider = start_provider(cluster, stored);
     let answer = call(cluster, "kept/shell", "main/chat/completions", "x", false);
     assert_answer(&answer, 200, "hello from x");
     cluster.ok(&["notify", "test", "pager"]);
@@ -390,30 +398,4 @@ fn backups_of_the_third_version_are_opened() {
     cluster.ok(&["agent", "start", "kept/stopped"]);
     assert_homes_and_secret(&cluster);
     assert_eq!(shell(&cluster, "kept/follow", "cat version").out.trim(), "in the backup");
-}
-
-#[test]
-fn data_with_bounds_prices_and_files_of_tasks_is_opened_whole() {
-    let stored = unpacked("data-rules-10.tar.xz");
-    let mut cluster = hosts_with(&stored);
-    start_at_stored_time(&mut cluster, &stored, &[1, 2, 3]);
-    cluster.wait_active(3);
-    assert_same_export(&cluster, &stored);
-    assert_eq!(key_of(&cluster, "kept/follow"), "second");
-    assert_eq!(note(&cluster, "kept/shell"), "memory of shell");
-    let bill = cluster.ok(&["usage", "kept", "--since", "2026-01-01", "-o", "csv"]);
-    // The columns before the fleet have the present date.
-    let sums = |bill: &str| bill.trim().split_once("kept").unwrap().1.to_owned();
-    assert_eq!(sums(&bill), sums(&text_of(&stored, "bill.csv")));
-    let owner = stored.path().join("owner.json");
-    let listed = cluster.ok(&["agent", "list", "--context", owner.to_str().unwrap()]);
-    assert!(listed.contains("kept/shell"), "{listed}");
-
-    cluster.ok(&["agent", "start", "kept/stopped"]);
-    for name in ["done", "open"] {
-        let task = text_of(&stored, &format!("task-{name}.txt"));
-        let folder = stored.path().join(name);
-        cluster.ok(&["task", "wait", &task, "--timeout", "60", "--save", folder.to_str().unwrap()]);
-        assert_eq!(text_of(&stored, &format!("{name}/letter")), "text of the letter");
-    }
 }
