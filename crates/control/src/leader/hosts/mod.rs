@@ -56,9 +56,8 @@ pub(super) async fn run(leader: Leader, term: u64) {
                 session.abort();
                 router.close(*node);
                 leader.observed.forget_node(*node);
-                // A node that registers again may have lost the HOME of a waiting agent.
-                if hosts.contains_key(node) && leader.raft.read(|it| it.unplaced().next().is_some())
-                {
+                // A node that registers again may have lost the HOME of an agent between two nodes.
+                if hosts.contains_key(node) && leader.raft.read(has_agents_between_nodes) {
                     leader.copies.note_loss(&hosts.keys().copied().collect());
                 }
                 leader.copies.forget_node(*node);
@@ -91,4 +90,8 @@ pub(super) async fn run(leader: Leader, term: u64) {
         let _ = tokio::time::timeout(POLL, node_changed).await;
         tokio::time::sleep(GATHER).await;
     }
+}
+
+fn has_agents_between_nodes(state: &fleet_core::State) -> bool {
+    state.agents().values().any(|agent| agent.placement.as_ref().is_none_or(|it| it.evicting))
 }
