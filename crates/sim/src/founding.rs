@@ -9,7 +9,7 @@ use fleet_core::{
 use fleet_types::{Labels, LeaseProfile, NodeId, PortRange, Resources, RuntimeName, TokenId};
 
 /// Returns the runtime of all simulated agents.
-pub(crate) fn exec() -> RuntimeName {
+pub fn exec() -> RuntimeName {
     "exec".parse().expect("a runtime name")
 }
 
@@ -18,7 +18,7 @@ fn address() -> NodeAddress {
 }
 
 /// Returns the commands that create a cluster, the fleet `f` and this number of nodes.
-pub(crate) fn found(machines: u64) -> Vec<Operation> {
+pub fn found(machines: u64) -> Vec<Operation> {
     let mut operations = vec![
         Operation::InitCluster(InitCluster {
             cluster: "0123456789abcdef".parse().expect("a cluster id"),
@@ -64,7 +64,7 @@ pub(crate) fn found(machines: u64) -> Vec<Operation> {
 }
 
 /// Returns the command with which a node gets a new epoch.
-pub(crate) fn register(node: &Node) -> Operation {
+pub fn register(node: &Node) -> Operation {
     let report = NodeReport {
         port_range: PortRange::new(10_240, 10_751).expect("a port range"),
         runtimes: BTreeMap::from([(exec(), "-".to_owned())]),

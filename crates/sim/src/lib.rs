@@ -15,7 +15,7 @@
 //! quorum may grant leases.
 #![forbid(unsafe_code)]
 
-mod founding;
+pub mod founding;
 pub mod homes;
 pub mod invariants;
 mod leader;
