@@ -24,10 +24,11 @@ const FOLDERS: [(&str, &str); 4] = [
     ("etc", "/etc/fleet-cluster"),
     ("secrets", "/run/fleet-secrets"),
 ];
-/// Files of the machine that a host can have its own version of, each with its place.
-const FILES: [(&str, &str); 3] = [
+/// Further paths of the machine that a host can have its own version of, each with its place.
+const FILES: [(&str, &str); 4] = [
     ("boot_id", "/proc/sys/kernel/random/boot_id"),
     ("hosts", "/etc/hosts"),
+    ("opt", "/opt/fleet-cluster"),
     ("resolv.conf", "/etc/resolv.conf"),
 ];
 const NONE: Option<&str> = None;

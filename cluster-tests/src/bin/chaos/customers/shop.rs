@@ -2,7 +2,7 @@
 //!
 //! A further runtime needs a variant of [`Runtime`] and a manifest in `agents/customers`.
 
-use std::{fs, path::PathBuf, sync::Arc, time::Duration};
+use std::{env, fs, os::unix::fs::symlink, path::PathBuf, sync::Arc, time::Duration};
 
 use anyhow::{Context, Result, ensure};
 use clap::ValueEnum;
@@ -67,7 +67,7 @@ impl Runtime {
     }
 
     /// Puts the runtime where agents can read it, and returns the nodes' settings for it.
-    fn install(self, cluster: &Cluster) -> Result<String> {
+    fn install(self, cluster: &Cluster, options: &Options) -> Result<String> {
         match self {
             Self::Cheap => {
                 let program: String = read_checkout("cluster-tests/agents/customers/bot.py");
@@ -76,13 +76,30 @@ impl Runtime {
             }
             Self::Nanobot => nanobots::install(cluster),
             Self::Openclaw => {
-                let folder: PathBuf = nanobots::mount(cluster, "FLEET_OPENCLAW")?;
+                let folder: PathBuf = match options.sick {
+                    Some(_) => openclaw_with_cache(cluster)?,
+                    None => nanobots::mount(cluster, "FLEET_OPENCLAW")?,
+                };
                 let node: PathBuf = folder.join("node");
                 let package: PathBuf = folder.join("node_modules/openclaw");
                 Ok(format!("[runtime_variables]\nnode = {node:?}\nopenclaw = {package:?}\n"))
             }
         }
     }
+}
+
+/// Gives the nodes OpenClaw with the compile cache of a real node, for runs that judge the time of
+/// a start. Returns the path of the quickstart, because a cache fits only one path.
+fn openclaw_with_cache(cluster: &Cluster) -> Result<PathBuf> {
+    let place = "/opt/fleet-cluster";
+    let source = env::var("FLEET_OPENCLAW")
+        .context("set FLEET_OPENCLAW, as docs/internals/testing.md shows")?;
+    let source = fs::canonicalize(&source).with_context(|| format!("FLEET_OPENCLAW: {source}"))?;
+    fs::create_dir_all(place)?;
+    (1..=NODES).try_for_each(|node| symlink(&source, cluster.folder(node, "opt")))?;
+    let said = cluster.shell(1, &format!("{place}/tuning/build-cache"));
+    ensure!(said.code == 0, "build-cache: {}", said.err);
+    Ok(place.into())
 }
 
 /// Returns the file without which the cheap bot of `chat` fails on a node.
@@ -117,7 +134,7 @@ pub fn form(mut cluster: Cluster, options: &Options, profile: &str) -> Result<Cl
     let settings: String = format!(
         "{}[webhooks]\naddress = \"0.0.0.0:8443\"\napi = true\n\
          certificate = {certificate:?}\nkey = {key:?}\n",
-        options.runtime.install(&cluster)?
+        options.runtime.install(&cluster, options)?
     );
     for node in 1..=NODES {
         fs::write(tool(&cluster, node), "")?;
