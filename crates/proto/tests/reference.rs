@@ -41,6 +41,7 @@ const OTHER_CODES: &[&str] = &[
     TASK_PROBLEMS,
     COPY_PROBLEMS,
     RUNTIME_PROBLEMS,
+    NODE_PROBLEMS,
     "crates/core/src/model/schedule.rs",
     "crates/proto/src/problems.rs",
     "crates/api/src/status/listing.rs",
@@ -66,6 +67,8 @@ const DISK_PROBLEMS: &str = "crates/api/src/status/disk_problems.rs";
 const WEBHOOK_PROBLEMS: &str = "crates/api/src/status/webhook_problems.rs";
 /// The file that finds the problems about answers without a copy.
 const COPY_PROBLEMS: &str = "crates/api/src/status/uncopied.rs";
+/// The file that finds the problems of sick nodes.
+const NODE_PROBLEMS: &str = "crates/api/src/status/sick_nodes.rs";
 /// The file that compares runtime definitions.
 const RUNTIME_PROBLEMS: &str = "crates/api/src/status/runtime_problems.rs";
 /// The file that finds the problems about tasks and schedules.
@@ -206,6 +209,7 @@ fn the_page_of_problems_lists_every_problem() {
         TASK_PROBLEMS,
         COPY_PROBLEMS,
         RUNTIME_PROBLEMS,
+        NODE_PROBLEMS,
     ]
     .map(|path| without_tests(&read(path)).to_owned());
     assert_same("problems.md", &first_column(&page), &codes(&source.concat(), '"'));

@@ -193,6 +193,7 @@ mod tests {
             "StoreRequest",
             "ReportFailures",
             "TryPorts",
+            "Echo",
             "GetReadiness",
             "RenewCertificate",
             "Register",
@@ -200,6 +201,7 @@ mod tests {
             "FindAgent",
             "ShutDown",
             "Renew",
+            "ReportFault",
         ];
         assert_eq!(admitted(Some(Holder::Node(NodeId(4))), &forwarded, true), own);
         assert_eq!(admitted(Some(Holder::Node(NodeId(4))), &forwarded, false).len(), METHODS.len());
