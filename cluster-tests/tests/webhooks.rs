@@ -89,6 +89,21 @@ fn with_agent(hosts: u32, profile: &str) -> (Cluster, PathBuf) {
 }
 
 #[test]
+fn an_open_webhook_fails_when_its_agent_ends_with_the_lease() {
+    let (cluster, seen) = with_agent(2, "fast");
+    let host = host_of(&cluster.agent("f/hook"));
+    fs::write(seen.with_file_name("hang"), "").unwrap();
+    let answer = cluster.shared().join("answer");
+    let caller = ["-c", ONE, "127.0.0.1:8443", "/a/f/hook/in/x", "2", answer.to_str().unwrap()];
+    let mut caller = cluster.spawn_on(host, "python3", &caller);
+    until(30, "the request", || seen.exists().then_some(()));
+    cluster.cut(host);
+    assert!(caller.wait().unwrap().success(), "the caller has run into its own timeout");
+    let answer = fs::read_to_string(answer).unwrap();
+    assert!(answer.starts_with("502") || answer.starts_with("503"), "{answer}");
+}
+
+#[test]
 fn every_webhook_arrives_while_the_agent_moves_and_loses_its_node() {
     let (mut cluster, seen) = with_agent(3, "fast");
     let (sent, end) = (cluster.shared().join("sent"), cluster.shared().join("end"));
