@@ -8,8 +8,8 @@ use fleet_types::NodeId;
 /// the last copy of the cluster's keys or of a HOME.
 pub const AFTER_DAMAGE: &str = "stop the daemon, rename its data directory, and keep the HOMEs. If \
     the other voters have a leader, `fleet-cluster node remove` this node and `fleet-cluster join` \
-    again. If most voters are lost for good, first run `fleet-cluster recover` on a sound voter. If \
-    no other voter is left, `fleet-cluster restore` a backup";
+    again. If most voters are lost for good, first run `fleet-cluster recover` on a sound voter. \
+    If no other voter is left, `fleet-cluster restore` a backup";
 
 /// Reasons why a node cannot open its Raft storage.
 #[derive(Debug, thiserror::Error)]

@@ -17,7 +17,7 @@
 //!    RocksDB. `saved` reads and writes the storage of a voter that does not run.
 //! 5. `network` calls other nodes over gRPC. `directory` knows their addresses, and `silences`
 //!    remembers times without a leader.
-//! 6. `config`, `pacing`, `purge`, `removal`, `shared` and `service` are the parts of a running node.
+//! 6. `config`, `pacing`, `purge`, `removal`, `shared` and `service` are parts of a running node.
 //!    [`Service`] answers the calls of other nodes.
 //! 7. `node` puts all parts together.
 //!

@@ -279,8 +279,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let mut batch = WriteBatch::default();
         batch.put_cf(self.store.meta(), key::VOTE, put_vote(vote).encode_to_vec());
         self.voted_for.store(vote.leader_id.node_id, Ordering::Relaxed);
-        // openraft saves a vote again when its candidate has won. That mark promises nothing new, and
-        // the next append syncs it. So an election waits for three syncs instead of five.
+        // openraft saves a vote again when its candidate has won. That mark promises nothing new,
+        // and the next append syncs it. So an election waits for three syncs instead of five.
         self.store.write(batch, self.synced_vote != Some(vote.leader_id))?;
         self.synced_vote = Some(vote.leader_id);
         self.high_water.voted((vote.leader_id.term, vote.leader_id.node_id));

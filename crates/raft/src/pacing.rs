@@ -2,8 +2,8 @@
 //!
 //! # Problem
 //! openraft uses the heartbeat interval as the timeout of a heartbeat, and the election timeout as
-//! the timeout of a vote. Short values elect nobody on slow disks or over long distances. Long values
-//! notice a dead leader so late that the leases of sound nodes end.
+//! the timeout of a vote. Short values elect nobody on slow disks or over long distances. Long
+//! values notice a dead leader so late that the leases of sound nodes end.
 //!
 //! # Choice
 //! openraft gets the long values, which then serve only as timeouts of calls. This module triggers

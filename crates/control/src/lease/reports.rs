@@ -1,4 +1,4 @@
-//! Remembers the faults and doubts that travel over the lease port, which a sick node may still reach.
+//! Remembers the faults and doubts sent over the lease port, which a sick node may still reach.
 //!
 //! Nothing here grants a lease or delays a fence.
 

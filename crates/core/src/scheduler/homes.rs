@@ -242,7 +242,7 @@ impl Homes {
         if !self.is_complete || self.awaits_report(from.lost) {
             return Choice::Later;
         }
-        // A node that is up without the HOME does not know whether the agent ran after a final copy.
+        // A node that is up without the HOME cannot know whether the agent ran after a final copy.
         let has_stopped = *from.evidence == Evidence::ConfirmedEmpty && !is_up(state, former);
         if let Some(copy) = newest.filter(|copy| has_stopped && allowance.is_of_last_stop(copy)) {
             return without_loss(copy);

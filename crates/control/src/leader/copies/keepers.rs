@@ -1,6 +1,6 @@
 //! Chooses the nodes that keep copies of HOMEs.
 //!
-//! A keeper stays until it lacks room, falls sick, or the rebalance moves the copy. A new keeper must
+//! A keeper stays until it lacks room, falls sick, or balance moves the copy. A new keeper must
 //! have room for the whole HOME. The newest copy tells the size of a HOME, but after a refusal the
 //! agent's node measures the HOME.
 

@@ -34,7 +34,8 @@ fn silent_voters(leader: &Leader) -> Option<Vec<Client>> {
 async fn reaches(voter: Client, address: String, limit: Duration) -> Option<bool> {
     let ask = |addresses: Vec<String>| {
         let mut voter = voter.clone();
-        async move { timeout(limit, voter.try_ports(TryPortsRequest { addresses })).await.ok()?.ok() }
+        let request = TryPortsRequest { addresses };
+        async move { timeout(limit, voter.try_ports(request)).await.ok()?.ok() }
     };
     // The voter's own timeout is too long, so an empty try shows that the voter is quick.
     let (tried, control) = tokio::join!(ask(vec![address]), ask(Vec::new()));

@@ -4,7 +4,7 @@
 //! them is ready soon.
 //!
 //! Choice: agents queue for a limited number of slots, by the rules of
-//! [`fleet_supervision::starts`]. An agent also waits while the node lacks the memory for its start.
+//! [`fleet_supervision::starts`]. An agent also waits while the node lacks memory for its start.
 //! `state.rs` admits agents, and `permit.rs` decides when a start gives its slot back.
 
 mod permit;
