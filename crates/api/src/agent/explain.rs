@@ -4,13 +4,14 @@
 use fleet_core::{
     Agent, AgentSpec, EventKind, Evidence, FULL, Lifecycle, Node, NodeCapacity, NodeStatus,
     PendingReason, Shortfall, State, is_small,
+    model::Phase,
     scheduler::{
         explain::{Obstacle, Verdict, explain, remedies},
         pending::waits_for,
     },
 };
 use fleet_proto::{
-    convert::{api as convert, placement::cause},
+    convert::{api as convert, health::describe, placement::cause},
     resource,
     v1::{ExplainAgentRequest, ExplainAgentResponse, NodeVerdict, Remedy},
 };
@@ -282,6 +283,15 @@ fn compared(state: &State, agent: &Agent, id: NodeId, is_spread: bool) -> String
     }
 }
 
+/// Returns the reason why a node that takes agents may not serve them.
+fn doubt(node: &Node) -> Option<String> {
+    match node.health.conditions.iter().find(|it| it.kind.is_sickness()) {
+        Some(condition) => Some(format!("but the node is sick: it {}", describe(condition))),
+        None => (node.health.phase == Phase::Probation)
+            .then(|| "but the node is the last choice, because it has failed recently".into()),
+    }
+}
+
 /// Describes for people whether a node suits an agent, and why.
 pub(super) fn shown(state: &State, agent: &Agent, id: NodeId, verdict: &Verdict) -> NodeVerdict {
     let node = state.nodes().get(&id);
@@ -304,6 +314,7 @@ pub(super) fn shown(state: &State, agent: &Agent, id: NodeId, verdict: &Verdict)
                 }
                 _ => compared,
             };
+            let why: String = node.and_then(doubt).unwrap_or(why);
             let message = format!(
                 "the agent could run here, besides {agents} others; the node is {full} % full; {why}"
             );

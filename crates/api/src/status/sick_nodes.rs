@@ -80,7 +80,10 @@ fn way_around(node: &Node, hindrance: &Hindrance) -> String {
         Hindrance::LocalHome(agent) => {
             format!("`fleet-cluster agent move {agent}` moves that agent without its HOME")
         }
-        _ => format!("`fleet-cluster node drain {name} --now` moves all its agents"),
+        _ => format!(
+            "`fleet-cluster node drain {name} --now` moves all its agents, and \
+             `fleet-cluster node uncordon {name}` opens the node again"
+        ),
     }
 }
 
@@ -93,7 +96,10 @@ fn consequence(state: &State, node: &Node, remedy: Option<&Remedy>) -> String {
         }
         Some(Remedy { fences: true, .. }) => "its agents move when its lease has ended".into(),
         Some(_) => "the affected agents move when their copies are current".into(),
-        None => format!("it has {} agents now", state.placed_on(node.id).len()),
+        None => match state.placed_on(node.id).len() {
+            0 => "it has no agents now".into(),
+            count => format!("no further move is planned for the agents there ({count})"),
+        },
     }
 }
 

@@ -23,8 +23,8 @@ fn describe((id, answers): (AgentId, UncopiedAnswers)) -> Problem {
         "agent {id} has acknowledged messages that only its own node had ({count} so far), because \
          {cause}; the loss of that node could lose such messages"
     );
-    let action: &str = "bring a second node back or finish its upgrade; otherwise `fleet-cluster \
-                        agent get` shows why the copy is late";
+    let action: &str = "`fleet-cluster agent get` shows the keeper, and why its copy is late; \
+                        without a keeper, bring a second node back or finish its upgrade";
     Problem { subject: resource::agent(&id), ..problem("ANSWERS_UNCOPIED", message, action) }
 }
 

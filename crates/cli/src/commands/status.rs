@@ -146,6 +146,9 @@ fn table(status: &ClusterStatus, wide: bool) -> String {
     if !room.is_empty() {
         let _ = writeln!(text, "room if the largest node is lost: {}", room.join(", "));
     }
+    if status.move_policy.is_some_and(|policy| policy.heal == Some(false)) {
+        let _ = writeln!(text, "healing is off, so agents stay on sick nodes");
+    }
     if let Some(line) = backups(status) {
         let _ = writeln!(text, "{line}");
     }

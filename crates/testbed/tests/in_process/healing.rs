@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use fleet_proto::v1::{
-    DrainNodeRequest, Fleet, ModelRoute, MovePolicy, Role, SetMovePolicyRequest,
+    DrainNodeRequest, ExplainAgentRequest, Fleet, ModelRoute, MovePolicy, Role,
+    SetMovePolicyRequest, agent_service_client::AgentServiceClient,
     cluster_service_client::ClusterServiceClient, model_route::Api, move_policy::Rule, node::State,
     node_condition::Kind, node_service_client::NodeServiceClient,
 };
@@ -63,6 +64,10 @@ fn a_node_without_uplink_loses_its_agent_and_recovers_without_one() {
         let epoch = bed.get_node(2).await.epoch;
         bed.node(2).set_sickness(Sickness { lacks_uplink: true, ..Sickness::default() });
         await_healing(bed, Kind::ProviderUnreachable).await;
+        let request = ExplainAgentRequest { name: "fleets/f/agents/a".into() };
+        let explained = AgentServiceClient::new(bed.admin()).explain_agent(request).await.unwrap();
+        let sick = explained.get_ref().verdicts.iter().find(|it| it.node_display_name == "n2");
+        assert!(sick.unwrap().message.contains("the node is sick"), "{sick:?}");
         bed.node(2).set_sickness(Sickness::default());
         within_a_minute("the probation", async || {
             bed.get_node(2).await.probation_end_time.is_some()
