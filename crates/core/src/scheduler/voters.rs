@@ -11,7 +11,7 @@
 //!   own. The number of working votes therefore never drops.
 //! - Without a replacement, the lost voter keeps its vote, unless an odd number of at least three
 //!   other voters remains.
-//! - If Raft does not count a new vote for a long time, another node gets the vote.
+//! - Sick nodes get no vote. If Raft does not count a new vote for long, another node gets it.
 //! - New voters come from the value of the policy's label that has the fewest voters. Among
 //!   equal nodes, the lowest number wins.
 //! - If one value has at least two voters more than another could have, a node of the other value
@@ -113,7 +113,9 @@ pub fn next(state: &State, seen: &BTreeMap<NodeId, Seen>, leader: NodeId) -> Opt
         let rest_alive = alive - usize::from(is_up(node));
         rest_alive * 2 > voters.len() - 1
     };
-    let stuck = |node: &Node| is_up(node) && of(node.id).stuck;
+    // A node that the leader cannot call never catches up with the log.
+    let cannot_catch_up = |node: &Node| node.health.is_cut_off() && !of(node.id).votes;
+    let stuck = |node: &Node| is_up(node) && (of(node.id).stuck || cannot_catch_up(node));
     // Wait until Raft counts the last vote that was given.
     let settled = voters.iter().all(|node| !is_up(node) || of(node.id).votes || stuck(node));
     if !settled {
@@ -130,7 +132,7 @@ pub fn next(state: &State, seen: &BTreeMap<NodeId, Seen>, leader: NodeId) -> Opt
     let least_crowded = || {
         let able = state.nodes().values().filter(|node| {
             let able = node.may_vote && is_up(node) && of(node.id).steady;
-            node.role == Role::Worker && able && knows(node, rules)
+            node.role == Role::Worker && able && knows(node, rules) && !node.health.is_sick()
         });
         able.min_by_key(|node| (crowd(node), node.id))
     };
@@ -231,6 +233,28 @@ mod tests {
         assert_eq!(settle(&mut state), [(nodes[3], Role::Voter), (nodes[2], Role::Worker)]);
         fence(&mut state, nodes[1]);
         assert_eq!(settle(&mut state), [(nodes[4], Role::Voter), (nodes[1], Role::Worker)]);
+    }
+
+    #[test]
+    fn a_node_that_cannot_be_called_gets_no_vote_and_returns_one_that_does_not_count() {
+        let (mut state, nodes) = cluster(5);
+        fence(&mut state, nodes[2]);
+        let promotion = next(&state, &steady(&state), NodeId(1)).unwrap();
+        let condition = model::Condition {
+            kind: model::ConditionKind::Unreachable,
+            detail: "no answer".into(),
+            subjects: Vec::new(),
+            since: fleet_types::Timestamp(1),
+        };
+        let health = model::Health { conditions: [condition].into(), ..Default::default() };
+        let sickness = commands::SetHealth { node: promotion.node, health };
+        apply(&mut state, 3_001, &command(Operation::SetHealth(sickness))).unwrap();
+        let seen = steady(&state);
+        assert_eq!(next(&state, &seen, NodeId(1)).unwrap().node, nodes[4]);
+
+        apply(&mut state, 3_002, &command(Operation::SetRole(promotion))).unwrap();
+        let change = next(&state, &seen, NodeId(1)).unwrap();
+        assert_eq!((change.node, change.role), (promotion.node, Role::Worker));
     }
 
     #[test]
