@@ -60,6 +60,23 @@ fn shown(node: NodeId, name: &str, point: &Point, current: bool) -> HomeState {
     }
 }
 
+/// Names the other nodes whose copies the leader cannot see, so that nobody accepts a loss that a
+/// repair would avoid. Returns an empty text if there are none.
+fn copies_out_of_reach(state: &State, agent: &Agent) -> String {
+    const NAMED_MAX: usize = 5;
+    let former: Option<NodeId> = agent.former.map(|(node, _)| node);
+    let others = state.nodes().values().filter(|node| Some(node.id) != former);
+    let absent = others.filter(|node| node.health.absent_since.is_some());
+    let names: Vec<&str> = absent.map(|node| node.name.as_str()).take(NAMED_MAX).collect();
+    if names.is_empty() {
+        return String::new();
+    }
+    format!(
+        ". A newer copy may be on a node that is out of reach, so first repair {}",
+        names.join(", ")
+    )
+}
+
 impl Api {
     /// Adds the copies of its HOME to an agent, and says how old they are if the agent waits for
     /// that reason.
@@ -83,6 +100,7 @@ impl Api {
         if !waits_for_home(agent) {
             return;
         }
+        shown.state_message += &copies_out_of_reach(state, agent);
         shown.state_message += &format!(
             ". Bring its node back, or let it start with {}: `fleet-cluster agent home accept {}`",
             self.fallback(state, agent),
