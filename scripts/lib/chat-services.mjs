@@ -1,4 +1,4 @@
-// Stands in for Telegram's Bot API with one customer for each bot, and for the door of WhatsApp's servers.
+// Serves the stand-in for Telegram with one customer for each bot, and counts knocks at the door of WhatsApp's servers.
 //
 // Usage: node chat-services.mjs HOST PORT CERTIFICATE NODE...
 //
@@ -17,6 +17,7 @@ import { text as readText } from "node:stream/consumers";
 import { setTimeout as sleep } from "node:timers/promises";
 
 import { readParameters } from "./bot-parameters.mjs";
+import { readPath, TelegramBot } from "./telegram-service.mjs";
 
 const [host, port, certificate, ...nodes] = process.argv.slice(2);
 const ca = readFileSync(certificate);
@@ -26,23 +27,17 @@ const CROWD_PATIENCE_MS = 1_800_000;
 // Telegram repeats every webhook that fails. An earlier failure stays final here, so that a faulty wake shows.
 const CROWD_DELAY_MS = 30_000;
 
-const CUSTOMER = { id: 4711, is_bot: false, first_name: "Ada" };
-const CHAT = { id: CUSTOMER.id, type: "private", first_name: CUSTOMER.first_name };
-const BOT = { id: 1000, is_bot: true, first_name: "Shop", username: "shop_bot" };
+const CUSTOMER = 4711;
 
 const bots = new Map();
-let lastId = 0;
 let dials = 0;
-let isDown = false;
 
 function botOf(id) {
-  if (!bots.has(id)) bots.set(id, { id: Number(id), received: [], updates: [], webhook: { url: "" } });
+  if (!bots.has(id)) {
+    const bot = Object.assign(new TelegramBot(Number(id)), { received: [] });
+    bots.set(id, bot.on("text", (_customer, text) => bot.received.push(text)));
+  }
   return bots.get(id);
-}
-
-function message(from, text) {
-  lastId += 1;
-  return { message_id: lastId, date: Math.floor(Date.now() / 1000), chat: CHAT, from, text };
 }
 
 // Posts an update through one node, and returns the status of the answer; 0 without an answer.
@@ -62,18 +57,16 @@ function deliver({ webhook }, update, node, timeoutMs) {
 async function ask(bot, text, attemptsMax) {
   const { received } = bot;
   const seen = received.length;
-  const sent = message(CUSTOMER, text);
-  const update = { update_id: sent.message_id, message: sent };
+  const pending = bot.write(CUSTOMER, text);
   const end = Date.now() + (attemptsMax === 1 ? CROWD_PATIENCE_MS : PATIENCE_MS);
   const timeoutMs = attemptsMax === 1 ? CROWD_PATIENCE_MS : 15_000;
-  let isDelivered = attemptsMax === 1 && bot.webhook.url === "";
-  if (isDelivered) bot.updates.push(update);
-  bot.endPoll?.();
+  let isDelivered = attemptsMax === 1 && !bot.webhook;
+  if (!isDelivered) bot.pending.delete(pending);
   let refusals = 0;
   for (let attempt = 0; Date.now() < end && (isDelivered || refusals < attemptsMax); attempt += 1) {
-    if (!isDelivered && bot.webhook.url !== "") {
+    if (!isDelivered && bot.webhook) {
       const postedAt = Date.now();
-      const status = await deliver(bot, update, nodes[attempt % nodes.length], timeoutMs);
+      const status = await deliver(bot, pending.update, nodes[attempt % nodes.length], timeoutMs);
       isDelivered = status === 200;
       const hasWaitedInCrowd = status >= 500 && Date.now() - postedAt > CROWD_DELAY_MS;
       // With 503, the node asks for another attempt because the agent still waits for its wake.
@@ -86,63 +79,27 @@ async function ask(bot, text, attemptsMax) {
   return isDelivered ? `(no reply; the bot said: ${received.slice(seen)})` : "(the bot accepts no update)";
 }
 
-// Returns the updates that a bot has not confirmed, and waits for one if there are none.
-async function poll(bot, { offset = 0, timeout = 0 }) {
-  bot.updates = bot.updates.filter((update) => update.update_id >= offset);
-  if (bot.updates.length === 0) {
-    await Promise.race([sleep(timeout * 1000), new Promise((resolve) => (bot.endPoll = resolve))]);
-  }
-  return bot.updates;
+// Returns the answer to a request of the test.
+async function answerTest(url, body) {
+  if (url === "/customer") return ask(botOf("1000"), body, Infinity);
+  if (url.startsWith("/customer/")) return ask(botOf(url.split("/")[2]), body, 1);
+  if (url === "/outage") bots.forEach((bot) => bot.troubles.set("502"));
+  if (url === "/recovery") bots.forEach((bot) => bot.troubles.set());
+  return url === "/dials" ? String(dials) : "";
 }
 
-function call(bot, method, parameters) {
-  switch (method) {
-    case "getUpdates":
-      return poll(bot, parameters);
-    case "getMe":
-      return { ...BOT, id: bot.id };
-    case "setWebhook":
-    case "deleteWebhook":
-      bot.webhook = { url: "", ...parameters };
-      if (parameters.drop_pending_updates) bot.updates = [];
-      return true;
-    case "getWebhookInfo":
-      return { url: bot.webhook.url, has_custom_certificate: false, pending_update_count: 0 };
-    case "getChat":
-      return CHAT;
-    case "sendMessage":
-      bot.received.push(parameters.text);
-      return message(BOT, parameters.text);
-    default:
-      return true;
-  }
-}
+const stranger = new TelegramBot();
+stranger.revoke();
 
-// Returns the status and the body of the answer to a request.
-async function answer(request) {
-  const { url } = request;
-  const body = url.startsWith("/bot") ? "" : await readText(request).catch(() => "");
-  if (url === "/customer") return [200, await ask(botOf(String(BOT.id)), body, Infinity)];
-  if (url.startsWith("/customer/")) return [200, await ask(botOf(url.split("/")[2]), body, 1)];
-  if (url === "/dials") return [200, String(dials)];
-  if (url === "/outage" || url === "/recovery") {
-    isDown = url === "/outage";
-    return [200, ""];
-  }
-  const [, token = "", method] = /^\/bot([^/]+)\/(\w+)/.exec(url) ?? [];
-  const refusal = (code, description) => [code, JSON.stringify({ ok: false, error_code: code, description })];
-  const parameters = await readParameters(request).catch(() => undefined);
+async function answer(request, response) {
+  if (!request.url.startsWith("/bot")) return response.end(await answerTest(request.url, await readText(request)));
+  const { id, secret, method } = readPath(request.url);
+  const parameters = await readParameters(request);
   console.log(new Date().toISOString(), method, method === "sendMessage" ? JSON.stringify(parameters) : "");
-  if (isDown) return refusal(502, "Bad Gateway");
-  if (!token.endsWith("good")) return refusal(401, "Unauthorized");
-  if (!parameters) return refusal(400, "Bad Request");
-  return [200, JSON.stringify({ ok: true, result: await call(botOf(token.split(":")[0]), method, parameters) })];
+  return (secret?.endsWith("good") ? botOf(id) : stranger).answer(method, parameters, response);
 }
 
-const server = createServer(async (request, response) => {
-  const [status, body] = await answer(request);
-  response.writeHead(status, { "content-type": "application/json" }).end(body);
-});
+const server = createServer((request, response) => answer(request, response).catch(() => response.destroy()));
 server.on("upgrade", (_request, socket) => {
   dials += 1;
   socket.on("error", () => socket.destroy()).end("HTTP/1.1 503 Service Unavailable\r\n\r\n");

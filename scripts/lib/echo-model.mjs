@@ -5,6 +5,8 @@
 // Usage: node echo-model.mjs HOST PORT
 import { createServer } from "node:http";
 
+import { sendReply } from "./model-service.mjs";
+
 const [host, port] = process.argv.slice(2);
 const BODY_BYTES_MAX = 4 * 1024 * 1024;
 
@@ -44,28 +46,7 @@ createServer((request, response) => {
     const output = messages.findLast(({ role }) => role === "tool");
     const script = !output && /run: ([\w+/=]+)$/.exec(texts.at(-1));
     const content = `${name}: ${output ? JSON.stringify(output.content) : texts.at(-1) ?? ""}${first}${ending}`;
-    const common = { id: "echo", created: 0, model };
-    const usage = { prompt_tokens: 1, completion_tokens: 1, total_tokens: 2 };
-    if (!stream) {
-      const choice = { index: 0, finish_reason: "stop", message: { role: "assistant", content } };
-      response.writeHead(200, { "content-type": "application/json" });
-      response.end(JSON.stringify({ ...common, object: "chat.completion", choices: [choice], usage }));
-      return;
-    }
-    response.writeHead(200, { "content-type": "text/event-stream" });
-    const chunk = (delta, finish_reason) => {
-      const choices = [{ index: 0, delta, finish_reason }];
-      const data = { ...common, object: "chat.completion.chunk", choices };
-      response.write(`data: ${JSON.stringify(data)}\n\n`);
-    };
-    if (script) {
-      const call = { name: "exec", arguments: JSON.stringify({ command: atob(script[1]), yieldMs: 120000 }) };
-      chunk({ role: "assistant", tool_calls: [{ index: 0, id: "call1", type: "function", function: call }] }, null);
-    } else {
-      chunk({ role: "assistant", content }, null);
-    }
-    chunk({}, script ? "tool_calls" : "stop");
-    response.write(`data: ${JSON.stringify({ ...common, object: "chat.completion.chunk", choices: [], usage })}\n\n`);
-    response.end("data: [DONE]\n\n");
+    const tool = script && stream && { name: "exec", arguments: { command: atob(script[1]), yieldMs: 120000 } };
+    sendReply({ messages, model, stream }, { content, tool }, response);
   });
 }).listen(Number(port), host);

@@ -1,0 +1,172 @@
+// Stands in for Telegram's Bot API.
+//
+// Like the real service, the stand-in forgets an update for good once a poll names a higher offset.
+// A new poll ends the previous poll with 409. The user of this module posts the webhooks.
+import { EventEmitter } from "node:events";
+import { setTimeout as sleep } from "node:timers/promises";
+
+import { Troubles } from "./service-troubles.mjs";
+
+/**
+ * @typedef {{update: {update_id: number}, number?: number, delivered?: number}} Pending
+ *   `delivered` is `performance.now()` at the last poll that returned the update.
+ * @typedef {{ok: boolean, result?: unknown, error_code?: number, description?: string}} Result
+ */
+
+/** @type {(result: unknown) => Result} */
+const success = (result) => ({ ok: true, result });
+/** @type {(code: number, description: string) => Result} */
+const refusal = (code, description) => ({ ok: false, error_code: code, description });
+
+const RATE_LIMIT = { ...refusal(429, "Too Many Requests: retry after 3"), parameters: { retry_after: 3 } };
+const SENDS = ["sendMessage", "editMessageText"];
+
+/** @type {number} */
+let lastMessage = 0;
+
+/** @type {(customer: number) => object} */
+const chatOf = (customer) => ({ id: customer, type: "private", first_name: "Ada" });
+
+/** @type {(from: object, customer: number, text: string) => object} */
+function chatMessage(from, customer, text) {
+  lastMessage += 1;
+  return { message_id: lastMessage, date: Math.floor(Date.now() / 1000), chat: chatOf(customer), from, text };
+}
+
+/**
+ * Returns both halves of the token in the path of a call, and the method.
+ * @type {(path: string) => {id?: string, secret?: string, method?: string}}
+ */
+export function readPath(path) {
+  return /^\/bot(?<id>\d+):(?<secret>[^/]+)\/(?<method>\w+)/.exec(decodeURIComponent(path))?.groups ?? {};
+}
+
+/**
+ * The account of one bot. Emits `text` (customer, text), `refused` (customer), `confirmed` and
+ * `dropped` (a `Pending`), and `webhook` (the method).
+ */
+export class TelegramBot extends EventEmitter {
+  /** @type {Set<Pending>} */
+  pending = new Set();
+  /** @type {{url: string, secret_token?: string} | undefined} */
+  webhook;
+  /** @type {Set<number>} the customers who have blocked the bot */
+  blockedBy = new Set();
+  /** @type {Troubles} */
+  troubles = new Troubles(RATE_LIMIT);
+  /** @type {object} */
+  #account;
+  /** @type {number} */
+  #lastUpdate = 0;
+  /** @type {boolean} */
+  #isRevoked = false;
+  /** @type {((cause: string) => void) | undefined} */
+  #endPoll;
+
+  /** @param {number} id */
+  constructor(id = 1000) {
+    super();
+    this.#account = { id, is_bot: true, first_name: "Shop", username: "shop_bot" };
+  }
+
+  /**
+   * Queues an update of any kind, such as `{callback_query}`.
+   * @type {(content: object) => Pending}
+   */
+  enqueue(content) {
+    this.#lastUpdate += 1;
+    const pending = { update: { update_id: this.#lastUpdate, ...content } };
+    this.pending.add(pending);
+    this.#endPoll?.("update");
+    return pending;
+  }
+
+  /**
+   * Queues a customer's message.
+   * @type {(customer: number, text: string) => Pending}
+   */
+  write(customer, text) {
+    const sender = { id: customer, is_bot: false, first_name: "Ada" };
+    return this.enqueue({ message: chatMessage(sender, customer, text) });
+  }
+
+  /** @type {(pending: Pending) => void} */
+  drop(pending) {
+    this.pending.delete(pending);
+    this.emit("dropped", pending);
+  }
+
+  /**
+   * Refuses the bot's token from now on.
+   * @type {() => void}
+   */
+  revoke() {
+    this.#isRevoked = true;
+    this.#endPoll?.("revoked");
+  }
+
+  /** @type {(method: string, parameters: any, response: import("node:http").ServerResponse) => Promise<void>} */
+  answer(method, parameters, response) {
+    return this.troubles.answer(response, SENDS.includes(method), async () => {
+      const result = await this.#call(method, parameters);
+      return [result.error_code ?? 200, JSON.stringify(result)];
+    });
+  }
+
+  /** @type {(parameters: Record<string, number>) => Promise<Result>} */
+  async #getUpdates({ offset = 0, limit = 100, timeout = 0 }) {
+    if (this.webhook) return refusal(409, "Conflict: can't use getUpdates method while webhook is active");
+    // A negative offset counts from the end of the queue.
+    const first = offset < 0 ? this.#lastUpdate + 1 + offset : offset;
+    for (const pending of this.pending) {
+      if (pending.update.update_id >= first) break;
+      this.pending.delete(pending);
+      this.emit("confirmed", pending);
+    }
+    this.#endPoll?.("rival");
+    if (this.pending.size === 0) {
+      const ended = new Promise((resolve) => (this.#endPoll = resolve));
+      const cause = await Promise.race([ended, sleep(timeout * 1000)]);
+      if (cause === "rival") return refusal(409, "Conflict: terminated by other getUpdates request");
+    }
+    const batch = [...this.pending].slice(0, limit);
+    for (const pending of batch) pending.delivered = performance.now();
+    return success(batch.map(({ update }) => update));
+  }
+
+  /** @type {(customer: number, text: string) => Result} */
+  #send(customer, text) {
+    if (this.blockedBy.has(customer)) {
+      this.emit("refused", customer);
+      return refusal(403, "Forbidden: bot was blocked by the user");
+    }
+    this.emit("text", customer, text);
+    return success(chatMessage(this.#account, customer, text));
+  }
+
+  /** @type {(method: string, parameters: any) => Result | Promise<Result>} */
+  #call(method, parameters) {
+    if (this.#isRevoked) return refusal(401, "Unauthorized");
+    if (SENDS.includes(method)) return this.#send(Number(parameters.chat_id), parameters.text);
+    switch (method) {
+      case "getUpdates":
+        return this.#getUpdates(parameters);
+      case "getMe":
+        return success(this.#account);
+      case "getChat":
+        return success(chatOf(Number(parameters.chat_id)));
+      case "getWebhookInfo": {
+        const url = this.webhook?.url ?? "";
+        return success({ url, has_custom_certificate: false, pending_update_count: this.pending.size });
+      }
+      case "setWebhook":
+      case "deleteWebhook":
+        this.emit("webhook", method);
+        this.webhook = parameters.url ? parameters : undefined;
+        if (parameters.drop_pending_updates) this.pending.forEach((pending) => this.drop(pending));
+        return success(true);
+      default:
+        return success(true);
+    }
+  }
+}
