@@ -25,6 +25,9 @@ part build with_compilers cargo xtask build
 part without-root with_compilers test_without_root
 
 tests_part days '^days::'
+tests_part chats-nanobot '^customers::slow_nanobot' nanobot chat-servers
+tests_part chats-openclaw '^customers::slow_openclaw' openclaw
+tests_part chats-whatsapp '^customers::slow_whatsapp' openclaw
 tests_part soak '^customers::' last-release
 tests_part sick-leader '^sick_machines::.*of_the_leader$'
 tests_part sick-follower '^sick_machines::.*of_a_follower$'
@@ -41,6 +44,7 @@ tests_part page '^(long::)?(page|overview)::|chromium' browser monitors
 tests_part models '^(long::models|model_libraries)::' openclaw model-tools
 tests_part parity '^long::parity::' openclaw runtimes
 tests_part programs '^(long::programs|long::attachments|task_commands)::' openclaw runtimes
+tests_part clients '^clients::' nanobot
 tests_part load '^(tasks|idle|long::many_agents|long::webhooks)::'
 # This pattern matches every name, so that no slow test falls between the parts.
 tests_part clusters .
@@ -68,6 +72,7 @@ install_tool() {
     openclaw) install_openclaw "$openclaw_of_tests" ;;
     nanobot) install_runtimes_of_tests nanobot ;;
     runtimes) install_runtimes_of_tests "${command_line_runtimes[@]}" ;;
+    chat-servers) scripts/lib/install-chat-servers ;;
     etcd) need etcd-server etcd ;;
     browser) scripts/lib/install-page-tools ;;
     monitors)

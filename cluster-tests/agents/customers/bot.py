@@ -34,7 +34,7 @@ def post(host: str, path: str, body: str, headers: dict[str, str], timeout_s: fl
         response: http.client.HTTPResponse = connection.getresponse()
         if response.status == 200:
             return json.load(response)
-        return False if response.status < 500 else None
+        return False if response.status < 500 and response.status != 429 else None
     except (OSError, ValueError, http.client.HTTPException):
         return None
     finally:
@@ -42,9 +42,11 @@ def post(host: str, path: str, body: str, headers: dict[str, str], timeout_s: fl
 
 
 def telegram(method: str, **parameters: object) -> Any:
-    """Repeats a call until Telegram accepts the call, and returns the result."""
+    """Repeats a call until Telegram accepts the call or refuses a message for good, and returns the result."""
     path: str = f"/bot1000:{AGENT}/{method}"
     while not (answer := post(TELEGRAM, path, json.dumps(parameters), {}, POLL_S + 2)):
+        if answer is False and method == "sendMessage":
+            return None
         time.sleep(RETRY_PAUSE_S)
     return answer["result"]
 
@@ -71,7 +73,7 @@ def ask_model(question: str, customer: str) -> str:
 
 
 class Journal:
-    """A file with a line like `Q17 C3` for each message, and `A17` for each sent answer."""
+    """A file with a line like `Q17 C3` for each message, `M17` for each turn, and `A17` for each sent answer."""
 
     def __init__(self, file: BinaryIO) -> None:
         self.lock: threading.Lock = threading.Lock()
@@ -104,7 +106,10 @@ class Journal:
 
     def answer(self, text: str) -> None:
         question, customer, *wishes = text.split()
-        words: list[str] = [ask_model(question, customer)]
+        # The mark shows that the model has answered, so that a repeated send needs no second turn.
+        mark: str = f"M{question[1:]}"
+        words: list[str] = [f"A{question[1:]}" if mark in self.lines else ask_model(question, customer)]
+        self.add(mark)
         if "recall" in wishes:
             with self.lock:
                 words += [f"R{it[0][1:]}" for it in map(str.split, self.lines) if customer in it]

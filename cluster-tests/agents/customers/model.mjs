@@ -1,8 +1,10 @@
 // Stands in for two model providers with the format of OpenAI, of which the first can fail.
 //
 // The model knows only its prompt, so its replies show which messages the agent remembers.
+import { EventEmitter } from "node:events";
 import { setTimeout as sleep } from "node:timers/promises";
 
+import { sendReply } from "../../../scripts/lib/model-service.mjs";
 import { TROUBLES } from "./troubles.mjs";
 import { report, settings } from "./wire.mjs";
 
@@ -32,32 +34,19 @@ function reply(entries) {
   return open.map((number) => `A${number}`).join(" ") || "NO_REPLY";
 }
 
+/** @type {EventEmitter} emits words like `A17` just before the model says them */
+export const answers = new EventEmitter();
+
 /** @type {import("./wire.mjs").Handler} */
-export async function complete(_path, { messages, model, stream, tools }, response) {
+export async function complete(_path, request, response) {
+  const { messages, stream, tools } = request;
   const content = reply(messages);
   report("model", { content });
-  const usage = { prompt_tokens: 1, completion_tokens: 1, total_tokens: 2 };
-  if (!stream) {
-    const choices = [{ index: 0, message: { role: "assistant", content }, finish_reason: "stop" }];
-    response.writeHead(200, { "content-type": "application/json" });
-    response.end(JSON.stringify({ id: "reply", object: "chat.completion", model, choices, usage }));
-    return;
-  }
-  await sleep(settings.thinkingMs);
-  const goesOn = tools && numbers(messages, "user", /\bQ(\d+) never finish/g).length > 0;
-  const tool = { name: "list_dir", arguments: '{"path": "."}' };
-  const call = { index: 0, id: `call${messages.length}`, type: "function", function: tool };
-  const delta = { role: "assistant", ...(goesOn ? { tool_calls: [call] } : { content }) };
-  const chunks = [
-    { choices: [{ index: 0, delta }] },
-    { choices: [{ index: 0, delta: {}, finish_reason: goesOn ? "tool_calls" : "stop" }], usage },
-  ];
-  response.writeHead(200, { "content-type": "text/event-stream" });
-  for (const chunk of chunks) {
-    const event = { id: "reply", object: "chat.completion.chunk", model, ...chunk };
-    response.write(`data: ${JSON.stringify(event)}\n\n`);
-  }
-  response.end("data: [DONE]\n\n");
+  if (stream) await sleep(settings.thinkingMs);
+  content.split(" ").forEach((word) => answers.emit(word));
+  report("model done", { content });
+  const goesOn = stream && tools && numbers(messages, "user", /\bQ(\d+) never finish/g).length > 0;
+  sendReply(request, goesOn ? { tool: { name: "list_dir", arguments: { path: "." } } } : { content }, response);
 }
 
 /** @type {string | undefined} */

@@ -3,7 +3,7 @@
 # its proxy.
 fleets:
   shop:
-    secrets: [signature, polling, webhook, stored]
+    secrets: [signature, polling, webhook, stored, matrix, mail]
     agents:
       chat: { runtime: nanobot, model: main/judge }
       polling:
@@ -52,3 +52,40 @@ fleets:
               mode: webhook
               webhookUrl: https://10.87.0.1:8443/a/shop/stored/telegram
               webhookSecretToken: ${SIGNATURE}
+      matrix:
+        runtime: nanobot
+        model: main/judge
+        secret_environment: { MATRIX_TOKEN: matrix }
+        config:
+          channels:
+            matrix:
+              enabled: true
+              homeserver: http://10.87.0.254:8008
+              userId: "@bot:shop.test"
+              deviceId: BOT
+              accessToken: ${MATRIX_TOKEN}
+              allowFrom: ["*"]
+      mail:
+        runtime: nanobot
+        model: main/judge
+        secret_environment: { MAIL_PASSWORD: mail }
+        config:
+          channels:
+            email:
+              enabled: true
+              consentGranted: true
+              fromAddress: bot@shop.test
+              imapHost: 10.87.0.254
+              imapPort: 143
+              imapUseSsl: false
+              imapUsername: bot
+              imapPassword: ${MAIL_PASSWORD}
+              smtpHost: 10.87.0.254
+              smtpPort: 587
+              smtpUseTls: false
+              smtpUsername: bot
+              smtpPassword: ${MAIL_PASSWORD}
+              pollIntervalSeconds: 5
+              verifyDkim: false
+              verifySpf: false
+              allowFrom: ["*"]

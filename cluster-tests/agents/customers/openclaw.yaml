@@ -46,3 +46,13 @@ fleets:
               streaming: { mode: "off" }
               webhookUrl: https://10.87.0.1:8443/a/shop/stored/telegram-webhook
               webhookSecret: { source: file, provider: fleet, id: /signature }
+      whatsapp:
+        runtime: openclaw
+        model: main/judge
+        config:
+          channels:
+            whatsapp:
+              dmPolicy: open
+              allowFrom: ["*"]
+              groupPolicy: open
+              groups: { "*": { requireMention: false } }

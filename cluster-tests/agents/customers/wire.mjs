@@ -10,16 +10,19 @@ import { readParameters } from "../../../scripts/lib/bot-parameters.mjs";
 
 /**
  * @typedef {{nodes: string[], certificate: string, token: string, thinkingMs: number,
- *   isPatient?: boolean, closesConnections?: boolean}} Settings
+ *   isPatient?: boolean, closesConnections?: boolean, folder?: string, chatServers?: string}} Settings
  *   By default, the model thinks long enough for a fault to hit the turn.
- * @typedef {{channel: string, customer: number, number: number, text: string}} Message
+ * @typedef {{channel: string, customer: number, number: number, text: string, blocks?: boolean}} Message
+ *   A customer who `blocks` the bot does so before the answer.
+ * @typedef {{send: (message: Message) => unknown, open?: (channel: string) => unknown,
+ *   setTrouble?: (channel: string, trouble?: string) => unknown}} Service
  * @typedef {{status: number, headers: object, body: string, began: number}} Response
  *   The status is 0 without a complete response, and the body then names the error.
  * @typedef {(path: string, body: any, response: import("node:http").ServerResponse)
  *   => Promise<void>} Handler
  */
 
-const OWN_ADDRESS = "10.87.0.254";
+export const OWN_ADDRESS = "10.87.0.254";
 const ENTRY_PORT = 8443;
 const CONNECT_TIMEOUT_MS = 1000;
 // A sender without TCP keepalive waits for its own timeout if the called node loses power, and no

@@ -1,11 +1,19 @@
-// The world outside the cluster in `cargo xtask chaos --customers`: Telegram, model providers,
+// The world outside the cluster in `cargo xtask chaos --customers`: chat services, model providers,
 // the customers of the HTTP entry, and a sender of webhooks that never repeats.
 //
-// Input and output are JSON lines. A line of the input is a `Message` to send, `{"isFailing"}` for
-// the first provider, `{"revoke"}` with the channel of a bot, or some `Settings`. The argument is a
-// file with Telegram's key and certificate, for bots that need a proxy. The judge counts these
-// reports, and only logs the others:
+// The argument is a file with Telegram's key and certificate, for bots that need a proxy. Input and
+// output are JSON lines. A line of the input is a `Message` to send, some `Settings`, or one of:
 //
+//   {"open"}           starts the service of this channel
+//   {"nextTrouble"}    each service fails like this when its next answer is due; null ends that
+//   {"isFailing"}      the first provider fails, or works again
+//   {"revoke"}         Telegram refuses the token of this channel
+//
+// The judge counts these reports, and only logs the others:
+//
+//   {"kind": "opened", "channel", "secret", "environment"}   what the bot needs for the service
+//   {"kind": "model done", "content"}                  the model has answered
+//   {"kind": "refused", "channel"}                     the service has refused an answer for good
 //   {"kind": "acknowledged", "number", "ms"}           the sender has forgotten the message
 //   {"kind": "given up", "number"}                     the sender has stopped trying
 //   {"kind": "text", "channel", "customer", "text"}    a customer has received a text
@@ -13,8 +21,10 @@
 import { createInterface } from "node:readline";
 import { setTimeout as sleep } from "node:timers/promises";
 
-import { complete, completeOrFail, setFailing } from "./model.mjs";
-import { answerBot, revoke, sendOnce, sendUpdate } from "./telegram.mjs";
+import { answers, complete, completeOrFail, setFailing } from "./model.mjs";
+import { mail, matrix } from "./servers.mjs";
+import { answerBot, botOf, telegram } from "./telegram.mjs";
+import { whatsapp } from "./whatsapp.mjs";
 import { acknowledge, endTunnels, inOrder, post, report, serve, settings } from "./wire.mjs";
 
 /** @typedef {import("./wire.mjs").Message} Message */
@@ -64,13 +74,50 @@ async function chat(message) {
   report("given up", { number });
 }
 
-/** @type {Record<string, (message: Message) => unknown>} */
-const SENDERS = {
-  polling: sendUpdate,
-  webhook: sendUpdate,
-  chat: (message) => inOrder(message, () => chat(message)),
-  stored: sendOnce,
+/** @type {Record<string, import("./wire.mjs").Service>} */
+const SERVICES = {
+  polling: telegram,
+  webhook: telegram,
+  stored: telegram,
+  chat: { send: (message) => inOrder(message, () => chat(message)) },
+  whatsapp,
+  matrix,
+  mail,
 };
+
+/** @type {string | null} */
+let nextTrouble = null;
+/** @type {Set<string>} */
+const troubled = new Set();
+
+// A number after the channel names one of several bots.
+/** @type {(channel: string) => import("./wire.mjs").Service} */
+const serviceOf = (channel) => SERVICES[channel.replace(/\d+$/, "")];
+
+/** @type {(message: Message) => void} */
+function send(message) {
+  const { channel, number } = message;
+  if (nextTrouble && !troubled.has(channel)) {
+    troubled.add(channel);
+    answers.once(`A${number}`, () => serviceOf(channel).setTrouble?.(channel, nextTrouble));
+  }
+  serviceOf(channel).send(message);
+}
+
+/** @type {(trouble: string | null) => void} */
+function setNextTrouble(trouble) {
+  report("next trouble", { trouble });
+  nextTrouble = trouble;
+  answers.removeAllListeners();
+  troubled.forEach((channel) => serviceOf(channel).setTrouble?.(channel));
+  troubled.clear();
+}
+
+/** @type {(channel: string) => unknown} */
+function open(channel) {
+  const service = serviceOf(channel);
+  return service.open ? service.open(channel) : report("opened", { channel, secret: `1000:${channel}` });
+}
 
 endTunnels(await serve(TELEGRAM_PORT, answerBot), process.argv[2]);
 await serve(MODEL_PORT, completeOrFail);
@@ -78,10 +125,11 @@ await serve(SPARE_MODEL_PORT, complete);
 report("listening", {});
 for await (const line of createInterface({ input: process.stdin })) {
   const order = JSON.parse(line);
-  // A number after the channel names one of several bots.
-  if (order.channel) SENDERS[order.channel.replace(/\d+$/, "")](order);
+  if (order.channel) send(order);
+  else if (order.open) await open(order.open);
+  else if ("nextTrouble" in order) setNextTrouble(order.nextTrouble);
   else if ("isFailing" in order) setFailing(order.isFailing);
-  else if (order.revoke) revoke(order.revoke);
+  else if (order.revoke) botOf(order.revoke).revoke();
   else Object.assign(settings, order);
 }
 process.exit(0);

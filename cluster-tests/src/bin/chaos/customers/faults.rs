@@ -1,4 +1,4 @@
-//! The faults that hit one node at a time, or the provider of the model, while customers write.
+//! The faults that hit one node at a time, the provider of the model, or the chat services.
 
 use anyhow::Result;
 use clap::ValueEnum;
@@ -20,6 +20,20 @@ pub enum Fault {
     Upgrade,
     /// The first provider of the route fails, in the next of ten ways
     Provider,
+    /// The chat services answer 502 for 10 s
+    ServiceFails,
+    /// The chat services answer sends with 429 for 10 s
+    ServiceLimits,
+    /// The sends of 10 s never get a response
+    ServiceHangs,
+    /// The chat services accept the sends of 10 s, and reset the connections
+    ServiceResets,
+    /// The chat services are gone for as long as --away says
+    ServiceAway,
+    /// A bot's node loses power while its answer waits for an absent service
+    ServiceAndPowerLoss,
+    /// A customer blocks the bot before the answer
+    Blocked,
 }
 
 /// Returns both directions of each link between a node and its peers.
@@ -30,7 +44,19 @@ fn links(node: u32) -> impl Iterator<Item = (u32, u32)> {
 impl Fault {
     /// Returns whether the node's agents move if the fault lasts.
     pub fn moves_agents(self) -> bool {
-        !matches!(self, Self::Upgrade | Self::Provider)
+        matches!(self, Self::PowerLoss | Self::CutOff | Self::CutFromPeers | Self::Drain)
+    }
+
+    /// Returns the stand-ins' name for the trouble of the chat services.
+    pub fn trouble(self) -> Option<&'static str> {
+        match self {
+            Self::ServiceFails => Some("502"),
+            Self::ServiceLimits => Some("429"),
+            Self::ServiceHangs => Some("hang"),
+            Self::ServiceResets => Some("reset"),
+            Self::ServiceAway | Self::ServiceAndPowerLoss => Some("away"),
+            _ => None,
+        }
     }
 
     pub fn begin(self, cluster: &mut Cluster, node: u32, options: &Options) -> Result<()> {
@@ -46,7 +72,7 @@ impl Fault {
                 cluster.signal_guards(node, "HUP");
                 cluster.end(node, "TERM");
             }
-            Self::Provider => {}
+            _ => {}
         }
         Ok(())
     }
@@ -60,7 +86,7 @@ impl Fault {
                 operate(cluster, &["node", "uncordon", &format!("n{node}")], "")?;
             }
             Self::Upgrade => cluster.start(node),
-            Self::Provider => {}
+            _ => {}
         }
         Ok(())
     }

@@ -3,11 +3,13 @@
 //! `shop` sets the cluster up, and `run` injects the `faults`. `world` fills the `record` with the
 //! experience of the customers, and the `verdict` reads nothing else. `upgrade` comes before the
 //! faults, and `soak` adds all other kinds of work. `sick` replaces the faults by lasting ones.
+//! `services` has the faults of the chat services.
 
 mod faults;
 mod record;
 mod report;
 mod run;
+mod services;
 mod shop;
 mod sick;
 mod soak;
@@ -33,12 +35,15 @@ pub struct Options {
     /// Kind of the agents
     #[arg(long, default_value = "cheap")]
     runtime: Runtime,
-    /// Channels, each with its own agent [default: all; for gateways polling,webhook]
+    /// Channels, each with its own agent [default: the first four; for gateways polling,webhook]
     #[arg(long, value_delimiter = ',')]
     channels: Vec<Channel>,
     /// Inject only these faults, always on an agent's node and until the agent has moved
     #[arg(long, value_delimiter = ',', value_name = "FAULTS")]
     only: Vec<Fault>,
+    /// Length of the fault service-away
+    #[arg(long, default_value_t = 10, value_name = "SECONDS")]
+    away: u64,
     /// Go on with further faults until customers have sent this many messages
     #[arg(long, default_value_t = 0)]
     messages: usize,

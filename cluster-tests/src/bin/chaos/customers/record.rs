@@ -23,6 +23,12 @@ pub enum Channel {
     Chat,
     /// A sender that never repeats posts to a stored path
     Stored,
+    /// OpenClaw is a linked device at the stand-in for WhatsApp
+    Whatsapp,
+    /// nanobot has plain and encrypted rooms at a real Synapse
+    Matrix,
+    /// nanobot has a mailbox at a real Dovecot
+    Mail,
 }
 
 impl Channel {
@@ -32,6 +38,9 @@ impl Channel {
             Self::Webhook => "webhook",
             Self::Chat => "chat",
             Self::Stored => "stored",
+            Self::Whatsapp => "whatsapp",
+            Self::Matrix => "matrix",
+            Self::Mail => "mail",
         }
     }
 
@@ -53,6 +62,13 @@ pub struct Message {
     /// True if the sender has stopped trying, without an acknowledgement.
     pub is_given_up: bool,
     pub answers: Vec<Duration>,
+    /// Number of times that the model has answered the message.
+    pub turns: usize,
+    /// True if the turn ran again although only the send of its answer had failed.
+    pub is_rerun: bool,
+    /// True if the judge has waited in vain. No later answer counts, because the customer's next
+    /// message makes the model answer a forgotten one, too.
+    pub is_overdue: bool,
 }
 
 /// One answer of `status`, which counts until the next answer.
@@ -75,6 +91,10 @@ pub struct Record {
     pub first_named: BTreeMap<(String, String), Duration>,
     /// Number of calls that the first provider of the route has got.
     pub first_provider_calls: usize,
+    /// Number of answers that each channel's service has refused for good.
+    pub refusals: BTreeMap<Channel, usize>,
+    /// The report with which each channel's service has opened.
+    pub opened: BTreeMap<Channel, serde_json::Value>,
 }
 
 /// Returns the numbers of all words like `A17`.
@@ -91,6 +111,9 @@ impl Record {
             acknowledged_after: None,
             is_given_up: false,
             answers: Vec::new(),
+            turns: 0,
+            is_rerun: false,
+            is_overdue: false,
         });
         self.messages.len() - 1
     }
@@ -102,7 +125,7 @@ impl Record {
             if let Some(message) = self.messages.get_mut(number)
                 && message.conversation == conversation
             {
-                message.answers.push(at);
+                message.answers.extend((!message.is_overdue).then_some(at));
                 is_answer = true;
             }
         }
@@ -115,15 +138,28 @@ impl Record {
         }
     }
 
+    /// Counts a turn for each message that a reply of the model answers.
+    pub fn count_turns(&mut self, reply: &str) {
+        for number in numbers(reply, 'A') {
+            if let Some(message) = self.messages.get_mut(number) {
+                message.turns += 1;
+            }
+        }
+    }
+
     /// Returns whether a channel has answered a message with the number `first` or a later one.
     pub fn has_served(&self, channel: Channel, first: usize) -> bool {
         let later: &[Message] = &self.messages[first..];
         later.iter().any(|it| it.conversation.0 == channel && !it.answers.is_empty())
     }
 
-    /// Returns the number of messages that may still get their answer or their acknowledgement.
-    pub fn open(&self) -> usize {
+    /// Returns those of the first `count` messages that may still get their answer or their
+    /// acknowledgement.
+    pub fn open(&mut self, count: usize) -> impl Iterator<Item = &mut Message> {
         let is_done = |it: &Message| !it.answers.is_empty() && it.acknowledged_after.is_some();
-        self.messages.iter().filter(|it| !it.is_given_up && !is_done(it)).count()
+        self.messages
+            .iter_mut()
+            .take(count)
+            .filter(move |it| !it.is_given_up && !it.is_overdue && !is_done(it))
     }
 }

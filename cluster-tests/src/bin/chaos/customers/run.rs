@@ -42,6 +42,8 @@ const AIM: Duration = Duration::from_secs(1);
 /// Time without progress after which open messages count as unanswered. Telegram may take 60 s for
 /// an attempt, and as long for its pause.
 const SETTLING: Duration = Duration::from_secs(130);
+/// Number of customers of each channel, if all of them write again after each fault.
+const REGULARS: u64 = 3;
 
 pub struct Run<'a> {
     pub world: Arc<World>,
@@ -84,7 +86,11 @@ fn is_safe(agent: &Value, since: Instant) -> bool {
 
 impl<'a> Run<'a> {
     pub fn new(cluster: Cluster, args: &'a Args) -> Result<Self> {
-        let traits: Traits = args.shop.runtime.traits();
+        let mut traits: Traits = args.shop.runtime.traits();
+        if args.shop.sick.is_none() && !args.shop.soak && args.shop.rate.unwrap_or(traits.rate) == 0
+        {
+            traits.customers = REGULARS;
+        }
         let chosen: &[Channel] = &args.shop.channels;
         let mut channels: Vec<Channel> =
             if chosen.is_empty() { traits.channels } else { chosen }.to_vec();
@@ -269,6 +275,7 @@ impl<'a> Run<'a> {
                 kinds.shuffle(rng);
             }
             self.strike(kinds[turn], None, rng)?;
+            self.continue_all_chats()?;
             count += 1;
         }
         Ok(())
@@ -282,6 +289,12 @@ impl<'a> Run<'a> {
             let outcome: Result<()> = self.fail_provider();
             outcome.and(self.world.set_provider_failing(false))?;
             "the route".to_owned()
+        } else if let Some(trouble) = fault.trouble() {
+            self.fail_services(fault, trouble)?;
+            "the services".to_owned()
+        } else if fault == Fault::Blocked {
+            self.block_bots()?;
+            "a customer".to_owned()
         } else {
             format!("n{}", self.inject(fault, node, earlier as usize, rng)?)
         };
@@ -311,7 +324,7 @@ impl<'a> Run<'a> {
         let sent: usize = self.world.record().messages.len();
         self.await_service()?;
         self.wait("the answers of the fallback", LOCAL_PAUSE, || {
-            let is_done = |it: &Message| it.is_given_up || !it.answers.is_empty();
+            let is_done = |it: &Message| it.is_given_up || it.is_overdue || !it.answers.is_empty();
             self.world.record().messages[..sent].iter().all(is_done).then_some(())
         })?;
         ensure!(error_texts() == before, "customers read errors although the route has a fallback");
@@ -348,22 +361,14 @@ impl<'a> Run<'a> {
         }
         // The square favours the first moments, in which no regular copy has the message yet.
         thread::sleep(AIM.mul_f64(rng.random::<f64>().powi(2)));
-        self.world.note(&format!("fault {fault:?} of n{node} begins; agents: {placements:?}"));
-        fault.begin(&mut self.cluster, node, &self.args.shop)?;
-        for (channel, _) in placements.iter().filter(|(_, own)| **own == node) {
-            *self.hits.entry(*channel).or_default() += 1;
-        }
+        self.begin(fault, node, &placements)?;
 
         let fence: Duration = self.args.profile.of_cluster().1;
         let lasts: bool = fault.moves_agents() && !is_brief && !is_anywhere && has_agents;
         let mut served: Result<()> = Ok(());
         if lasts {
-            let left: Result<()> =
-                self.wait(&format!("the agents to leave n{node}"), API_PAUSE, || {
-                    self.placements()?.values().all(|own| *own != node).then_some(())
-                });
             // The node stays away, because its HOMEs could otherwise make up for an old copy.
-            served = left.and_then(|()| self.await_service());
+            served = self.await_departure(node).and_then(|()| self.await_service());
         } else if fault.moves_agents() {
             thread::sleep(fence.mul_f64(rng.random_range(0.05..1.5)));
         }
@@ -378,13 +383,52 @@ impl<'a> Run<'a> {
         Ok(node)
     }
 
-    /// Waits for the open messages, for as long as their number falls.
-    fn settle(&self) {
+    /// Begins the fault of a node, and counts it for the node's bots.
+    pub fn begin(
+        &mut self,
+        fault: Fault,
+        node: u32,
+        placements: &BTreeMap<Channel, u32>,
+    ) -> Result<()> {
+        self.world.note(&format!("fault {fault:?} of n{node} begins; agents: {placements:?}"));
+        fault.begin(&mut self.cluster, node, &self.args.shop)?;
+        for (channel, _) in placements.iter().filter(|(_, own)| **own == node) {
+            *self.hits.entry(*channel).or_default() += 1;
+        }
+        Ok(())
+    }
+
+    pub fn await_departure(&self, node: u32) -> Result<()> {
+        self.wait(&format!("the agents to leave n{node}"), API_PAUSE, || {
+            self.placements()?.values().all(|own| *own != node).then_some(())
+        })
+    }
+
+    /// Waits for the messages so far, for as long as the number of open ones falls.
+    pub fn settle(&self) {
+        let sent: usize = self.world.record().messages.len();
         let mut open: usize = usize::MAX;
         while open > 0 {
-            let fewer = || Some(self.world.record().open()).filter(|now| *now < open);
+            let fewer = || Some(self.world.record().open(sent).count()).filter(|now| *now < open);
             open = poll(SETTLING, API_PAUSE, fewer).unwrap_or(0);
         }
+        self.world.record().open(sent).for_each(|it| it.is_overdue = true);
+    }
+
+    /// Lets every customer so far write again, because a fault can leave a chat unreadable.
+    fn continue_all_chats(&self) -> Result<()> {
+        // In a steady flow, each customer writes again anyway.
+        if self.args.shop.rate.unwrap_or(self.traits.rate) > 0 {
+            return Ok(());
+        }
+        self.settle();
+        let chats: BTreeSet<Conversation> =
+            self.world.record().messages.iter().map(|it| it.conversation).collect();
+        for chat in chats {
+            self.world.send(chat, false)?;
+        }
+        self.settle();
+        Ok(())
     }
 
     /// Asks each conversation for the messages that it remembers.

@@ -2,15 +2,28 @@
 //!
 //! A further runtime needs a variant of [`Runtime`] and a manifest in `agents/customers`.
 
-use std::{env, fs, os::unix::fs::symlink, path::PathBuf, sync::Arc, time::Duration};
+use std::{
+    env, fs,
+    os::unix::fs::symlink,
+    path::PathBuf,
+    process::{Command, Stdio},
+    sync::Arc,
+    time::Duration,
+};
 
 use anyhow::{Context, Result, ensure};
 use clap::ValueEnum;
-use cluster_tests::{Cluster, OUTSIDE_NAME, Said, nanobots, read_checkout};
+use cluster_tests::{Cluster, OUTSIDE_NAME, Said, checkout, nanobots, read_checkout};
 use rcgen::{CertifiedKey, KeyPair};
 use serde_json::{Value, json};
 
-use super::{NODES, Options, record::Channel, soak, upgrade, world::World};
+use super::{
+    NODES, Options,
+    record::Channel,
+    run::{API_PAUSE, poll},
+    soak, upgrade,
+    world::World,
+};
 
 #[derive(Clone, Copy, ValueEnum)]
 pub enum Runtime {
@@ -67,7 +80,7 @@ impl Runtime {
     }
 
     /// Puts the runtime where agents can read it, and returns the nodes' settings for it.
-    fn install(self, cluster: &Cluster, options: &Options) -> Result<String> {
+    fn install(self, cluster: &Cluster) -> Result<String> {
         match self {
             Self::Cheap => {
                 let program: String = read_checkout("cluster-tests/agents/customers/bot.py");
@@ -76,10 +89,7 @@ impl Runtime {
             }
             Self::Nanobot => nanobots::install(cluster),
             Self::Openclaw => {
-                let folder: PathBuf = match options.sick {
-                    Some(_) => openclaw_with_cache(cluster)?,
-                    None => nanobots::mount(cluster, "FLEET_OPENCLAW")?,
-                };
+                let folder: PathBuf = openclaw_with_cache(cluster)?;
                 let node: PathBuf = folder.join("node");
                 let package: PathBuf = folder.join("node_modules/openclaw");
                 Ok(format!("[runtime_variables]\nnode = {node:?}\nopenclaw = {package:?}\n"))
@@ -88,8 +98,8 @@ impl Runtime {
     }
 }
 
-/// Gives the nodes OpenClaw with the compile cache of a real node, for runs that judge the time of
-/// a start. Returns the path of the quickstart, because a cache fits only one path.
+/// Gives the nodes OpenClaw with the compile cache of a real node.
+/// Returns the path of the quickstart, because a cache fits only one path.
 fn openclaw_with_cache(cluster: &Cluster) -> Result<PathBuf> {
     let place = "/opt/fleet-cluster";
     let source = env::var("FLEET_OPENCLAW")
@@ -134,7 +144,7 @@ pub fn form(mut cluster: Cluster, options: &Options, profile: &str) -> Result<Cl
     let settings: String = format!(
         "{}[webhooks]\naddress = \"0.0.0.0:8443\"\napi = true\n\
          certificate = {certificate:?}\nkey = {key:?}\n",
-        options.runtime.install(&cluster, options)?
+        options.runtime.install(&cluster)?
     );
     for node in 1..=NODES {
         fs::write(tool(&cluster, node), "")?;
@@ -171,6 +181,17 @@ fn routes(options: &Options) -> Value {
     routes
 }
 
+/// Installs Synapse and Dovecot if a channel needs them, and returns the folder.
+fn install_chat_servers(channels: &[Channel]) -> Result<Option<String>> {
+    if !channels.iter().any(|it| matches!(it, Channel::Matrix | Channel::Mail)) {
+        return Ok(None);
+    }
+    let mut script = Command::new(checkout("scripts/lib/install-chat-servers"));
+    let installed = script.stderr(Stdio::inherit()).output()?;
+    ensure!(installed.status.success(), "the installation of Synapse and Dovecot has failed");
+    Ok(Some(String::from_utf8(installed.stdout)?.trim().to_owned()))
+}
+
 /// Starts the stand-ins, and creates the agent of each channel.
 pub fn open(
     cluster: &Cluster,
@@ -189,21 +210,46 @@ pub fn open(
         let agent: &Value = offered.get(name).with_context(|| format!("no agent for {name}"))?;
         manifest["fleets"]["shop"]["agents"][name] = agent.clone();
     }
-    for secret in manifest["fleets"]["shop"]["secrets"].as_array().into_iter().flatten() {
-        let name: &str = secret.as_str().context("a secret has no name")?;
-        // The stand-in for Telegram finds the channel in the bot's token.
-        let is_token: bool = Channel::from_str(name, false).is_ok();
-        let value: String = if is_token { format!("1000:{name}") } else { "made-up".into() };
-        operate(cluster, &["secret", "set", &format!("shop/{name}")], &value)?;
-    }
     let grant: [&str; 8] =
         ["access", "grant", "app", "--role", "caller", "--fleet", "shop", "--token"];
     let settings: Value = json!({
         "nodes": addresses(),
         "certificate": fs::read_to_string(cluster.shared().join("certificate.pem"))?,
         "token": operate(cluster, &grant, "")?.trim(),
+        "folder": cluster.shared(),
+        "chatServers": install_chat_servers(channels)?,
     });
     let world: Arc<World> = World::start(cluster, &settings)?;
+    let mut secrets: Value = json!({});
+    for channel in channels {
+        world.configure(&json!({"open": channel.name()}))?;
+        let opened: Value =
+            poll(traits.healing, API_PAUSE / 10, || world.record().opened.get(channel).cloned())
+                .with_context(|| format!("the service of {} has not started", channel.name()))?;
+        secrets[channel.name()] = opened["secret"].clone();
+        if let Some(variables) = opened.get("environment") {
+            manifest["fleets"]["shop"]["agents"][channel.name()]["environment"] = variables.clone();
+        }
+    }
+    for secret in manifest["fleets"]["shop"]["secrets"].as_array().into_iter().flatten() {
+        let name: &str = secret.as_str().context("a secret has no name")?;
+        let value: &str = secrets[name].as_str().unwrap_or("made-up");
+        operate(cluster, &["secret", "set", &format!("shop/{name}")], value)?;
+    }
     operate(cluster, &["apply", "-", "--no-wait", "--allow-overcommit"], &manifest.to_string())?;
+    if let Some(credentials) = secrets[Channel::Whatsapp.name()].as_str() {
+        link_whatsapp(cluster, credentials, traits)?;
+    }
     Ok(world)
+}
+
+/// Gives the bot the file that a scan of its QR code would leave.
+fn link_whatsapp(cluster: &Cluster, credentials: &str, traits: &Traits) -> Result<()> {
+    let agent: String = Channel::Whatsapp.agent();
+    let folder = ".openclaw/credentials/whatsapp/default";
+    let script = format!("umask 077; cd; mkdir -p {folder}; cat >{folder}/creds.json");
+    let write = ["agent", "exec", &agent, "--", "sh", "-ec", &script];
+    poll(traits.healing, API_PAUSE * 5, || operate(cluster, &write, credentials).ok())
+        .context("the bot for WhatsApp has not started")?;
+    operate(cluster, &["agent", "restart", &agent, "--now", "--timeout", "10m"], "").map(drop)
 }

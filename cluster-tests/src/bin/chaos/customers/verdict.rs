@@ -22,6 +22,8 @@ pub struct Verdict {
     /// Unanswered messages whose sender never repeats, and has seen its only attempt fail.
     pub refused: usize,
     pub answered_twice: usize,
+    /// Messages whose turn ran again because a send had failed.
+    pub rerun: Vec<usize>,
     pub error_texts: usize,
     /// Answered messages that the conversation does not recall.
     pub forgotten: Vec<usize>,
@@ -119,6 +121,7 @@ impl Verdict {
     /// Counts one message. `is_recalled` is `None` until its conversation has been recalled.
     fn count(&mut self, number: usize, message: &Message, is_recalled: Option<bool>) {
         self.sent += 1;
+        self.rerun.extend(message.is_rerun.then_some(number));
         self.answered_twice += usize::from(message.answers.len() > 1);
         let is_kept: bool = is_recalled.unwrap_or(!message.answers.is_empty());
         if message.acknowledged_after.is_some() && !is_kept {
@@ -142,10 +145,11 @@ impl Verdict {
     /// The promise is at least one answer, so a second answer or an error text before the answer
     /// breaks none.
     pub fn broken_promises(&self) -> Vec<String> {
-        let lists: [(&str, &[usize]); 3] = [
+        let lists: [(&str, &[usize]); 4] = [
             ("acknowledged and lost", &self.lost),
             ("without an answer", &self.unanswered),
             ("forgotten by the conversation", &self.forgotten),
+            ("with a second turn for a failed send", &self.rerun),
         ];
         let mut broken: Vec<String> = Vec::new();
         for (outcome, numbers) in lists.into_iter().filter(|(_, numbers)| !numbers.is_empty()) {
@@ -168,6 +172,7 @@ impl Verdict {
             ("no answer", self.unanswered.len().to_string()),
             ("refused, and never repeated", self.refused.to_string()),
             ("two answers", self.answered_twice.to_string()),
+            ("second turn for a failed send", self.rerun.len().to_string()),
             ("error texts", self.error_texts.to_string()),
             ("forgotten by the conversation", self.forgotten.len().to_string()),
             ("longest wait", seconds(self.longest_wait)),
@@ -235,6 +240,14 @@ mod tests {
         let verdict = judge(&record);
         assert_eq!((verdict.error_texts, verdict.unnamed_longest), (1, s(400)));
         assert_eq!((verdict.lost, verdict.unanswered), (vec![0], vec![0]));
+    }
+
+    #[test]
+    fn an_answer_that_only_the_next_message_brings_is_no_answer() {
+        let mut record = acknowledged(&[(ADA, 0), (ADA, 9)]);
+        record.open(1).for_each(|it| it.is_overdue = true);
+        record.receive(ADA, "A0 A1 R0 R1", s(10));
+        assert_eq!(judge(&record).broken_promises(), ["1 without an answer: [0]"]);
     }
 
     #[test]

@@ -21,6 +21,8 @@ use super::record::{Channel, Conversation, Record, StatusSample};
 const STATUS_PAUSE: Duration = Duration::from_millis(500);
 /// Time after which the command `status` reports that no node answers.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(10);
+/// A number that no recorded message or customer reaches.
+const FIRST_UNRECORDED: u32 = 100_000_000;
 
 pub struct World {
     began: Instant,
@@ -86,6 +88,7 @@ impl World {
     fn take_report(&self, line: &str) -> Option<()> {
         let report: Value = serde_json::from_str(line).ok()?;
         let number = || usize::try_from(report["number"].as_u64()?).ok();
+        let channel = || Channel::from_str(report["channel"].as_str()?, false).ok();
         let mut record: MutexGuard<Record> = self.record();
         match report["kind"].as_str()? {
             "acknowledged" => {
@@ -94,10 +97,11 @@ impl World {
             }
             "given up" => record.messages.get_mut(number()?)?.is_given_up = true,
             "first provider" => record.first_provider_calls += 1,
+            "model done" => record.count_turns(report["content"].as_str()?),
+            "refused" => *record.refusals.entry(channel()?).or_default() += 1,
+            "opened" => drop(record.opened.insert(channel()?, report.clone())),
             "text" => {
-                let channel: Channel =
-                    Channel::from_str(report["channel"].as_str()?, false).ok()?;
-                let conversation: Conversation = (channel, report["customer"].as_u64()?);
+                let conversation: Conversation = (channel()?, report["customer"].as_u64()?);
                 record.receive(conversation, report["text"].as_str()?, self.now());
             }
             _ => return None,
@@ -118,6 +122,15 @@ impl World {
         self.note(&order.to_string());
         orders.write_all(format!("{order}\n").as_bytes()).context("the stand-ins have ended")?;
         Ok(number)
+    }
+
+    /// Lets a new customer write and block the bot. The record expects no answer.
+    pub fn send_and_block(&self, channel: Channel, count: u32) -> Result<()> {
+        let number = FIRST_UNRECORDED + count;
+        self.configure(&json!({
+            "channel": channel.name(), "customer": number, "number": number,
+            "text": format!("Q{number} C{number}"), "blocks": true,
+        }))
     }
 
     /// Lets the first provider of the route fail in its next way, or work again.

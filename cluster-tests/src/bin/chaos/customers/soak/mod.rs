@@ -49,9 +49,9 @@ pub struct Soak {
 /// The survivor is cut off only in the first half, because a deposed leader drops its tables.
 fn victim(fault: Fault, is_first_half: bool, rng: &mut ChaCha8Rng) -> u32 {
     let may_hit_survivor: bool = match fault {
-        Fault::PowerLoss | Fault::Upgrade | Fault::Provider => false,
         Fault::CutOff | Fault::CutFromPeers => is_first_half,
         Fault::Drain => true,
+        _ => false,
     };
     if may_hit_survivor && rng.random() { SURVIVOR } else { rng.random_range(SURVIVOR + 1..=NODES) }
 }
@@ -113,6 +113,8 @@ impl Soak {
             while Instant::now() < end {
                 let Some(fault) = faults.pop() else {
                     faults = Fault::value_variants().to_vec();
+                    // This fault chooses its node itself, and might hit the survivor.
+                    faults.retain(|it| *it != Fault::ServiceAndPowerLoss);
                     faults.shuffle(rng);
                     continue;
                 };
