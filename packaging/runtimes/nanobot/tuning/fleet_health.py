@@ -1,48 +1,55 @@
-"""Adds the state of each channel to nanobot's `/health`.
+"""Adds the state and the unanswered messages of each channel to nanobot's `/health`.
 
-nanobot calls a channel "running" while the channel retries in vain. Only the outcomes of the calls
-to Telegram prove a connection, so other channels report only their failures.
+nanobot calls a channel "running" while the channel retries in vain. Only the outcomes of calls to
+the service prove a connection, so the channels that are not watched report only their end.
 """
 
+import time
 from typing import Any
 
-from fleet_patch import Function, replaces, require_attributes, with_telegram
-
-# A bot receives messages if the last of these calls has succeeded.
-VITAL_CALLS: set[str] = {"getMe", "getUpdates", "setWebhook", "deleteWebhook"}
-
-# The outcome of the last vital call, or nothing after a success.
-failure: str = ""
+import fleet_inbox
+from fleet_patch import Function, replaces, with_channel
+from fleet_service import WATCHED, contacts, services
 
 
-def watch_telegram() -> None:
-    require_attributes("nanobot.channels.telegram.runtime:TelegramChannel", "_app_ready")
+def delivery_of(name: str) -> dict[str, Any]:
+    inbox = fleet_inbox.opened
+    if not inbox:
+        return {}
+    waiting = inbox.waiting(name)
+    delivery: dict[str, Any] = {
+        "promised": services[name].has_promise,
+        "unanswered": len(waiting),
+        "refused": inbox.outbox.refused[name],
+    }
+    if waiting:
+        progress_at, cause, detail = min(waiting)
+        stalled_ms = max(0, int((time.time() - progress_at) * 1000))
+        delivery |= {"stalled_ms": stalled_ms, "cause": cause, "detail": detail}
+    return delivery
 
-    @replaces("telegram:Bot", "_do_post")
-    async def watch(original: Function, bot: Any, endpoint: str, *args: Any, **named: Any) -> Any:
-        global failure
-        if endpoint not in VITAL_CALLS:
-            return await original(bot, endpoint, *args, **named)
-        try:
-            result: Any = await original(bot, endpoint, *args, **named)
-        except Exception as error:
-            failure = f"{endpoint} failed: {error}".replace(bot.token, "***")
-            raise
-        failure = ""
-        return result
+
+def add_contact(name: str, channel: Any, status: dict[str, Any]) -> None:
+    contact = contacts.get(name)
+    # Telegram has made its first call before it listens.
+    is_listening = name != "telegram" or bool(channel and channel._app_ready.is_set())
+    status["connected"] = bool(contact and not contact.error and is_listening)
+    if contact and contact.error:
+        status["error"] = contact.error
+        status["delivery"]["login_refused"] = contact.is_login_refused
 
 
 def apply() -> None:
-    with_telegram(watch_telegram)
+    for name in WATCHED:
+        with_channel(name, "watch")
 
     @replaces("nanobot.cli.gateway_runtime", "_gateway_readiness_payload")
     def report(original: Function, manager: Any) -> tuple[bool, dict[str, Any]]:
         readiness: tuple[bool, dict[str, Any]] = original(manager)
         channels: dict[str, dict[str, Any]] = manager.get_status()
-        channels.pop("websocket", None)
-        telegram: Any = manager.get_channel("telegram")
-        if telegram:
-            channels["telegram"]["connected"] = telegram._app_ready.is_set()
-            if failure:
-                channels["telegram"]["error"] = failure
+        channels.pop(fleet_inbox.OWN_CHANNEL, None)
+        for name, status in channels.items():
+            status["delivery"] = delivery_of(name)
+            if name in WATCHED:
+                add_contact(name, manager.get_channel(name), status)
         return readiness[0], readiness[1] | {"channels": channels}

@@ -80,6 +80,9 @@ def apply() -> None:
     # Each turn would parse the YAML of each skill six times.
     skills: Any = find("nanobot.agent.skills")
     skills.parse_skill_metadata = functools.lru_cache(128)(skills.parse_skill_metadata)
+    # From 0.5 on, nanobot looks for its own updater, which cannot change this installation.
+    if importlib.util.find_spec("nanobot.update_stop"):
+        find("nanobot.update_stop")._POLL_SECONDS = CLIENT_PAUSE_S
 
     @replaces("nanobot.triggers.local_runner", "run_local_trigger_queue")
     def poll_triggers(original: Function, **named: Any) -> Any:

@@ -15,7 +15,9 @@ class Estimator:
         data: bytes = text.encode(errors="replace")
         return [data[at : at + TOKEN_BYTES] for at in range(0, len(data), TOKEN_BYTES)]
 
-    def decode(self, tokens: list[bytes]) -> str:
+    encode_ordinary = encode
+
+    def decode(self, tokens: list[bytes], **_options: str) -> str:
         return b"".join(tokens).decode(errors="ignore")
 
 

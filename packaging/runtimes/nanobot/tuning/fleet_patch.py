@@ -1,5 +1,7 @@
 """Replaces functions of nanobot and of its libraries."""
 
+import functools
+import inspect
 import pkgutil
 from collections.abc import Callable
 from typing import Any
@@ -13,11 +15,22 @@ def find(name: str) -> Any:
 
 
 def replaces(owner: str, name: str) -> Callable[[Function], Function]:
-    """Puts the decorated function in place of a function, which becomes its first argument."""
+    """Puts the decorated function in place of a function, which becomes its first argument.
+
+    Keyword arguments that the replacement does not know go straight to the original, because new
+    versions of nanobot often add some.
+    """
 
     def decorate(replacement: Function) -> Function:
         original: Function = getattr(find(owner), name)
-        setattr(find(owner), name, lambda *args, **named: replacement(original, *args, **named))
+        known = inspect.getfullargspec(replacement)
+
+        def call(*args: Any, **named: Any) -> Any:
+            unknown = () if known.varkw else named.keys() - known.args
+            passed = {key: named.pop(key) for key in unknown}
+            return replacement(functools.partial(original, **passed), *args, **named)
+
+        setattr(find(owner), name, call)
         return replacement
 
     return decorate
@@ -30,12 +43,12 @@ def require_attributes(owner: str, *names: str) -> None:
         raise AttributeError(f"{owner} lacks {sorted(missing)}")
 
 
-def with_telegram(patch: Callable[[], None]) -> None:
-    """Runs a patch when nanobot loads Telegram, so that other gateways never import its library."""
-    pending: list[Callable[[], None]] = [patch]
+def with_channel(name: str, patch: str) -> None:
+    """Runs a function of `fleet_NAME` when nanobot loads a channel, because libraries are large."""
+    pending: list[str] = [f"fleet_{name}:{patch}"]
 
     @replaces("nanobot.channels.plugin:ChannelPlugin", "load_channel_class")
     def load(original: Function, plugin: Any) -> Any:
-        if plugin.name == "telegram" and pending:
-            pending.pop()()
+        if plugin.name == name and pending:
+            find(pending.pop())()
         return original(plugin)

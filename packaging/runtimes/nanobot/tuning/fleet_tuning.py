@@ -1,4 +1,4 @@
-"""Starts nanobot with the parts of the tuning, which docs/guides/nanobot.md lists.
+"""Starts nanobot with the parts of the tuning, which docs/reference/gateways.md lists.
 
 The build runs this file with the folder of the installation, to list the parts and the channels
 that work there.
@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Any
 
 from fleet_patch import find
+from fleet_service import WATCHED
 
 # The module `fleet_PART` applies each part. `lean` comes first, because it makes imports cheaper.
 PARTS: list[str] = ["lean", "offline", "health", "reload", "inbox", "outcome"]
@@ -38,19 +39,21 @@ def run_nanobot() -> None:
 def describe(installation: Path) -> None:
     """Lists the parts that fit this version, and the channels whose libraries are installed."""
     plugins: dict[str, Any] = find("nanobot.channels.registry:discover_plugins")()
-    fitting: list[str] = []
-    for part in PARTS:
-        try:
-            apply(part)
-            plugins["telegram"].load_channel_class()
-            fitting.append(part)
-        except (AttributeError, ImportError) as error:
-            print(f"warning: the part {part} of the tuning does not fit: {error}", file=sys.stderr)
-    FITTING.write_text("\n".join(fitting) + "\n")
     for name, plugin in plugins.items():
         libraries: list[str] = list(plugin.dependencies)
         if not libraries or find("nanobot.optional_features:extra_installed")(name, libraries):
             (installation / "channels" / name).mkdir(parents=True, exist_ok=True)
+    fitting: list[str] = []
+    for part in PARTS:
+        try:
+            apply(part)
+            for name in (*WATCHED, "whatsapp"):
+                if (installation / "channels" / name).exists():
+                    plugins[name].load_channel_class()
+            fitting.append(part)
+        except (AttributeError, ImportError) as error:
+            print(f"warning: the part {part} of the tuning does not fit: {error}", file=sys.stderr)
+    FITTING.write_text("\n".join(fitting) + "\n")
 
 
 if __name__ == "__main__":

@@ -1,0 +1,209 @@
+"""Stores each answer, and sends the answer until its service accepts or finally refuses it.
+
+nanobot gives up within seconds, and a few hanging sends block all chats. Here each chat has its
+own queue. Previews, such as the pieces of a stream, get one attempt and are not stored.
+"""
+
+import asyncio
+import json
+import random
+import time
+from collections import Counter, deque
+from contextvars import ContextVar
+from dataclasses import dataclass, field, replace
+from pathlib import Path
+from typing import Any
+
+from fleet_patch import find
+from fleet_service import Refused, services
+from fleet_store import Store, spawn, storable, warn
+
+AGE_MAX_S: float = 24 * 3600
+# The first attempts after a long stop fail only because the channel is still connecting.
+ATTEMPTS_MIN: int = 6
+PAUSE_MAX_S: float = 20
+SEND_TIMEOUT_S: float = 60
+UPLOAD_TIMEOUT_S: float = 600
+# A slow copy must not delay an answer for long, because the question has its copy already.
+COPY_WAIT_S: float = 2
+ANSWERS_MAX: int = 2000
+
+# The name of the answer that a task sends. Matrix and mail programs recognise repeats by it.
+answer_name: ContextVar[str] = ContextVar("answer_name", default="")
+
+
+def is_event(message: Any, name: str) -> bool:
+    """Returns whether a message carries an event of a class, which a version may lack."""
+    return isinstance(message.event, getattr(find("nanobot.bus.outbound_events"), name, ()))
+
+
+@dataclass
+class Stream:
+    """An answer that the customer sees grow."""
+
+    text: str = ""
+    is_broken: bool = False
+
+
+@dataclass
+class Preview:
+    message: Any
+    stream: Stream
+
+
+@dataclass
+class Answer:
+    message: Any
+    path: Path
+    stored_at: float
+    # Completes the stream, so that the customer does not get the text a second time.
+    stream_end: Preview | None = None
+    error: str = ""
+
+
+@dataclass
+class Chat:
+    queue: deque[Preview | Answer] = field(default_factory=deque)
+    is_failing: bool = False
+
+
+class Outbox:
+    def __init__(self, store: Store, manager: Any) -> None:
+        self.store: Store = store
+        self.manager: Any = manager
+        self.chats: dict[tuple[str, str], Chat] = {}
+        self.streams: dict[tuple[str, str, str], Stream] = {}
+        self.answers: dict[Path, Answer] = {}
+        # By channel: the messages that this process has given up.
+        self.refused: Counter[str] = Counter()
+
+    def load(self) -> set[str]:
+        """Resumes the stored answers, and returns the keys of the questions that they answer."""
+        answered: set[str] = set()
+        for path in self.store.paths("answers"):
+            with self.store.dropping_if_damaged(path):
+                entry = json.loads(path.read_text())
+                message = find("nanobot.bus.events:OutboundMessage")(**entry["message"])
+                answer = Answer(message, path, float(entry["at"]))
+                answered.update(entry["questions"])
+                if channel := self.manager.get_channel(message.channel):
+                    services[message.channel].resume(channel, message)
+                self.enqueue(answer)
+        return answered
+
+    def give_up(self, channel: str, chat: str, reason: str) -> None:
+        self.refused[channel] += 1
+        warn(f"{channel} chat {chat} gets no answer: {reason}")
+
+    def add(self, message: Any, questions: list[str]) -> None:
+        """Takes a message of nanobot, which ends the turn of `questions`."""
+        if is_event(message, "StreamDeltaEvent") or is_event(message, "StreamEndEvent"):
+            self.add_to_stream(message)
+        elif message.event is None and (message.content.strip() or message.media):
+            self.add_answer(message, questions)
+        else:
+            self.enqueue(Preview(message, Stream()))
+
+    def add_to_stream(self, message: Any) -> None:
+        key = (message.channel, message.chat_id, message.event.stream_id)
+        stream = self.streams.setdefault(key, Stream())
+        stream.text += message.content
+        if is_event(message, "StreamEndEvent") and not message.event.merge_next:
+            del self.streams[key]
+            if stream.text.strip():
+                whole = replace(message, content=stream.text, event=None)
+                self.add_answer(whole, [], Preview(message, stream))
+                return
+        self.enqueue(Preview(message, stream))
+
+    def add_answer(self, message: Any, questions: list[str], end: Preview | None = None) -> None:
+        if len(self.answers) >= ANSWERS_MAX:
+            self.give_up(message.channel, message.chat_id, f"{ANSWERS_MAX} answers wait already")
+            return
+        answer = Answer(message, self.store.new_path("answers"), time.time(), end)
+        fields = storable(message, "reply_to", "buttons")
+        entry = {"at": answer.stored_at, "questions": questions, "message": fields}
+        self.store.write(answer.path, entry)
+        self.enqueue(answer)
+
+    def enqueue(self, item: Preview | Answer) -> None:
+        key = (item.message.channel, item.message.chat_id)
+        if key not in self.chats:
+            self.chats[key] = Chat()
+            spawn(self.serve(key))
+        if isinstance(item, Answer):
+            self.answers[item.path] = item
+        elif self.chats[key].is_failing:
+            item.stream.is_broken = True
+            return
+        self.chats[key].queue.append(item)
+
+    async def serve(self, key: tuple[str, str]) -> None:
+        chat = self.chats[key]
+        while chat.queue:
+            item = chat.queue.popleft()
+            if isinstance(item, Preview):
+                await self.show(item)
+                continue
+            if not (item.stream_end and await self.show(item.stream_end)):
+                await asyncio.wait([spawn(self.store.copied())], timeout=COPY_WAIT_S)
+                answer_name.set(item.path.stem)
+                await self.deliver(chat, item)
+                answer_name.set("")
+                chat.is_failing = False
+            del self.answers[item.path]
+            self.store.remove(item.path)
+            # Until the next copy, a failover would send the answer again.
+            spawn(self.store.copied())
+        del self.chats[key]
+
+    async def show(self, preview: Preview) -> bool:
+        """Tries a preview once, and returns whether the customer has all of its stream so far."""
+        if not preview.stream.is_broken:
+            try:
+                await self.send(preview.message)
+            except Exception as error:  # noqa: BLE001
+                warn(f"{preview.message.channel} did not take a preview: {type(error).__name__}")
+                preview.stream.is_broken = True
+        return not preview.stream.is_broken
+
+    async def deliver(self, chat: Chat, answer: Answer) -> None:
+        message = answer.message
+        service = services[message.channel]
+        attempts = 0
+        backoff_s = 1.0
+        while True:
+            attempts += 1
+            try:
+                await self.send(message)
+                return
+            except Exception as error:  # noqa: BLE001
+                # The words of an error may contain a token.
+                kind = type(error).__name__
+                if is_hopeless(error) or service.is_final(error):
+                    self.give_up(message.channel, message.chat_id, f"refused with {kind}")
+                    return
+                pause_s = max(backoff_s * random.uniform(0.75, 1), service.demanded_pause_s(error))
+            if attempts >= ATTEMPTS_MIN and time.time() - answer.stored_at > AGE_MAX_S:
+                self.give_up(message.channel, message.chat_id, f"still {kind} after 24 hours")
+                return
+            if not chat.is_failing:
+                warn(f"{message.channel} chat {message.chat_id} waits for its answer: {kind}")
+            chat.is_failing = True
+            answer.error = kind
+            await asyncio.sleep(pause_s)
+            backoff_s = min(backoff_s * 2, PAUSE_MAX_S)
+
+    async def send(self, message: Any) -> None:
+        channel = self.manager.get_channel(message.channel)
+        # Some channels that do not run drop a message, and report a success.
+        if not channel or not channel.is_running:
+            raise ConnectionError("the channel does not run")
+        async with asyncio.timeout(UPLOAD_TIMEOUT_S if message.media else SEND_TIMEOUT_S):
+            await self.manager._send_once(channel, message)
+
+
+def is_hopeless(error: Exception) -> bool:
+    """Returns whether an error is final in every channel."""
+    rejected = getattr(find("nanobot.channels.manager"), "DeliveryRejectedError", Refused)
+    return isinstance(error, (Refused, FileNotFoundError, rejected))

@@ -1,0 +1,205 @@
+"""Keeps each message of a customer from its arrival until its turn has ended."""
+
+import asyncio
+import json
+import re
+import time
+import uuid
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+from fleet_outbox import AGE_MAX_S, Outbox
+from fleet_patch import find
+from fleet_service import services
+from fleet_store import ATTEMPTS_MAX, Store, fingerprint, spawn, storable
+
+# Names in the metadata of messages: the key of a question, and the keys that an answer ends.
+KEY: str = "_fleet_question"
+ENDS: str = "_fleet_ends"
+# The services keep further messages while this many questions and answers wait.
+STORED_MAX: int = 1000
+ROOM_PAUSE_S: float = 1
+COMMAND: re.Pattern[str] = re.compile(r"\s*/[\w-]+(@\w+)?(\s|$)")
+ID_NAMES: tuple[str, ...] = ("message_id", "event_id", "callback_query_id", "uid")
+
+
+class TurnEnded:
+    """An event that follows the answers of a turn through nanobot's queue."""
+
+
+@dataclass
+class Question:
+    message: Any
+    path: Path
+    session: str
+    progress_at: float
+    # False while the question waits for the disk, so that no turn can have begun.
+    is_published: bool = False
+    is_in_turn: bool = False
+    # True once a request to the model contains the question.
+    is_read: bool = False
+    # The parts of an answer that have reached the limit of output tokens.
+    answer_so_far: str = ""
+
+
+def key_of(message: Any) -> str:
+    ids = [str(message.metadata[name]) for name in ID_NAMES if message.metadata.get(name)]
+    if not ids:
+        return uuid.uuid4().hex
+    # A set, because versions of nanobot state one id under different names.
+    return fingerprint(message.channel, message.chat_id, sorted(set(ids)), message.content)
+
+
+class Inbox:
+    def __init__(self, agent: Any, manager: Any) -> None:
+        self.agent: Any = agent
+        self.manager: Any = manager
+        self.store: Store = Store()
+        self.outbox: Outbox = Outbox(self.store, manager)
+        self.questions: dict[str, Question] = {}
+
+    async def load(self) -> None:
+        """Resumes the work of the previous process."""
+        answered = self.outbox.load()
+        for path in self.store.paths("questions"):
+            with self.store.dropping_if_damaged(path):
+                self.resume(path, json.loads(path.read_text()), answered)
+        for question in list(self.questions.values()):
+            await self.publish(question)
+
+    def resume(self, path: Path, entry: dict[str, Any], answered: set[str]) -> None:
+        message = find("nanobot.bus.events:InboundMessage")(**entry["message"])
+        key = message.metadata[KEY]
+        channel = self.manager.get_channel(message.channel)
+        if key in answered or key in self.store.known:
+            self.forget(key, path)
+        elif not channel:
+            # The owner may switch the channel on again.
+            if time.time() - entry["at"] > AGE_MAX_S:
+                self.outbox.give_up(message.channel, message.chat_id, "the channel is off")
+                self.forget(key, path)
+        elif entry["attempt"] >= ATTEMPTS_MAX:
+            reason = f"the gateway has ended in {ATTEMPTS_MAX} turns for the message"
+            self.outbox.give_up(message.channel, message.chat_id, reason)
+            self.forget(key, path)
+        else:
+            services[message.channel].resume(channel, message)
+            self.keep(message, path, entry | {"attempt": entry["attempt"] + 1})
+
+    async def await_room(self) -> None:
+        while len(self.questions) + len(self.outbox.answers) >= STORED_MAX:
+            await asyncio.sleep(ROOM_PAUSE_S)
+
+    async def receive(self, message: Any) -> None:
+        """Stores a message of a channel and passes it on, unless the message is a repeat."""
+        await self.await_room()
+        key = key_of(message)
+        if key in self.questions or key in self.store.known:
+            return
+        # A repeated `/restart` or `/new` would do harm, so a command runs at most once.
+        if COMMAND.match(message.content):
+            self.store.remember(key)
+            await self.store.written()
+            await self.agent.bus.publish_inbound(message)
+            return
+        message.metadata = message.metadata | {KEY: key}
+        fields = storable(message, "sender_id", "session_key_override")
+        entry = {"at": time.time(), "attempt": 1, "message": fields}
+        question = self.keep(message, self.store.new_path("questions"), entry)
+        # A channel that reconnects cancels its tasks.
+        await asyncio.shield(spawn(self.publish(question)))
+
+    def keep(self, message: Any, path: Path, entry: dict[str, Any]) -> Question:
+        # Only nanobot 0.3 can put all chats into one session.
+        session_of = getattr(self.agent, "_effective_session_key", lambda it: it.session_key)
+        question = Question(message, path, session_of(message), time.time())
+        self.questions[message.metadata[KEY]] = question
+        self.store.write(path, entry)
+        return question
+
+    async def publish(self, question: Question) -> None:
+        await self.store.written()
+        if admission := getattr(self.agent.bus, "admission", None):
+            await admission.wait_until_open()
+        await self.agent.bus.publish_inbound(question.message)
+        question.is_published = True
+
+    async def note_turn(self, request: Any) -> None:
+        """Notes that a turn has taken a question, at its start or as a follow-up."""
+        if question := self.questions.get(request.metadata.get(KEY)):
+            question.is_in_turn = True
+            question.session = request.session_key
+
+    async def note_progress(self, step: Any, *_details: Any) -> None:
+        for question in self.questions.values():
+            if question.session == step.session_key:
+                question.progress_at = time.time()
+
+    async def before_step(self, step: Any) -> None:
+        for key in self.in_turn(step.session_key):
+            self.questions[key].is_read = True
+
+    async def after_step(self, step: Any) -> None:
+        """Sends an answer that a follow-up has overtaken.
+
+        nanobot goes on with the same turn, and sends only the last answer unless it streams. The
+        model takes the earlier answer for delivered, and does not repeat it.
+        """
+        await self.note_progress(step)
+        taken = self.in_turn(step.session_key)
+        read = [key for key in taken if self.questions[key].is_read]
+        response = step.response
+        if not read or not response or step.stop_reason or step.tool_calls:
+            return
+        first = self.questions[read[0]]
+        text = first.answer_so_far + (response.content or "")
+        first.answer_so_far = text if response.finish_reason == "length" else ""
+        text = find("nanobot.utils.helpers:strip_think")(text)
+        if read == taken or response.finish_reason in ("error", "length") or not text.strip():
+            return
+        asked = first.message
+        if not (step.streamed_content and asked.metadata.get("_wants_stream")):
+            self.say(asked, text, metadata=asked.metadata | {ENDS: read})
+        self.end_after_answers(read)
+
+    def say(self, asked: Any, text: str, **fields: Any) -> None:
+        make = find("nanobot.bus.events:OutboundMessage")
+        self.agent.bus.outbound.put_nowait(make(asked.channel, asked.chat_id, text, **fields))
+
+    def in_turn(self, session: str) -> list[str]:
+        questions = self.questions.items()
+        return [key for key, it in questions if it.is_in_turn and it.session == session]
+
+    def abandoned(self) -> list[str]:
+        """Returns the questions that nanobot has dropped on purpose, as it does after `/stop`."""
+        if not self.agent.bus.inbound.empty():
+            return []
+        turns = self.agent._active_tasks
+        questions = self.questions.items()
+        return [key for key, it in questions if it.is_published and not turns.get(it.session)]
+
+    def end_after_answers(self, keys: list[str]) -> None:
+        """Ends questions once the outbox has all that nanobot has said so far."""
+        for key in self.questions.keys() & keys:
+            self.say(self.questions[key].message, "", metadata={ENDS: [key]}, event=TurnEnded())
+
+    def end(self, keys: list[str]) -> None:
+        for key in self.questions.keys() & keys:
+            self.forget(key, self.questions.pop(key).path)
+            spawn(self.store.copied())
+
+    def forget(self, key: str, path: Path) -> None:
+        self.store.remember(key)
+        self.store.remove(path)
+
+    def waiting(self, channel: str) -> list[tuple[float, str, str]]:
+        """Returns the time of the last progress, the cause and the error of each open message."""
+        questions = [it for it in self.questions.values() if it.message.channel == channel]
+        answers = [it for it in self.outbox.answers.values() if it.message.channel == channel]
+        return [
+            *((at, "turn", "") for at in services[channel].arriving()),
+            *((it.progress_at, "turn", "") for it in questions),
+            *((it.stored_at, "send", it.error) for it in answers),
+            *((at, "unreadable", "") for at in services[channel].unreadable()),
+        ]

@@ -1,0 +1,55 @@
+"""What the inbox and `/health` must know about a chat service."""
+
+from collections import defaultdict
+from typing import Any, NamedTuple
+
+# The module `fleet_NAME` of each of these channels has the functions `watch` and `guard`.
+WATCHED: tuple[str, ...] = ("telegram", "matrix", "email")
+
+
+class Contact(NamedTuple):
+    """The outcome of a call that proves a connection."""
+
+    error: str = ""
+    is_login_refused: bool = False
+
+
+# The last contact of each watched channel.
+contacts: dict[str, Contact] = {}
+
+
+def is_final_status(status: object) -> bool:
+    """Returns whether an HTTP status refuses a message for good. A new token can end a 401."""
+    return isinstance(status, int) and status < 500 and status not in (401, 408, 429)
+
+
+class Refused(Exception):
+    """A service has refused a message for good."""
+
+
+class Service:
+    """A service whose library acknowledges messages by itself, before the inbox has them."""
+
+    has_promise: bool = False
+
+    def is_final(self, error: Exception) -> bool:
+        """Returns whether the same send would fail again."""
+        response = getattr(error, "response", None)
+        return is_final_status(getattr(error, "status", getattr(response, "status_code", None)))
+
+    def demanded_pause_s(self, _error: Exception) -> float:
+        return 0
+
+    def resume(self, _channel: Any, _message: Any) -> None:
+        """Tells a channel what the previous process knew about a stored message."""
+
+    def unreadable(self) -> list[float]:
+        """Returns the times of arrival of the messages that the bot cannot decrypt."""
+        return []
+
+    def arriving(self) -> list[float]:
+        """Returns the times of arrival of the messages that the channel has not passed on."""
+        return []
+
+
+services: defaultdict[str, Service] = defaultdict(Service)

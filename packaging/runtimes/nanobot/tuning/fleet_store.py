@@ -1,0 +1,165 @@
+"""The files of the inbox in `~/.nanobot/inbox`, and the wait for their copy on another node.
+
+| file | content |
+|---|---|
+| `questions/TIME.json` | a message whose turn has not ended |
+| `answers/TIME.json` | an answer that the service has not accepted |
+| `known.json` | fingerprints of the last messages, because services repeat messages |
+| `BOT/UPDATE.json` | an update of Telegram that has not become a question yet |
+| `matrix/ACCOUNT.json` | the position from which Matrix is read |
+
+One thread makes all changes in the order of the calls. So a copy or a crash never shows a later
+change without the earlier ones, and a slow disk does not block the gateway.
+"""
+
+import asyncio
+import hashlib
+import json
+import os
+import time
+from collections.abc import Coroutine, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, contextmanager, suppress
+from http.client import HTTPConnection, HTTPException
+from pathlib import Path
+from typing import Any
+from urllib.parse import SplitResult, urlsplit
+
+from fleet_patch import find
+
+# A message that ends its gateway each time must not get the agent parked.
+ATTEMPTS_MAX: int = 5
+KNOWN_MAX: int = 2000
+COPY_TIMEOUT_S: float = 30
+COPY_PAUSE_S: float = 0.5
+
+# The event loop keeps only weak references to tasks.
+background: set[asyncio.Task[None]] = set()
+
+
+def spawn(work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
+    task = asyncio.create_task(work)
+    background.add(task)
+    task.add_done_callback(background.discard)
+    return task
+
+
+def warn(text: str) -> None:
+    find("loguru:logger").warning(f"inbox: {text}")
+
+
+def fingerprint(*parts: object) -> str:
+    return hashlib.sha256(json.dumps(parts, sort_keys=True, default=str).encode()).hexdigest()[:20]
+
+
+def storable(message: Any, *fields: str) -> dict[str, Any]:
+    """Returns fields of a message, without the metadata that JSON cannot hold."""
+    metadata: dict[str, Any] = {}
+    for name, value in (message.metadata or {}).items():
+        with suppress(TypeError, ValueError):
+            metadata[name] = json.loads(json.dumps(value))
+    names = ("channel", "chat_id", "content", "media", *fields)
+    return {name: getattr(message, name) for name in names} | {"metadata": metadata}
+
+
+def write_durably(path: Path, text: str) -> None:
+    draft = path.with_suffix(".new")
+    try:
+        path.parent.mkdir(parents=True, exist_ok=True)
+        with draft.open("w") as file:
+            file.write(text)
+            file.flush()
+            os.fsync(file)
+        draft.replace(path)
+        folder = os.open(path.parent, os.O_RDONLY)
+        try:
+            os.fsync(folder)
+        finally:
+            os.close(folder)
+    except OSError as error:
+        warn(f"{path} is only in memory: {error}")
+
+
+def request_copy() -> None:
+    """Waits until another node has HOME, or until the own node says that no copy is possible."""
+    if "FLEET_URL" not in os.environ:
+        return
+    url: SplitResult = urlsplit(os.environ["FLEET_URL"])
+    headers: dict[str, str] = {"Authorization": f"Bearer {os.environ['FLEET_KEY']}"}
+    end: float = time.monotonic() + COPY_TIMEOUT_S
+    while time.monotonic() < end:
+        node: HTTPConnection = HTTPConnection(url.netloc, timeout=COPY_TIMEOUT_S)
+        # The daemon may be restarting.
+        with suppress(OSError, HTTPException), closing(node):
+            node.request("POST", f"{url.path}/home/sync", headers=headers)
+            if node.getresponse().status == 200:
+                return
+        time.sleep(COPY_PAUSE_S)
+    warn("the node does not answer, so messages are acknowledged without a copy")
+
+
+class Store:
+    """The folder of the inbox."""
+
+    def __init__(self) -> None:
+        self.folder: Path = Path.home() / ".nanobot/inbox"
+        self.writer: ThreadPoolExecutor = ThreadPoolExecutor(1)
+        self.copying: asyncio.Lock = asyncio.Lock()
+        # The previous process may have ended before its last copy.
+        self.changes: int = 1
+        self.copied_changes: int = 0
+        self.last_number: int = 0
+        self.known: dict[str, None] = {}
+        with self.dropping_if_damaged(self.folder / "known.json"):
+            self.known = dict.fromkeys(json.loads((self.folder / "known.json").read_text()))
+
+    @contextmanager
+    def dropping_if_damaged(self, path: Path) -> Iterator[None]:
+        """Sets a file aside if the block cannot use the file, so that other messages go on."""
+        try:
+            yield
+        except FileNotFoundError:
+            pass
+        except (OSError, ValueError, KeyError, TypeError, AttributeError) as error:
+            warn(f"renaming {path} to *.damaged: {error!r}")
+            self.writer.submit(path.replace, path.with_suffix(".damaged"))
+
+    def paths(self, kind: str) -> list[Path]:
+        """Returns the files of a kind, the oldest first."""
+        return sorted((self.folder / kind).glob("*.json"))
+
+    def new_path(self, kind: str) -> Path:
+        self.last_number = max(self.last_number + 1, time.time_ns())
+        return self.folder / kind / f"{self.last_number:020}.json"
+
+    def note_change(self) -> None:
+        """Makes the next `copied` wait for a new copy."""
+        self.changes += 1
+
+    def write(self, path: Path, content: object) -> None:
+        self.note_change()
+        self.writer.submit(write_durably, path, json.dumps(content, default=str))
+
+    def remove(self, path: Path) -> None:
+        self.note_change()
+        self.writer.submit(path.unlink, missing_ok=True)
+
+    def remember(self, key: str) -> None:
+        self.known[key] = None
+        if len(self.known) > KNOWN_MAX:
+            del self.known[next(iter(self.known))]
+        self.write(self.folder / "known.json", list(self.known))
+
+    async def written(self) -> None:
+        """Waits until the disk has all changes so far."""
+        await asyncio.wrap_future(self.writer.submit(lambda: None))
+
+    async def copied(self) -> None:
+        """Waits until another node has all changes so far. Concurrent callers share a copy."""
+        wanted = self.changes
+        async with self.copying:
+            if self.copied_changes < wanted:
+                covered = self.changes
+                await self.written()
+                await asyncio.to_thread(request_copy)
+                self.copied_changes = covered

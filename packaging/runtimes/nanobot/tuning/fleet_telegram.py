@@ -1,0 +1,163 @@
+"""Watches Telegram, and acknowledges an update only when another node has it.
+
+Polling and webhooks acknowledge after `put` of the update queue. nanobot makes a question of an
+update much later, after downloads and the rest of an album. So the inbox holds the raw update
+until then. Release 0.4.0 kept its waiting messages in the same files.
+"""
+
+import asyncio
+import json
+import time
+from contextlib import suppress
+from datetime import timedelta
+from pathlib import Path
+from typing import Any
+
+from fleet_inbox import inbox
+from fleet_patch import Function, find, replaces, require_attributes
+from fleet_questions import ROOM_PAUSE_S, STORED_MAX
+from fleet_service import Contact, Service, contacts, services
+from fleet_store import ATTEMPTS_MAX, Store, fingerprint, spawn
+
+MODULE: str = "nanobot.channels.telegram.runtime"
+CHANNEL: str = f"{MODULE}:TelegramChannel"
+# A bot receives messages if the last of these calls has succeeded.
+VITAL_CALLS: set[str] = {"getMe", "getUpdates", "setWebhook", "deleteWebhook"}
+# After an outage, nanobot would wait for up to 300 s before it connects.
+CONNECT_PAUSE_MAX_S: float = 20
+
+
+def watch() -> None:
+    require_attributes(CHANNEL, "_app_ready")
+
+    @replaces("telegram:Bot", "_do_post")
+    async def post(original: Function, bot: Any, endpoint: str, *args: Any, **named: Any) -> Any:
+        if endpoint not in VITAL_CALLS:
+            return await original(bot, endpoint, *args, **named)
+        try:
+            result: Any = await original(bot, endpoint, *args, **named)
+        except Exception as error:
+            failure = f"{endpoint} failed: {error}".replace(bot.token, "***")
+            is_refused = isinstance(error, find("telegram.error:InvalidToken"))
+            contacts["telegram"] = Contact(failure, is_refused)
+            raise
+        contacts["telegram"] = Contact()
+        return result
+
+
+class Updates(asyncio.Queue[Any]):
+    """The update queue of one bot."""
+
+    def __init__(self, channel: Any) -> None:
+        super().__init__()
+        self.channel: Any = channel
+        self.store: Store = inbox().store
+        # Each bot numbers its updates by itself, and its token begins with its public number.
+        self.bot: str = channel.config.token.split(":")[0]
+        self.arrivals: dict[int, float] = {}
+        self.needs_copy: bool = False
+
+    def path_of(self, update: Any) -> Path:
+        return self.store.folder / self.bot / f"{update.update_id:020}.json"
+
+    async def put(self, item: Any) -> None:
+        if not isinstance(item, find("telegram:Update")):
+            self.put_nowait(item)
+            return
+        await inbox().await_room()
+        while len(self.arrivals) >= STORED_MAX:
+            await asyncio.sleep(ROOM_PAUSE_S)
+        self.needs_copy = True
+        self.keep(item, 1)
+        await self.store.written()
+
+    def keep(self, update: Any, attempt: int) -> None:
+        if fingerprint(update.to_dict()) in self.store.known:
+            self.store.remove(self.path_of(update))
+        elif update.update_id not in self.arrivals:
+            self.arrivals[update.update_id] = time.time()
+            self.store.write(self.path_of(update), {"attempt": attempt, "update": update.to_dict()})
+            self.put_nowait(update)
+
+    def replay(self, bot: Any) -> None:
+        for path in self.store.paths(self.bot):
+            with self.store.dropping_if_damaged(path):
+                entry = json.loads(path.read_text())
+                update = find("telegram:Update").de_json(entry["update"], bot)
+                if entry["attempt"] < ATTEMPTS_MAX:
+                    self.keep(update, entry["attempt"] + 1)
+                else:
+                    reason = f"the gateway has ended {ATTEMPTS_MAX} times with the message"
+                    inbox().outbox.give_up("telegram", update.effective_chat.id, reason)
+                    self.store.remove(path)
+
+    async def release(self, update: Any) -> None:
+        """Deletes an update once the channel has made a question of it, or has ignored it."""
+        chat = str(getattr(update.effective_chat, "id", ""))
+        for stage in (self.channel._inbound_workers, self.channel._media_group_tasks):
+            if tasks := [task for key, task in stage.items() if chat in key.split(":")]:
+                await asyncio.wait(tasks)
+        # A stop cancels the tasks, whose work then is not done.
+        if self.channel.is_running:
+            self.store.remember(fingerprint(update.to_dict()))
+            self.store.remove(self.path_of(update))
+            del self.arrivals[update.update_id]
+
+
+class Telegram(Service):
+    has_promise = True
+    updates: Updates | None = None
+
+    def is_final(self, error: Exception) -> bool:
+        errors = find("telegram.error")
+        return isinstance(error, (errors.Forbidden, errors.BadRequest, errors.ChatMigrated))
+
+    def demanded_pause_s(self, error: Exception) -> float:
+        pause = getattr(error, "retry_after", 0)
+        return pause.total_seconds() if isinstance(pause, timedelta) else float(pause)
+
+    def arriving(self) -> list[float]:
+        return list(self.updates.arrivals.values()) if self.updates else []
+
+
+def guard() -> None:
+    require_attributes(CHANNEL, "_inbound_workers", "_media_group_tasks")
+    find(MODULE).RESTART_BACKOFF_MAX_SECONDS = CONNECT_PAUSE_MAX_S
+    telegram = Telegram()
+
+    @replaces(CHANNEL, "start")
+    async def make_queue(original: Function, channel: Any) -> None:
+        telegram.updates = Updates(channel)
+        await original(channel)
+
+    @replaces("telegram.ext:ApplicationBuilder", "build")
+    def use_queue(original: Function, builder: Any) -> Any:
+        return original(builder.update_queue(telegram.updates) if telegram.updates else builder)
+
+    @replaces("telegram.ext:Application", "start")
+    async def replay(original: Function, application: Any) -> None:
+        await original(application)
+        if telegram.updates:
+            telegram.updates.replay(application.bot)
+
+    @replaces("telegram.ext:Application", "process_update")
+    async def process(original: Function, application: Any, update: Any) -> None:
+        await original(application, update)
+        if telegram.updates:
+            spawn(telegram.updates.release(update))
+
+    # Telegram refuses this call for an old press of a button, and nanobot would drop the press.
+    @replaces("telegram:CallbackQuery", "answer")
+    async def confirm_press(original: Function, *args: Any, **named: Any) -> None:
+        with suppress(find("telegram.error:TelegramError")):
+            await original(*args, **named)
+
+    # The node itself holds back the response to a webhook.
+    @replaces("telegram:Bot", "get_updates")
+    async def acknowledge(original: Function, *args: Any, **named: Any) -> Any:
+        if telegram.updates and telegram.updates.needs_copy:
+            await inbox().store.copied()
+            telegram.updates.needs_copy = False
+        return await original(*args, **named)
+
+    services["telegram"] = telegram
