@@ -1,13 +1,14 @@
 # shellcheck shell=bash disable=SC2154
 # Builds the runtimes of packaging/runtimes, for scripts/install, scripts/package, the quickstart and the tests.
 
-# Reads `--openclaw [VERSION]`, `--plugin NAME` and `--runtime NAME [VERSION]`, and leaves all other arguments in `others`.
+# Reads `--openclaw [VERSION]`, `--plugin NAME`, `--runtime NAME [VERSION]` and `--accept-loss NAME`,
+# and leaves all other arguments in `others`.
 #
-# Sets `version` (empty without --openclaw), `named_version`, `plugins`, `runtimes` (each as NAME/VERSION) and
-# `names_runtime_version`.
+# Sets `version` (empty without --openclaw), `named_version`, `plugins`, `runtimes` (each as NAME/VERSION),
+# `accepted_losses` and `names_runtime_version`.
 # shellcheck disable=SC2034
 read_runtime_options() {
-  version='' named_version='' plugins=() runtimes=() names_runtime_version='' others=()
+  version='' named_version='' plugins=() runtimes=() names_runtime_version='' accepted_losses=() others=()
   local name wanted
   while [ $# -gt 0 ]; do
     case $1 in
@@ -32,6 +33,12 @@ read_runtime_options() {
         [[ $wanted =~ ^[0-9][0-9A-Za-z.+_-]*$ ]] ||
           die "$wanted is no version of $name: write one like $(newest_lock "$name")"
         runtimes+=("$name/$wanted")
+        ;;
+      --accept-loss)
+        [[ ${2:-} =~ ^[a-z0-9][a-z0-9_-]*$ ]] ||
+          die "--accept-loss '${2:-}' names no channel or promise: write a name that the build has printed"
+        accepted_losses+=("$2")
+        shift
         ;;
       *) others+=("$1") ;;
     esac
@@ -62,10 +69,11 @@ without_root() {
 build_runtime() {
   local work=$1 name=$2
   mkdir -p "$work/scripts/lib" "$work/packaging/runtimes"
-  cp "$root/scripts/lib/common.sh" "$work/scripts/lib/"
+  cp -r "$root/scripts/lib" "$work/scripts/"
   cp -r "$root/packaging/runtimes/$name" "$work/packaging/runtimes/"
   if compgen -G "$root/packaging/runtimes/$name/*/requirements.in" >/dev/null; then
     /usr/bin/python3 -c 'import ensurepip' 2>/dev/null || need python3-venv ensurepip
+    /usr/bin/python3 -c 'import ctypes; ctypes.CDLL("libmagic.so.1")' 2>/dev/null || need libmagic1 libmagic.so.1
   else
     need npm npm
     echo "registry=$(npm config get registry)" >"$work/.npmrc"
@@ -74,4 +82,24 @@ build_runtime() {
     die "$name $3 was not built; the reason stands above"
   equals_lock "$work/built" || die "the packages of $name $3 differ from its lock: check your npm registry"
   without_root "$work" chmod -R a+rX,go-w,ug-s "$work/built"
+}
+
+# Tries what `build_runtime` has built: accept_runtime WORK NAME VERSION [PLUGIN...].
+#
+# The recipe's program `accept` starts the runtime, and fails unless it gets an answer. It prints a line
+# `NAME: effect` for each lost channel or promise, which must be in `accepted_losses`.
+accept_runtime() {
+  local work=$1 accept=$1/packaging/runtimes/$2/accept losses loss options=''
+  [ -e "$accept" ] || return 0
+  need nodejs node
+  need openssl openssl
+  say "trying $2 $3 in a conversation"
+  losses=$(without_root "$(mktemp -d "$work/home.XXX")" timeout 15m "$accept" "$work/built" "${@:3}") ||
+    die "$2 $3 does not start or does not answer; the reason stands above: choose another version"
+  while read -r loss; do
+    [ -n "$loss" ] || continue
+    say "$2 $3 loses $loss"
+    [[ " ${accepted_losses[*]} " == *" ${loss%%:*} "* ]] || options+=" --accept-loss ${loss%%:*}"
+  done <<<"$losses"
+  [ -z "$options" ] || die "$2 $3 loses a channel or a promise: choose another version, or add$options"
 }

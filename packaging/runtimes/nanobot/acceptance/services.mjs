@@ -1,0 +1,89 @@
+// Serves Telegram, a model and the node's `/home/sync` on one port of the loopback.
+// Usage: node services.mjs IDENTITY.pem. Prints the port, and ends with its standard input.
+//
+// `POST /control` changes the services, and returns what they have seen. The model answers each
+// new "Q1" with "A1".
+import { readFileSync } from "node:fs";
+import { createServer } from "node:http";
+import { setTimeout as sleep } from "node:timers/promises";
+import { TLSSocket } from "node:tls";
+
+import { readParameters } from "../../../../scripts/lib/bot-parameters.mjs";
+import { sendReply } from "../../../../scripts/lib/model-service.mjs";
+import { readPath, TelegramBot } from "../../../../scripts/lib/telegram-service.mjs";
+
+/** @typedef {import("node:http").ServerResponse} Response */
+
+const identity = readFileSync(process.argv[2]);
+const bot = new TelegramBot();
+/** @type {{texts: string[], turns: string[]}} */
+const seen = { texts: [], turns: [] };
+/** @type {("model" | "copy")[]} */
+let held = [];
+bot.on("text", (_customer, text) => seen.texts.push(text));
+
+/** @type {(what: "model" | "copy") => Promise<void>} */
+async function released(what) {
+  while (held.includes(what)) await sleep(20);
+}
+
+/** @type {(request: any, response: Response) => Promise<void>} */
+async function think(request, response) {
+  const answered = request.messages.findLastIndex((it) => /^A\d/.test(it.content));
+  const news = request.messages.slice(answered + 1);
+  const asked = JSON.stringify(news.filter(({ role }) => role === "user"));
+  const context = asked.includes("recall") ? JSON.stringify(request.messages) : asked;
+  const questions = [...new Set(context.match(/Q\d+\b/g))];
+  seen.turns.push(...questions);
+  await released("model");
+  const tool = { name: "list_dir", arguments: { path: "." } };
+  const hasLooked = news.some(({ role }) => role === "tool");
+  const looks = asked.includes("never finish") || (asked.includes("look first") && !hasLooked);
+  const content = questions.join(" ").replaceAll("Q", "A") || "Nothing.";
+  sendReply(request, looks ? { tool } : { content }, response);
+}
+
+/** @type {(order: any) => object} */
+function control(order) {
+  held = order.hold ?? held;
+  if ("trouble" in order) bot.troubles.set(order.trouble);
+  if (order.blocks) bot.blockedBy.add(order.customer);
+  if (order.text) bot.write(order.customer, order.text);
+  if (order.update) bot.enqueue(order.update);
+  if (order.revoke) bot.revoke();
+  return { ...seen, unacknowledged: bot.pending.size };
+}
+
+/** @type {(request: import("node:http").IncomingMessage, response: Response) => Promise<void>} */
+async function serve(request, response) {
+  const parameters = await readParameters(request);
+  const { method } = readPath(request.url);
+  if (method === "answerCallbackQuery") {
+    const description = "Bad Request: query is too old";
+    response.writeHead(400).end(JSON.stringify({ ok: false, error_code: 400, description }));
+  } else if (method) {
+    await bot.answer(method, parameters, response);
+  } else if (request.url === "/control") {
+    response.end(JSON.stringify(control(parameters)));
+  } else if (request.url === "/v1/chat/completions") {
+    await think(parameters, response);
+  } else if (request.url === "/home/sync") {
+    await released("copy");
+    response.end(JSON.stringify({ copied: true }));
+  } else {
+    response.writeHead(401, { "content-type": "application/json" });
+    response.end(JSON.stringify({ errcode: "M_UNKNOWN_TOKEN", error: "Unknown token" }));
+  }
+}
+
+const server = createServer((request, response) => {
+  serve(request, response).catch(() => response.destroy());
+});
+// nanobot knows only Telegram's real name, so this server is its proxy.
+server.on("connect", (_request, socket) => {
+  const options = { isServer: true, key: identity, cert: identity };
+  socket.on("error", () => socket.destroy()).write("HTTP/1.1 200 OK\r\n\r\n");
+  server.emit("connection", new TLSSocket(socket, options));
+});
+server.listen(0, "127.0.0.1", () => console.log(server.address().port));
+process.stdin.resume().on("end", () => process.exit());
