@@ -25,6 +25,14 @@ fn a_turn_survives_its_node_and_a_revoked_token_is_named() -> Result<()> {
     let submit = ["task", "submit", &name, "--wait", "--attempts", "1", "Q74 never finish"];
     let endless = bots.cluster.cli(&submit);
     assert!(endless.code != 0 && format!("{endless:?}").contains("tool calls"), "{endless:?}");
+    // nanobot takes 64 KiB. The note on the folder makes the prompt longer than that.
+    let long = format!("Q75 FLEET_TASK_DIR {}", "word ".repeat(13_100));
+    let task = bots.cluster.ok(&["task", "submit", &name, "--wait", "--attempts", "1", &long]);
+    let longer = format!("{}Q76", "word ".repeat(14_000));
+    let reply = bots.cluster.ok(&["agent", "send", &name, "--session", "long", &longer]);
+    assert_eq!([task.trim(), reply.trim()], ["A75", "A76"]);
+    let whole = ["agent", "exec", "-n", &name, "--", "sh", "-c", "cat .tasks/message-*/*.txt"];
+    assert!(bots.cluster.ok(&whole) == longer);
     let ignored = r#"{"tools": {"deny": ["exec"]}}"#;
     let create = ["agent", "create", "shop/b", "--runtime", "nanobot", "--config", ignored];
     let refused = bots.cluster.cli(&create);
@@ -40,7 +48,7 @@ fn a_turn_survives_its_node_and_a_revoked_token_is_named() -> Result<()> {
     let recalled = bots.cluster.ok(&["agent", "send", &name, "Q72 C1 recall"]);
     assert_eq!(recalled.trim(), "A72 R70 R72");
     until(30, "an empty inbox", || {
-        let find = ["agent", "exec", "-n", &name, "--", "find", ".nanobot/inbox", "-type", "f"];
+        let find = ["agent", "exec", "-n", &name, "--", "find", ".nanobot/inbox", "-name", "0*"];
         bots.cluster.ok(&find).is_empty().then_some(())
     });
 
@@ -53,12 +61,24 @@ fn a_turn_survives_its_node_and_a_revoked_token_is_named() -> Result<()> {
     Ok(())
 }
 
-#[test]
-fn an_inbox_of_the_first_format_is_replayed() -> Result<()> {
+/// Runs a script with the Python of the installation, and returns what the script prints.
+fn run_python(script: &str) -> Result<String> {
     let home = tempfile::tempdir()?;
     let runtimes = env::var("FLEET_RUNTIMES")?;
-    let mut python = Command::new(Path::new(&runtimes).join("nanobot-0.3.5/bin/python"));
-    python.arg("-IB").arg(checkout("cluster-tests/agents/nanobot_inbox.py"));
-    assert!(python.env("HOME", home.path()).status()?.success());
+    let mut python = Command::new(Path::new(&runtimes).join("nanobot-0.5.0/bin/python"));
+    python.env("PYTHONPATH", checkout("packaging/runtimes/nanobot/acceptance"));
+    let output = python.arg("-B").arg(checkout(script)).env("HOME", home.path()).output()?;
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    Ok(String::from_utf8(output.stdout)?)
+}
+
+#[test]
+fn the_locked_version_loses_no_channel_and_no_promise() -> Result<()> {
+    assert_eq!(run_python("packaging/runtimes/nanobot/acceptance/scenes.py")?, "");
     Ok(())
+}
+
+#[test]
+fn the_inbox_reads_all_formats_and_delivers_each_answer() -> Result<()> {
+    run_python("cluster-tests/agents/nanobot_inbox.py").map(drop)
 }
