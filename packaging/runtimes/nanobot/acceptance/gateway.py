@@ -122,13 +122,13 @@ class Gateway:
     def await_texts(self, *texts: str) -> None:
         self.until(f"the answers {texts}", lambda: set(texts) <= set(self.services()["texts"]))
 
-    def chat(self, text: str) -> tuple[str, dict[str, Any]]:
+    def chat(self, text: str, *images: str) -> tuple[str, dict[str, Any]]:
         """Sends a message as the node does, and returns the reply and the event of its end."""
         connect = importlib.import_module("websockets.sync.client").connect
         with connect(f"ws://{HOST}:{self.chat_port}/?token={self.token}", proxy=None) as chat:
             expect(json.loads(chat.recv(TIMEOUT_S))["event"] == "ready", "the event `ready`")
             message = {"type": "message", "chat_id": str(uuid.uuid4()), "content": text}
-            chat.send(json.dumps(message))
+            chat.send(json.dumps(message | {"media": [{"data_url": it} for it in images]}))
             reply = ""
             while (event := json.loads(chat.recv(TIMEOUT_S)))["event"] not in ("turn_end", "error"):
                 reply += event["text"] if event["event"] == "delta" else ""

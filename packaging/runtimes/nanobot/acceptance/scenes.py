@@ -20,9 +20,21 @@ PROMISES: dict[str, str] = {
     "inbox": "customers lose messages in restarts, failovers and outages",
     "health": "the node cannot see failing channels and unanswered messages",
     "outcome": "a task succeeds although the model has used up its tool calls",
+    "images": "the gateway refuses messages with images",
     "offline": "the gateway downloads libraries while it runs",
     "reload": "the right to delegate takes effect only after a restart",
 }
+IMAGE: str = (
+    "data:image/png;base64,"
+    "iVBORw0KGgoAAAANSUhEUgAAAEAAAABACAIAAAAlC+aJAAAAb0lEQVR4nO3PAQkAAAyEwO9feoshgnABdLep8QUNyP"
+    "EFDcjxBQ3I8QUNyPEFDcjxBQ3I8QUNyPEFDcjxBQ3I8QUNyPEFDcjxBQ3I8QUNyPEFDcjxBQ3I8QUNyPEFDcjxBQ3I"
+    "8QUNyPEFDcjxBQ3IPanc8OLDQitxAAAAAElFTkSuQmCC"
+)
+
+
+def images(gateway: Gateway) -> None:
+    _, end = gateway.chat("Q6", IMAGE)
+    expect("image" in gateway.services()["turns"], f"that the model gets the image, not {end}")
 
 
 def outcome(gateway: Gateway) -> None:
@@ -118,7 +130,7 @@ def main() -> None:
         gateway.start(telegram=gateway.telegram())
         reply, end = gateway.chat("Q1")
         expect(reply == "A1", f"the model's answer, not {reply!r} and {end}")
-        for scene in (outcome, inbox, health):
+        for scene in (images, outcome, inbox, health):
             try:
                 if scene.__name__ not in lost:
                     scene(gateway)

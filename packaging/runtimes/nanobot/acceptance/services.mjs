@@ -40,6 +40,7 @@ async function think(request, response) {
   const hasLooked = news.some(({ role }) => role === "tool");
   const looks = asked.includes("never finish") || (asked.includes("look first") && !hasLooked);
   const content = questions.join(" ").replaceAll("Q", "A") || "Nothing.";
+  if (asked.includes("data:image/")) seen.turns.push("image");
   sendReply(request, looks ? { tool } : { content }, response);
 }
 

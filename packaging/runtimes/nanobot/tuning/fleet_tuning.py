@@ -14,7 +14,7 @@ from fleet_patch import find
 from fleet_service import WATCHED
 
 # The module `fleet_PART` applies each part. `lean` comes first, because it makes imports cheaper.
-PARTS: list[str] = ["lean", "offline", "health", "reload", "inbox", "outcome"]
+PARTS: list[str] = ["lean", "offline", "health", "reload", "inbox", "outcome", "images"]
 FITTING: Path = Path(__file__).with_name("fitting")
 
 
@@ -26,6 +26,8 @@ def run_nanobot() -> None:
     """Runs nanobot's command line. Only a gateway gets all parts."""
     is_gateway: bool = sys.argv[1:2] == ["gateway"]
     wanted: list[str] = os.environ.get("GATEWAY_TUNING", " ".join(PARTS)).replace(",", " ").split()
+    # Nodes do not list this part, and every node needs it.
+    wanted.append("images")
     fitting: list[str] = FITTING.read_text().split()
     parts: list[str] = [it for it in fitting if it in wanted and (is_gateway or it == "offline")]
     for part in parts:
