@@ -1,7 +1,8 @@
 //! Answers the requests for stored paths, and sends stored requests to their agents.
 //!
 //! A request goes straight to an agent that is present and has an empty queue, so that the sender
-//! gets the agent's own answer. Every other request joins the queue.
+//! gets the agent's own answer. Every other request joins the queue, and so does one that the
+//! agent has failed, or has accepted without a copy of its HOME.
 
 use std::{sync::Arc, time::Duration};
 
@@ -18,7 +19,7 @@ use http::{
 };
 use http_body_util::BodyExt;
 use prost::Message;
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, error::Elapsed, timeout, timeout_at};
 use tonic::{Code, Status};
 
 use super::exchange::{
@@ -26,6 +27,8 @@ use super::exchange::{
 };
 use crate::backend::{Backend, Connection};
 
+/// The header of a response that has left the agent's node before a keeper had the HOME.
+const UNCOPIED: &str = "fleet-copied";
 /// Longest time to connect to an agent before its request is stored instead.
 const OPENING_MAX: Duration = Duration::from_secs(1);
 /// Least time for storing a request that the agent has left unanswered.
@@ -86,6 +89,7 @@ pub(super) fn storable(head: &Parts, body: &[u8]) -> Option<HttpRequest> {
         target: head.uri.to_string(),
         headers: headers.collect(),
         body: body.to_vec(),
+        accepted_by_generation: None,
     };
     (request.encoded_len() <= WEBHOOK_BYTES_MAX).then_some(request)
 }
@@ -113,7 +117,7 @@ pub async fn deliver(
     // Some servers cancel their work when the caller hangs up before the end of the answer.
     let draining = async { while let Some(Ok(_)) = response.body_mut().frame().await {} };
     let _ = timeout(DRAINING_MAX, draining).await;
-    Some((response.status().as_u16(), !response.headers().contains_key("fleet-copied")))
+    Some((response.status().as_u16(), !response.headers().contains_key(UNCOPIED)))
 }
 
 /// A complete request for a stored path.
@@ -135,8 +139,26 @@ impl Arrival {
             Ok(connection) => send(connection, &self.request).await.ok()?,
             Err(refusal) => return (reason(&refusal)? == "PATH_NOT_PUBLIC").then(nothing_here),
         };
-        // A gateway answers 503 while it finishes its turns before a stop.
-        (response.status() != StatusCode::SERVICE_UNAVAILABLE).then_some(response)
+        // The queue repeats a request after these statuses, and the sender may not.
+        let must_repeat: bool = matches!(response.status().as_u16(), 408 | 429 | 500..);
+        (!must_repeat).then_some(response)
+    }
+
+    async fn store(&self, request: HttpRequest) -> Result<Result<(), Status>, Elapsed> {
+        let end: Instant = (self.began + WAIT_MAX).max(Instant::now() + STORING_MIN);
+        timeout_at(end, self.inbox.store(&self.id, request)).await
+    }
+
+    /// Stores an accepted request that only the agent's node has, until a keeper has it, too.
+    async fn keep_until_copied(&self) {
+        let accepted_by_generation: Option<u64> = self.check.copied_generation;
+        if accepted_by_generation.is_none() {
+            return;
+        }
+        let request = HttpRequest { accepted_by_generation, ..self.request.clone() };
+        if !matches!(self.store(request).await, Ok(Ok(()))) {
+            tracing::debug!(agent = %self.id, "cannot store a webhook that no keeper has yet");
+        }
     }
 
     /// Passes the request on or stores it, and returns the answer for the sender.
@@ -147,10 +169,12 @@ impl Arrival {
             if let Some(verdict) = Verdict::of(response.status(), self.check) {
                 self.inbox.note(&self.id, verdict);
             }
+            if response.headers().contains_key(UNCOPIED) {
+                self.keep_until_copied().await;
+            }
             return for_sender(response);
         }
-        let end: Instant = (self.began + WAIT_MAX).max(Instant::now() + STORING_MIN);
-        let why: String = match timeout_at(end, self.inbox.store(&self.id, self.request)).await {
+        let why: String = match self.store(self.request.clone()).await {
             Ok(Ok(())) => {
                 self.inbox.note(&self.id, Verdict::Accepted { was_failing: self.check.is_failing });
                 // The body is empty, because some services show a body to the customer.

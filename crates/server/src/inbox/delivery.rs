@@ -231,6 +231,11 @@ impl Courier {
         let lost = |fate: WebhookFate, why: &str| {
             Some((fate, format!("{} {why}", self.describe(webhook, path_of(&request)))))
         };
+        if let Some(accepted_by) = request.accepted_by_generation.map(Generation)
+            && self.await_copy(&webhook.agent, Some(accepted_by), uncopied_since).await
+        {
+            return Some((WebhookFate::Delivered, String::new()));
+        }
         let mut failures: u32 = 0;
         let mut busy: u32 = 0;
         while self.is_first(webhook) {

@@ -276,3 +276,42 @@ fn a_request_that_no_keeper_has_yet_arrives_again_after_the_loss_of_the_node() {
         assert_eq!(bodies(&port), ["order", "order"]);
     });
 }
+
+#[test]
+fn a_present_agent_gets_an_uncopied_request_again_only_after_the_loss_of_its_node() {
+    run(async |bed| {
+        bed.join(Role::Worker).await;
+        bed.join(Role::Worker).await;
+        bed.create_fleet("f").await;
+        create(bed).await;
+        bed.bring("f/a", 2).await;
+        let port = Server::start(|_| {
+            Response::builder().header("Fleet-Copied", "false").body(String::new()).unwrap()
+        })
+        .await;
+        bed.serve_port("f/a", 0, &port);
+        assert_eq!(post(bed, 1, "/in/x", "copied later").await, 200);
+        counts_when(bed, 130, |it| it.delivered == 1).await;
+        assert_eq!(post(bed, 1, "/in/x", "lost").await, 200);
+        bed.node(2).fall_silent();
+        counts_when(bed, 150, |it| it.delivered == 2).await;
+        assert_eq!(bodies(&port), ["copied later", "lost", "lost"]);
+    });
+}
+
+#[test]
+fn a_present_agent_gets_a_request_again_after_each_status_that_the_queue_repeats() {
+    run(async |bed| {
+        bed.create_fleet("f").await;
+        create(bed).await;
+        let (_port, status) = listen(bed).await;
+        for failure in [408, 429, 500, 502] {
+            status.store(failure, Ordering::Relaxed);
+            assert_eq!(post(bed, 1, "/in/x", "order").await, 202);
+            status.store(200, Ordering::Relaxed);
+            counts_when(bed, 10, |it| it.waiting == 0).await;
+        }
+        assert_eq!(post(bed, 1, "/in/x?400", "forged").await, 400);
+        counts_when(bed, 1, |it| (it.delivered, it.dropped, it.waiting) == (4, 0, 0)).await;
+    });
+}

@@ -213,7 +213,7 @@ impl Copies {
 
     /// Returns the nodes that are to keep a copy of an agent's HOME; none if no node could keep
     /// one.
-    pub(super) fn keepers(&self, state: &State, agent: &Agent) -> Option<Vec<NodeId>> {
+    pub fn keepers(&self, state: &State, agent: &Agent) -> Option<Vec<NodeId>> {
         let home = source(state, agent)?;
         let is_other = |node: &&fleet_core::Node| node.id != home && is_up(state, node.id);
         let mut others = state.nodes().values().filter(is_other);
