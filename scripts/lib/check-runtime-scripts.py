@@ -180,7 +180,6 @@ WITH_PARTS: dict[str, object] = {
     ],
     "breaker": [False, False, True],
     "slack": ["copy 200", "ack a", "turn b before its ack", "ack b", "ack c"],
-    "whatsapp": ["2 minutes", "5 days", "after the link", "early", "fresh", "outage", "pairing code"],
 }
 # An OpenClaw that does better than this may no longer need the part.
 WITHOUT_PARTS: dict[str, object] = {
@@ -191,7 +190,6 @@ WITHOUT_PARTS: dict[str, object] = {
     "telegram": ["poll 8", "spool 8", "poll 9", "spool 9", "poll 10"],
     "breaker": [True, True, True],
     "slack": ["ack a", "ack b", "ack c"],
-    "whatsapp": ["fresh"],
 }
 
 

@@ -49,6 +49,8 @@ tests_part load '^(tasks|idle|long::many_agents|long::webhooks)::'
 # This pattern matches every name, so that no slow test falls between the parts.
 tests_part clusters .
 part openclaw test_openclaw
+part openclaw-outages scripts/lib/openclaw/play outages
+part whatsapp-cuts scripts/lib/openclaw/play whatsapp-cuts 100
 
 part fuzz-streams scripts/fuzz webhook provider output
 part fuzz-files scripts/fuzz archive manifest

@@ -5,35 +5,17 @@
 // `check-runtime-scripts.py` runs this file with and without the tuning, in a network of its own.
 // One server at FLEET_URL stands in for the node and for Telegram.
 import { EventEmitter, once } from "node:events";
-import { globSync, readFileSync } from "node:fs";
+import { globSync } from "node:fs";
 import { createServer } from "node:http";
-import { createRequire, registerHooks } from "node:module";
 import { json } from "node:stream/consumers";
 
+import { loadFunction } from "./openclaw/modules.mjs";
+
 const DIST = process.argv[2];
-const DAY_S = 86_400;
 const events = new EventEmitter();
 
-/**
- * Imports a function of OpenClaw, even if its module does not export the function.
- * @param {string} pattern
- * @param {string} name
- * @returns {Promise<Function>}
- */
-async function load(pattern, name) {
-  const files = globSync(`${DIST}/${pattern}`);
-  const file = files.find((it) => readFileSync(it, "utf8").match(`(function|const) ${name}\\b`));
-  const hook = registerHooks({
-    load(url, context, next) {
-      const loaded = next(url, context);
-      if (!url.endsWith(file)) return loaded;
-      return { ...loaded, source: `${loaded.source}\nexport { ${name} as forScene };` };
-    },
-  });
-  const exported = await import(file);
-  hook.deregister();
-  return Object.values(exported).find((it) => it.name === name);
-}
+/** @type {(pattern: string, name: string) => Promise<Function>} */
+const load = (pattern, name) => loadFunction(`${DIST}/${pattern}`, name);
 
 /** @type {string[]} Steps of the present scene. */
 let steps = [];
@@ -136,67 +118,6 @@ async function slack() {
 }
 
 /**
- * Connects the plugin to a socket with waiting messages, and notes those that get an answer.
- * @param {number} linkAgeS
- * @param {Record<string, number>} agesS age of each message by its text
- * @param {object} options further options of the plugin
- * @returns {Promise<void>}
- */
-async function connectWhatsApp(linkAgeS, agesS, options = {}) {
-  const attach = await load("extensions/whatsapp/dist/.setup/monitor-*", "attachWebInboxToSocket");
-  const baileys = createRequire(`${DIST}/extensions/whatsapp/`)("baileys");
-  const { BufferJSON, makeEventBuffer, proto } = baileys;
-  const nowS = Math.floor(Date.now() / 1000);
-  const details = proto.ADVDeviceIdentity.encode({ timestamp: nowS - linkAgeS }).finish();
-  const account = proto.ADVSignedDeviceIdentity.create({ details });
-  const creds = JSON.parse(JSON.stringify({ account }, BufferJSON.replacer), BufferJSON.reviver);
-  const ev = makeEventBuffer({ debug() {}, trace() {}, warn() {} });
-  /** @param {[string, number]} entry */
-  const send = ([id, ageS]) => {
-    const key = { id, remoteJid: `${id === "stranger" ? 15550003 : 15550002}@s.whatsapp.net` };
-    const message = { key, messageTimestamp: nowS - ageS, message: { conversation: id } };
-    ev.emit("messages.upsert", { type: "append", messages: [message] });
-  };
-  const sock = {
-    ev,
-    authState: { creds },
-    user: { id: "15550001@s.whatsapp.net" },
-    sendPresenceUpdate: async () => send(["early", 1]),
-    sendMessage: async () => note("pairing code"),
-    groupFetchAllParticipating: async () => ({}),
-    readMessages: async () => {},
-    end() {},
-  };
-  const inbox = await attach({
-    sock,
-    cfg: { channels: { whatsapp: { allowFrom: ["+15550002"] } } },
-    accountId: "default",
-    authDir: process.env.HOME,
-    socketTiming: {},
-    durableInboundQueue: await openSpool("whatsapp"),
-    onMessage: async (message) => note(message.payload.body),
-    ...options,
-  });
-  Object.entries(agesS).forEach(send);
-  await inbox.close();
-}
-
-/** @returns {Promise<string[]>} */
-async function whatsapp() {
-  const setRuntime = await load("extensions/whatsapp/dist/.setup/runtime-*", "setWhatsAppRuntime");
-  const sdk = await import(`${DIST}/plugin-sdk/channel-ingress-runtime.js`);
-  const ingress = { resolveStable: sdk.resolveStableChannelMessageIngress };
-  setRuntime({ channel: { inbound: { ingress } } });
-  const waiting = { "8 days": 8 * DAY_S, "5 days": 5 * DAY_S, "2 minutes": 120, fresh: 1 };
-  await connectWhatsApp(30 * DAY_S, { ...waiting, stranger: 120 });
-  // WhatsApp repeats the messages after a reconnect.
-  const appendReplyWindow = { afterMs: Date.now(), untilMs: Infinity, maxAgeMs: 60_000 };
-  await connectWhatsApp(30 * DAY_S, { ...waiting, outage: 3600 }, { appendReplyWindow });
-  await connectWhatsApp(300, { "before the link": 600, "after the link": 200 });
-  return steps.toSorted();
-}
-
-/**
  * Probes a route that gives no answer, and an owner's own server that is down.
  * @returns {Promise<string[]>}
  */
@@ -271,7 +192,7 @@ async function threads() {
 await once(server.listen(new URL(process.env.FLEET_URL).port, "127.0.0.1"), "listening");
 /** @type {Record<string, unknown[]>} */
 const outcomes = {};
-for (const scene of [threads, telegram, breaker, slack, whatsapp, reminders, route, migrations]) {
+for (const scene of [threads, telegram, breaker, slack, reminders, route, migrations]) {
   if (process.argv[3] && process.argv[3] !== scene.name) continue;
   steps = [];
   outcomes[scene.name] = await scene();

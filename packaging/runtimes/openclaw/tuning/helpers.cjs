@@ -9,8 +9,6 @@ const COPY_WAIT_MS = 30_000;
 const COPY_RETRY_MS = 250;
 // Slack expects an acknowledgement within 3 s.
 const SLACK_WAIT_MS = 2000;
-// The spool of WhatsApp remembers ids for 7 days, so an older message could get a second answer.
-const WHATSAPP_AGE_MAX_MS = 6 * 24 * 3_600_000;
 
 /**
  * Asks the node to copy the HOME, and returns whether the node's answer is final.
@@ -64,40 +62,12 @@ function withAckAfterCopy(event) {
 }
 
 /**
- * Returns the time from which on WhatsApp's messages get answers, in milliseconds since 1970.
- * @param {import("baileys").WASocket} socket
- * @param {typeof import("baileys").proto} proto
- * @returns {number}
+ * Imports a module of the interface that OpenClaw offers to plugins.
+ * @param {string} name
+ * @returns {Promise<any>}
  */
-function endOfHistoryMs(socket, proto) {
-  const nowMs = Date.now();
-  try {
-    // The phone signs the time of the link. Stored credentials have these bytes in Base64.
-    const details = Buffer.from(socket.authState.creds.account.details, "base64");
-    const linkedAtMs = Number(proto.ADVDeviceIdentity.decode(details).timestamp) * 1000;
-    if (!linkedAtMs) throw new Error("the credentials have no timestamp");
-    return Math.min(nowMs, Math.max(linkedAtMs, nowMs - WHATSAPP_AGE_MAX_MS));
-  } catch (error) {
-    console.error(`WhatsApp skips older messages, because the link has no time: ${error.message}`);
-    return nowMs;
-  }
-}
-
-/**
- * Collects the messages of a WhatsApp socket, and returns a function that emits them again.
- * @param {import("baileys").WASocket} socket
- * @returns {() => void}
- */
-function collectMessages({ ev: events }) {
-  /** @type {object[]} */
-  const batches = [];
-  /** @param {object} batch */
-  const collect = (batch) => batches.push(batch);
-  events.on("messages.upsert", collect);
-  return () => {
-    events.off("messages.upsert", collect);
-    for (const batch of batches.splice(0)) events.emit("messages.upsert", batch);
-  };
+function importSdk(name) {
+  return import(`../node_modules/openclaw/dist/plugin-sdk/${name}.js`);
 }
 
 /**
@@ -134,6 +104,5 @@ function withoutNodeValues(config) {
 
 module.exports = {
   ...require("./route.cjs"),
-  awaitCopy, collectMessages, endOfHistoryMs, setTimeoutOfRunningTime, withAckAfterCopy,
-  withoutNodeValues,
+  awaitCopy, importSdk, setTimeoutOfRunningTime, withAckAfterCopy, withoutNodeValues,
 };

@@ -9,12 +9,19 @@ const path = require("node:path");
 
 /**
  * @typedef {object} Edit
- * @property {string} prefix beginning of a module's path below `dist`
+ * @property {string} [prefix] beginning of a module's path below `dist`
+ * @property {string} [plugin] in place of `prefix`: the plugin with the module, in any folder
  * @property {string} text text that the module must contain
  * @property {string} [to] replacement, in which `$&` stands for the text; none to change nothing
  *
+ * @typedef {object} Hook wraps an export of a library, and needs no text
+ * @property {string} library
+ * @property {string} module path inside the library
+ * @property {string} [plugin] the plugin that brings the library
+ * @property {string} to new source of the module, in which `$&` stands for the old source
+ *
  * @typedef {object} Part
- * @property {Edit[]} edits the part applies only if all of these fit
+ * @property {(Edit | Hook)[]} edits the part applies only if all of these fit
  * @property {(environment: NodeJS.ProcessEnv) => unknown} [isUsed] false to skip the edits
  */
 
@@ -22,11 +29,23 @@ const DIST = path.resolve(__dirname, "../node_modules/openclaw/dist");
 // Edited modules reach the exports of `helpers.cjs` through this expression.
 const HELPERS = 'globalThis[Symbol.for("gateway-tuning")]';
 const POLLER = "telegram-ingress-worker.runtime";
-const WHATSAPP = "extensions/whatsapp/dist/.setup/monitor-";
 // These are 23 days. A timer of more than 2^31 ms would fire at once.
 const KEPT_MS = 2e9;
 // Each answer needs the threads with these modules.
 const ANSWER_THREADS = /memory-search|memory-index|session-transcript\.worker/;
+
+/** @type {(file: string) => string} Returns an expression for a file of the tuning. */
+const own = (file) => `${HELPERS}.require("./${file}.cjs")`;
+
+/**
+ * Returns an edit that passes a function through its namesake in a file of the tuning.
+ * @type {(declaration: string, file: string, furtherArgument?: string) => Edit}
+ */
+function wrap(declaration, file, furtherArgument = "") {
+  const name = declaration.split(" ").at(-1);
+  const to = `${name} = ${own(file)}.${name}(${name}, ${furtherArgument}); $&`;
+  return { text: `${declaration}(`, to };
+}
 
 /** @type {Record<string, Part>} */
 const PARTS = {
@@ -42,6 +61,39 @@ const PARTS = {
   },
 
   cache: { edits: [{ prefix: "../openclaw", text: "OPENCLAW_PACKAGED_COMPILE_CACHE_RESPAWNED" }] },
+
+  // `delivery.cjs`, `stranded.cjs`, `stopping.cjs` and `host-reports.cjs` explain this part.
+  delivery: {
+    edits: [
+      { prefix: "lifecycle-", ...wrap("async function deliverReply", "delivery", "params") },
+      { prefix: "send-", ...wrap("async function sendMessageBatch", "delivery") },
+      {
+        prefix: "delivery-completion-",
+        ...wrap("async function settlePendingFinalDelivery", "delivery"),
+      },
+      {
+        prefix: "main-session-restart-recovery-",
+        ...wrap("async function markStartupOrphanedMainSessionsForRecovery", "stranded"),
+      },
+      {
+        prefix: "ingress-monitor-",
+        text: "shouldStop: () =>",
+        to: `$& ${own("stopping")}.isStopping() ||`,
+      },
+      {
+        library: "grammy",
+        module: "out/core/client.js",
+        to: `$&\nexports.createRawApi =
+          ${own("telegram-sends")}.createRawApi(exports.createRawApi)`,
+      },
+      {
+        library: "ws",
+        module: "lib/websocket.js",
+        to: `$&\nmodule.exports.prototype.send =
+          ${own("host-reports")}.send(module.exports.prototype.send, ${HELPERS}.applied);`,
+      },
+    ],
+  },
 
   // A gateway takes `fleet-agents.service` for its own unit, cannot ask systemd for the unit's stop
   // timeout, and assumes 90 s. The host stops the gateway, and waits for 330 s.
@@ -93,12 +145,11 @@ const PARTS = {
   // Only the receiver of socket mode has a client. In HTTP mode, the node holds the response.
   slack: {
     edits: [
-      { prefix: "extensions/slack/dist/.setup/provider-", text: "function isSlackEventCallback(" },
       {
-        prefix: "extensions/slack/dist/.setup/provider-",
+        plugin: "slack",
         text: "receiver.init({ processEvent: acceptReceiverEvent });",
         to: `receiver.init({ processEvent: (event) => acceptReceiverEvent(
-          receiver.client && isSlackEventCallback(event.body)
+          receiver.client && event.body?.type === "event_callback"
             ? ${HELPERS}.withAckAfterCopy(event) : event) });`,
       },
     ],
@@ -187,35 +238,40 @@ const PARTS = {
     edits: [{ prefix: "server-maintenance-", text: "if (gapMs >= 75e3) {", to: "if (false) {" }],
   },
 
-  // The plugin takes messages from before `connectedAtMs` for history. It marks them as read, and
-  // sends neither an answer nor a code for pairing.
+  // `whatsapp.cjs` explains this part.
   whatsapp: {
     edits: [
-      { prefix: WHATSAPP, text: "completedTtlMs: 6048e5," },
-      { prefix: WHATSAPP, text: "import { DisconnectReason,", to: "$& proto as baileysProto," },
       {
-        prefix: WHATSAPP,
-        text: "const { sock } = options;\n\tconst connectedAtMs = Date.now();",
-        to: `const { sock } = options;
-          const connectedAtMs = ${HELPERS}.endOfHistoryMs(sock, baileysProto);`,
+        plugin: "whatsapp",
+        ...wrap("function createWhatsAppMessageDeliveryCoordinator", "whatsapp"),
       },
-      // The plugin has another limit after a reconnect.
       {
-        prefix: WHATSAPP,
-        text: "return msgTsMs < (options.appendReplyWindow &&",
-        to: "if (msgTsMs >= connectedAtMs) return false; $&",
+        plugin: "whatsapp",
+        library: "baileys",
+        module: "lib/Socket/index.js",
+        to: `import make from "./index.js?unwrapped"; import * as baileys from "../index.js";
+          export default (config) => ${own("whatsapp")}.makeWASocket(make, baileys, config);`,
       },
-      { prefix: WHATSAPP, text: ": connectedAtMs - APPEND_RECENT_GRACE_MS" },
-      // WhatsApp sends the waiting messages at once, while the plugin still sets itself up.
-      {
-        prefix: WHATSAPP,
-        text: "async function attachWebInboxToSocket(options) {",
-        to: `$& const replayEarlyMessages = ${HELPERS}.collectMessages(options.sock);`,
-      },
-      { prefix: WHATSAPP, text: "groupMetadata.start();", to: "$& replayEarlyMessages();" },
     ],
   },
 };
+
+/** @type {(hook: Hook) => (Hook & { file: string }) | undefined} */
+function locateHook(hook) {
+  const user = path.join(DIST, hook.plugin ? `extensions/${hook.plugin}` : "", "index.js");
+  const folders = modules.createRequire(user).resolve.paths(hook.library);
+  const file = folders.map((it) => path.join(it, hook.library, hook.module)).find(fs.existsSync);
+  return file && { ...hook, file: fs.realpathSync(file) };
+}
+
+/** @type {(folder: string) => string[]} Lists a plugin's files, without its libraries. */
+function listPlugin(folder) {
+  const entries = fs.existsSync(folder) ? fs.readdirSync(folder, { withFileTypes: true }) : [];
+  return entries.filter((entry) => entry.name !== "node_modules").flatMap((entry) => {
+    const file = path.join(folder, entry.name);
+    return entry.isDirectory() ? listPlugin(file) : [file];
+  });
+}
 
 /**
  * Returns the parts among `names` that fit, each with its edits and the files of these edits.
@@ -228,11 +284,16 @@ function findFitting(names) {
   /** @type {Record<string, string>} */
   const sources = {};
   /** @param {Edit} edit */
-  const locate = (edit) => {
-    const { dir, base } = path.parse(path.join(DIST, edit.prefix));
+  const candidates = ({ plugin, prefix }) => {
+    if (plugin) return listPlugin(path.join(DIST, "extensions", plugin));
+    const { dir, base } = path.parse(path.join(DIST, prefix));
     listings[dir] ??= fs.existsSync(dir) ? fs.readdirSync(dir) : [];
-    const named = listings[dir].filter((name) => name.startsWith(base) && /\.m?js$/.test(name));
-    const places = named.map((name) => path.join(dir, name)).flatMap((file) => {
+    return listings[dir].filter((name) => name.startsWith(base)).map((it) => path.join(dir, it));
+  };
+  /** @param {Edit | Hook} edit */
+  const locate = (edit) => {
+    if (edit.library) return locateHook(edit);
+    const places = candidates(edit).filter((file) => /\.m?js$/.test(file)).flatMap((file) => {
       sources[file] ??= fs.readFileSync(file, "utf8");
       return sources[file].split(edit.text).slice(1).map(() => file);
     });

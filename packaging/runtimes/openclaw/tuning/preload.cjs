@@ -96,13 +96,16 @@ function editModules() {
   const byUrl = Map.groupBy(edits, (edit) => pathToFileURL(edit.file).href);
   // A hook slows every import down, so other threads get it only if their first module has edits.
   if (threads.isMainThread ? byUrl.size === 0 : !byUrl.has(threads.getEnvironmentData(ENTRY))) return;
-  globalThis[Symbol.for("gateway-tuning")] = require("./helpers.cjs");
+  const applied = [...APPLIED.keys()];
+  globalThis[Symbol.for("gateway-tuning")] = { ...require("./helpers.cjs"), applied, require };
+  // The outbox must load before any turn, because its timers keep the context of this moment.
+  if (threads.isMainThread && APPLIED.has("delivery")) require("./outbox.cjs");
   /** @type {import("node:module").LoadHookSync} */
   const load = (url, context, next) => {
     const loaded = next(url, context);
     if (!byUrl.has(url)) return loaded;
     let source = String(loaded.source);
-    for (const { text, to } of byUrl.get(url)) source = source.replace(text, to);
+    for (const { text, to } of byUrl.get(url)) source = source.replace(text ?? /.*/s, to);
     return { ...loaded, source };
   };
   modules.registerHooks({ load });
@@ -166,6 +169,7 @@ if (APPLIED.has("imports")) modules.registerHooks({ resolve });
 editModules();
 if (threads.isMainThread) {
   if (APPLIED.has("sweep")) slowSweep();
+  if (APPLIED.has("delivery")) require("./stopping.cjs").delaySigterm();
   if (APPLIED.size > 0) preloadInThreads();
   if (ENVIRONMENT.FLEET_TUNING_REPORT) report(ENVIRONMENT.FLEET_TUNING_REPORT);
 }

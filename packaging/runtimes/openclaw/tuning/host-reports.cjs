@@ -1,0 +1,81 @@
+// Adds the state of delivery to the gateway's responses to the host, as they enter the library
+// `ws`. The host's requests are in crates/definition/runtimes/openclaw.toml.
+"use strict";
+const { hash } = require("node:crypto");
+const { outbox } = require("./delivery.cjs");
+const { importSdk } = require("./helpers.cjs");
+const { TURN_EVENTS, listUnanswered, noteEvent } = require("./unanswered.cjs");
+
+/** @typedef {import("./unanswered.cjs").Unanswered} Unanswered */
+
+const RESPONSE_TO_HOST = '{"type":"res","id":"2","ok":true,';
+// Each of these channels loses no message, if the part with its name applies, too.
+const PROMISED = ["telegram", "whatsapp"];
+
+/** @type {Promise<unknown> | undefined} */
+let subscribed;
+
+/** @returns {Unanswered[]} */
+function listUnsent() {
+  return [...outbox().records.all.values()].map(({ batch: { channel, accountId }, atMs, detail }) =>
+    ({ channel, accountId, cause: "send", progressMs: atMs, detail }));
+}
+
+/**
+ * WhatsApp's spool has a hash of the account. A turn names no account, and counts for the first.
+ * @type {(message: Unanswered, accounts: Record<string, { running?: boolean }>) => string | void}
+ */
+function accountOf({ accountId }, accounts) {
+  const ids = Object.keys(accounts);
+  if (!accountId) return ids.find((id) => accounts[id].running) ?? ids[0];
+  return ids.find((id) => id === accountId || hash("sha256", id).slice(0, 24) === accountId);
+}
+
+/** @type {(channels: Record<string, { accounts?: object }>, applied: string[]) => void} */
+function addDelivery(channels, applied) {
+  // The first probe shows that the gateway has loaded its configuration and its plugins.
+  subscribed ??= importSdk("diagnostic-runtime")
+    .then((sdk) => sdk.onInternalDiagnosticEvent(noteEvent, { include: TURN_EVENTS }))
+    .catch((error) => console.error(`the gateway cannot report hung turns: ${error.message}`));
+  const all = [...listUnsent(), ...listUnanswered()].sort((a, b) => a.progressMs - b.progressMs);
+  for (const [channel, { accounts = {} }] of Object.entries(channels)) {
+    for (const [id, account] of Object.entries(accounts)) {
+      const own = all.filter((it) => it.channel === channel && accountOf(it, accounts) === id);
+      const [oldest] = own;
+      account.fleet = {
+        promised: PROMISED.includes(channel) && applied.includes(channel),
+        unanswered: own.length,
+        stalled_ms: oldest && Math.max(0, Date.now() - oldest.progressMs),
+        cause: oldest?.cause,
+        detail: oldest?.detail,
+        refused: outbox().refused.get(`${channel} ${id}`) ?? 0,
+        // Telegram's plugin stops for good only if the service refuses the token.
+        login_refused: channel === "telegram" && account.lifecycle === "blocked",
+      };
+    }
+  }
+}
+
+/** @type {(text: string, applied: string[]) => string} */
+function extend(text, applied) {
+  const response = JSON.parse(text);
+  const payload = Object(response.payload);
+  if (payload.ok && payload.channels) addDelivery(payload.channels, applied);
+  // The host wakes a sleeping gateway for its next job, and a repeated send counts as a job.
+  if ("nextWakeAtMs" in payload && outbox().nextAttemptMs() < (payload.nextWakeAtMs ?? Infinity)) {
+    payload.nextWakeAtMs = Math.ceil(outbox().nextAttemptMs());
+  }
+  return JSON.stringify(response);
+}
+
+/** @type {(send: Function, applied: string[]) => Function} */
+const send = (sendFrame, applied) => function sendExtended(data, ...rest) {
+  try {
+    if (data?.startsWith?.(RESPONSE_TO_HOST)) data = extend(data, applied);
+  } catch (error) {
+    console.error(`the gateway cannot report its unanswered messages: ${error.message}`);
+  }
+  return sendFrame.call(this, data, ...rest);
+};
+
+module.exports = { send };

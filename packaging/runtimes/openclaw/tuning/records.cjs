@@ -1,0 +1,91 @@
+// Keeps records in the HOME, one JSON file each, so that they reach the next node with its copy.
+"use strict";
+const { hash } = require("node:crypto");
+const fs = require("node:fs");
+const path = require("node:path");
+
+const FORMAT = 1;
+const ROOT = path.join(process.env.HOME ?? "", ".openclaw/fleet");
+
+/** @type {(this: Record<string, unknown>, key: string, value: unknown) => unknown} */
+function encodeBytes(key, value) {
+  if (!(this[key] instanceof Uint8Array)) return value;
+  return { $bytes: Buffer.from(this[key]).toString("base64") };
+}
+
+/** @type {(key: string, value: any) => unknown} */
+const decodeBytes = (_, value) =>
+  typeof value?.$bytes === "string" ? Buffer.from(value.$bytes, "base64") : value;
+
+/**
+ * The records of one folder, oldest first. If the disk fails, a record still lives in memory.
+ * @template {{ id: string, atMs: number }} Item
+ */
+class Records {
+  /** @type {Map<string, Item>} */
+  all = new Map();
+  #folder;
+
+  /** @param {string} folder below `.openclaw/fleet` */
+  constructor(folder) {
+    this.#folder = path.join(ROOT, folder);
+    const records = fs.globSync("*.json", { cwd: this.#folder }).flatMap((it) => this.#read(it));
+    for (const record of records.sort((a, b) => a.atMs - b.atMs)) this.all.set(record.id, record);
+  }
+
+  /** @type {(name: string) => Item[]} */
+  #read(name) {
+    const file = path.join(this.#folder, name);
+    try {
+      const { format, ...record } = JSON.parse(fs.readFileSync(file, "utf8"), decodeBytes);
+      if (format !== FORMAT) throw new Error(`this tuning does not know the format ${format}`);
+      return [record];
+    } catch (error) {
+      // The message of a syntax error would quote a customer's text.
+      const cause = error instanceof SyntaxError ? "the file is damaged" : error.message;
+      console.error(`the gateway skips ${file}: ${cause}`);
+      return [];
+    }
+  }
+
+  /** @type {(id: string) => string} */
+  #fileOf(id) {
+    return path.join(this.#folder, `${hash("sha1", id)}.json`);
+  }
+
+  /** @param {Item} record */
+  put(record) {
+    this.all.set(record.id, record);
+    const draft = path.join(this.#folder, "draft");
+    try {
+      const text = JSON.stringify({ format: FORMAT, ...record }, encodeBytes);
+      fs.mkdirSync(this.#folder, { recursive: true, mode: 0o700 });
+      fs.writeFileSync(draft, text, { mode: 0o600, flush: true });
+      fs.renameSync(draft, this.#fileOf(record.id));
+      const folder = fs.openSync(this.#folder, "r");
+      try {
+        fs.fsyncSync(folder);
+      } finally {
+        fs.closeSync(folder);
+      }
+    } catch (error) {
+      console.error(`a message is only in memory, and a restart would lose it: ${error.message}`);
+    }
+  }
+
+  /** @param {string} id */
+  delete(id) {
+    try {
+      if (this.all.delete(id)) fs.rmSync(this.#fileOf(id), { force: true });
+    } catch (error) {
+      console.error(`the next start will repeat a finished message: ${error.message}`);
+    }
+  }
+}
+
+let lastMs = 0;
+
+/** @type {() => number} Returns the time for a new record, which is later than all before. */
+const nextTimeMs = () => (lastMs = Math.max(Date.now(), lastMs + 1));
+
+module.exports = { Records, nextTimeMs };

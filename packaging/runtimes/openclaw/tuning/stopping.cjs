@@ -1,0 +1,57 @@
+// Delays SIGTERM until each message that has left the spool has begun its run.
+//
+// A stopping gateway finishes its runs, but asks all customers behind them to write again. During
+// the delay, new messages stay in the spool for the next process.
+"use strict";
+const { hasQueuedTurns } = require("./unanswered.cjs");
+
+const POLL_MS = 250;
+// A follow-up is briefly neither in the spool nor in a run.
+const QUIET_POLLS = 12;
+// The host kills a gateway after 330 s.
+const DELAY_MAX_MS = 300_000;
+
+let hasSignal = false;
+
+/** @type {() => boolean} */
+const isStopping = () => hasSignal;
+
+/** @returns {boolean} */
+function mustWait() {
+  try {
+    return hasQueuedTurns();
+  } catch (error) {
+    console.error(`the gateway stops without looking for queued turns: ${error.message}`);
+    return false;
+  }
+}
+
+/** @param {() => void} stop */
+function stopWhenQuiet(stop) {
+  const endMs = Date.now() + DELAY_MAX_MS;
+  let quietPolls = 0;
+  const timer = setInterval(() => {
+    quietPolls = mustWait() ? 0 : quietPolls + 1;
+    // After an abrupt end, the next process resumes all turns.
+    if (Date.now() > endMs) process.exit(0);
+    if (quietPolls < QUIET_POLLS) return;
+    clearInterval(timer);
+    stop();
+  }, POLL_MS);
+}
+
+/** @returns {void} */
+function delaySigterm() {
+  const { emit } = process;
+  process.emit = (event, ...rest) => {
+    const pass = () => emit.call(process, event, ...rest);
+    if (event !== "SIGTERM") return pass();
+    hasSignal = true;
+    if (!mustWait()) return pass();
+    console.error("the gateway stops as soon as its queued turns have begun");
+    stopWhenQuiet(pass);
+    return true;
+  };
+}
+
+module.exports = { delaySigterm, isStopping };

@@ -1,0 +1,75 @@
+// Rescues the answers that a crash has caught between the end of their turn and the outbox.
+//
+// OpenClaw resumes only sessions that are "running", and marks a session as "done" before it sends
+// the answer. So each start looks for sessions that still owe an answer.
+"use strict";
+const fs = require("node:fs");
+const { outbox } = require("./delivery.cjs");
+const { importSdk } = require("./helpers.cjs");
+const { AGE_MAX_MS } = require("./outbox.cjs");
+
+const AGENTS = `${process.env.HOME}/.openclaw/agents`;
+
+/** @type {Promise<void> | undefined} */
+let rescued;
+
+/** @type {(entry: any) => boolean} */
+function owesAnswer(entry) {
+  const { pendingFinalDelivery: pending, status, updatedAt } = entry;
+  if (updatedAt > performance.timeOrigin || Date.now() - updatedAt > AGE_MAX_MS) return false;
+  if (!pending) return status === "done" && Boolean(entry.restartRecoveryDeliveryContext);
+  const isOpen = ({ state }) => state !== "delivered" && state !== "suppressed";
+  return ["done", "running"].includes(status) && pending.context?.to &&
+    pending.deliveries?.some(isOpen);
+}
+
+/**
+ * Moves a finished text to the outbox, or lets OpenClaw resume the turn. Returns changed fields.
+ * @type {(agentId: string, sessionKey: string, entry: any) => object}
+ */
+function rescue(agentId, sessionKey, { pendingFinalDelivery: pending }) {
+  if (!pending) return { status: "running" };
+  const isStored = pending.deliveries.length === 1 && outbox().records.all.values()
+    .some(({ batch, atMs }) => batch.session?.key === sessionKey && atMs >= pending.createdAt);
+  if (!isStored && !pending.text) {
+    return { status: "running", pendingFinalDelivery: { ...pending, deliveries: undefined } };
+  }
+  if (!isStored) {
+    const { channel, to, accountId = "default", threadId } = pending.context;
+    const context = { channelId: channel, accountId, conversationId: to, sessionKey };
+    const answer = outbox().add({
+      channel, to, accountId, threadId,
+      payloads: [{ text: pending.text }],
+      session: { agentId, key: sessionKey },
+      replyPayloadSendingHook: { kind: "final", channel, sessionKey, context },
+    });
+    outbox().repeat(answer, new Error("the last process ended before the send"));
+  }
+  const deliveries = pending.deliveries.map(({ id }) => ({ id, state: "delivered" }));
+  return { status: "running", pendingFinalDelivery: { ...pending, deliveries } };
+}
+
+/** @returns {Promise<void>} */
+async function rescueAll() {
+  for (const database of fs.globSync("*/agent/*.sqlite", { cwd: AGENTS })) {
+    const [agentId] = database.split("/");
+    try {
+      const { listSessionEntries, patchSessionEntry } = await importSdk("session-store-runtime");
+      const all = listSessionEntries({ agentId, readOnly: true, hydrateSkillPromptRefs: false });
+      for (const { sessionKey } of all.filter(({ entry }) => owesAnswer(entry))) {
+        const update = (entry) => (owesAnswer(entry) ? rescue(agentId, sessionKey, entry) : null);
+        await patchSessionEntry({ agentId, sessionKey, update, preserveActivity: true });
+      }
+    } catch (error) {
+      console.error(`the gateway cannot look for unsent answers of ${agentId}: ${error.message}`);
+    }
+  }
+}
+
+/** @type {(mark: Function) => Function} */
+const markStartupOrphanedMainSessionsForRecovery = (mark) => async (...call) => {
+  await (rescued ??= rescueAll());
+  return mark(...call);
+};
+
+module.exports = { markStartupOrphanedMainSessionsForRecovery };

@@ -1,0 +1,109 @@
+// Puts the inbox and the sender between Baileys, WhatsApp's library, and OpenClaw's plugin.
+"use strict";
+const { hash } = require("node:crypto");
+const { Records } = require("./records.cjs");
+const { noteReadable, noteUnreadable } = require("./unanswered.cjs");
+const { Inbox } = require("./whatsapp-inbox.cjs");
+const { Sender } = require("./whatsapp-sender.cjs");
+
+/**
+ * @typedef {import("baileys").WASocket} Socket
+ * @typedef {typeof import("baileys")} Baileys
+ * @typedef {{ baileys: Baileys, inbox: Inbox, sender: Sender }} Protection
+ */
+
+// The spool remembers ids for 7 days, so an older message could get a second answer.
+const AGE_MAX_MS = 6 * 24 * 3_600_000;
+
+/** @type {Map<string, { arrivals: Records, sender: Sender }>} Linked devices by their folders. */
+const devices = new Map();
+/** @type {WeakMap<Socket, Protection>} */
+const protections = new WeakMap();
+
+/** @type {(make: Function, baileys: Baileys, config: any) => Socket} */
+function makeWASocket(make, baileys, config) {
+  const folder = `whatsapp/${hash("sha1", config.auth.creds.signedIdentityKey.public)}`;
+  if (!devices.has(folder)) {
+    const sender = new Sender(`${folder}/sent`, baileys.proto.Message);
+    devices.set(folder, { arrivals: new Records(`${folder}/inbox`), sender });
+  }
+  const { arrivals, sender } = devices.get(folder);
+  const getMessage = async (key) => (await config.getMessage?.(key)) ?? sender.find(key, socket);
+  const socket = make({ ...config, getMessage });
+  // After a 502 in place of the WebSocket, Baileys would wait a minute for its timeout.
+  socket.ws.on("unexpected-response", () => socket.ws.socket.terminate());
+  sender.attach(socket);
+  protections.set(socket, { baileys, inbox: new Inbox(socket, arrivals), sender });
+  return socket;
+}
+
+/**
+ * Returns the time from which on messages get answers, in milliseconds since 1970.
+ * @type {(socket: Socket, baileys: Baileys) => number}
+ */
+function endOfHistoryMs(socket, { proto }) {
+  const nowMs = Date.now();
+  try {
+    // The phone signs the time of the link. Stored credentials have these bytes in Base64.
+    const details = Buffer.from(socket.authState.creds.account.details, "base64");
+    const linkedAtMs = Number(proto.ADVDeviceIdentity.decode(details).timestamp) * 1000;
+    if (!linkedAtMs) throw new Error("the credentials have no timestamp");
+    return Math.min(nowMs, Math.max(linkedAtMs, nowMs - AGE_MAX_MS));
+  } catch (error) {
+    console.error(`WhatsApp skips older messages, because the link has no time: ${error.message}`);
+    return nowMs;
+  }
+}
+
+/** @type {(protection: Protection, accountId: string, message: any) => boolean} */
+function admit({ baileys, inbox, sender }, accountId, { key, message, messageStubType }) {
+  // The echo of a send comes before its acknowledgement, when the plugin does not know the id yet.
+  if (key.fromMe && sender.ownIds.has(key.id)) return false;
+  const isUnreadable = !baileys.getContentType(message ?? undefined) &&
+    messageStubType === baileys.WAMessageStubType.CIPHERTEXT;
+  // In a group, most messages are not for the bot.
+  if (!key.fromMe && !baileys.isJidGroup(key.remoteJid)) {
+    const chat = { channel: "whatsapp", accountId, id: key.remoteJid };
+    if (!isUnreadable) noteReadable(chat);
+    else if (inbox.isAwaited(key)) noteUnreadable(chat);
+  }
+  // The spool would take the note of an unreadable message for the message, and drop the retry.
+  return !isUnreadable;
+}
+
+/**
+ * Wraps the function that connects a socket to the spool. The plugin takes messages from before
+ * `connectedAtMs` for history, and sends neither an answer nor a code for pairing.
+ * @type {(create: Function) => Function}
+ */
+const createWhatsAppMessageDeliveryCoordinator = (create) => (options) => {
+  const { sock, socketSession, accountId, durableInboundQueue: spool } = options;
+  const protection = protections.get(sock);
+  const { baileys, inbox } = protection;
+  const listen = (event, listener) => {
+    if (event !== "messages.upsert") return socketSession.listen(event, listener);
+    const stop = socketSession.listen(event, (batch) => {
+      const messages = batch.messages.filter((it) => admit(protection, accountId, it));
+      listener({ ...batch, messages });
+    });
+    inbox.open();
+    return () => {
+      inbox.close();
+      stop();
+    };
+  };
+  const enqueue = async (id, payload, ...rest) => {
+    const result = await spool.enqueue(id, payload, ...rest);
+    inbox.noteSpooled(payload.message.key, result.record?.completedAt ?? Date.now());
+    return result;
+  };
+  return create({
+    ...options,
+    socketSession: { ...socketSession, listen, connectedAtMs: endOfHistoryMs(sock, baileys) },
+    // After a reconnect, this shorter window would replace `connectedAtMs`.
+    appendReplyWindow: undefined,
+    durableInboundQueue: { ...spool, enqueue },
+  });
+};
+
+module.exports = { createWhatsAppMessageDeliveryCoordinator, makeWASocket };

@@ -1,0 +1,188 @@
+// Runs a whole gateway on loopback, with the stand-ins for Telegram, WhatsApp and a model.
+import { randomUUID } from "node:crypto";
+import { on, once } from "node:events";
+import { createServer } from "node:net";
+import { json, text as readText } from "node:stream/consumers";
+
+import { sendReply } from "../model-service.mjs";
+import { TelegramBot, readPath } from "../telegram-service.mjs";
+import { startWhatsApp } from "../whatsapp-service.mjs";
+import { Host, serve, until } from "./host.mjs";
+
+/**
+ * @typedef {object} Question
+ * @property {string} channel
+ * @property {number} customer
+ * @property {number} turns calls of the model
+ * @property {number} answers
+ */
+
+const OPEN = { dmPolicy: "open", allowFrom: ["*"] };
+const CLIENT = { id: "gateway-client", version: "0.1.0", platform: "linux", mode: "backend" };
+const CALL_TIMEOUT_MS = 10_000;
+const CONTEXT = /<<<BEGIN_OPENCLAW_INTERNAL_CONTEXT>>>.*?<<<END_OPENCLAW_INTERNAL_CONTEXT>>>/g;
+
+/** @returns {Promise<number>} */
+async function freePort() {
+  const server = createServer().listen(0, "127.0.0.1");
+  await once(server, "listening");
+  const { port } = server.address();
+  await once(server.close(), "close");
+  return port;
+}
+
+export class Gateway {
+  telegram = new TelegramBot();
+  /** @type {Question[]} */
+  questions = [];
+  /** @type {string[]} Texts that customers have got, and that are no answers. */
+  otherTexts = [];
+  /** @type {Promise<unknown> | undefined} The model answers only after this promise. */
+  thinking;
+  #token = randomUUID();
+  #port = 0;
+  /** @type {Record<string, object>} */
+  #channels = {};
+
+  /** @param {string} installation */
+  constructor(installation) {
+    this.host = new Host(installation);
+  }
+
+  /** @type {(settings?: object) => Promise<void>} */
+  async addTelegram(settings) {
+    const apiRoot = await serve(async (request, response) => {
+      const body = await readText(request).catch(() => "");
+      await this.telegram.answer(readPath(request.url).method, JSON.parse(body || "{}"), response);
+    });
+    this.telegram.on("text", (customer, text) => this.#hear(customer, text));
+    this.#channels.telegram = { ...OPEN, apiRoot, botToken: "1000:made-up", ...settings };
+  }
+
+  /** @returns {Promise<void>} */
+  async addWhatsApp() {
+    const { installation, home } = this.host;
+    this.whatsapp = await startWhatsApp(installation, "127.0.0.1", 0);
+    const { account, credentials } = this.whatsapp.link("15550199");
+    this.account = account.on("text", ({ phone, text }) => this.#hear(Number(phone), text));
+    this.host.write(`${home}/.openclaw/credentials/whatsapp/default/creds.json`, credentials);
+    this.#channels.whatsapp = { ...OPEN, groupPolicy: "open" };
+  }
+
+  /** @type {(customer: number, text: string) => void} */
+  #hear(customer, text) {
+    const question = this.questions[/answer (\d+)/.exec(text)?.[1]];
+    if (question?.customer === customer) question.answers += 1;
+    else this.otherTexts.push(text);
+  }
+
+  /** @type {import("node:http").RequestListener} */
+  async #complete(request, response) {
+    const call = await json(request).catch(() => ({ messages: [] }));
+    const said = JSON.stringify(call.messages.filter(({ role }) => role === "user"));
+    const number = said.replace(CONTEXT, "").match(/(?<=question )\d+/g)?.at(-1);
+    if (number) this.questions[number].turns += 1;
+    await this.thinking;
+    // Telegram gets no preview of a short text.
+    const content = `This is answer ${number}, with the kind regards of your shop.`;
+    sendReply(call, { content }, response);
+  }
+
+  /** @returns {Promise<void>} */
+  async #configure() {
+    this.#port = await freePort();
+    const baseUrl = `${await serve((...call) => this.#complete(...call))}/v1`;
+    const models = [{ id: "model", name: "model" }];
+    const fleet = { baseUrl, apiKey: "made-up", api: "openai-completions", models };
+    const auth = { mode: "token", token: this.#token };
+    this.host.write(`${this.host.home}/.openclaw/openclaw.json`, JSON.stringify({
+      agents: { defaults: { model: { primary: "fleet/model" } } },
+      channels: this.#channels,
+      discovery: { mdns: { mode: "off" } },
+      gateway: { mode: "local", bind: "loopback", port: this.#port, auth },
+      logging: { file: `${this.host.work}/openclaw.log` },
+      models: { catalogRefresh: { enabled: false }, providers: { fleet } },
+      session: { dmScope: "per-channel-peer" },
+      tools: { profile: "minimal" },
+      update: { checkOnStart: false },
+    }));
+  }
+
+  /** @returns {Promise<void>} Ends when the gateway passes the host's probe. */
+  async start() {
+    if (!this.#port) await this.#configure();
+    const program = `${this.host.installation}/node_modules/openclaw/openclaw.mjs`;
+    await this.host.start([program, "gateway", "run"], {
+      ...this.whatsapp?.environment(),
+      OPENCLAW_SUPERVISOR_MODE: "external",
+      OPENCLAW_NO_RESPAWN: "1",
+      OPENCLAW_NO_AUTO_UPDATE: "1",
+      OPENCLAW_PACKAGED_COMPILE_CACHE_RESPAWNED: "1",
+    });
+    await until("a good probe", () => this.call("health").then(({ ok }) => ok, () => false));
+  }
+
+  /**
+   * Sends a request as the host does, and returns the payload of its last response.
+   * @type {(method: string, params?: object, limitMs?: number) => Promise<any>}
+   */
+  async call(method, params = {}, limitMs = CALL_TIMEOUT_MS) {
+    const socket = new WebSocket(`ws://127.0.0.1:${this.#port}/`);
+    const send = (request) => socket.send(JSON.stringify({ type: "req", ...request }));
+    const login = {
+      minProtocol: 4, maxProtocol: 4, client: CLIENT, role: "operator", caps: [],
+      scopes: ["operator.read", "operator.write", "operator.admin"], auth: { token: this.#token },
+    };
+    const options = { close: ["close", "error"], signal: AbortSignal.timeout(limitMs) };
+    try {
+      for await (const [{ data }] of on(socket, "message", options)) {
+        const { event, id, ok, payload, error } = JSON.parse(data);
+        if (ok === false) throw new Error(`the gateway refuses ${method}: ${error?.message}`);
+        if (event === "connect.challenge") send({ id: "1", method: "connect", params: login });
+        if (id === "1") send({ id: "2", method, params });
+        if (id === "2" && payload.status !== "accepted") return payload;
+      }
+      throw new Error(`the gateway has closed the connection before its response to ${method}`);
+    } finally {
+      socket.close();
+    }
+  }
+
+  /**
+   * Waits until a channel's report on delivery has these values.
+   * @type {(channel: string, expected: object, limitMs?: number) => Promise<any>}
+   */
+  async awaitReport(channel, expected, limitMs) {
+    let report;
+    await until(`${channel} to report ${JSON.stringify(expected)}`, async () => {
+      const health = await this.call("health").catch(() => {});
+      report = health?.channels?.[channel]?.accounts?.default?.fleet;
+      return Object.entries(expected).every(([key, value]) => report?.[key] === value);
+    }, limitMs).catch((error) => {
+      throw new Error(`${error.message}; it reports ${JSON.stringify(report)}`);
+    });
+    return report;
+  }
+
+  /** @type {(channel: string, customer: number, traits?: object) => Question} */
+  ask(channel, customer, traits) {
+    const text = `question ${this.questions.length}`;
+    this.questions.push({ channel, customer, turns: 0, answers: 0 });
+    if (channel === "telegram") this.telegram.write(customer, text);
+    else void this.account.write({ phone: String(customer), text, ...traits });
+    return this.questions.at(-1);
+  }
+
+  /** @param {import("../service-troubles.mjs").Trouble} [trouble] */
+  setTrouble(trouble) {
+    this.telegram.troubles.set(trouble);
+    this.whatsapp?.setTrouble(trouble === "away" ? "absent" : trouble);
+  }
+
+  /** @type {() => () => void} Lets the model hang until the returned function is called. */
+  holdModel() {
+    const { promise, resolve } = Promise.withResolvers();
+    this.thinking = promise;
+    return resolve;
+  }
+}
