@@ -34,9 +34,16 @@ const SILENCE_MAX: Duration = Duration::from_secs(ROUTE_TIMEOUT_S_MAX as u64);
 /// Shortest wait after which a call that the agent gives up counts against the provider.
 const ABANDONED_MIN: Duration = Duration::from_millis(500);
 
+/// Longest wait for the end of an answer after an error inside it.
+const ERROR_REST_TIMEOUT: Duration = Duration::from_millis(500);
+
 /// Most bytes of an answer that the node holds back. The first events of OpenAI's responses repeat
 /// the instructions and the tools.
 const HELD_BYTES_MAX: usize = 512 << 10;
+
+/// Marks a response with status 200 that passes an error on.
+#[derive(Clone)]
+pub(super) struct InnerError;
 
 /// An attempt that has failed before any byte left for the agent.
 pub(super) struct Failed {
@@ -152,6 +159,21 @@ impl Attempt {
         Failed { cause: fault.cause, response: Box::new(response) }
     }
 
+    /// Keeps a 200 with an error about the request, for the case that no fallback answers.
+    async fn refused_inside(&mut self, cause: Cause, head: &Parts, body: &mut Incoming) -> Failed {
+        let rest = async {
+            while !self.has_ended && self.held.len() < HELD_BYTES_MAX {
+                self.read(body).await?;
+            }
+            Ok::<(), Failed>(())
+        };
+        // The error itself has arrived, so the rest may be missing.
+        let _ = timeout(ERROR_REST_TIMEOUT, rest).await;
+        let text = self.masks.without_pieces(std::mem::take(&mut self.held));
+        let response = answer::head_of(head, &self.masks).map(|()| whole(text));
+        Failed { cause, response: Box::new(response) }
+    }
+
     /// Reads the next piece of a good answer into `held`.
     async fn read(&mut self, body: &mut Incoming) -> Result<(), Failed> {
         match timeout(SILENCE_MAX, body.frame()).await {
@@ -207,6 +229,9 @@ impl Attempt {
         loop {
             self.read(body).await?;
             match self.inner_error() {
+                Some((cause, _)) if cause.is_in_request() && has_fallback => {
+                    return Err(self.refused_inside(cause, head, body).await);
+                }
                 Some((cause, _)) if cause.is_in_request() => return Ok(()),
                 Some((cause, _)) => return Err(Failed::new(cause, Refusal::neutral())),
                 None => {}
@@ -292,6 +317,10 @@ impl Attempt {
             Some(_) => timeout_at(deadline, holding).await.map_err(|_| self.time_out(limit))??,
             None => holding.await?,
         }
-        Ok(answer::head_of(&head, &self.masks).map(|()| self.into_body(body)))
+        let mut response: Response<()> = answer::head_of(&head, &self.masks);
+        if self.meter.error().is_some() {
+            response.extensions_mut().insert(InnerError);
+        }
+        Ok(response.map(|()| self.into_body(body)))
     }
 }

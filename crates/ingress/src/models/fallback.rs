@@ -8,7 +8,7 @@ use hyper::body::Bytes;
 use super::{
     Body, Entry,
     answer::{Refusal, whole},
-    attempt::{Attempt, Failed},
+    attempt::{Attempt, Failed, InnerError},
     budgets::Permit,
     faults::{Cause, Fault},
     formats::Call,
@@ -74,10 +74,14 @@ impl Admitted<'_> {
     }
 
     /// Returns the first good answer, or else the error of the target that the agent has called.
+    ///
+    /// Every refusal leads to the next target, because proxies answer a wrong key or an unknown
+    /// model like an invalid request.
     pub(super) async fn pass(mut self, entry: &Entry, targets: &[Target<'_>]) -> Response<Body> {
         let mut queue: VecDeque<(&Target<'_>, bool)> =
             targets.iter().map(|it| (it, false)).collect();
         let mut error: Option<Box<Response<Body>>> = None;
+        let mut refusing: Vec<&Target<'_>> = Vec::new();
         while let Some((target, is_deferred)) = queue.pop_front() {
             // A paused target comes last, so that a pause never refuses a call.
             if !is_deferred
@@ -87,13 +91,30 @@ impl Admitted<'_> {
                 queue.push_back((target, true));
                 continue;
             }
-            match self.attempt(entry, target, queue.is_empty()).await {
-                Ok(response) => return response,
-                // The agent needs this error to repeat the call without the reference.
-                Err(Failed { cause: Cause::Reference, response }) => return *response,
-                Err(_) if target.subject.is_fallback => {}
-                Err(Failed { cause: Cause::Request, response }) => return *response,
-                Err(Failed { response, .. }) => error = Some(response),
+            let Failed { cause, response } =
+                match self.attempt(entry, target, queue.is_empty()).await {
+                    Ok(response) => {
+                        // An error inside the last target's answer proves nothing about the others.
+                        if self.permit.is_some()
+                            && response.extensions().get::<InnerError>().is_none()
+                        {
+                            for target in refusing {
+                                entry.failures.blame_route(&target.subject);
+                            }
+                        }
+                        return response;
+                    }
+                    Err(failed) => failed,
+                };
+            match cause {
+                // The agent needs this error to repeat the call without the reference. A fallback
+                // would keep the conversation for good, or ignore the reference and its history.
+                Cause::Reference => return *response,
+                Cause::Request => refusing.push(target),
+                _ => {}
+            }
+            if !target.subject.is_fallback {
+                error = Some(response);
             }
         }
         error.map_or_else(|| Refusal::neutral().into_response(), |it| *it)

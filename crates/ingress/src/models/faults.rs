@@ -75,7 +75,7 @@ pub(super) enum Cause {
     Abandoned,
     /// The provider lacks the model, which another provider may have.
     Model,
-    /// The request is invalid, so that no fallback helps.
+    /// The request seems invalid. An answer of a fallback disproves that.
     Request,
     /// The request refers to data that this provider lacks, such as another provider's answer.
     Reference,
@@ -147,7 +147,7 @@ impl Fault {
             _ => Cause::Provider,
         };
         let inside: &str = if status.is_success() { "an error inside " } else { "" };
-        let code: Option<&String> = codes.iter().find(|it| is_word(it));
+        let code: Option<&String> = codes.iter().find(|it| is_word(it) && *it != status.as_str());
         let code: String = code.map(|it| format!(" {it}")).unwrap_or_default();
         let is_unpaid: bool = cause == Cause::Account && mentions_money(message.as_bytes());
         let hint: &str = if is_unpaid { ", no credit" } else { "" };

@@ -205,7 +205,9 @@ impl Failures {
             run.paused_until = None;
         }
         let model: Option<Scope> = (!fault.cause.is_in_request()).then(|| subject.model_scope());
-        let agent: Option<Scope> = is_of_agent.then(|| subject.agent_scope());
+        // The called route has counted an invalid request already.
+        let is_counted = subject.is_fallback && fault.cause == Cause::Request;
+        let agent: Option<Scope> = (is_of_agent && !is_counted).then(|| subject.agent_scope());
         for scope in [Some(Scope::Route), model, agent].into_iter().flatten() {
             let run: &mut Run = runs.entry(scope).or_insert_with(|| Run::new(&subject.agent));
             run.add(&subject.agent, fault, is_of_agent);
@@ -215,6 +217,18 @@ impl Failures {
             && let Some(oldest) = models.min_by_key(|(_, run)| run.last_at).map(|it| it.0.clone())
         {
             runs.remove(&oldest);
+        }
+    }
+
+    /// Moves a refusal from its agent to its route, because another target has taken the request.
+    ///
+    /// The route gets no pause, so that one overlong prompt sends no other call to the fallback.
+    pub(super) fn blame_route(&self, subject: &Subject) {
+        if let Some(runs) = self.runs().get_mut(&subject.key()) {
+            runs.remove(&subject.agent_scope());
+            if let Some(run) = runs.get_mut(&Scope::Route) {
+                run.of_provider = run.of_provider.saturating_add(1);
+            }
         }
     }
 

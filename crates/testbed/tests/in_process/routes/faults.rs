@@ -28,6 +28,9 @@ const QUOTING: &str = r#"{"error":{"message":"Invalid value: 'Your credit balanc
     "type":"invalid_request_error","code":"invalid_value"}}"#;
 const NO_PREVIOUS: &str = r#"{"error":{"message":"Previous response with id 'r' not found.",
     "type":"invalid_request_error","code":"previous_response_not_found"}}"#;
+/// The answer of LiteLLM to a wrong key.
+const NO_DATABASE: &str =
+    r#"{"error":{"message":"No connected db.","type":"no_db_connection","code":"400"}}"#;
 
 const SILENT: Reply = Reply(0, "", &[HANG]);
 const DOWN: Reply = Reply(503, "text/html", &["<html>down</html>"]);
@@ -161,6 +164,24 @@ fn one_call_tests_a_paused_provider_and_calls_return() {
 }
 
 #[test]
+fn a_refusal_that_the_fallback_disproves_is_the_problem_of_its_route() {
+    run(async |bed| {
+        let (agent, first, spare) = with_fallback(bed).await;
+        let inside = Reply(200, JSON, &[QUOTING]);
+        for reply in [inside, Reply(422, "text/plain", &["no"]), Reply(400, JSON, &[NO_DATABASE])] {
+            first.answer(reply);
+            assert_eq!(ask(&agent).await.body, HELLO, "{reply:?}");
+        }
+        let known = health(bed).await;
+        assert!(known.problem.contains("status 400 no_db_connection"), "{known:?}");
+        assert!(known.failing_agents.is_empty(), "{known:?}");
+        first.answer(inside);
+        spare.answer(DOWN);
+        assert_eq!(ask(&agent).await.body, QUOTING);
+    });
+}
+
+#[test]
 fn bad_requests_are_the_problem_of_their_agent() {
     run(async |bed| {
         let (agent, first, spare) = with_fallback(bed).await;
@@ -169,10 +190,11 @@ fn bad_requests_are_the_problem_of_their_agent() {
         bed.bring("f/b", number).await;
         let other = bed.node(number).for_agents().with_bearer(&bed.node(number).key_of("f/b"));
         first.answer(Reply(400, JSON, &[QUOTING]));
+        spare.answer(Reply(400, JSON, &[NO_DATABASE]));
         for _ in 0..3 {
             assert_eq!(ask(&agent).await.body, QUOTING);
         }
-        assert!(spare.take().is_empty());
+        assert_eq!(spare.take().len(), 3);
         assert_eq!(health(bed).await.problem, "");
         let problem = bed.problem("MODEL_CALLS_FAILING").await.unwrap();
         assert_eq!(problem.subject, "fleets/f/agents/a");
@@ -193,7 +215,7 @@ fn one_hung_call_does_not_block_a_modest_budget() {
     run(async |bed| {
         let provider = Provider::start().await;
         let main = ModelRoute { secret: String::new(), ..route(&provider) };
-        let modest = Fleet { tokens_per_day: 100_000, ..fleet(&[("main", main)]) };
+        let modest = Fleet { tokens_per_day: 5_000, ..fleet(&[("main", main)]) };
         bed.create_fleet_with("f", modest).await;
         let node = bed.node(bed.create_agent("f/a").await);
         let agent = node.for_agents().with_bearer(&node.key_of("f/a"));
