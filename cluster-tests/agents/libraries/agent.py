@@ -84,8 +84,6 @@ def missing_figures():
         stream.close()
     with raises(Exception, "(?i)connection"):
         list(stream_anthropic("anthropic", "cut"))
-    with raises(openai.BadRequestError, "background"):
-        gpt.responses.create(model="background", input=QUESTION, background=True)
 
 
 def faults():

@@ -4,8 +4,9 @@
 //! The size of a call is known only at its end, and other nodes learn of the call seconds later.
 //!
 //! # Choice
-//! An open call reserves the most that it may use. A new call begins while the open calls leave
-//! anything of a budget, and otherwise waits. So only the last call can exceed the budget. If
+//! An open call reserves its limit of output, or else a multiple of its agent's recent answers.
+//! A new call begins while the open calls leave anything of a budget, and otherwise waits. So only
+//! the last call can exceed the budget, as long as calls stay within their reservations. If
 //! several nodes serve a fleet, each node keeps its open and recent calls within an equal share of
 //! the rest of the fleet's budget.
 //!
@@ -45,6 +46,9 @@ const NEWS_TIME: Duration = Duration::from_secs(4);
 /// Time without output after which a call may be hung. OpenClaw waits 120 s for an answer.
 const SILENT_AFTER: Duration = Duration::from_secs(30);
 
+/// Time for which an answer counts as recent.
+const ANSWER_REMEMBERED: Duration = Duration::from_secs(3_600);
+
 const MINUTE: Duration = Duration::from_secs(60);
 
 type Routes = watch::Receiver<Option<Arc<SetRoutesRequest>>>;
@@ -79,11 +83,34 @@ struct Calls {
     ended: Arc<Notify>,
 }
 
+/// The tokens of each agent's largest answer, in the current period and in the period before.
+#[derive(Default)]
+struct LargestAnswers {
+    periods: [BTreeMap<AgentId, u64>; 2],
+    began: Option<Instant>,
+}
+
+impl LargestAnswers {
+    fn of(&self, agent: &AgentId) -> u64 {
+        self.periods.iter().filter_map(|it| it.get(agent).copied()).max().unwrap_or(0)
+    }
+
+    fn note(&mut self, agent: &AgentId, tokens: u64) {
+        if self.began.is_none_or(|it| it.elapsed() >= ANSWER_REMEMBERED) {
+            self.periods[1] = std::mem::take(&mut self.periods[0]);
+            self.began = Some(Instant::now());
+        }
+        let largest = self.periods[0].entry(agent.clone()).or_default();
+        *largest = tokens.max(*largest);
+    }
+}
+
 /// The budgets of this node's agents.
 pub(super) struct Budgets {
     counters: Arc<Counters>,
     routes: Routes,
     calls: Mutex<BTreeMap<FleetName, Calls>>,
+    answers: Mutex<LargestAnswers>,
 }
 
 /// The right to make one call, with its fallbacks. The reservation ends when the permit is dropped.
@@ -200,7 +227,7 @@ impl Calls {
 impl Budgets {
     /// Creates the budgets, which follow the leader's latest `routes`.
     pub(super) fn new(counters: Arc<Counters>, routes: Routes) -> Arc<Self> {
-        Arc::new(Self { counters, routes, calls: Mutex::default() })
+        Arc::new(Self { counters, routes, calls: Mutex::default(), answers: Mutex::default() })
     }
 
     fn calls(&self) -> MutexGuard<'_, BTreeMap<FleetName, Calls>> {
@@ -240,6 +267,22 @@ impl Budgets {
         budgets.collect()
     }
 
+    /// Adds the expected size of the answer to the facts of a call.
+    fn sized(&self, agent: &AgentId, facts: &Facts, has_budget: bool) -> Result<Facts, Refusal> {
+        if facts.is_background && !facts.is_stream && has_budget {
+            let why = "the node cannot count a background response, which a budget needs: set \
+                       `stream`, or leave `background` out";
+            return Err(Refusal::new(StatusCode::BAD_REQUEST, "background_not_allowed", why));
+        }
+        let mut facts = facts.clone();
+        facts.largest_answer = self.answers.lock().expect("no holder panics").of(agent);
+        // An agent that leaves such a stream must not escape its budget.
+        if facts.is_background && facts.is_stream {
+            facts.expect_longest_answer();
+        }
+        Ok(facts)
+    }
+
     /// Returns a permit; none if the call must wait.
     fn try_admit(
         self: &Arc<Self>,
@@ -261,6 +304,7 @@ impl Budgets {
         let sent: Day = Day(routes.day);
         let mut budgets: Vec<Budget> = self.budgets(own, sent, agent, false);
         budgets.extend(fleet.allowance.iter().flat_map(|it| self.budgets(it, sent, agent, true)));
+        let facts = self.sized(agent, facts, !budgets.is_empty())?;
         if let Some(spent) = budgets.iter().find(|it| it.used >= it.limit) {
             return Err(spent.refusal(agent));
         }
@@ -298,7 +342,7 @@ impl Budgets {
             budgets: self.clone(),
             id,
             agent: agent.clone(),
-            facts: facts.clone(),
+            facts,
             prices,
             needs_price,
             book_usage: book_usage.clone(),
@@ -357,6 +401,10 @@ impl Permit {
         let counts: TokenCounts = counts.priced(self.prices.of(route, model));
         (self.book_usage)(counts, self.prices.of(route, model).copied(), is_cut);
         self.budgets.counters.add(&self.agent, route, model, counts);
+        // The estimate for a background response follows from these sizes, and must not raise them.
+        let estimated = if self.facts.is_background { 0 } else { counts.estimated_output };
+        let output = counts.output.saturating_add(estimated);
+        self.budgets.answers.lock().expect("no holder panics").note(&self.agent, output);
         if let Some(calls) = self.budgets.calls().get_mut(&self.agent.fleet) {
             let used: Reserved = Reserved { tokens: counts.tokens(), cost: counts.cost };
             calls.recent.push_back((Instant::now(), used));

@@ -102,11 +102,6 @@ fn examine(
     if call.loses_deployment(&target.route.url) && !facts.model_in_body.is_empty() {
         facts.model.clone_from(&facts.model_in_body);
     }
-    if facts.is_background && !facts.is_stream {
-        let why: &str = "the node cannot count a background response: set `stream`, or leave \
-                         `background` out";
-        return Err(Refusal::new(StatusCode::BAD_REQUEST, "background_not_allowed", why));
-    }
     if !target.allows(head, call, &facts) {
         let why: String = format!(
             "route {} does not allow this request for \"{:.80}\": send JSON or a multipart form \
@@ -231,7 +226,14 @@ impl Entry {
         let names: Vec<(&str, &str)> = targets.iter().map(Target::names).collect();
         let permit: Option<Arc<Permit>> = match call.kind {
             Kind::Free => None,
-            _ => Some(self.budgets.admit(agent, &facts, &names, &open.book_usage).await?),
+            _ => {
+                let admitted = self.budgets.admit(agent, &facts, &names, &open.book_usage).await;
+                Some(admitted.inspect_err(|refusal| {
+                    if refusal.status == StatusCode::BAD_REQUEST {
+                        self.failures.note_refusal(&targets[0].subject, refusal.code);
+                    }
+                })?)
+            }
         };
         if let Some(permit) = &permit {
             targets.retain(|it| {

@@ -16,8 +16,14 @@ use super::{
     scanner::{HEAD_BYTES, Path, Scanner, Text, Visitor},
 };
 
-/// Tokens that are reserved for an answer without a stated limit, and for input of unknown size.
+/// Tokens that are reserved for input of unknown size, and at most for an answer without a limit.
 const UNKNOWN_TOKENS: u64 = 128_000;
+
+/// Fewest tokens that are reserved for an answer without a stated limit.
+const ANSWER_TOKENS_MIN: u64 = 4_096;
+
+/// Multiple of the agent's largest recent answer that is reserved for such an answer.
+const ANSWER_GROWTH: u64 = 4;
 
 /// Tokens that are reserved for the instructions that a provider adds to a prompt.
 const HIDDEN_TOKENS: u64 = 2_000;
@@ -61,6 +67,8 @@ pub(super) struct Facts {
     has_unknown_input: bool,
     /// The stated limit of one answer, in tokens.
     output_max: Option<u64>,
+    /// Tokens of the largest recent answer to the same agent.
+    pub(super) largest_answer: u64,
     /// Number of answers that the request asks for; 0 if it does not say.
     answers: u64,
     model_keys: u32,
@@ -201,6 +209,11 @@ impl Facts {
         [&body[..span.start], name.as_bytes(), &body[span.end..]].concat().into()
     }
 
+    /// Takes the worst case for an answer without a stated limit.
+    pub(super) fn expect_longest_answer(&mut self) {
+        self.largest_answer = UNKNOWN_TOKENS;
+    }
+
     /// Returns the most tokens that the call is expected to use.
     pub(super) fn ceiling(&self) -> TokenCounts {
         // An estimate may be too low by half.
@@ -209,7 +222,10 @@ impl Facts {
         let answer: u64 = match self.kind {
             Kind::InputOnly => 0,
             Kind::Speech => visible * SPOKEN_PER_TEXT_TOKEN,
-            Kind::Generation | Kind::Transcription => self.output_max.unwrap_or(UNKNOWN_TOKENS),
+            Kind::Generation | Kind::Transcription => self.output_max.unwrap_or_else(|| {
+                let grown = self.largest_answer.saturating_mul(ANSWER_GROWTH);
+                grown.clamp(ANSWER_TOKENS_MIN, UNKNOWN_TOKENS)
+            }),
         };
         TokenCounts {
             input: visible + if is_unknown { UNKNOWN_TOKENS } else { HIDDEN_TOKENS },
@@ -325,7 +341,7 @@ mod tests {
         for (body, output) in [
             (r#"{"max_tokens":10,"n":3}"#, 30),
             (r#"{"generationConfig":{"maxOutputTokens":7}}"#, 7),
-            (r#"{"max_tokens":-1,"metadata":{"max_tokens":1}}"#, UNKNOWN_TOKENS),
+            (r#"{"max_tokens":-1,"metadata":{"max_tokens":1}}"#, ANSWER_TOKENS_MIN),
             (r#"{"max_tokens":18446744073709551615,"n":2}"#, u64::MAX),
         ] {
             assert_eq!(facts(body).unwrap().ceiling().output, output, "{body}");

@@ -11,6 +11,7 @@ use fleet_testbed::{
     http::{Answer, Client, Server},
     run, within,
 };
+use futures::future::join_all;
 use hyper::Response;
 use serde_json::{Value, json};
 use tokio::{
@@ -219,5 +220,39 @@ fn calls_a_minute_are_limited_until_the_stated_time() {
         assert_eq!(refusal.headers["retry-after"], "15");
         sleep(Duration::from_secs(15)).await;
         callers[0].post(PATH, &question).await.json(200);
+    });
+}
+
+#[test]
+fn calls_without_a_limit_reserve_by_the_recent_answers_of_their_agent() {
+    run(async |bed| {
+        let question = json!({"model": "m"});
+        let ten = async |caller: &Client| {
+            let began = Instant::now();
+            let answers = join_all((0..10).map(|_| caller.post(PATH, &question))).await;
+            (answers.iter().filter(|it| it.status == 200).count(), began.elapsed().as_secs())
+        };
+        let modest = Fleet { tokens_per_day: 100_000, ..Fleet::default() };
+        create_fleet(bed, "short", modest.clone(), ANSWER, 2000).await;
+        create_fleet(bed, "long", modest, &ANSWER.replace("1000", "30000"), 2000).await;
+        let short = create_caller(bed, "short/a", 1).await;
+        let long = create_caller(bed, "long/a", 1).await;
+        long.post(PATH, &question).await.json(200);
+        assert_eq!(ten(&short).await, (10, 2));
+        assert_eq!(ten(&long).await, (3, 6));
+    });
+}
+
+#[test]
+fn only_a_budget_refuses_a_background_response() {
+    run(async |bed| {
+        let queued = r#"{"id":"r","status":"queued","error":null,"output":[],"usage":null}"#;
+        let question = json!({"model": "m", "background": true, "max_output_tokens": 700});
+        for (name, tokens_per_day, status) in [("free", 0, 200), ("limited", 5000, 400)] {
+            create_fleet(bed, name, Fleet { tokens_per_day, ..Fleet::default() }, queued, 0).await;
+            let caller = create_caller(bed, &format!("{name}/a"), 1).await;
+            caller.post("/models/main/responses", &question).await.json(status);
+        }
+        assert_eq!(first_usage(bed, "free").await.estimated_tokens, 700);
     });
 }

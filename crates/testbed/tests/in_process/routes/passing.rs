@@ -45,7 +45,6 @@ fn all_inference_passes_unchanged_and_stored_data_does_not() {
         for path in ["responses/r", "files", "models/../files", "models/..%2Ffiles", "models/%2e"] {
             agent.get(&format!("/models/main/{path}")).await.json(404);
         }
-        post(&agent, "responses", JSON, r#"{"model":"m","background":true}"#).await.json(400);
         assert!(provider.take().is_empty());
         agent.get("/models/main/models/meta/llama:8b").await.json(200);
         post(&agent, "responses?%24fields=a&f%69elds=a&alt=proto&alt=sse", JSON, text).await;
