@@ -62,3 +62,82 @@ fn a_restart_of_the_daemon_starts_no_second_command() {
     assert_eq!(said.out.trim(), "done", "{said:?}");
     assert_eq!(fs::read_to_string(runs).unwrap(), "\n");
 }
+
+#[test]
+fn a_broken_program_does_not_serve_and_fails_its_change() {
+    let cluster = Cluster::formed(1, CALM);
+    cluster.ok(&["fleet", "create", "f"]);
+    cluster.ok(&[&CREATE[..], &["-c", r#"eval "$BUG$(cat bug)" && sh"#]].concat());
+    let fail_thrice = || {
+        for text in ["exit 1", "exit 2", "exit 3"] {
+            assert_ne!(cluster.cli(&["agent", "send", "f/a", text]).code, 0);
+        }
+    };
+    let has_reason = |reason: &str| {
+        until(30, reason, || (cluster.agent("f/a")["condition"]["reason"] == reason).then_some(()));
+    };
+    cluster.ok(&["agent", "send", "f/a", "true"]);
+    fail_thrice();
+    assert!(!cluster.cli(&["status"]).out.contains("AGENT_"), "the requests were bad");
+
+    // The same message fails once its call to a model fails, which is not the agent's fault.
+    let ask = r#"mkdir asked || curl -sf --oauth2-bearer "$FLEET_KEY" "$FLEET_URL/models/gone""#;
+    let replies = [(); 4].map(|()| cluster.cli(&["agent", "send", "f/a", ask]).code == 0);
+    assert_eq!(replies, [true, false, false, false]);
+    has_reason("REASON_MODEL_FAILING");
+    assert!(!cluster.cli(&["status"]).out.contains("AGENT_"));
+
+    cluster.ok(&["agent", "send", "f/a", "echo '(' >bug"]);
+    fail_thrice();
+    has_reason("REASON_PROGRAM_FAILING");
+    assert!(cluster.cli(&["status"]).out.contains("AGENT_MESSAGES_FAILING"));
+    assert!(cluster.cli(&["agent", "list"]).err.contains("not serving"));
+    cluster.ok(&["agent", "exec", "f/a", "--", "find", ".", "-name", "bug", "-delete"]);
+    cluster.ok(&["agent", "send", "f/a", "true"]);
+    has_reason("REASON_SERVING");
+
+    cluster.ok(&["agent", "update", "f/a", "--env", "BUG=(", "--trial", "10m", "--no-wait"]);
+    until(60, "the end of the change", || {
+        cluster.cli(&["agent", "send", "f/a", "true"]);
+        cluster.cli(&["status"]).out.contains("has stopped: agent f/a: its last").then_some(())
+    });
+    has_reason("REASON_SERVING");
+    cluster.ok(&["agent", "send", "f/a", "true"]);
+}
+
+#[test]
+fn an_interrupted_message_runs_again_only_by_choice() {
+    let mut cluster = Cluster::formed(1, CALM);
+    cluster.ok(&["fleet", "create", "f"]);
+    cluster.ok(&CREATE);
+    cluster.ok(&["fleet", "update", "f", "--chat-repeats", "after-loss"]);
+    assert!(cluster.ok(&["export"]).contains("chat_repeats: after-loss"));
+    let runs = cluster.shared().join("runs");
+    let go = cluster.shared().join("go");
+    let script = format!("echo >>{runs:?}; until test -e {go:?}; do sleep 0.1; done; echo done");
+    // The agent outlasts its daemon, and still knows the request id.
+    for (choice, ends_daemon, code, turns) in
+        [("never", false, 5, 1), ("default", false, 0, 2), ("default", true, 0, 1)]
+    {
+        let operator = cluster.operator();
+        let script = script.clone();
+        let send =
+            move || operator.run(&["agent", "send", "f/a", "--repeats", choice, &script], "");
+        let sender = thread::spawn(send);
+        until(30, "the command", || runs.exists().then_some(()));
+        if ends_daemon {
+            assert_eq!(cluster.end(1, "TERM"), Some(0));
+            cluster.start(1);
+        } else {
+            cluster.ok(&["agent", "restart", "f/a", "--now"]);
+        }
+        fs::write(&go, "").unwrap();
+        let sent = sender.join().unwrap();
+        assert_eq!((sent.code, fs::read(&runs).unwrap().len()), (code, turns), "{sent:?}");
+        assert!(
+            sent.err.contains(if code == 0 { "acted twice" } else { "REPLY_LOST" }),
+            "{sent:?}"
+        );
+        fs::remove_file(&runs).and(fs::remove_file(&go)).unwrap();
+    }
+}

@@ -199,17 +199,18 @@ fn assert_rights_hold(cluster: &Cluster, owner: &str) {
     }
 }
 
-/// Checks the heading for an agent with a state, a channel, and a critical problem of a subject.
+/// Checks the heading for an agent with a condition, a channel, and a critical problem.
 fn assert_verdicts(browser: &mut Browser) {
-    for (state, channel, reason, subject, verdict) in [
-        ("ready", "connected", "BUDGET_SPENT", "fleets/ced", "Customers are served"),
-        ("ready", "connected", "BUDGET_SPENT", "fleets/cedar", "Customers are not served"),
-        ("ready", "connected", "OF_A_LATER_RELEASE", DESK, "Some customers may get no answer"),
-        ("ready", "not-watched", "", "", "Up and running"),
-        ("ready", "connecting", "", "", "Getting ready"),
+    for (condition, channel, reason, subject, verdict) in [
+        ("serving", "connected", "BUDGET_SPENT", "fleets/ced", "Customers are served"),
+        ("budget-spent", "connected", "", "", "Customers are not served"),
+        ("message-unanswered", "connected", "", "", "Some customers may get no answer"),
+        ("serving", "connected", "OF_A_LATER_RELEASE", DESK, "Some customers may get no answer"),
+        ("serving", "not-watched", "", "", "Up and running"),
+        ("channel-connecting", "connecting", "", "", "Getting ready"),
         ("unknown", "connected", "AGENT_NOT_SERVING", DESK, "Customers are not served"),
     ] {
-        let agent = json!({"name": DESK, "state": state, "shouldRun": true, "channels": [{"state": channel}]});
+        let agent = json!({"name": DESK, "reason": condition, "shouldRun": true, "channels": [{"state": channel}]});
         let problem = json!({"reason": reason, "subject": subject, "severity": "critical"});
         let health = json!({"isComplete": true, "problems": [problem]});
         let ask =

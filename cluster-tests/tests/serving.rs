@@ -39,6 +39,7 @@ installed = "SHARED/plugins"
 advice = "install {channel}"
 login = ["/bin/echo", "code for {channel} {account}"]
 reported = "channels.*"
+delivery = "owed.*"
 states = [
   { when = { state = "good" }, state = "connected" },
   { when = { state = "new" }, state = "not_linked" },
@@ -59,7 +60,8 @@ reply = { when = { kind = "reply" }, value = "/text" }
 ///
 /// Like OpenClaw, the bot refuses the key `unknown`, copies each file that it accepts, and does not
 /// answer a file that changes nothing. While the file `deaf` exists, only a start reads the file.
-/// The file `busy` lets the bot refuse one configuration.
+/// The file `busy` lets the bot refuse one configuration, and `owed` has its unanswered messages.
+/// While `starve` exists, the bot mostly waits for a processor.
 const SCRIPT: &str = r"
 config, stamp = None, None
 def read_config():
@@ -78,10 +80,17 @@ read_config()
 if not config: exit(78)
 for f, message in messages():
     if not os.path.exists('deaf'): read_config()
+    if os.path.exists('starve'):
+        os.sched_setaffinity(0, [min(os.sched_getaffinity(0))])
+        is_bot = os.fork() and os.fork() and os.fork()
+        while os.path.exists('starve'): pass
+        if not is_bot: os._exit(0)
     fault = os.environ.get('FAULT') or (os.path.exists('outage') and 'service is down')
     states = {name: {'state': fault or token} for name, token in config['channels'].items()}
     if os.path.exists(os.path.dirname(__file__) + '/hold'): states = {name: {} for name in states}
-    if 'health' in message: send(f, kind='health', channels=states)
+    owed = json.load(open('owed')) if os.path.exists('owed') else {}
+    owed |= {name: {'login_refused': True} for name in states if states[name] == {'state': 'wrong'}}
+    if 'health' in message: send(f, kind='health', channels=states, owed=owed)
     else: open('asked', 'w').close(); send(f, kind='reply', text=config['model'])
 ";
 
@@ -303,5 +312,46 @@ fn an_agent_that_is_in_a_turn_gets_its_configuration_again() {
     assert_eq!(code, 0, "{said}");
     assert!(!in_home(&cluster, "busy").exists());
     assert_eq!(cluster.ok(&["agent", "send", "f/a", "hello"]).trim(), "large");
+    assert_eq!(cluster.agent("f/a")["pid"], pid);
+}
+
+#[test]
+fn an_unanswered_message_is_named_and_only_a_wrong_password_fails_a_change() {
+    let cluster = with_bot(1);
+    let pid = cluster.agent("f/a")["pid"].clone();
+    let owe = |chat: Value| {
+        fs::write(in_home(&cluster, "next"), json!({"chat": chat}).to_string()).unwrap();
+        fs::rename(in_home(&cluster, "next"), in_home(&cluster, "owed")).unwrap();
+    };
+    let is_named = || cluster.cli(&["status"]).out.contains("AGENT_MESSAGE_UNANSWERED");
+    owe(json!({"unanswered": 1, "stalled_ms": 20_000, "cause": "turn", "refused": 2}));
+    for text in ["1 on chat, last progress", "2 answers on chat", "chat may lose messages"] {
+        shows(&cluster, text);
+    }
+    assert!(!is_named(), "the turn makes progress");
+    owe(json!({"promised": true, "unanswered": 1, "stalled_ms": 61_000, "cause": "send"}));
+    shows(&cluster, "over a minute, because the chat service has not accepted the answer");
+    assert!(is_named() && !cluster.ok(&["agent", "get", "f/a"]).contains("no promise"));
+
+    let (code, said) = apply(&cluster, "model: small, channels: {chat: good, phone: wrong}");
+    assert!(code == 1 && said.contains("phone cannot log in"), "{said}");
+    let (code, said) = apply(&cluster, "model: small, channels: {chat: good, phone: away}");
+    assert_eq!(code, 0, "{said}");
+    owe(json!({}));
+    until(30, "the end of the problem", || (!is_named()).then_some(()));
+    assert_eq!(cluster.agent("f/a")["pid"], pid);
+}
+
+#[test]
+fn slow_a_starved_agent_is_named_and_not_restarted() {
+    let cluster = with_bot(1);
+    cluster.ok(&["agent", "update", "f/a", "--idle", "doze"]);
+    let pid = cluster.agent("f/a")["pid"].clone();
+    fs::write(in_home(&cluster, "starve"), "").unwrap();
+    let has = |reason: &str| (cluster.agent("f/a")["condition"]["reason"] == reason).then_some(());
+    until(90, "the starved agent", || has("REASON_UNRESPONSIVE"));
+    assert!(cluster.cli(&["status"]).out.contains("AGENT_MESSAGE_UNANSWERED"));
+    fs::remove_file(in_home(&cluster, "starve")).unwrap();
+    until(60, "the recovery", || has("REASON_SERVING"));
     assert_eq!(cluster.agent("f/a")["pid"], pid);
 }

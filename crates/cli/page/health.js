@@ -5,7 +5,7 @@ import { square } from "./parts.js";
 
 /**
  * @typedef {{name: string, state: string, message: string}} Channel
- * @typedef {{name: string, state: string, shouldRun: boolean, channels: Channel[]}} Agent
+ * @typedef {{name: string, state: string, reason: ?string, shouldRun: boolean, channels: Channel[]}} Agent
  * @typedef {{reason: string, subject: string, severity: string}} Problem
  * @typedef {{problems: Problem[], isComplete: boolean}} Health
  * @typedef {{look: string, words: string}} Standing
@@ -15,6 +15,8 @@ import { square } from "./parts.js";
 const PROBLEMS = {
   AGENT_CHANNEL_DOWN: "A channel is not connected",
   AGENT_CRASH_LOOPING: "Stopped after repeated crashes",
+  AGENT_MESSAGES_FAILING: "Messages keep failing",
+  AGENT_MESSAGE_UNANSWERED: "A customer is waiting for an answer",
   AGENT_NOT_SERVING: "Out of service",
   AGENT_PENDING: "Waiting for room to run",
   AGENT_RUNS_TWICE: "The account is also in use elsewhere",
@@ -35,19 +37,34 @@ const PROBLEMS = {
   WEBHOOKS_LOST: "Some incoming messages were lost",
   WEBHOOKS_WAITING: "Incoming messages are waiting",
 };
-// Problems with which a ready agent answers nobody, and warnings with which it may answer nobody.
-const BLOCKING = ["BUDGET_SPENT", "PRICE_MISSING", "AGENT_NOT_SERVING"];
+// Warnings with which an agent may answer nobody.
 const DOUBTFUL = ["MODEL_CALLS_FAILING", "WEBHOOKS_FAILING", "WEBHOOKS_WAITING"];
 
-/** @type {Record<string, [string, string]>} Look and words for an agent that should run and is not ready. */
-const STATES = {
-  "backing-off": ["parked", "Crashed, and starting again"],
-  "crash-looping": ["parked", PROBLEMS.AGENT_CRASH_LOOPING],
-  fenced: ["parked", PROBLEMS.AGENT_NOT_SERVING],
+/** @type {Record<string, [string, string]>} Look and words for the reason of an agent's condition. */
+const REASONS = {
+  "budget-spent": ["parked", PROBLEMS.BUDGET_SPENT],
+  "channel-connecting": ["starting", "Connecting"],
+  exited: ["parked", "Crashed, and starting again"],
+  "message-unanswered": ["unwell", PROBLEMS.AGENT_MESSAGE_UNANSWERED],
+  "messages-failing": ["parked", PROBLEMS.AGENT_MESSAGES_FAILING],
+  "model-failing": ["parked", PROBLEMS.MODEL_CALLS_FAILING],
+  moving: ["starting", "Restarting"],
+  "node-silent": ["parked", PROBLEMS.AGENT_NOT_SERVING],
+  parked: ["parked", PROBLEMS.AGENT_CRASH_LOOPING],
   pending: ["parked", PROBLEMS.AGENT_PENDING],
+  "price-missing": ["parked", PROBLEMS.PRICE_MISSING],
+  "program-failing": ["parked", PROBLEMS.AGENT_MESSAGES_FAILING],
+  restarting: ["starting", "Starting"],
+  serving: ["ready", "Running"],
+  "start-hindered": ["parked", "Cannot start yet"],
+  starting: ["starting", "Starting"],
+  stopped: ["stopped", "Stopping"],
   stopping: ["starting", "Restarting"],
+  "tasks-failing": ["ready", "Running"],
   unknown: ["starting", "Waiting for news"],
   unready: ["parked", PROBLEMS.AGENT_UNREADY],
+  unresponsive: ["parked", PROBLEMS.AGENT_UNREADY],
+  "waits-to-wake": ["parked", PROBLEMS.AGENT_NOT_SERVING],
 };
 
 /** @type {Record<string, [string, string]>} Look and words for a channel. */
@@ -90,20 +107,21 @@ export function problemsOf({ name }, { problems }) {
 /** @type {(agent: Agent, health: Health) => Standing & {serves?: boolean}} */
 export function standingOf(agent, health) {
   if (!agent.shouldRun) return { look: "stopped", words: agent.state === "stopped" ? "Stopped" : "Stopping" };
-  const problems = problemsOf(agent, health);
-  const blocking = problems.find((it) => BLOCKING.includes(it.reason));
-  const [look, words] = STATES[agent.state] ?? ["starting", "Starting"];
-  if (blocking && look !== "parked") return { look: "parked", words: problemWords(blocking) };
-  if (agent.state !== "ready") return { look, words };
+  // A leader of release 0.4.0 gives no condition, so only its problems tell of trouble.
+  const reason = agent.reason ?? (agent.state === "ready" ? "serving" : "unknown");
   const channels = agent.channels.filter((it) => it.state !== "off");
   const down = channels.filter((it) => ["failing", "not-linked"].includes(it.state));
-  if (down.length > 0) {
+  if (["channel-failing", "channel-not-linked"].includes(reason) && down.length > 0) {
     const words = `${channelTitle(down[0].name)} is ${channelStanding(down[0]).words}`;
     return { look: down.length === channels.length ? "parked" : "unwell", words };
   }
+  const [look, words] = REASONS[reason] ?? ["parked", PROBLEMS.AGENT_NOT_SERVING];
+  if (look !== "ready" && look !== "starting") return { look, words };
+  const problems = problemsOf(agent, health);
+  if (problems.some((it) => it.reason === "AGENT_NOT_SERVING")) return { look: "parked", words: PROBLEMS.AGENT_NOT_SERVING };
   const doubt = problems.find((it) => it.severity === "critical" || DOUBTFUL.includes(it.reason));
   if (doubt) return { look: "unwell", words: problemWords(doubt) };
-  if (channels.some((it) => it.state === "connecting")) return { look: "starting", words: "Connecting" };
+  if (look !== "ready") return { look, words };
   const serves = health.isComplete && channels.length > 0 && channels.every((it) => it.state === "connected");
   return { look: "ready", words: serves ? "Serving customers" : "Running", serves };
 }

@@ -1,17 +1,22 @@
 //! Describes the channels of a runtime: the connections through which customers reach an agent.
 
-use std::{collections::BTreeMap, fs, time::Instant};
+use std::{
+    collections::BTreeMap,
+    fs,
+    time::{Instant, UNIX_EPOCH},
+};
 
 use fleet_proto::{
     host::Assignment,
     v1::{ChannelStatus, channel_status::State},
 };
 use fleet_text::amount;
-use fleet_types::limits::QUOTE_CHARS_MAX;
+use fleet_types::{Timestamp, limits::QUOTE_CHARS_MAX};
 use serde::Deserialize;
 use serde_json::Value;
 
 use crate::{
+    channel_delivery,
     channel_log::{LogRule, LoggedStates},
     config_merge::paths_at,
     conversation::contains,
@@ -62,6 +67,9 @@ pub struct Channels {
     /// name of the channel, and the second that of the account.
     #[serde(default)]
     pub reported: String,
+    /// Dotted key of the reports on unanswered messages in that answer, with the same two `*`.
+    #[serde(default)]
+    pub delivery: String,
     /// Rules for the state of an account. The first rule that fits decides, and an account without
     /// such a rule is connecting.
     #[serde(default)]
@@ -166,6 +174,20 @@ fn is_misspelling(written: &str, name: &str) -> bool {
     longer > 4 && start + end + 2 >= longer
 }
 
+/// Returns the values at a dotted key, each with its channel and the full name of its account.
+fn accounts_at<'a>(answer: &'a Value, key: &str) -> Vec<(&'a str, String, &'a Value)> {
+    let named = |(path, value): (Vec<&'a str>, &'a Value)| {
+        let names = key.split('.').zip(path).filter(|(part, _)| *part == "*");
+        let names: Vec<&str> = names.map(|(_, name)| name).collect();
+        let name = match names[..] {
+            [channel, DEFAULT_ACCOUNT] => channel.to_owned(),
+            _ => names.join("/"),
+        };
+        (names.first().copied().unwrap_or_default(), name, value)
+    };
+    paths_at(answer, key).into_iter().map(named).collect()
+}
+
 impl Channels {
     /// Refuses keys that do not fit together, or do not fit the kind of the readiness probe.
     pub(crate) fn check(&self, probe: ProbeKind) -> Result<(), String> {
@@ -177,6 +199,8 @@ impl Channels {
             "channels.reported needs a probe of kind \"http\" or \"websocket\""
         } else if self.reported.is_empty() && !self.states.is_empty() {
             "channels.states needs channels.reported"
+        } else if !(self.delivery.is_empty() || has_answer && self.delivery.contains('*')) {
+            "channels.delivery needs a * for the channel, and a probe of kind \"http\" or \"websocket\""
         } else if self.log.iter().any(is_blank) {
             "channels.log: line needs texts that are not empty"
         } else {
@@ -290,26 +314,31 @@ impl Channels {
         let config: Value = overlay(assignment);
         let mut found = BTreeMap::new();
         let mut missing = self.stated_in(&config);
-        for (path, account) in paths_at(answer, &self.reported) {
-            let names = self.reported.split('.').zip(path).filter(|(key, _)| *key == "*");
-            let names: Vec<&str> = names.map(|(_, name)| name).collect();
-            if names.first().is_some_and(|name| self.other_keys.iter().any(|it| it == name)) {
+        for (channel, name, account) in accounts_at(answer, &self.reported) {
+            if self.other_keys.iter().any(|it| it == channel) {
                 continue;
             }
-            missing.retain(|stated| names.first() != Some(stated));
-            let name = match names[..] {
-                [channel, DEFAULT_ACCOUNT] => channel.to_owned(),
-                _ => names.join("/"),
-            };
+            missing.retain(|stated| *stated != channel);
             let judged = self.states.iter().find_map(|rule| rule.judge(account));
             let (state, why) = judged.unwrap_or((State::Connecting, ""));
             found.insert(name, (state, why.to_owned()));
         }
         found.extend(missing.into_iter().map(|it| (it.to_owned(), self.unreported(it, logged))));
-        let status = |(name, (state, why)): (String, (State, String))| ChannelStatus {
-            name: one_line(&name, NAME_CHARS_MAX),
-            state: state.into(),
-            message: one_line(&masked(&why, assignment), QUOTE_CHARS_MAX),
+        let reports = accounts_at(answer, &self.delivery);
+        let now_ms = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis();
+        let now = Timestamp(u64::try_from(now_ms).unwrap_or(u64::MAX));
+        let quote = |text: &str| one_line(&masked(text, assignment), QUOTE_CHARS_MAX);
+        let status = |(name, (mut state, mut why)): (String, (State, String))| {
+            let report = reports.iter().find(|it| it.1 == name);
+            let delivery = report.map(|it| channel_delivery::read(it.2, now, quote));
+            if delivery.as_ref().is_some_and(|it| it.login_refused)
+                && !matches!(state, State::Off | State::NotLinked | State::Failing)
+            {
+                state = State::Failing;
+                why = "the service rejects its password or token".into();
+            }
+            let name = one_line(&name, NAME_CHARS_MAX);
+            ChannelStatus { name, state: state.into(), message: quote(&why), delivery }
         };
         found.into_iter().take(CHANNELS_MAX).map(status).collect()
     }

@@ -12,6 +12,9 @@ use crate::{
     template::Variables,
 };
 
+/// Lowest `text_bytes_max`, which leaves room for the path of a file.
+const TEXT_BYTES_MIN: usize = 4096;
+
 /// Protocol of a conversation.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -56,6 +59,8 @@ pub struct Conversation {
     pub closing_cancels: bool,
     /// True if the agent acts only once on messages with the same `{request}`.
     repeatable: Option<bool>,
+    /// Longest `{text}` that the agent takes, in bytes. A longer text goes into a file.
+    pub text_bytes_max: Option<usize>,
     /// Messages to send and to expect before every exchange.
     #[serde(default)]
     pub login: Vec<Step>,
@@ -122,6 +127,11 @@ fn chat_completion(model: &str) -> Exchange {
 /// Adds the defaults to a definition's conversation, and refuses keys that do not fit together.
 pub(crate) fn complete(definition: &mut Definition) -> Result<(), String> {
     let Some(conversation) = &mut definition.conversation else { return Ok(()) };
+    if let Some(bytes) = conversation.text_bytes_max.filter(|it| *it < TEXT_BYTES_MIN) {
+        return Err(format!(
+            "conversation.text_bytes_max: {bytes} is too small: state at least {TEXT_BYTES_MIN}"
+        ));
+    }
     let Conversation { kind, model, login, message, cancel, list_tools, invoke_tool, .. } =
         conversation;
     if *kind == Transport::OpenAi && message.is_none() {
@@ -208,6 +218,13 @@ pub struct Exchange {
 }
 
 impl Exchange {
+    /// Returns whether a refusal says that the agent may take the request later.
+    pub fn is_passing(&self, why: &str) -> bool {
+        // A runner's other errors quote its program, whose words must not cause a repeat.
+        let fits = |it: &String| if self.is_turn { why.starts_with(it) } else { why.contains(it) };
+        self.passing.iter().any(fits)
+    }
+
     /// Returns the exchange with values in place of the variables.
     pub fn filled(&self, variables: &Variables) -> Result<Self, String> {
         let list = |values: &[Value]| -> Result<Vec<Value>, String> {

@@ -18,6 +18,7 @@
 //! `expansion.rs` checks all texts of a definition before any agent needs them.
 #![forbid(unsafe_code)]
 
+mod channel_delivery;
 pub mod channel_log;
 pub mod channels;
 pub mod config_format;

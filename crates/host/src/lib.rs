@@ -58,6 +58,7 @@ pub mod service;
 pub use access::{Answers, Attempts, Connection, CopyBarrier, KeyHolder, Logs, Running};
 pub use agent::{
     context::{ClassContext, Observed},
+    outcomes::OpenMessage,
     turns::ModelCall,
 };
 pub use assignments::freshness::AssignError;

@@ -123,6 +123,9 @@ pub struct ReplyDetails {
     pub is_in_file: bool,
     /// True if bytes that are not UTF-8 may have been replaced in the text.
     pub is_altered: bool,
+    /// True if the program has failed without reading its message, which thus is not the cause.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_unread: bool,
     /// True if the reply ends at the model's limit of output tokens. Only the host sets this field.
     #[serde(skip)]
     pub is_cut: bool,

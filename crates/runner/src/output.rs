@@ -55,6 +55,8 @@ pub struct Output<'a> {
     /// True once the standard output no longer counts.
     is_closed: bool,
     pub events: Events,
+    /// True if the program has failed without reading its message.
+    pub is_unread: bool,
 }
 
 impl<'a> Output<'a> {
@@ -70,6 +72,7 @@ impl<'a> Output<'a> {
             progress: Progress::new(job),
             is_closed: false,
             events: Events::default(),
+            is_unread: false,
         }
     }
 

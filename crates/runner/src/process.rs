@@ -64,6 +64,16 @@ fn without_blocking(pipe: Option<impl Into<OwnedFd>>) -> Option<File> {
     Some(pipe.into())
 }
 
+/// Empties a pipe, and returns the number of bytes that were in it.
+fn bytes_left(reader: io::PipeReader) -> usize {
+    let mut left = Vec::new();
+    if let Some(mut pipe) = without_blocking(Some(reader)) {
+        // The read ends with an error while the writing end is open.
+        let _ = pipe.read_to_end(&mut left);
+    }
+    left.len()
+}
+
 fn is_passing(error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted)
 }
@@ -79,11 +89,13 @@ impl Pipes<'_> {
 
     fn write(&mut self) {
         match self.input.as_mut().map(|input| input.write(self.unwritten)) {
-            Some(Ok(bytes)) if bytes < self.unwritten.len() => {
+            Some(Ok(bytes)) => {
                 self.unwritten = &self.unwritten[bytes..];
+                if self.unwritten.is_empty() {
+                    self.input = None;
+                }
             }
             Some(Err(error)) if is_passing(&error) => {}
-            // A program need not read its input.
             _ => self.input = None,
         }
     }
@@ -167,7 +179,7 @@ impl Program {
             }
         }
         command.args(further).args(&job.message.arguments);
-        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        command.stdout(Stdio::piped()).stderr(Stdio::piped());
         Ok(command)
     }
 
@@ -175,9 +187,14 @@ impl Program {
     pub fn run(&self, job: &Job, further: &[String], output: &mut Output) -> Result<(), String> {
         let mut command: Command = self.command(job, further)?;
         let input: String = self.input(job);
-        let mut child = command.spawn().map_err(|e| format!("cannot run {}: {e}", self.path))?;
+        let cannot_run = |error: io::Error| format!("cannot run {}: {error}", self.path);
+        // The runner keeps a reading end, to see afterwards whether the program has read anything.
+        let (reader, writer) = io::pipe().map_err(cannot_run)?;
+        command.stdin(reader.try_clone().map_err(cannot_run)?);
+        let mut child =
+            command.spawn().inspect_err(|_| output.is_unread = true).map_err(cannot_run)?;
         let mut pipes = Pipes {
-            input: without_blocking(child.stdin.take()),
+            input: without_blocking(Some(writer)),
             unwritten: input.as_bytes(),
             outputs: [without_blocking(child.stdout.take()), without_blocking(child.stderr.take())],
             buffer: vec![0; READ_BYTES],
@@ -200,6 +217,8 @@ impl Program {
             WaitStatus::Signaled(_, signal, _) => format!("was ended by {signal}"),
             other => format!("ended with {other:?}"),
         };
+        let written = input.len() - pipes.unwritten.len();
+        output.is_unread = written > 0 && bytes_left(reader) == written;
         Err(match output.last_words() {
             "" => format!("its program {end}"),
             words => format!("its program {end}: {words}"),

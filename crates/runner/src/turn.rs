@@ -60,6 +60,7 @@ pub fn take(program: &Program, job: &Job) -> Outcome {
     if let Err(error) = noted {
         crate::log(&format!("cannot update the sessions in {}: {error}", program.home.display()));
     }
-    let mut details: ReplyDetails = ReplyDetails { usage, ..ReplyDetails::default() };
+    let mut details: ReplyDetails =
+        ReplyDetails { usage, is_unread: output.is_unread, ..ReplyDetails::default() };
     Outcome { text: ended.and_then(|()| output.finish(&mut details)), details }
 }

@@ -3,7 +3,7 @@
 use std::ops::Bound;
 
 use fleet_control::auth::caller::Caller;
-use fleet_core::{Agent, Rejection, State};
+use fleet_core::{Agent, Rejection, State, scheduler::condition::Condition};
 use fleet_proto::{
     convert::api as convert,
     error::{from_rejection, invalid_field},
@@ -69,10 +69,17 @@ fn note_move(shown: &mut v1::Agent) {
 }
 
 impl Api {
+    /// Returns whether an agent serves, and why not.
+    pub(crate) fn condition(&self, state: &State, agent: &Agent) -> Condition {
+        self.observed.condition(state, agent, &self.leases, &self.meters)
+    }
+
     /// Returns an agent as the API shows it, with the observations of its host.
-    pub(super) fn show_agent(&self, state: &State, agent: &Agent) -> v1::Agent {
+    pub(crate) fn show_agent(&self, state: &State, agent: &Agent) -> v1::Agent {
         let mut shown = convert::agent(state, agent);
         self.observed.fill_in(state, agent, &mut shown);
+        shown.condition =
+            Some(fleet_proto::convert::condition::condition(&self.condition(state, agent)));
         self.complete_homes(state, agent, &mut shown);
         shown.webhooks = self.show_webhooks(state, agent);
         self.note_ignored_environment(agent, &mut shown);

@@ -4,23 +4,21 @@
 //! its copy, its start and the connection of its channels are each fast enough.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeMap,
     sync::{Mutex, MutexGuard},
     time::Duration,
 };
 
-use fleet_control::{leader::Observed, lease::table::Leases};
-use fleet_core::{Agent, Desired, Lifecycle};
-use fleet_proto::{
-    host::{Observation, Restarted},
-    v1::{agent::State, channel_status::State as ChannelState},
+use fleet_control::lease::table::Leases;
+use fleet_core::{
+    Agent,
+    scheduler::condition::{Condition, Reason, SILENCE_MAX_MS},
 };
 use fleet_runtime::clock;
-use fleet_types::NodeId;
 use tokio::time::Instant;
 
-/// Longest absence that is no problem. The rest of a minute is left for the delay of reports.
-const ORDINARY: Duration = Duration::from_secs(45);
+/// Longest absence that is no problem.
+const ORDINARY: Duration = Duration::from_millis(SILENCE_MAX_MS);
 
 /// The same for an absence that began under the previous leader, so that its length is unknown.
 const INHERITED: Duration = Duration::from_secs(10);
@@ -48,53 +46,6 @@ struct Absence {
 #[derive(Default)]
 pub(crate) struct Absences(Mutex<BTreeMap<u32, Absence>>);
 
-/// Returns the nodes that have been silent for longer than an ordinary absence. The agents of a
-/// held node still look ready then.
-pub(super) fn silent_nodes(state: &fleet_core::State, leases: &Leases) -> BTreeSet<NodeId> {
-    let is_silent = |node: &NodeId| {
-        leases.age_ms(*node).is_some_and(|ms| Duration::from_millis(ms) >= ORDINARY)
-    };
-    state.nodes().keys().copied().filter(is_silent).collect()
-}
-
-/// Returns why an agent in this state does not serve; none if it serves.
-fn obstacle(observed: &Observed, agent: &Agent, state: State) -> Option<String> {
-    if matches!(state, State::Starting | State::Provisioning)
-        && let Some(why) = observed.report_on(agent, start_after_exit).flatten()
-    {
-        return Some(why);
-    }
-    let is_moving: bool = agent.placement.as_ref().is_some_and(|placement| placement.evicting);
-    let what: &str = match state {
-        State::Ready => return observed.report_on(agent, unconnected_channel).flatten(),
-        State::Unknown | State::Unspecified => return Some("its node does not report".into()),
-        State::Stopping | State::Stopped if is_moving => "it is still stopping for a move",
-        State::Stopping => "it is still stopping",
-        State::Starting => "it is still starting",
-        State::Unready | State::BackingOff | State::CrashLooping => "it fails",
-        State::Provisioning | State::Stopped | State::Pending | State::Fenced => {
-            "it still waits for its start"
-        }
-    };
-    let detail: String = observed.report_on(agent, |it| it.message.clone()).unwrap_or_default();
-    Some(if detail.is_empty() { what.into() } else { format!("{what} ({detail})") })
-}
-
-/// Describes a start that directly follows an exit, so that a crash loop does not look like one
-/// slow start.
-fn start_after_exit(report: &Observation) -> Option<String> {
-    let exit: &Restarted = report.restarted.as_ref().filter(|exit| !exit.is_for_repair)?;
-    let ended: u32 = report.starts.saturating_sub(u32::from(report.state() == State::Starting));
-    (exit.start == ended)
-        .then(|| format!("run {ended} has ended ({}), and it starts again", exit.why))
-}
-
-fn unconnected_channel(report: &Observation) -> Option<String> {
-    let is_down = |state| matches!(state, ChannelState::Connecting | ChannelState::Failing);
-    let down = report.channels.iter().find(|channel| is_down(channel.state()));
-    down.map(|channel| format!("its channel {} is not connected", channel.name))
-}
-
 /// Returns for how long an absence that the leader sees for the first time may last.
 fn allowance(agent: &Agent, leases: &Leases) -> Duration {
     let is_new_leader: bool = leases.term_age_ms().is_none_or(|ms| ms < FIRST_SURVEY_MS);
@@ -117,35 +68,33 @@ impl Absences {
         self.all().retain(|_, absence| absence.last_absent.elapsed() < ORDINARY);
     }
 
-    /// Notes the state of an agent. Returns why the agent does not serve, if that is a problem.
+    /// Notes the condition of an agent. Returns why the agent is absent, if that is a problem.
     pub(super) fn note(
         &self,
-        observed: &Observed,
         leases: &Leases,
-        silent: &BTreeSet<NodeId>,
         agent: &Agent,
-        state: State,
+        condition: &Condition,
     ) -> Option<String> {
-        if agent.desired != Desired::Running || agent.lifecycle != Lifecycle::Live {
+        if condition.has(Reason::Stopped) {
             self.all().remove(&agent.uid);
             return None;
         }
-        let overdue: Option<String> = match obstacle(observed, agent, state) {
-            Some(why) => {
-                self.note_absent(agent.uid, state, allowance(agent, leases)).then_some(why)
-            }
+        let obstacle = match condition.is_ready() {
+            true => condition.find(&[Reason::ChannelFailing, Reason::ChannelConnecting]),
+            false => condition.findings.first(),
+        };
+        let overdue: Option<String> = match obstacle {
+            Some(it) => self
+                .note_absent(agent.uid, it.reason, allowance(agent, leases))
+                .then(|| it.message.clone()),
             None => self.note_serving(agent.uid).then(|| "it keeps dropping out".into()),
         };
-        if agent.placement.as_ref().is_some_and(|placement| silent.contains(&placement.node)) {
-            return Some("its node is silent, so no call reaches the agent".into());
-        }
-        let waited_s: u64 = observed.loads.of(agent).map_or(0, |load| load.waiting_seconds);
-        let is_stuck: bool = waited_s >= ORDINARY.as_secs();
-        overdue.or_else(|| is_stuck.then(|| "it has work, and still waits to be woken".into()))
+        let lasting = |reason| condition.find(&[reason]).map(|it| it.message.clone());
+        lasting(Reason::NodeSilent).or(overdue).or_else(|| lasting(Reason::WaitsToWake))
     }
 
     /// Returns whether the absence is a problem.
-    fn note_absent(&self, uid: u32, state: State, allowance: Duration) -> bool {
+    fn note_absent(&self, uid: u32, reason: Reason, allowance: Duration) -> bool {
         let now: Instant = Instant::now();
         let mut all = self.all();
         let absence: &mut Absence = all.entry(uid).or_insert(Absence {
@@ -157,7 +106,7 @@ impl Absences {
         });
         absence.relapses += u32::from(std::mem::take(&mut absence.is_back));
         absence.last_absent = now;
-        now >= if state == State::Unknown { absence.began + ORDINARY } else { absence.due }
+        now >= if reason == Reason::Unknown { absence.began + ORDINARY } else { absence.due }
     }
 
     /// Returns whether the agent has dropped out again and again for long.

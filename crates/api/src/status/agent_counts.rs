@@ -9,18 +9,17 @@ use std::{
     sync::Arc,
 };
 
-use fleet_control::{auth::caller::Caller, leader::Observed, lease::table::Leases};
+use fleet_control::{
+    auth::caller::Caller,
+    leader::{Meters, Observed},
+    lease::table::Leases,
+};
 use fleet_core::{Desired, State};
 use fleet_proto::v1::Problem;
-use fleet_types::{AgentId, FleetName, NodeId, SecretName};
+use fleet_types::{AgentId, FleetName, SecretName};
 use tonic::Status;
 
-use super::{
-    absences::{Absences, silent_nodes},
-    memory_problems::RestWishes,
-    overview::Facts,
-    problems,
-};
+use super::{absences::Absences, memory_problems::RestWishes, overview::Facts, problems};
 use crate::Api;
 
 /// Agents in a page. Reading a page takes less than a millisecond.
@@ -41,8 +40,7 @@ pub(crate) struct AgentCounts {
     missing_secrets: BTreeSet<(FleetName, SecretName)>,
     absences: Arc<Absences>,
     leases: Arc<Leases>,
-    /// The nodes that have been silent for long.
-    silent: BTreeSet<NodeId>,
+    meters: Arc<Meters>,
     /// The facts about each agent, in the order of the names; none if nobody has asked for them.
     pub(crate) facts: Option<Vec<(AgentId, Facts)>>,
 }
@@ -69,13 +67,13 @@ impl AgentCounts {
                 Some(count) => *count += 1,
                 None => drop(self.by_state.insert(name.to_owned(), 1)),
             }
-            let absence: Option<String> =
-                self.absences.note(observed, &self.leases, &self.silent, agent, seen_state);
-            let problem = problems::of_agent(state, observed, agent, absence);
+            let condition = observed.condition(state, agent, &self.leases, &self.meters);
+            let absence = self.absences.note(&self.leases, agent, &condition);
+            let found = problems::of_agent(state, observed, agent, &condition, absence);
             if let Some(facts) = &mut self.facts {
-                facts.push((id.clone(), Facts::of(agent, seen_state, problem.as_ref(), observed)));
+                facts.push((id.clone(), Facts::of(agent, seen_state, found.first(), observed)));
             }
-            self.problems.extend(problem);
+            self.problems.extend(found);
             self.rest_wishes.note(agent);
             if agent.wanted().budgets().next().is_some() {
                 self.with_agent_budgets.insert(id.fleet.clone());
@@ -123,7 +121,7 @@ impl Api {
         let empty: AgentCounts = AgentCounts {
             absences: self.board.absences.clone(),
             leases: self.leases.clone(),
-            silent: self.raft.read(|state| silent_nodes(state, &self.leases)),
+            meters: self.meters.clone(),
             ..empty
         };
         let (raft, observed) = (self.raft.clone(), self.observed.clone());

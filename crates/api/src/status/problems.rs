@@ -12,14 +12,16 @@ use fleet_core::{
     Agent, ChangeState, Cluster, Desired, MoveRule, Node, NodeStatus, PendingReason, Role,
     Schedulable, State,
     model::{Backups, ConditionKind, Rollout},
-    scheduler::pending::{waits_for, waits_for_its_node},
+    scheduler::{
+        condition::{Condition, Finding, Reason},
+        pending::{waits_for, waits_for_its_node},
+    },
 };
 use fleet_proto::{
     convert::api::pending,
-    host::Observation,
     node_report::{LOW_DISK, WEBHOOK_CERTIFICATE_ENDS, WEBHOOKS_DOWN},
     resource,
-    v1::{Problem, agent::State as AgentState, channel_status::State as ChannelState},
+    v1::Problem,
 };
 use fleet_types::{AgentId, FleetName, NodeId, NotifierName, SecretName, Timestamp};
 
@@ -437,43 +439,85 @@ fn unknown(state: &State, observed: &Observed, agent: &Agent) -> Option<Problem>
     })
 }
 
-/// Describes the first channel through which customers cannot reach a ready agent.
-fn channel_down(agent: &Agent, said: &Observation) -> Option<(&'static str, String, &'static str)> {
-    let with = |state| said.channels.iter().find(|channel| channel.state() == state);
-    let (message, action) = match with(ChannelState::Failing) {
-        Some(channel) => (
-            format!("channel {} is failing: {}", channel.name, channel.message),
+/// Returns the reason and the action of the problem for a finding about a process or a channel.
+fn of_fault(reason: Reason) -> Option<(&'static str, &'static str)> {
+    Some(match reason {
+        Reason::Parked => (
+            "AGENT_CRASH_LOOPING",
+            "read `fleet-cluster agent logs`, fix the agent, then `fleet-cluster agent restart` it",
+        ),
+        Reason::Exited | Reason::StartHindered | Reason::Unready => {
+            ("AGENT_UNREADY", "read `fleet-cluster agent logs`")
+        }
+        Reason::ChannelFailing => (
+            "AGENT_CHANNEL_DOWN",
             "check the channel's token and its service; `fleet-cluster agent get` shows all channels",
         ),
-        None => (
-            format!("channel {} is not linked", with(ChannelState::NotLinked)?.name),
+        Reason::ChannelNotLinked => (
+            "AGENT_CHANNEL_DOWN",
             "link its account with `fleet-cluster agent login FLEET/AGENT CHANNEL`",
         ),
-    };
-    Some(("AGENT_CHANNEL_DOWN", format!("agent {}: {message}", agent.id), action))
+        _ => return None,
+    })
 }
 
-/// Returns the most urgent problem of an agent. `absence` says why the agent has not served for
-/// long.
+fn of_finding(agent: &Agent, finding: &Finding, reason: &str, action: &str) -> Problem {
+    problem(reason, format!("agent {}: {}", agent.id, finding.message), action)
+}
+
+/// Describes the messages that a ready agent fails or leaves unanswered.
+///
+/// Failing tasks, routes and budgets have problems of their own.
+fn of_messages(agent: &Agent, condition: &Condition) -> [Option<Problem>; 2] {
+    let failing = condition.find(&[Reason::MessagesFailing]).or(condition
+        .find(&[Reason::ProgramFailing])
+        .filter(|_| !condition.has(Reason::TasksFailing)));
+    let failing = failing.map(|it| {
+        let action = "`fleet-cluster agent send` shows the error; a reply, a change or a restart \
+                      ends this, and `fleet-cluster change undo` takes a bad change back";
+        of_finding(agent, it, "AGENT_MESSAGES_FAILING", action)
+    });
+    let waiting = condition.find(&[Reason::Unresponsive, Reason::MessageUnanswered]).map(|it| {
+        let action = if it.reason == Reason::Unresponsive {
+            "`fleet-cluster top` shows the load; raise the agent's limits, or add cores or nodes"
+        } else {
+            "read `fleet-cluster agent logs`, and check the chat service and the model's provider"
+        };
+        of_finding(agent, it, "AGENT_MESSAGE_UNANSWERED", action)
+    });
+    [failing, waiting]
+}
+
+/// Returns the most urgent problem of an agent, and those of its messages. `absence` says why the
+/// agent has not served for long.
 pub(crate) fn of_agent(
     state: &State,
     observed: &Observed,
     agent: &Agent,
+    condition: &Condition,
     absence: Option<String>,
-) -> Option<Problem> {
+) -> Vec<Problem> {
     let not_serving = |why: String| {
         let message: String = format!("agent {} is out of service: {why}", agent.id);
         let action: &str = "`fleet-cluster agent get` and `fleet-cluster agent logs` show its \
                             progress; if many agents wait, add cores or nodes";
         problem("AGENT_NOT_SERVING", message, action)
     };
-    agent_problem(state, observed, agent)
-        .or_else(|| absence.map(not_serving))
-        .or_else(|| super::memory_problems::of_agent(observed, agent))
-        .map(|found| about(resource::agent(&agent.id), found))
+    let urgent =
+        agent_problem(state, observed, agent, condition).or_else(|| absence.map(not_serving));
+    let of_memory =
+        if urgent.is_none() { super::memory_problems::of_agent(observed, agent) } else { None };
+    let [failing, waiting] = of_messages(agent, condition);
+    let all = [urgent, failing, waiting, of_memory].into_iter().flatten();
+    all.map(|found| about(resource::agent(&agent.id), found)).collect()
 }
 
-fn agent_problem(state: &State, observed: &Observed, agent: &Agent) -> Option<Problem> {
+fn agent_problem(
+    state: &State,
+    observed: &Observed,
+    agent: &Agent,
+    condition: &Condition,
+) -> Option<Problem> {
     if agent.desired == Desired::Running
         && let Some(reason) = waits_for(state, agent)
     {
@@ -481,29 +525,15 @@ fn agent_problem(state: &State, observed: &Observed, agent: &Agent) -> Option<Pr
         let action = "`fleet-cluster agent explain` shows what would help";
         return Some(problem("AGENT_PENDING", message, action));
     }
-    let trouble = |o: &Observation| match o.state() {
-        _ if !o.double_run.is_empty() => Some((
-            "AGENT_RUNS_TWICE",
-            runs_twice(state, agent, &o.double_run),
-            "end the other copy, then `fleet-cluster agent restart` this one",
-        )),
-        AgentState::CrashLooping => Some((
-            "AGENT_CRASH_LOOPING",
-            format!("agent {}: {}", agent.id, o.message),
-            "read `fleet-cluster agent logs`, fix the agent, then `fleet-cluster agent restart` it",
-        )),
-        AgentState::BackingOff | AgentState::Unready => Some((
-            "AGENT_UNREADY",
-            format!("agent {}: {}", agent.id, o.message),
-            "read `fleet-cluster agent logs`",
-        )),
-        AgentState::Ready => channel_down(agent, o),
-        _ => None,
-    };
-    match observed.report_on(agent, trouble).flatten() {
-        Some((reason, message, action)) => Some(problem(reason, message, action)),
-        None => unknown(state, observed, agent),
+    let line = observed.report_on(agent, |it| it.double_run.clone()).unwrap_or_default();
+    if !line.is_empty() {
+        let action = "end the other copy, then `fleet-cluster agent restart` this one";
+        return Some(problem("AGENT_RUNS_TWICE", runs_twice(state, agent, &line), action));
     }
+    let fault = condition.findings.iter().find_map(|it| {
+        of_fault(it.reason).map(|(reason, action)| of_finding(agent, it, reason, action))
+    });
+    fault.or_else(|| unknown(state, observed, agent))
 }
 
 /// Returns a problem if the leader, `own`, cannot call itself at its address.

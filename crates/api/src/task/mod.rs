@@ -32,7 +32,7 @@ use fleet_proto::{
     error::{from_rejection, invalid_field, status},
     host::{ReadTaskLogRequest, attempt_service_client::AttemptServiceClient},
     resource,
-    v1::{self, agent::State as Seen, task_service_server::TaskService},
+    v1::{self, task_service_server::TaskService},
 };
 use fleet_types::{AgentId, FleetName, Group, TaskId};
 use tokio::sync::broadcast::error::RecvError;
@@ -142,10 +142,12 @@ impl Api {
     }
 
     fn show_recipient(&self, state: &State, agent: &Agent) -> v1::Recipient {
+        let condition = self.condition(state, agent);
         v1::Recipient {
             name: resource::agent(&agent.id),
             description: agent.wanted().description.to_string(),
-            ready: state.takes_tasks(agent) && self.observed.state(state, agent) == Seen::Ready,
+            ready: state.takes_tasks(agent) && condition.is_ready(),
+            is_avoided: !condition.takes_chats(),
             open_tasks: count(state.count_open_tasks(&agent.id)),
         }
     }

@@ -55,8 +55,8 @@ pub(super) async fn run(leader: Leader) {
             let (fleet, rules) = (key.0.clone(), leader.raft.rules());
             let watch = watches.entry(key).or_default();
             let operations = leader.raft.read(|state| {
-                let Leader { observed, copies, runtimes, .. } = &leader;
-                let hosts = HostView { state, observed, copies, runtimes, rules };
+                let Leader { observed, copies, leases, meters, runtimes, .. } = &leader;
+                let hosts = HostView { state, observed, copies, leases, meters, runtimes, rules };
                 let fleet = state.fleets().get(&fleet);
                 fleet.map(|fleet| next(state, fleet, watch, &hosts, &times(&leader, began)))
             });

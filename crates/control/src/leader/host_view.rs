@@ -7,14 +7,14 @@
 use fleet_core::{
     Agent, Cost, Definition, RULES_OF_LIVE_CHANGES, State,
     model::Rollout,
-    model::TaskReason,
     scheduler::change::{Exit, Hosts, Report},
 };
 use fleet_definition::{Runtimes, config_merge};
 use fleet_proto::{convert::api as convert, host::observation::Update, v1::agent::State as Seen};
 use fleet_types::{NodeId, Revision, Timestamp};
 
-use super::{Copies, Observed};
+use super::{Copies, Meters, Observed};
+use crate::lease::table::Leases;
 
 /// The leader's knowledge about running agents.
 #[derive(Clone, Copy)]
@@ -25,6 +25,10 @@ pub struct HostView<'a> {
     pub observed: &'a Observed,
     /// The HOMEs and copies that the hosts have.
     pub copies: &'a Copies,
+    /// The leases of the nodes.
+    pub leases: &'a Leases,
+    /// The usage of models.
+    pub meters: &'a Meters,
     /// The runtimes that this node knows.
     pub runtimes: &'a Runtimes,
     /// Newest rules version that all voters can apply.
@@ -74,29 +78,19 @@ impl Hosts for HostView<'_> {
         let Some(said) = said.filter(|_| seen != Seen::Unknown) else {
             return Report::Unknown(convert::why_unreported(self.state, agent));
         };
-        let words = |otherwise: &str| match said.message.as_str() {
-            "" => otherwise.to_owned(),
-            message => message.to_owned(),
-        };
-        // A runner is ready whatever its program does, so only tasks show a bad definition. A
-        // timeout shows nothing, because the submitter chooses the limit.
+        let condition = self.observed.condition(self.state, agent, self.leases, self.meters);
         let has_runner = self.runtimes.get(&agent.spec.runtime).is_some_and(|it| it.turn.is_some());
-        let failing = self.state.failing(agent, fleet_runtime::clock::now());
-        if has_runner && failing.is_some_and(|streak| streak.reason != TaskReason::TimedOut) {
-            return Report::Parked("its tasks keep failing".into());
-        }
-        match (seen, said.update()) {
-            (Seen::CrashLooping, _) => Report::Parked(words("it is parked")),
+        match (Report::of(&condition, &said.message, has_runner), said.update()) {
+            (parked @ Report::Parked(_), _) => parked,
             // The previous definition needs a restart, as for a parked agent.
-            (_, Update::Failed) => Report::Parked(said.refusal.clone()),
-            (_, Update::Refused) => Report::Refused(said.refusal.clone()),
-            (Seen::Ready, Update::Pending) => {
-                Report::NotReady(words("it has not confirmed its new settings yet"))
+            (_, Update::Failed) => Report::Parked(said.refusal),
+            (_, Update::Refused) => Report::Refused(said.refusal),
+            (Report::Ready, Update::Pending) if said.message.is_empty() => {
+                Report::NotReady("it has not confirmed its new settings yet".into())
             }
-            (Seen::Ready, Update::Taken) => Report::Taken,
-            (Seen::Ready, Update::Unspecified) => Report::Ready,
-            (Seen::Stopping, _) => Report::NotReady(words("its previous process is stopping")),
-            _ => Report::NotReady(words("it is starting")),
+            (Report::Ready, Update::Pending) => Report::NotReady(said.message),
+            (Report::Ready, Update::Taken) => Report::Taken,
+            (report, _) => report,
         }
     }
 

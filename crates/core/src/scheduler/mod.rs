@@ -11,11 +11,12 @@
 //! gives reasons to users, `versions.rs` chooses the version of a runtime for new agents, and
 //! `voters.rs` chooses voters.
 //! `change` decides the next step of a change that is being rolled out, and `tasks` which agent
-//! begins which task.
+//! begins which task. `condition` says whether an agent serves.
 //!
 //! May import: everything.
 
 pub mod change;
+pub mod condition;
 pub mod drain;
 pub(crate) mod eligible;
 pub mod explain;

@@ -12,6 +12,7 @@ use std::{
     time::Duration,
 };
 
+use fleet_core::scheduler::condition::Outcome as MessageOutcome;
 use fleet_definition::{
     conversation::{Conversation, REPLY_CUT, ReplyDetails, TaskOptions},
     definition::Definition,
@@ -28,10 +29,12 @@ use tokio_util::sync::CancellationToken;
 use super::{
     Target,
     halting::{self, CONFIRM_MAX, Process},
+    long_text,
 };
 use crate::{
     agent::{
         exchange::{LoggedIn, Unanswered, joined},
+        outcomes::OpenMessage,
         turns::{Turn, TurnKind, Turns},
     },
     host::Host,
@@ -226,6 +229,10 @@ impl Delivery {
         if definition.turn.as_ref().is_none_or(|turn| turn.reply.is_some()) {
             text.push_str(self.folder.note());
         }
+        let bytes_max = conversation.text_bytes_max;
+        if let Some(whole) = long_text::shorten(&mut text, bytes_max, &self.folder.path()) {
+            self.folder.write(long_text::FILE, whole).await.map_err(Unanswered::Refused)?;
+        }
         let options: TaskOptions = TaskOptions {
             folder: self.folder.path(),
             clean_workspace: self.request.clean_workspace,
@@ -242,7 +249,15 @@ impl Delivery {
         let logged_in = logged_in.map_err(Unanswered::NotNow)?;
         self.open_turn(definition)?;
         let had_acted = self.may_have_acted.swap(true, Ordering::Relaxed);
+        let observed = self.host.observed();
+        let open =
+            OpenMessage::of_task(observed.of(&self.id), &self.request_id(), &self.request.text);
         let (answer, details) = logged_in.run_turn(|part| self.log.add(part)).await;
+        if answer.is_ok() {
+            observed.close_message(&self.id, &open, MessageOutcome::Replied);
+        } else if details.is_unread && !self.turn.get().is_some_and(Turn::has_failed_call) {
+            observed.close_message(&self.id, &open, MessageOutcome::FailedUnread);
+        }
         *self.details.lock().expect("no holder panics") = details;
         if matches!(answer, Err(Unanswered::NotNow(_))) {
             self.may_have_acted.store(had_acted, Ordering::Relaxed);

@@ -7,6 +7,7 @@ use std::{
     time::Duration,
 };
 
+use fleet_core::scheduler::condition::Outcome;
 use fleet_definition::{
     conversation::{REPLY_CUT, ReplyDetails, TaskOptions},
     definition::Definition,
@@ -36,12 +37,14 @@ use super::{
     Answers, Target,
     attachments::{self, Packed},
     conversation::{Kind, Ready, check_name, check_size},
+    long_text,
     open_calls::OpenCalls,
     refused,
 };
 use crate::{
     agent::{
-        exchange::joined,
+        exchange::{Unanswered, joined},
+        outcomes::OpenMessage,
         turns::{Turn, TurnKind},
     },
     host::Host,
@@ -109,6 +112,8 @@ impl Folder {
             return Ok(());
         }
         let stored = self.run(move |folders, name| {
+            // A reused request id may have had a longer text.
+            folders.remove(&format!("{name}/{}", long_text::FILE))?;
             files.iter().try_for_each(|(path, data)| folders.write(name, path, 0, data))
         });
         stored.await.map_err(|error| {
@@ -128,6 +133,7 @@ struct Chat {
     host: Host,
     id: AgentId,
     folder: Folder,
+    open: OpenMessage,
     accepts_data: bool,
     is_serial: bool,
     /// True if the message has files that no later message can refer to.
@@ -170,6 +176,16 @@ impl Chat {
             }
         };
         let (reply, mut details): (_, ReplyDetails) = ready.logged_in.run_turn(on_delta).await;
+        let outcome = match &reply {
+            Ok(_) => Some(Outcome::Replied),
+            Err(Unanswered::NotNow(_)) => None,
+            Err(_) if turn.has_failed_call() => Some(Outcome::FailedAtModel),
+            Err(_) if details.is_unread => Some(Outcome::FailedUnread),
+            Err(_) => Some(Outcome::Failed),
+        };
+        if let Some(outcome) = outcome {
+            self.host.observed().close_message(&self.id, &self.open, outcome);
+        }
         let usage: Option<TokenCounts> = turn.close(&mut details).await.map(Into::into);
         self.host.observed().report_chats(&self.id);
         if self.has_passing_files && reply.is_ok() && !details.is_in_file {
@@ -192,7 +208,13 @@ impl Chat {
             })?;
         }
         let part: Option<Part> = Some(Part::Reply(text));
-        Ok(SendMessageResponse { part, usage, is_inexact, data: Vec::new() })
+        Ok(SendMessageResponse {
+            part,
+            usage,
+            is_inexact,
+            is_cut: details.is_cut,
+            ..Default::default()
+        })
     }
 
     /// Sends the runner's file as `data`, or puts it into `text`. Returns whether `text` is exact.
@@ -243,25 +265,29 @@ impl Host {
     ) -> Result<Answers<SendMessageResponse>, Status> {
         check_message(&message)?;
         let folder: Folder = Folder::new(self, id, &message);
+        let target: Target = self.reach(id).await?;
+        let open = self.observed().open_message(id, &message);
         let SendMessageRequest { text, to, request_id, no_commands, accepts_data, .. } = message;
         let session: SessionName = SessionName::of_message(&message.session);
         let has_files: bool = !message.attachments.is_empty();
-        let target: Target = self.reach(id).await?;
         let permits: [Option<OwnedSemaphorePermit>; 2] = [
             no_commands.then(|| MESSAGES.permit(id)).transpose()?,
             has_files.then(|| WITH_FILES.permit(id)).transpose()?,
         ];
         let definition: &Definition = self.definition(&target)?.0;
         let path: String = format!("{}/{DIRECTORY}/{}", home(id), folder.name);
-        let Packed { text, images, stored } =
+        let Packed { text, images, mut stored } =
             attachments::pack(definition, &path, text, message.attachments).map_err(|why| {
                 let why: String = format!("has a runtime with a mistake in [attachments]: {why}");
                 refused(Code::FailedPrecondition, "NOT_SUPPORTED", id, &why)
             })?;
-        let text: String = match &definition.conversation {
+        let mut text: String = match &definition.conversation {
             Some(conversation) if no_commands => conversation.without_command("Message:", &text),
             _ => text,
         };
+        let bytes_max = definition.conversation.as_ref().and_then(|it| it.text_bytes_max);
+        let whole = long_text::shorten(&mut text, bytes_max, &path);
+        stored.extend(whole.map(|whole| (long_text::FILE.into(), whole.into())));
         let add = |mut variables: Variables| {
             if has_files || accepts_data {
                 variables =
@@ -285,7 +311,7 @@ impl Host {
         let (answers, receiver) = mpsc::channel(PARTS_WAITING);
         let (host, id): (Self, AgentId) = (self.clone(), id.clone());
         let chat: Chat =
-            Chat { host, id, folder, accepts_data, is_serial, has_passing_files, answers };
+            Chat { host, id, folder, open, accepts_data, is_serial, has_passing_files, answers };
         tokio::spawn(chat.run(ready, turn, permits));
         Ok(Box::pin(ReceiverStream::new(receiver)))
     }

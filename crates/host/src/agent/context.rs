@@ -10,18 +10,27 @@ use std::{
     time::Duration,
 };
 
+use fleet_core::scheduler::condition::Outcome;
 use fleet_definition::{
     launch_plan::{NodeContext, Refusal},
     versions::Installed,
 };
 use fleet_home::Skip;
 use fleet_process::{Group, Launcher, Limiter, LogFile, Thawer};
-use fleet_proto::host::{Assignment, Observation};
+use fleet_proto::{
+    convert::condition::since_ms,
+    host::{Assignment, Observation},
+    v1::SendMessageRequest,
+};
+use fleet_runtime::clock;
 use fleet_types::AgentId;
 use tokio::sync::broadcast;
 
 use crate::{
-    agent::turns::Turns,
+    agent::{
+        outcomes::{Histories, OpenMessage},
+        turns::Turns,
+    },
     homes::table::NodeHomes,
     lease::guard::Guard,
     node::{
@@ -145,12 +154,19 @@ pub struct Observed {
     changes: broadcast::Sender<Arc<Observation>>,
     /// The source of `is_in_chat`.
     pub(crate) turns: Turns,
+    /// The source of `failing`.
+    histories: Histories,
 }
 
 impl Default for Observed {
     fn default() -> Self {
         let (changes, _) = broadcast::channel(OBSERVATIONS_BUFFERED);
-        Self { all: Mutex::new(BTreeMap::new()), changes, turns: Turns::default() }
+        Self {
+            all: Mutex::new(BTreeMap::new()),
+            changes,
+            turns: Turns::default(),
+            histories: Histories::default(),
+        }
     }
 }
 
@@ -168,6 +184,20 @@ impl Observed {
         }
     }
 
+    /// Begins a message whose outcome counts towards the agent's condition.
+    pub fn open_message(&self, id: &AgentId, message: &SendMessageRequest) -> OpenMessage {
+        OpenMessage::of_chat(self.of(id), message)
+    }
+
+    /// Counts the outcome of a message, and reports if the agent's messages keep failing.
+    pub fn close_message(&self, id: &AgentId, message: &OpenMessage, outcome: Outcome) {
+        let mut all = self.all.lock().expect("no holder panics");
+        if let Some(known) = all.get(id).map(|it| Observation::clone(it)) {
+            self.histories.note(id, &known, message, outcome);
+            self.store(&mut all, id, known);
+        }
+    }
+
     fn store(
         &self,
         all: &mut BTreeMap<AgentId, Arc<Observation>>,
@@ -175,6 +205,8 @@ impl Observed {
         mut observation: Observation,
     ) {
         observation.is_in_chat |= self.turns.is_in_chat(id);
+        observation.failing = self.histories.failing(id, observation.revision);
+        observation.since_ms = since_ms(all.get(id).map(Arc::as_ref), &observation, clock::now());
         if all.get(id).is_none_or(|known| **known != observation) {
             let observation = Arc::new(observation);
             all.insert(id.clone(), observation.clone());
@@ -211,6 +243,7 @@ impl Observed {
         let gone = all.get(id).is_some_and(|observation| observation.gone);
         if gone {
             all.remove(id);
+            self.histories.forget(id);
         }
         gone
     }
@@ -218,5 +251,6 @@ impl Observed {
     /// Forgets agents whose tasks have ended.
     pub fn forget(&self, agents: &BTreeSet<AgentId>) {
         self.all.lock().expect("no holder panics").retain(|id, _| !agents.contains(id));
+        agents.iter().for_each(|id| self.histories.forget(id));
     }
 }

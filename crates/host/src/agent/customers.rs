@@ -6,7 +6,7 @@
 //! Settings other than those in the agent's [`Served`] record begin a trial. The host reports the
 //! change as pending until the channels in the record are connected again, and the first agent has
 //! answered the owner's test message. The leader puts the previous definition back if the trial
-//! fails.
+//! fails. A newly refused login fails the trial, too, even on a channel that was never connected.
 
 use std::{
     collections::BTreeSet,
@@ -15,6 +15,7 @@ use std::{
     time::Duration,
 };
 
+use fleet_core::scheduler::condition::SILENCE_MAX_MS;
 use fleet_definition::{
     channel_log::LoggedStates,
     channels::{CHANNELS_MAX, Channels, one_line},
@@ -45,6 +46,8 @@ use crate::agent::{
 pub(super) const CHANNEL_POLL: Duration = Duration::from_millis(1_000);
 /// Time for which a failing channel is polled as often, because a change may just be put back.
 const FRESH_FAILURE: Duration = Duration::from_secs(60);
+/// Longest wait of a trial for the first login of a channel. An outage must not hold the change up.
+const FIRST_LOGIN_MAX: Duration = Duration::from_secs(20);
 /// Longest time in which an agent must answer the test message.
 const TEST_MAX: Duration = Duration::from_secs(180);
 /// Pause before the test message is sent again to an agent that has not taken it.
@@ -59,6 +62,8 @@ const TEST_SECONDS_MAX: u64 = 3_600;
 pub(super) struct Customers {
     /// The channels, each with the time since which the channel is connected, or is not.
     channels: Vec<(ChannelStatus, Instant)>,
+    /// Time of the first of the readiness probes that have failed in a row.
+    silent_since: Option<Instant>,
     /// States from the log of the present process, which the checks of a trial read too.
     logged: Arc<Mutex<LoggedStates>>,
     /// None until the host has read the record, and for an agent that has nothing to prove.
@@ -110,19 +115,27 @@ fn test_of(config: &Value) -> Option<TestMessage> {
     Directives::of(config).ok()?.test
 }
 
-/// Waits until the `wanted` channels have been connected for some seconds.
+fn is_login_refused(channel: &ChannelStatus) -> bool {
+    channel.state() == ChannelState::Failing
+        && channel.delivery.as_ref().is_some_and(|it| it.login_refused)
+}
+
+/// Waits until the channels that were connected have been so again for some seconds, and the others
+/// have tried their logins.
 ///
 /// # Errors
 /// If a channel keeps failing, or does not connect in time.
 async fn await_channels(
     table: &Channels,
-    wanted: &BTreeSet<String>,
+    served: &Served,
     assignment: &Assignment,
     readiness: &Probe,
     logged: &Mutex<LoggedStates>,
 ) -> Result<(), String> {
     let settle = Duration::from_secs(table.settle_s);
     let end = Instant::now() + Duration::from_secs(table.connect_s);
+    let logins_end = Instant::now() + FIRST_LOGIN_MAX;
+    let wanted = &served.connected;
     let (mut up_since, mut failing_since) = (None, None);
     loop {
         // The supervision of the agent deals with probes that fail.
@@ -140,11 +153,16 @@ async fn await_channels(
                     ChannelState::Connected | ChannelState::NotWatched | ChannelState::Off
                 )
             });
-            down.retain(|it| is_wanted(&it.name));
+            let awaits_login = !table.delivery.is_empty()
+                && now < logins_end
+                && down.iter().any(|it| it.state() == ChannelState::Connecting);
+            down.retain(|it| {
+                is_wanted(&it.name) || is_login_refused(it) && !served.refused.contains(&it.name)
+            });
             let failing = down.iter().find(|it| it.state() != ChannelState::Connecting);
             failing_since = failing.map(|_| failing_since.unwrap_or(now));
             up_since = down.is_empty().then(|| up_since.unwrap_or(now));
-            if up_since.is_some_and(|since| now >= since + settle) {
+            if !awaits_login && up_since.is_some_and(|since| now >= since + settle) {
                 return Ok(());
             }
             let is_over =
@@ -155,10 +173,12 @@ async fn await_channels(
                     ("", _) => "it does not connect",
                     (why, _) => why,
                 };
-                return Err(format!(
-                    "its channel {} was connected and is down: {why}",
-                    channel.name
-                ));
+                let what = if is_wanted(&channel.name) {
+                    "was connected and is down"
+                } else {
+                    "cannot log in"
+                };
+                return Err(format!("its channel {} {what}: {why}", channel.name));
             }
         }
         tokio::time::sleep(CHANNEL_POLL).await;
@@ -205,6 +225,22 @@ impl Customers {
         self.channels.iter().map(|(channel, _)| channel.clone()).collect()
     }
 
+    /// Notes whether the agent has answered a readiness probe.
+    pub(super) fn note_contact(&mut self, has_answered: bool) {
+        self.silent_since = (!has_answered).then(|| self.silent_since.unwrap_or_else(Instant::now));
+    }
+
+    /// Returns whether the agent has answered no probe for so long that its customers notice.
+    pub(super) fn is_unresponsive(&self) -> bool {
+        self.silent_since.is_some_and(|it| it.elapsed() >= Duration::from_millis(SILENCE_MAX_MS))
+    }
+
+    /// Returns whether a message is unanswered, or the latest probe could not tell.
+    pub(super) fn may_wait(&self) -> bool {
+        let mut reports = self.channels.iter().filter_map(|(it, _)| it.delivery.as_ref());
+        self.silent_since.is_some() || reports.any(|it| it.unanswered > 0)
+    }
+
     /// Returns whether a channel may be connected in a moment.
     pub(super) fn is_connecting(&self) -> bool {
         self.channels.iter().any(|(channel, since)| match channel.state() {
@@ -227,6 +263,7 @@ impl Customers {
     /// Forgets the findings about a process that has ended.
     pub(super) fn end_process(&mut self) {
         self.channels.clear();
+        self.silent_since = None;
         *self.logged.lock().expect("no holder panics") = LoggedStates::default();
         self.trial.take_if(|trial| trial.failure.is_some());
     }
@@ -306,6 +343,12 @@ impl Customers {
             record.failed_at = None;
         }
         connected.extend(up);
+        record.served.refused.retain(|name| is_recovering || is_coming(name));
+        // After a failed trial, a refusal may still stem from the settings that were put back.
+        if !is_recovering {
+            let refused = self.channels.iter().filter(|(it, _)| is_login_refused(it));
+            record.served.refused.extend(refused.map(|(it, _)| it.name.clone()));
+        }
     }
 }
 
@@ -439,25 +482,26 @@ impl Task {
         } else if !(is_open && is_up && has_latest) {
             customers.cancel_checks();
         } else if customers.doing == Doing::Nothing {
-            let connected = record.served.connected.clone();
-            let checks = self.checks(connected);
+            let served = record.served.clone();
+            let checks = self.checks(served);
             self.customers.begin(Doing::Checking, async move { Step::Checked(checks.await) });
         }
     }
 
-    /// Returns the checks of a trial in which the channels `connected` must come back.
-    fn checks(
-        &self,
-        connected: BTreeSet<String>,
-    ) -> impl Future<Output = Result<(), String>> + use<> {
+    /// Returns the checks of a trial in which the channels of `served` must come back.
+    fn checks(&self, served: Served) -> impl Future<Output = Result<(), String>> + use<> {
         let (node, id, assignment) = (self.node.clone(), self.id.clone(), self.assignment.clone());
-        let plan = self.plan.clone().filter(|_| !connected.is_empty());
+        let plan = self.plan.clone();
         let logged: Arc<Mutex<LoggedStates>> = self.customers.logged.clone();
         async move {
             let definition = node.context.definition(&assignment).map_err(|it| it.why)?;
             let config = overlay(&assignment);
-            if let Some((table, plan)) = definition.channels.as_ref().zip(plan) {
-                await_channels(table, &connected, &assignment, &plan.probe, &logged).await?;
+            let has_checks = |table: &&Channels| {
+                let has_logins = !table.delivery.is_empty() && !table.stated_in(&config).is_empty();
+                has_logins || !served.connected.is_empty()
+            };
+            if let Some((table, plan)) = definition.channels.as_ref().filter(has_checks).zip(plan) {
+                await_channels(table, &served, &assignment, &plan.probe, &logged).await?;
             }
             let test = test_of(&config).filter(|_| !assignment.skips_test);
             let Some((test, conversation)) = test.zip(definition.conversation.as_ref()) else {

@@ -128,7 +128,7 @@ impl LoggedIn {
 
 impl<F: Future<Output = ()>, D: FnMut(String) -> F> Running<'_, D> {
     fn refusal(&self, why: String) -> Unanswered {
-        let passes: bool = self.exchange.passing.iter().any(|text| why.contains(text));
+        let passes: bool = self.exchange.is_passing(&why);
         if passes && !self.has_acted { Unanswered::NotNow(why) } else { Unanswered::Refused(why) }
     }
 

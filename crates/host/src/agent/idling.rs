@@ -197,6 +197,9 @@ impl Task {
         if self.life.state() != State::Ready {
             return Some("it is not ready".into());
         }
+        if self.customers.may_wait() {
+            return Some("a customer may still wait for an answer".into());
+        }
         self.is_changing().then(|| "it has not taken its latest settings".into())
     }
 

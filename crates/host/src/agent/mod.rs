@@ -19,6 +19,7 @@
 //! - `idling.rs` lets an idle agent doze, sleep and wake, with `sleep.rs`.
 //! - `memory.rs` decides how much memory and swap the processes may have.
 //! - `work.rs` tells the leader whether a move or a restart would interrupt the agent.
+//! - `outcomes.rs` remembers whether the agent's messages keep failing.
 //! - `status.rs` reports the result.
 //!
 //! `context.rs` holds what the tasks share. This folder may import `node`, `lease` and
@@ -32,6 +33,7 @@ mod http;
 mod idling;
 mod log;
 mod memory;
+pub(crate) mod outcomes;
 mod preflight;
 pub(crate) mod probe;
 mod probing;
@@ -328,7 +330,7 @@ impl Task {
                 exit = wait_for_exit(&mut self.child) => self.exited(exit),
                 exit = finished(&mut self.unreported_exit) => Some(Event::Exited(exit)),
                 () = finished(&mut self.emptying) => Some(Event::Emptied),
-                ready = finished(&mut self.readiness_probe) => ready.map(|it| self.probed(it)),
+                ready = finished(&mut self.readiness_probe) => self.take_probe(ready),
                 step = finished(&mut self.customers.work) => { self.customers.conclude(step); None }
                 seen = finished(&mut self.edits.watch) => { self.edited(seen); None }
                 lives = finished(&mut self.liveness_probe) => lives.map(liveness),
@@ -458,6 +460,7 @@ impl Task {
             self.edits = Edits::default();
         }
         self.begin_trial(&old);
+        self.follow_swap_setting();
         moved || old.restarts != self.assignment.restarts
     }
 

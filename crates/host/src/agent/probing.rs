@@ -67,6 +67,14 @@ impl Task {
         (self.readiness_probe, self.liveness_probe) = (None, None);
     }
 
+    /// Returns the event for the result of a readiness probe; none if a failure is excused.
+    ///
+    /// An excused failure restarts nothing, but the agent's customers wait all the same.
+    pub(super) fn take_probe(&mut self, probed: Probed) -> Option<Event> {
+        self.customers.note_contact(matches!(probed, Some(Ok(_))));
+        probed.map(|answer| self.probed(answer))
+    }
+
     /// Starts each probe that is due and not running.
     pub(super) fn probe_next(&mut self) {
         let Some(plan) = self.plan.clone().filter(|_| self.life.probed()) else {
@@ -105,6 +113,7 @@ impl Task {
         let charge = || rest.memory.as_ref()?.charge();
         rest.state() == RestState::Dozing
             && self.life.state() == State::Ready
+            && !self.customers.may_wait()
             && charge().is_some_and(|charge| charge.swap_bytes > 0)
     }
 

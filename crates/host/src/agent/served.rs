@@ -26,6 +26,9 @@ pub(super) struct Served {
     pub(super) settings: String,
     /// Names of the channels that were connected with these settings.
     pub(super) connected: BTreeSet<String>,
+    /// Names of the channels whose logins were refused with these settings already.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(super) refused: BTreeSet<String>,
 }
 
 /// Returns a digest of the settings on which the agent's channels and replies may depend.
@@ -43,7 +46,7 @@ impl Served {
     pub(super) fn read(home: &Path, uid: u32, settings: String) -> Self {
         let stored = home_files::read_record(home, uid, RECORD, RECORD_BYTES_MAX);
         let stored = stored.and_then(|bytes| serde_json::from_slice::<Self>(&bytes).ok());
-        let first = Self { uid, settings, connected: BTreeSet::new() };
+        let first = Self { uid, settings, connected: BTreeSet::new(), refused: BTreeSet::new() };
         stored.filter(|stored| stored.uid == uid).unwrap_or(first)
     }
 
@@ -59,8 +62,12 @@ mod tests {
 
     #[test]
     fn a_stored_record_keeps_its_format() {
-        let stored = r#"{"uid":7,"settings":"0f","connected":["telegram"]}"#;
-        let read: Served = serde_json::from_str(stored).unwrap();
-        assert_eq!(serde_json::to_string(&read).unwrap(), stored);
+        for stored in [
+            r#"{"uid":7,"settings":"0f","connected":["telegram"]}"#,
+            r#"{"uid":7,"settings":"0f","connected":[],"refused":["email"]}"#,
+        ] {
+            let read: Served = serde_json::from_str(stored).unwrap();
+            assert_eq!(serde_json::to_string(&read).unwrap(), stored);
+        }
     }
 }

@@ -76,8 +76,11 @@ impl Task {
             model_properties: self.model_properties(),
             own_config_keys: self.edits.keys.clone(),
             config_notice: self.edits.notice.clone(),
-            // `report` adds the open messages.
+            is_unresponsive: state == Reported::Ready && self.customers.is_unresponsive(),
+            // `report` adds these fields.
             is_in_chat: false,
+            failing: None,
+            since_ms: 0,
         };
         self.node.observed.report(&self.id, observation);
     }

@@ -25,6 +25,8 @@ const LAST_CALL_WAIT: Duration = Duration::from_millis(250);
 #[derive(Default)]
 struct Calls {
     open: usize,
+    /// Number of calls that have begun, including those that the node has refused.
+    begun: u64,
     sum: TokenCounts,
     /// The price that all calls with tokens share.
     price: Option<Price>,
@@ -128,7 +130,10 @@ impl Turns {
         accounts.sort_by_key(Arc::as_ptr);
         accounts.dedup_by(|one, other| Arc::ptr_eq(one, other));
         for account in &accounts {
-            account.calls.send_modify(|calls| calls.open += 1);
+            account.calls.send_modify(|calls| {
+                calls.open += 1;
+                calls.begun += 1;
+            });
         }
         ModelCall(accounts)
     }
@@ -145,6 +150,12 @@ impl Turn {
     /// Notes that an earlier daemon may have counted the first calls of the turn.
     pub(crate) fn note_late_start(&self) {
         self.account.calls.send_modify(|calls| calls.is_doubtful = true);
+    }
+
+    /// Returns whether a call to a model has not succeeded during the turn.
+    pub(crate) fn has_failed_call(&self) -> bool {
+        let calls = self.account.calls.borrow();
+        calls.begun > calls.sum.calls.saturating_sub(calls.sum.failed_calls)
     }
 
     /// Closes the turn, and returns its usage; none if the usage is unknown.

@@ -218,5 +218,6 @@ impl NodeHomes {
 }
 
 fn is_base_unknown(status: &Status) -> bool {
-    status.code() == Code::FailedPrecondition && status.message().contains(BASE_UNKNOWN)
+    status.code() == Code::FailedPrecondition
+        && fleet_proto::error::reason(status).as_deref() == Some(BASE_UNKNOWN)
 }

@@ -76,7 +76,7 @@ fn choose<'a>(members: &'a [Recipient], key: &str) -> Option<&'a Recipient> {
     members.iter().max_by_key(|it| claim_to_session(own_name(it), key))
 }
 
-/// Returns the resource name of the agent that has the session, or else of a ready member.
+/// Returns the resource name of the agent that has the session, or else of a member that serves.
 pub(super) async fn addressee(
     client: &Client,
     prompt: &Prompt,
@@ -89,8 +89,10 @@ pub(super) async fn addressee(
     let key: &str = match &prompt.session {
         Session::Named(name) => name.as_str(),
         Session::Once | Session::NewChain => {
-            let is_any_ready: bool = members.iter().any(|it| it.ready);
-            members.retain(|it| it.ready || !is_any_ready);
+            // If no member serves, a ready one may still answer, or say what is wrong.
+            let rank = |it: &Recipient| (it.ready, !it.is_avoided);
+            let best = members.iter().map(rank).max();
+            members.retain(|it| Some(rank(it)) == best);
             turn_id
         }
     };

@@ -207,6 +207,7 @@ fn fleet_definition(
         bounds: spec.models.bounds.map(bounds::show),
         network: models::network(spec.models.defaults.network),
         limits: bounds::default_limits(spec.models.defaults.limits),
+        chat_repeats: v1::ChatRepeats::from(spec.models.repeats_chats).into(),
         callers: spec.models.callers.iter().map(ToString::to_string).collect(),
         values_hidden: false,
         environment: shared.iter().flat_map(|bundle| &bundle.environment).cloned().collect(),
@@ -512,6 +513,8 @@ pub fn agent(state: &core::State, agent: &core::Agent) -> v1::Agent {
     v1::Agent {
         sleep_obstacle: String::new(),
         webhooks: None,
+        home_replacement: None,
+        condition: None,
         name: resource::agent(&agent.id),
         spec: Some(bounds::spec_of(state, agent, agent.wanted())),
         desired_state: desired_state(agent.desired).into(),

@@ -6,6 +6,8 @@
 pub mod api;
 pub mod bounds;
 pub mod change;
+pub mod compatibility;
+pub mod condition;
 mod config_text;
 pub mod files;
 pub mod health;

@@ -3,6 +3,7 @@
 use std::{net::SocketAddr, sync::Arc};
 
 use fleet_control::auth::membership::Membership;
+use fleet_core::scheduler::condition::Outcome as Counted;
 use fleet_definition::models::entry_key;
 use fleet_host::{
     Answers, Connection,
@@ -49,7 +50,8 @@ fn parts_of(id: &AgentId, outcome: Outcome) -> Vec<Result<SendMessageResponse, S
     };
     let part = |part: Part| {
         let usage: Option<TokenCounts> = matches!(part, Part::Reply(_)).then_some(counts);
-        Ok(SendMessageResponse { part: Some(part), usage, ..Default::default() })
+        let is_cut = matches!(&part, Part::Reply(text) if text.ends_with('…'));
+        Ok(SendMessageResponse { part: Some(part), usage, is_cut, ..Default::default() })
     };
     match outcome {
         Outcome::Reply(text) => {
@@ -182,6 +184,7 @@ impl LocalHost for ScriptedHost {
         if !process.started_with.spec.as_ref().is_some_and(|spec| self.takes_messages(spec)) {
             return Err(unsupported(id, "takes no messages"));
         }
+        let open = self.observed.open_message(id, &message);
         let host: Self = self.clone();
         let id: AgentId = id.clone();
         let mut text: String = message.text + &message.caption;
@@ -191,6 +194,9 @@ impl LocalHost for ScriptedHost {
         // The agent completes its reply even if the caller has gone.
         let replying = tokio::spawn(async move {
             let outcome: Outcome = host.work(&id, &process, text, message.session).await;
+            let has_failed = matches!(outcome, Outcome::Fail(_) | Outcome::Crash);
+            let counted = if has_failed { Counted::Failed } else { Counted::Replied };
+            host.observed.close_message(&id, &open, counted);
             host.connected().await;
             parts_of(&id, outcome)
         });

@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use fleet_definition::models::entry_key;
 use fleet_proto::{
-    host::{Assignment, Observation},
+    host::{Assignment, Observation, Restarted},
     v1::agent::State,
 };
 use fleet_types::AgentId;
@@ -41,6 +41,7 @@ struct Supervisor {
     orders: watch::Receiver<Arc<Assignment>>,
     lease: CancellationToken,
     starts: u32,
+    restarted: Option<Restarted>,
 }
 
 impl Supervisor {
@@ -55,6 +56,7 @@ impl Supervisor {
             state: state.into(),
             pid,
             starts: self.starts,
+            restarted: self.restarted.clone(),
             gone: state == State::Stopped,
             ..Observation::default()
         };
@@ -110,6 +112,13 @@ impl Supervisor {
         }
         self.host.state().ready.remove(&self.id);
         if process.ended.is_cancelled() {
+            self.restarted = Some(Restarted {
+                start: self.starts,
+                at_ms: fleet_runtime::clock::now().0,
+                why: "ended by itself with exit code 1".into(),
+                definition: process.started_with.definition,
+                is_for_repair: false,
+            });
             self.report(State::BackingOff, 0);
         } else {
             self.report(State::Stopping, process.pid);
@@ -128,8 +137,14 @@ impl ScriptedHost {
         lease: CancellationToken,
     ) -> watch::Sender<Arc<Assignment>> {
         let (sender, orders) = watch::channel(first);
-        let supervisor: Supervisor =
-            Supervisor { host: self.clone(), id, orders, lease: lease.clone(), starts: 0 };
+        let supervisor: Supervisor = Supervisor {
+            host: self.clone(),
+            id,
+            orders,
+            lease: lease.clone(),
+            starts: 0,
+            restarted: None,
+        };
         tokio::spawn(async move {
             tokio::select! {
                 biased;

@@ -242,5 +242,6 @@ fn an_agent_on_a_silent_node_with_a_hold_is_named() {
         pass(50).await;
         let problems = status(bed).await.problems;
         assert!(problems.iter().any(|it| it.reason.starts_with("AGENT_")), "{problems:?}");
+        assert!(!bed.get_agent("f/a").await.condition.unwrap().serving);
     });
 }

@@ -1,8 +1,9 @@
 //! The listener for models adds the provider's key, counts tokens, and keeps budgets.
 
 use fleet_proto::v1::{
-    Fleet, ListUsageRequest, ModelRoute, SetSecretRequest, model_route::Api,
-    secret_service_client::SecretServiceClient, usage_service_client::UsageServiceClient,
+    Fleet, ListUsageRequest, ModelRoute, SetSecretRequest, agent_condition::Reason,
+    model_route::Api, secret_service_client::SecretServiceClient,
+    usage_service_client::UsageServiceClient,
 };
 use fleet_testbed::{http::Server, run, within};
 use hyper::Response;
@@ -55,5 +56,6 @@ fn a_route_adds_the_key_and_ends_with_the_budget() {
             (usage.get_ref().agents.first()?.tokens_today == 120).then_some(())
         })
         .await;
+        crate::condition::wait_for(bed, "f/a", Reason::BudgetSpent).await;
     });
 }

@@ -6,6 +6,7 @@
 pub mod awaited;
 mod change;
 mod channels;
+mod condition;
 pub(super) mod connect;
 mod create;
 mod definition;
@@ -15,12 +16,11 @@ mod home;
 mod import;
 pub(super) mod interrupt;
 pub(super) mod logs;
-mod ready;
+pub mod ready;
 mod reset_config;
 mod send;
 mod several;
 pub mod sheet;
-pub mod trial;
 pub mod update;
 
 use std::{collections::BTreeMap, process::ExitCode};
@@ -34,9 +34,9 @@ use fleet_proto::v1::{
 };
 
 pub use change::Named;
-pub use create::{CreateAgent, home_left_behind};
+pub use create::CreateAgent;
 
-pub use self::home::{await_copy, follow_accepted, replace_home};
+pub use self::home::replace;
 use crate::{
     args::{Global, pair, unique},
     client::{call, client},
@@ -48,8 +48,8 @@ use crate::{
     output::{age, columns, print, short, size},
 };
 use change::Change;
+use condition::message;
 use home::{Home, newest_copy};
-use ready::message;
 use update::UpdateAgent;
 
 /// The `agent` commands.
@@ -226,6 +226,7 @@ fn table(agents: &[v1::Agent], wide: bool) -> String {
         }
         row
     });
+    condition::warn_of_unserved(agents);
     columns(&header, rows)
 }
 

@@ -11,8 +11,9 @@ use fleet_proto::{
 };
 
 use super::{
+    condition::{self, message},
     home::{all_copies, left_out},
-    ready::{message, state},
+    ready::state,
 };
 use crate::{
     commands::change::words::field,
@@ -231,6 +232,9 @@ pub fn sheet(agent: &Agent) -> String {
         ("rest", idle::rest(agent.load, &agent.sleep_obstacle)),
         ("message", message(agent)),
         ("channels", channels(agent)),
+    ];
+    lines.extend(condition::lines(agent));
+    lines.extend([
         ("webhooks", agent.webhooks.as_ref().map(webhooks).unwrap_or_default()),
         ("desired", short(agent.desired_state().as_str_name())),
         ("node", placement.node_display_name),
@@ -248,7 +252,7 @@ pub fn sheet(agent: &Agent) -> String {
         ("not copied", left_out(&agent.home_copies)),
         ("uncopied", agent.uncopied_answers.as_ref().map(uncopied).unwrap_or_default()),
         ("age", age(agent.create_time.as_ref())),
-    ];
+    ]);
     let asked = stated(&agent.spec.clone().unwrap_or_default());
     match agent.spec_in_force.as_ref().map(stated) {
         None => lines.extend(asked),

@@ -87,6 +87,7 @@ fn agent_row(agent: &Agent) -> Value {
         "name": agent.name,
         "state": short(agent.state().as_str_name()),
         "shouldRun": agent.desired_state() != DesiredState::Stopped,
+        "reason": agent.condition.as_ref().map(|it| short(it.reason().as_str_name())),
         "channels": channels,
     })
 }

@@ -3,6 +3,7 @@
 //! Read `session.rs` first, which describes the steps of a session.
 //!
 //! - `changes.rs` wakes a session when a record changes that concerns its host.
+//! - `conditions.rs` collects the facts for the condition of an agent.
 //! - `loads.rs` polls a host for the memory and the processor time of its agents.
 //! - `models.rs` sends a host its model routes, and reads the tokens that it has counted.
 //! - `needs.rs` tells a host which agents must start first.
@@ -10,6 +11,7 @@
 //! - `reports.rs` records in the state those reports that the state needs.
 
 mod changes;
+mod conditions;
 mod files;
 mod first_agent;
 mod loads;

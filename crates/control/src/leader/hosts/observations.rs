@@ -3,23 +3,25 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::Mutex,
+    sync::{Arc, Mutex},
     time::Duration,
 };
 
 use fleet_core::{self as core, Agent, Desired, scheduler::change::Progress};
 use fleet_proto::{
-    convert::api::agent_state,
+    convert::{api::agent_state, condition::since_ms},
     host::{InstalledChannels, InstalledTuning, Observation, Pace},
     v1::{self, agent::State},
 };
+use fleet_runtime::clock;
 use fleet_types::{AgentId, FleetName, NodeId};
 use tokio::time::Instant;
 
 /// The last report on each agent, with the node that sent the report.
 #[derive(Default)]
 pub struct Observed {
-    agents: Mutex<BTreeMap<AgentId, (NodeId, Box<Observation>)>>,
+    agents: Mutex<BTreeMap<AgentId, (NodeId, Arc<Observation>)>>,
+    pub(super) conditions: super::conditions::Memory,
     /// The nodes that have sent their complete first report since this node leads.
     reported: Mutex<BTreeSet<NodeId>>,
     /// Start times of agents on each node, by runtime.
@@ -61,7 +63,7 @@ pub(super) fn is_about(observation: &Observation, agent: &Agent) -> bool {
 
 /// Returns whether the host knew the latest revision of the agent when it sent the report. Older
 /// hosts report no revision, which is 0 here.
-fn is_current(observation: &Observation, agent: &Agent) -> bool {
+pub(super) fn is_current(observation: &Observation, agent: &Agent) -> bool {
     observation.revision == 0 || observation.revision == agent.revision.0
 }
 
@@ -76,6 +78,7 @@ pub(super) fn is_stopped(observation: &Observation, agent: &Agent) -> bool {
 impl Observed {
     /// Forgets the reports of all hosts.
     pub(crate) fn clear(&self) {
+        self.conditions.clear();
         self.agents.lock().expect("no holder panics").clear();
         self.reported.lock().expect("no holder panics").clear();
         self.unreachable.lock().expect("no holder panics").clear();
@@ -241,11 +244,17 @@ impl Observed {
         reports: Vec<(AgentId, Observation)>,
         is_over: impl Fn(&AgentId) -> bool,
     ) {
-        for (id, observation) in reports {
+        for (id, mut observation) in reports {
             if observation.gone && is_over(&id) {
                 self.forget_agent(&id);
             } else {
                 let mut agents = self.agents.lock().expect("no holder panics");
+                let earlier = agents.get(&id);
+                if observation.since_ms == 0 {
+                    // Hosts of earlier releases do not date their reports.
+                    observation.since_ms =
+                        since_ms(earlier.map(|it| &*it.1), &observation, clock::now());
+                }
                 agents.insert(id, (node, observation.into()));
             }
         }
@@ -253,10 +262,15 @@ impl Observed {
 
     /// Reads the report on an agent's current placement, if there is one.
     pub fn report_on<T>(&self, agent: &Agent, read: impl FnOnce(&Observation) -> T) -> Option<T> {
+        self.shared_report(agent).map(|observation| read(&observation))
+    }
+
+    /// Returns that report, which the caller may keep without a lock.
+    pub(super) fn shared_report(&self, agent: &Agent) -> Option<Arc<Observation>> {
         let placement = agent.placement.as_ref()?;
         let agents = self.agents.lock().expect("no holder panics");
         let (node, observation) = agents.get(&agent.id)?;
-        (*node == placement.node && is_about(observation, agent)).then(|| read(observation))
+        (*node == placement.node && is_about(observation, agent)).then(|| observation.clone())
     }
 
     /// Returns whether an agent is stopped as wanted although no host reports on it.
@@ -279,9 +293,13 @@ impl Observed {
     pub fn state(&self, state: &core::State, agent: &Agent) -> State {
         match self.report_on(agent, |said| is_current(said, agent).then(|| said.state())) {
             Some(said) => said.unwrap_or(State::Unknown),
-            None if self.is_idle(state, agent) => State::Stopped,
-            None => agent_state(state, agent),
+            None => self.unreported_state(state, agent),
         }
+    }
+
+    /// Returns the state of an agent on which no host reports.
+    pub(super) fn unreported_state(&self, state: &core::State, agent: &Agent) -> State {
+        if self.is_idle(state, agent) { State::Stopped } else { agent_state(state, agent) }
     }
 
     /// Returns for how long an agent's state has been unknown, counted from the first call that

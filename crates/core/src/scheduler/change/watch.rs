@@ -8,7 +8,39 @@ use alloc::{collections::BTreeMap, string::String};
 use fleet_types::{AgentName, Revision, Timestamp};
 
 use super::{Hosts, Report, Times};
-use crate::model::{Agent, Desired, Rollout};
+use crate::{
+    model::{Agent, Desired, Rollout},
+    scheduler::condition::{Condition, Reason},
+};
+
+impl Report {
+    /// Returns the report on an agent whose host has no objection to the new settings.
+    ///
+    /// `message` is the host's. A runner is ready whatever its program does, so only outcomes
+    /// show a bad definition there. Models, budgets and unanswered messages do not count, because
+    /// an outage must fail no change. The host checks the channels that a change must keep up.
+    pub fn of(condition: &Condition, message: &str, has_runner: bool) -> Self {
+        let words = |otherwise: &str| if message.is_empty() { otherwise } else { message }.into();
+        let outcome = |reasons| condition.find(reasons).filter(|_| has_runner);
+        let broken = outcome(&[Reason::TasksFailing]).or(outcome(&[Reason::ProgramFailing]));
+        // Callers may have caused such failures, so the change only waits for a reply.
+        let doubt = outcome(&[Reason::MessagesFailing]);
+        let silence = condition.find(&[Reason::NodeSilent, Reason::Unresponsive]);
+        if let Some(finding) = broken {
+            Self::Parked(finding.message.clone())
+        } else if condition.has(Reason::Parked) {
+            Self::Parked(words("it is parked"))
+        } else if let Some(finding) = silence.or(doubt) {
+            Self::NotReady(finding.message.clone())
+        } else if condition.is_ready() {
+            Self::Ready
+        } else if condition.has(Reason::Stopping) || condition.has(Reason::Moving) {
+            Self::NotReady(words("its previous process is stopping"))
+        } else {
+            Self::NotReady(words("it is starting"))
+        }
+    }
+}
 
 /// Result of an agent's trial so far.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,0 +1,69 @@
+//! Reads a gateway's report on the answers that it owes on one channel.
+
+use fleet_proto::{
+    convert::api::timestamp,
+    v1::{ChannelDelivery, channel_delivery::Cause},
+};
+use fleet_types::Timestamp;
+use serde_json::Value;
+
+/// Longest ordinary time in which a customer's message makes no progress, in milliseconds.
+const STALL_MAX_MS: u64 = 60_000;
+
+/// Reads the object at `channels.delivery`. A key with a wrong type counts as absent, so that it
+/// hides no other key. `quote` makes a text of the agent safe to show.
+pub(crate) fn read(
+    report: &Value,
+    now: Timestamp,
+    quote: impl Fn(&str) -> String,
+) -> ChannelDelivery {
+    let number = |key: &str| {
+        // Python and JavaScript measure times with fractions.
+        let rounded = || format!("{:.0}", report[key].as_f64()?).parse::<u64>().ok();
+        report[key].as_u64().or_else(rounded).unwrap_or(0)
+    };
+    let count = |key: &str| u32::try_from(number(key)).unwrap_or(u32::MAX);
+    let mut delivery = ChannelDelivery {
+        promised: report["promised"] == true,
+        unanswered: count("unanswered"),
+        refused: count("refused"),
+        login_refused: report["login_refused"] == true,
+        ..ChannelDelivery::default()
+    };
+    if delivery.unanswered > 0 {
+        let stalled_ms = number("stalled_ms");
+        // Whole seconds, because each different report goes to the leader.
+        let progress = Timestamp(now.0.saturating_sub(stalled_ms) / 1_000 * 1_000);
+        delivery.progress_time = Some(timestamp(progress));
+        delivery.overdue = stalled_ms >= STALL_MAX_MS;
+        delivery.detail = quote(report["detail"].as_str().unwrap_or_default());
+        delivery.set_cause(match report["cause"].as_str() {
+            Some("turn") => Cause::Turn,
+            Some("send") => Cause::Send,
+            Some("unreadable") => Cause::Unreadable,
+            _ => Cause::Unspecified,
+        });
+    }
+    delivery
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn only_a_waiting_message_without_progress_is_overdue() {
+        for (report, is_overdue) in [
+            (json!({"unanswered": 1, "stalled_ms": 59_000}), false),
+            (json!({"unanswered": 0, "stalled_ms": 90_000}), false),
+            (json!({"unanswered": 1, "stalled_ms": -90_000}), false),
+            (json!({"unanswered": 1, "stalled_ms": 60_000.4, "cause": 7, "refused": null}), true),
+            (json!({"unanswered": u64::MAX, "stalled_ms": u64::MAX}), true),
+            (json!("nonsense"), false),
+        ] {
+            assert_eq!(read(&report, Timestamp(5), str::to_owned).overdue, is_overdue, "{report}");
+        }
+    }
+}
