@@ -58,7 +58,12 @@ pub fn broken_promises(run: &Run, verdicts: &[Verdict]) -> Vec<String> {
     let mut broken: Vec<String> = Vec::new();
     for (channel, verdict) in run.channels.iter().zip(verdicts) {
         let name: &str = channel.name();
-        broken.extend(verdict.broken_promises().iter().map(|it| format!("{name}: {it}")));
+        broken.extend(
+            verdict
+                .broken_promises(run.traits.unnamed_max)
+                .iter()
+                .map(|it| format!("{name}: {it}")),
+        );
     }
     broken
 }

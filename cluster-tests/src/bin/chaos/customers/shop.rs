@@ -25,6 +25,9 @@ use super::{
     world::World,
 };
 
+/// Each takeover leaves an earlier state of a gateway's HOME.
+const OPENCLAW_DISK_MIB: u32 = 3_072;
+
 #[derive(Clone, Copy, ValueEnum)]
 pub enum Runtime {
     /// Small programs that store each message before they acknowledge it
@@ -46,6 +49,8 @@ pub struct Traits {
     pub customers: u64,
     /// Longest wait for an answer that counts as service.
     pub usual_wait: Duration,
+    /// Longest time for which a customer may wait while `status` names nothing.
+    pub unnamed_max: Duration,
     /// Longest time until agents serve again, on a busy machine.
     pub healing: Duration,
 }
@@ -59,6 +64,7 @@ impl Runtime {
                 rate: 100,
                 customers: 6,
                 usual_wait: Duration::from_secs(2),
+                unnamed_max: Duration::from_secs(60),
                 healing: Duration::from_secs(180),
             },
             Self::Openclaw => Traits {
@@ -69,6 +75,8 @@ impl Runtime {
                 // whose turn the gateway has dropped.
                 customers: 32,
                 usual_wait: Duration::from_secs(20),
+                // A turn may rest for a minute, and the node learns of that with its next probe.
+                unnamed_max: Duration::from_secs(120),
                 healing: Duration::from_secs(900),
             },
             Self::Nanobot => Traits {
@@ -133,8 +141,11 @@ fn addresses() -> Vec<String> {
 /// Forms a cluster in which every node receives webhooks and chats.
 pub fn form(mut cluster: Cluster, options: &Options, profile: &str) -> Result<Cluster> {
     if !options.keep_page_cache {
-        cluster =
-            if options.soak { cluster.on_disks_of(soak::DISK_MIB) } else { cluster.on_disks() };
+        cluster = match options.runtime {
+            Runtime::Openclaw => cluster.on_disks_of(OPENCLAW_DISK_MIB),
+            _ if options.soak => cluster.on_disks_of(soak::DISK_MIB),
+            _ => cluster.on_disks(),
+        };
     }
     let made: CertifiedKey<KeyPair> = rcgen::generate_simple_self_signed(addresses())?;
     let certificate: PathBuf = cluster.shared().join("certificate.pem");

@@ -4,8 +4,6 @@ use std::{collections::BTreeMap, ops::Range, time::Duration};
 
 use super::record::{Channel, Conversation, Message, Record};
 
-/// Longest time for which a customer may wait while `status` names nothing.
-const UNNAMED_MAX: Duration = Duration::from_secs(60);
 /// Most messages that the text of a broken promise lists.
 const LISTED_MAX: usize = 20;
 
@@ -144,7 +142,7 @@ impl Verdict {
     ///
     /// The promise is at least one answer, so a second answer or an error text before the answer
     /// breaks none.
-    pub fn broken_promises(&self) -> Vec<String> {
+    pub fn broken_promises(&self, unnamed_max: Duration) -> Vec<String> {
         let lists: [(&str, &[usize]); 4] = [
             ("acknowledged and lost", &self.lost),
             ("without an answer", &self.unanswered),
@@ -156,7 +154,7 @@ impl Verdict {
             let listed: &[usize] = &numbers[..numbers.len().min(LISTED_MAX)];
             broken.push(format!("{} {outcome}: {listed:?}", numbers.len()));
         }
-        if self.unnamed_longest > UNNAMED_MAX {
+        if self.unnamed_longest > unnamed_max {
             let seconds: u64 = self.unnamed_longest.as_secs();
             broken.push(format!("unserved for {seconds} s while status named nothing"));
         }
@@ -216,7 +214,7 @@ mod tests {
         let verdict = judge(&record);
         assert_eq!((verdict.sent, verdict.answered_twice, verdict.error_texts), (3, 1, 1));
         assert_eq!((verdict.longest_wait, verdict.median_acknowledgement), (s(2), s(1)));
-        assert_eq!((verdict.unnamed_sum, verdict.broken_promises()), (s(0), vec![]));
+        assert_eq!((verdict.unnamed_sum, verdict.broken_promises(s(60))), (s(0), vec![]));
     }
 
     #[test]
@@ -229,7 +227,7 @@ mod tests {
             "2 without an answer: [1, 2]",
             "1 forgotten by the conversation: [0]",
         ];
-        assert_eq!(judge(&record).broken_promises(), broken);
+        assert_eq!(judge(&record).broken_promises(s(60)), broken);
         assert_eq!(judge(&record).unnamed_longest, s(3));
     }
 
@@ -247,7 +245,7 @@ mod tests {
         let mut record = acknowledged(&[(ADA, 0), (ADA, 9)]);
         record.open(1).for_each(|it| it.is_overdue = true);
         record.receive(ADA, "A0 A1 R0 R1", s(10));
-        assert_eq!(judge(&record).broken_promises(), ["1 without an answer: [0]"]);
+        assert_eq!(judge(&record).broken_promises(s(60)), ["1 without an answer: [0]"]);
     }
 
     #[test]
@@ -257,7 +255,7 @@ mod tests {
             record.send((channel, 1), s(0));
             record.messages[0].is_given_up = true;
             let verdict = Verdict::new(&record, channel, s(2), s(9));
-            assert_eq!((verdict.refused, verdict.broken_promises().len()), counts);
+            assert_eq!((verdict.refused, verdict.broken_promises(s(60)).len()), counts);
         }
     }
 
@@ -269,12 +267,15 @@ mod tests {
         record.samples.push(StatusSample { at: s(15), named: vec![Channel::Chat] });
         let verdict = judge(&record);
         assert_eq!(verdict.unnamed_sum, s(95));
-        assert_eq!(verdict.broken_promises(), ["unserved for 90 s while status named nothing"]);
+        assert_eq!(
+            verdict.broken_promises(s(60)),
+            ["unserved for 90 s while status named nothing"]
+        );
 
         record.samples.push(StatusSample { at: s(70), named: vec![Channel::Webhook] });
         record.samples.push(StatusSample { at: s(90), named: vec![] });
         let verdict = judge(&record);
         assert_eq!((verdict.unnamed_sum, verdict.unnamed_longest), (s(75), s(60)));
-        assert!(verdict.broken_promises().is_empty());
+        assert!(verdict.broken_promises(s(60)).is_empty());
     }
 }
