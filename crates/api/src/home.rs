@@ -22,7 +22,7 @@ use fleet_proto::{
 };
 use fleet_types::{AgentId, NodeId, Timestamp, units::rounded_size};
 use futures::{
-    Stream, StreamExt,
+    Stream, StreamExt, TryStreamExt,
     future::{join_all, pending},
     stream,
 };
@@ -32,11 +32,11 @@ use tonic::{Code, Request, Response, Status, Streaming, transport::Channel};
 use super::Api;
 
 /// Longest time to wait for a node's list of HOMEs.
-const LIST_MAX: Duration = Duration::from_secs(5);
+pub(crate) const LIST_MAX: Duration = Duration::from_secs(5);
 
 /// A node with its name, and a client for its host.
 pub(super) struct HostOf {
-    node: NodeId,
+    pub(super) node: NodeId,
     pub(super) name: String,
     pub(super) client: AgentHostServiceClient<Channel>,
 }
@@ -97,6 +97,7 @@ impl Api {
         shown.home_copies = copies.filter(is_shown).map(copy).collect();
         shown.home_copies.sort_by_key(|copy| copy.age_ms);
         shown.uncopied_answers = self.copies.uncopied_of(agent);
+        crate::replacement::show(state, agent, shown);
         if !waits_for_home(agent) {
             return;
         }
@@ -182,17 +183,20 @@ pub(super) fn home_bound(state: &State, agent: &Agent) -> Option<(u64, Status)> 
     (bound > 0).then(|| (limit, from_rejection(&Rejection::Fleet(agent.id.fleet.clone(), refusal))))
 }
 
+/// The parts of a tar archive.
+pub(crate) struct Archive(pub(crate) stream::BoxStream<'static, Result<Vec<u8>, Status>>);
+
 /// An archive that an operator sends, and the signal that the stream broke.
-type Incoming = (Streaming<ImportHomeRequest>, oneshot::Sender<Status>);
+type Incoming = (Archive, oneshot::Sender<Status>);
 
 /// Returns the next part of an archive for the host, and nothing at the archive's end.
 ///
 /// A broken stream gets no end, because a part of an archive can look like a whole one. The caller
 /// then cancels the call to the host.
 async fn forward((mut parts, broken): Incoming) -> Option<(host::ImportHomeRequest, Incoming)> {
-    match parts.message().await {
+    match parts.0.try_next().await {
         Ok(part) => {
-            let data = part?.data;
+            let data = part?;
             let part = host::ImportHomeRequest { data, ..host::ImportHomeRequest::default() };
             Some((part, (parts, broken)))
         }
@@ -200,6 +204,84 @@ async fn forward((mut parts, broken): Incoming) -> Option<(host::ImportHomeReque
             // This fails if the host has refused the archive already.
             let _ = broken.send(status);
             pending().await
+        }
+    }
+}
+
+impl Api {
+    /// Returns the progress of a purge, and asks the nodes that must still erase files for news.
+    pub(crate) fn home_purge_progress(&self, state: &State, id: &AgentId) -> PurgeHomeResponse {
+        let backup_location = state.backups().map(|it| it.target.location.clone());
+        let backup_location = backup_location.unwrap_or_default();
+        let mut progress = PurgeHomeResponse { backup_location, ..Default::default() };
+        let nodes = state.purges().get(id).into_iter().flat_map(|purge| &purge.nodes);
+        for node in nodes.filter_map(|node| state.nodes().get(node)) {
+            if node.status == NodeStatus::Active {
+                self.copies.call(node.id);
+                progress.erasing_nodes.push(node.name.to_string());
+            } else {
+                progress.down_nodes.push(node.name.to_string());
+            }
+        }
+        progress
+    }
+
+    /// Lets a host install a state of some node. Returns the name of the replaced state.
+    pub(crate) async fn restore_state(
+        &self,
+        agent: &Agent,
+        host: &mut HostOf,
+        (from, point): (NodeId, String),
+        replacement: u64,
+    ) -> Result<String, Status> {
+        self.copies.expect_files(agent);
+        let source = self.raft.read(|state| {
+            let secret = &self.secrets.agent_token_key;
+            let removed = || from_rejection(&Rejection::NodeUnknown(from));
+            let remote = || home_source(state, secret, agent, from, host.node).ok_or_else(removed);
+            (from != host.node).then(remote).transpose()
+        })?;
+        let permit: ReadPermit = ReadPermit::default();
+        self.copies.permit(&permit, &agent.id, from, host.node);
+        let restore = host::RestorePointRequest {
+            agent: Some(agent_key(&agent.id)),
+            point,
+            source,
+            uid: agent.uid,
+            generation: agent.generation.0,
+            replacement,
+            is_upload: false,
+        };
+        Ok(host.client.restore_point(restore).await?.into_inner().replaced)
+    }
+
+    /// Sends an archive to a host, which installs it at once unless it belongs to a `replacement`.
+    pub(crate) async fn send_archive(
+        &self,
+        agent: &Agent,
+        host: &mut HostOf,
+        parts: Archive,
+        replacement: u64,
+    ) -> Result<host::ImportHomeResponse, Status> {
+        self.copies.expect_files(agent);
+        let (bytes_max, too_large): (Option<u64>, Option<Status>) =
+            self.raft.read(|state| home_bound(state, agent)).unzip();
+        let explain = |refusal: Status| {
+            too_large.filter(|_| refusal.message().contains("larger than HOME")).unwrap_or(refusal)
+        };
+        let first = host::ImportHomeRequest {
+            bytes_max: bytes_max.unwrap_or(0),
+            agent: Some(agent_key(&agent.id)),
+            uid: agent.uid,
+            generation: agent.generation.0,
+            data: Vec::new(),
+            replacement,
+        };
+        let (broken, breaks) = oneshot::channel();
+        let archive = stream::iter([first]).chain(stream::unfold((parts, broken), forward));
+        tokio::select! {
+            done = host.client.import_home(archive) => Ok(done.map_err(explain)?.into_inner()),
+            Ok(status) = breaks => Err(status),
         }
     }
 }
@@ -290,23 +372,24 @@ impl HomeService for Api {
             let operation = Operation::PurgeHome(PurgeHome { agent: id.clone() });
             self.change(&request.request_id, &request, operation).await?;
         }
-        let progress = self.read(|state| {
-            let backup_location = state.backups().map(|it| it.target.location.clone());
-            let backup_location = backup_location.unwrap_or_default();
-            let mut progress =
-                PurgeHomeResponse { backup_location, was_unknown, ..Default::default() };
-            let nodes = state.purges().get(&id).into_iter().flat_map(|purge| &purge.nodes);
-            for node in nodes.filter_map(|node| state.nodes().get(node)) {
-                if node.status == NodeStatus::Active {
-                    self.copies.call(node.id);
-                    progress.erasing_nodes.push(node.name.to_string());
-                } else {
-                    progress.down_nodes.push(node.name.to_string());
-                }
-            }
-            progress
-        });
-        Ok(Response::new(progress.await?))
+        let progress = self.read(|state| self.home_purge_progress(state, &id)).await?;
+        Ok(Response::new(PurgeHomeResponse { was_unknown, ..progress }))
+    }
+
+    async fn replace_home(
+        &self,
+        request: Request<v1::ReplaceHomeRequest>,
+    ) -> Result<Response<v1::ReplaceHomeResponse>, Status> {
+        self.begin_replacement(request.into_inner()).await?;
+        Ok(Response::new(v1::ReplaceHomeResponse {}))
+    }
+
+    async fn upload_home(
+        &self,
+        request: Request<Streaming<v1::UploadHomeRequest>>,
+    ) -> Result<Response<v1::UploadHomeResponse>, Status> {
+        let entries = self.begin_upload(request.into_inner()).await?;
+        Ok(Response::new(v1::UploadHomeResponse { entries }))
     }
 
     async fn list_home_files(
@@ -331,21 +414,7 @@ impl HomeService for Api {
         let id = resource::parse_agent("name", &request.name)?;
         let from = self.node_id("node", &request.node).await?;
         let (agent, mut host) = self.placed(&id).await?;
-        self.copies.expect_files(&agent);
-        let source = self.raft.read(|state| {
-            let secret = &self.secrets.agent_token_key;
-            (from != host.node).then(|| home_source(state, secret, &agent, from, host.node))
-        });
-        let permit: ReadPermit = ReadPermit::default();
-        self.copies.permit(&permit, &id, from, host.node);
-        let restore = host::RestorePointRequest {
-            agent: Some(agent_key(&id)),
-            point: request.state,
-            source: source.flatten(),
-            uid: agent.uid,
-            generation: agent.generation.0,
-        };
-        let replaced = host.client.restore_point(restore).await?.into_inner().replaced;
+        let replaced = self.restore_state(&agent, &mut host, (from, request.state), 0).await?;
         let point = Point { name: replaced, ..Point::default() };
         let replaced =
             (!point.name.is_empty()).then(|| shown(host.node, &host.name, &point, false));
@@ -379,25 +448,8 @@ impl HomeService for Api {
         let first = parts.message().await?.ok_or_else(missing)?;
         let id = resource::parse_agent("name", &first.name)?;
         let (agent, mut host) = self.placed(&id).await?;
-        self.copies.expect_files(&agent);
-        let (bytes_max, too_large): (Option<u64>, Option<Status>) =
-            self.raft.read(|state| home_bound(state, &agent)).unzip();
-        let explain = |refusal: Status| {
-            too_large.filter(|_| refusal.message().contains("larger than HOME")).unwrap_or(refusal)
-        };
-        let first = host::ImportHomeRequest {
-            bytes_max: bytes_max.unwrap_or(0),
-            agent: Some(agent_key(&id)),
-            uid: agent.uid,
-            generation: agent.generation.0,
-            data: first.data,
-        };
-        let (broken, breaks) = oneshot::channel();
-        let archive = stream::iter([first]).chain(stream::unfold((parts, broken), forward));
-        let imported = tokio::select! {
-            imported = host.client.import_home(archive) => imported.map_err(explain)?.into_inner(),
-            Ok(status) = breaks => return Err(status),
-        };
+        let archive = stream::iter([Ok(first.data)]).chain(parts.map_ok(|part| part.data));
+        let imported = self.send_archive(&agent, &mut host, Archive(archive.boxed()), 0).await?;
         let point = Point { name: imported.replaced, ..Point::default() };
         let replaced =
             (!point.name.is_empty()).then(|| shown(host.node, &host.name, &point, false));

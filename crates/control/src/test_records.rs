@@ -73,6 +73,7 @@ pub fn agent(number: usize) -> Agent {
         former: None,
         left: Timestamp(0),
         takes_any_home: false,
+        replacement: None,
         inherits: None,
         asked: None,
         before: None,

@@ -225,6 +225,8 @@ pub enum Rejection {
     AgentUnknown(AgentId),
     /// The agent is being deleted.
     AgentDeleting(AgentId),
+    /// The agent is getting a new HOME already.
+    HomeBeingReplaced(AgentId),
     /// Somebody else has changed the agent's definition since the caller read it.
     DefinitionChanged(AgentId),
     /// Somebody else has changed the fleet or its agents since the caller read the fleet.
@@ -329,6 +331,7 @@ impl Rejection {
             | R::FleetNotEmpty(_)
             | R::SecretInUse { .. }
             | R::AgentDeleting(_)
+            | R::HomeBeingReplaced(_)
             | R::FieldFixed { .. }
             | R::ChangeUnknown(_)
             | R::NothingToUndo { .. }
@@ -408,6 +411,7 @@ impl Rejection {
             R::AgentNamedTwice(_) => "AGENT_NAMED_TWICE",
             R::AgentUnknown(_) => "AGENT_NOT_FOUND",
             R::AgentDeleting(_) => "AGENT_DELETING",
+            R::HomeBeingReplaced(_) => "HOME_NOT_CHANGED",
             R::DefinitionChanged(_) | R::FleetChanged(_) => "ETAG_OUTDATED",
             R::FieldFixed { .. } => "FIELD_FIXED",
             R::ChangeUnknown(_) => "NO_SUCH_CHANGE",
@@ -461,6 +465,7 @@ impl Rejection {
             | R::AgentNamedTwice(a)
             | R::AgentUnknown(a)
             | R::AgentDeleting(a)
+            | R::HomeBeingReplaced(a)
             | R::DefinitionChanged(a)
             | R::FieldFixed { agent: a, .. }
             | R::NotStopping(a) => a.to_string(),
@@ -704,6 +709,11 @@ impl fmt::Display for Rejection {
             R::AgentExists(agent) => write!(f, "agent {agent} exists already"),
             R::AgentUnknown(agent) => write!(f, "no agent {agent}"),
             R::AgentNamedTwice(agent) => write!(f, "the call names agent {agent} twice"),
+            R::HomeBeingReplaced(agent) => write!(
+                f,
+                "another import or restore of the HOME of agent {agent} is running: wait until it \
+                 has ended"
+            ),
             R::AgentDeleting(agent) => write!(
                 f,
                 "agent {agent} is being deleted: wait until it is gone, and create it then if you \

@@ -156,6 +156,18 @@ pub(crate) const RULES_OF_MOVES_IN_PLACE: u32 = 11;
 /// First version that stores the health of nodes, and whose hosts hold answers before a fence.
 pub const RULES_OF_HEALING: u32 = 11;
 
+/// First version in which a fleet chooses whether chats are repeated, and whose nodes obey.
+pub const RULES_OF_CHAT_REPEATS: u32 = 11;
+
+/// Version of release 0.4.0, which reversed some behaviours of earlier releases.
+pub(crate) const RULES_OF_REVERSALS: u32 = 10;
+
+/// First version that stores the settings for compatibility, and a stated default of attempts.
+pub const RULES_OF_COMPATIBILITY: u32 = 11;
+
+/// First version whose leader carries the replacement of a HOME through.
+pub const RULES_OF_REPLACEMENTS: u32 = 11;
+
 /// Returns the version that content needs: `rules` if the content `is_used`, and otherwise the
 /// version of the first release.
 pub(crate) fn needed_if(is_used: bool, rules: u32) -> u32 {

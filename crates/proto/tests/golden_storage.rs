@@ -15,8 +15,12 @@ mod bounds;
 mod changes;
 #[path = "golden_storage/commands.rs"]
 mod commands;
+#[path = "golden_storage/compatibility.rs"]
+mod compatibility;
 #[path = "golden_storage/healing.rs"]
 mod healing;
+#[path = "golden_storage/replacements.rs"]
+mod replacements;
 #[path = "golden_storage/reseal.rs"]
 mod reseal;
 #[path = "golden_storage/routes.rs"]
@@ -259,6 +263,7 @@ fn records() -> Vec<core::Record> {
         former: Some((NodeId(4), Generation(2))),
         left: Timestamp(7),
         takes_any_home: true,
+        replacement: None,
         inherits: None,
         asked: Some(Arc::new(spec())),
         before: Some(Arc::new(spec())),
@@ -317,6 +322,7 @@ fn records() -> Vec<core::Record> {
             revision: Revision(2),
             certificates_ended: None,
             separates_fleets: false,
+            compatibility: fleet_core::model::Compatibility::default(),
         }),
         core::Record::Node(Box::new(core::Node {
             id: NodeId(5),
@@ -477,6 +483,9 @@ fn stored_bytes_stay_what_they_are() {
         .chain(bills::changed_record())
         .chain(separation::changed_record())
         .chain(healing::changed_records())
+        .chain(replacements::changed_record())
+        .chain(team::fleet_without_repeats())
+        .chain(compatibility::changed_record())
         .chain(tasks::changed_records())
         .chain(tasks::with_queues().0)
         .chain([tasks::limited_schedule().0])
@@ -494,6 +503,8 @@ fn stored_bytes_stay_what_they_are() {
     let all = all.chain(separation::operations().into_iter().enumerate());
     let all = all.chain([(0, routes::operation())]);
     let all = all.chain(healing::operations().into_iter().enumerate());
+    let all = all.chain(replacements::operations().into_iter().enumerate());
+    let all = all.chain(compatibility::operations().into_iter().enumerate());
     let all = all.chain(reseal::operations().into_iter().enumerate());
     let all = all.chain(bills::operations().into_iter().enumerate());
     let all = all.chain(bounds::operations().into_iter().enumerate());
@@ -584,6 +595,8 @@ fn every_kind_and_every_command_has_golden_bytes() {
         .chain(webhooks::operations())
         .chain(separation::operations())
         .chain(healing::operations())
+        .chain(replacements::operations())
+        .chain(compatibility::operations())
         .chain(bounds::operations())
         .chain(reseal::operations());
     assert_every_choice(&operations.map(command).collect::<Vec<_>>());
@@ -677,6 +690,8 @@ fn a_command_needs_newer_rules_exactly_if_a_release_cannot_read_it() {
             .chain(webhooks::operations())
             .chain(separation::operations())
             .chain(healing::operations())
+            .chain(replacements::operations())
+            .chain(compatibility::operations())
             .chain(reseal::operations())
             .chain([routes::operation()])
         {

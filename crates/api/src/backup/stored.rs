@@ -26,7 +26,7 @@ use fleet_proto::{
     },
 };
 use fleet_restic::in_background;
-use fleet_types::{AgentId, Timestamp, limits::BACKUPS_KEPT_MAX};
+use fleet_types::{AgentId, NodeId, Timestamp, limits::BACKUPS_KEPT_MAX};
 use tonic::{Code, Status};
 
 use crate::Api;
@@ -168,6 +168,15 @@ impl Api {
         &self,
         request: RestoreHomeFromBackupRequest,
     ) -> Result<RestoreHomeFromBackupResponse, Status> {
+        Ok(self.restore_backup(request, 0).await?.1)
+    }
+
+    /// Restores a HOME, only once for each `replacement` but 0. Also returns the node of the HOME.
+    pub(crate) async fn restore_backup(
+        &self,
+        request: RestoreHomeFromBackupRequest,
+        replacement: u64,
+    ) -> Result<(NodeId, RestoreHomeFromBackupResponse), Status> {
         let id = resource::parse_agent("name", &request.name)?;
         let repository = self.repository().await?;
         let (backup_id, entry) = self.find_home(&repository, &request.backup_id, &id).await?;
@@ -179,11 +188,13 @@ impl Api {
         }
         let home_time = Some(timestamp(Timestamp(entry.time_ms)));
         if request.validate_only {
-            return Ok(RestoreHomeFromBackupResponse { backup_id, home_time, replaced: None });
+            let found = RestoreHomeFromBackupResponse { backup_id, home_time, replaced: None };
+            return Ok((node.id, found));
         }
         self.copies.expect_files(&agent);
         let download = DownloadHomeRequest {
             recipient: None,
+            replacement,
             repository: Some(repository),
             snapshot: entry.snapshot,
             agent: Some(agent_key(&id)),
@@ -200,6 +211,6 @@ impl Api {
             state,
             ..HomeState::default()
         });
-        Ok(RestoreHomeFromBackupResponse { backup_id, home_time, replaced })
+        Ok((node.id, RestoreHomeFromBackupResponse { backup_id, home_time, replaced }))
     }
 }

@@ -119,6 +119,7 @@ pub(crate) fn make(
             former: home.as_ref().map(|home| (home.node, Generation(0))),
             left: home.as_ref().map_or(Timestamp(0), |home| home.left),
             takes_any_home: false,
+            replacement: None,
             inherits: home
                 .map(|home| home.last)
                 .filter(|_| rules >= RULES_OF_DESCENT && home_follows),

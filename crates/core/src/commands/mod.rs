@@ -44,6 +44,7 @@ pub(crate) mod record_usage;
 pub(crate) mod register_node;
 pub(crate) mod release_ports;
 pub(crate) mod remove_node;
+mod replace_home;
 pub(crate) mod report_double_run;
 pub(crate) mod report_homes_lost;
 pub(crate) mod report_parked;
@@ -56,6 +57,7 @@ pub(crate) mod roll_agents;
 pub(crate) mod schedules;
 pub(crate) mod separate_fleets;
 pub(crate) mod set_agent_desired;
+pub(crate) mod set_compatibility;
 mod set_health;
 pub(crate) mod set_move_policy;
 pub(crate) mod set_node_address;
@@ -111,6 +113,7 @@ pub use record_usage::RecordUsage;
 pub use register_node::RegisterNode;
 pub use release_ports::ReleasePorts;
 pub use remove_node::RemoveNode;
+pub use replace_home::{AdvanceReplacement, ReplaceHome};
 pub use report_double_run::ReportDoubleRun;
 pub use report_homes_lost::{LostHome, ReportHomesLost};
 pub use report_parked::{Parked, ReportParked};
@@ -123,6 +126,7 @@ pub use roll_agents::{RollAgents, RolledAgent};
 pub use schedules::{DeleteSchedule, FireSchedule, PauseSchedule, SetSchedule};
 pub use separate_fleets::SeparateFleets;
 pub use set_agent_desired::SetAgentDesired;
+pub use set_compatibility::SetCompatibility;
 pub use set_health::SetHealth;
 pub use set_move_policy::SetMovePolicy;
 pub use set_node_address::SetNodeAddress;
@@ -199,6 +203,10 @@ pub enum Operation {
     DeleteAgents(DeleteAgents),
     /// Allows an agent to start with any copy of its HOME.
     AcceptHome(AcceptHome),
+    /// See [`ReplaceHome`].
+    ReplaceHome(ReplaceHome),
+    /// See [`AdvanceReplacement`].
+    AdvanceReplacement(AdvanceReplacement),
     /// Changes the definitions of a fleet and of its agents.
     ChangeFleet(ChangeFleet),
     /// Gives agents their new definitions.
@@ -241,6 +249,8 @@ pub enum Operation {
     EndCertificates(EndCertificates),
     /// Switches the separation of fleets on or off.
     SeparateFleets(SeparateFleets),
+    /// Switches behaviours of release 0.3.0 on or off.
+    SetCompatibility(SetCompatibility),
     /// Changes nothing but the audit.
     RecordAccess(RecordAccess),
     /// Records the tokens that agents have used.
@@ -328,6 +338,8 @@ impl Operation {
             Self::CreateAll(op) => op,
             Self::DeleteAgents(op) => op,
             Self::AcceptHome(op) => op,
+            Self::ReplaceHome(op) => op,
+            Self::AdvanceReplacement(op) => op,
             Self::ChangeFleet(op) => op,
             Self::RollAgents(op) => op,
             Self::SteerChange(op) => op,
@@ -349,6 +361,7 @@ impl Operation {
             Self::RevokeGrant(op) => op,
             Self::EndCertificates(op) => op,
             Self::SeparateFleets(op) => op,
+            Self::SetCompatibility(op) => op,
             Self::RecordAccess(op) => op,
             Self::RecordUsage(op) => op,
             Self::CreateNotifier(op) => op,

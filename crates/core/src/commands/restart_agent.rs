@@ -28,6 +28,10 @@ impl Apply for RestartAgent {
         if agent.lifecycle == Lifecycle::Deleting {
             return Err(Rejection::AgentDeleting(self.agent.clone()));
         }
+        if let Some(agent) = agent.with_postponed(Desired::Running) {
+            state.put_agent(agent);
+            return Ok(Outcome::Done(revision));
+        }
         agent.desired = Desired::Running;
         agent.restarts += 1;
         agent.revision = revision;

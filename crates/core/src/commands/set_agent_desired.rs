@@ -30,7 +30,9 @@ impl Apply for SetAgentDesired {
         if agent.lifecycle == Lifecycle::Deleting {
             return Err(Rejection::AgentDeleting(self.agent.clone()));
         }
-        if agent.desired != self.desired {
+        if let Some(agent) = agent.with_postponed(self.desired) {
+            state.put_agent(agent);
+        } else if agent.desired != self.desired {
             let mut agent = agent.clone();
             agent.desired = self.desired;
             agent.revision = revision;

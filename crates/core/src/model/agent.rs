@@ -372,6 +372,8 @@ pub struct Agent {
     pub left: Timestamp,
     /// Set when an operator allowed the agent to start with any copy of its HOME.
     pub takes_any_home: bool,
+    /// The latest replacement of its HOME.
+    pub replacement: Option<Box<super::Replacement>>,
     /// The deleted agent of its name whose HOME the agent continues, on whichever node.
     pub inherits: Option<Predecessor>,
     /// Time of its creation.

@@ -62,6 +62,7 @@ pub(super) enum Step {
     BackupRun { is_complete: bool },
     RunsTwice { agent: usize, start: u32 },
     AcceptHome { agent: usize },
+    ReplaceHome { agent: usize },
     AwaitHome { agent: usize },
     LoseHome { agent: usize },
     ShutDown { agent: usize },
@@ -80,6 +81,7 @@ pub(super) enum Step {
     RevokeGrant { name: u8 },
     EndCertificates,
     SeparateFleets { is_on: bool },
+    Compatibility(Option<bool>),
     Access { agent: usize },
     Usage { agent: usize, run: u64, input: u64 },
     Notifier { name: u8, change: u8 },
@@ -136,6 +138,7 @@ pub(super) fn step() -> impl Strategy<Value = Step> {
         1 => any::<bool>().prop_map(|is_complete| Step::BackupRun { is_complete }),
         1 => (any::<usize>(), 1_u32..3).prop_map(|(agent, start)| Step::RunsTwice { agent, start }),
         1 => any::<usize>().prop_map(|agent| Step::AcceptHome { agent }),
+        2 => any::<usize>().prop_map(|agent| Step::ReplaceHome { agent }),
         1 => any::<usize>().prop_map(|agent| Step::AwaitHome { agent }),
         1 => any::<usize>().prop_map(|agent| Step::LoseHome { agent }),
         1 => any::<usize>().prop_map(|agent| Step::ShutDown { agent }),
@@ -160,6 +163,7 @@ pub(super) fn step() -> impl Strategy<Value = Step> {
         1 => (0_u8..3).prop_map(|name| Step::RevokeGrant { name }),
         1 => Just(Step::EndCertificates),
         1 => any::<bool>().prop_map(|is_on| Step::SeparateFleets { is_on }),
+        1 => any::<Option<bool>>().prop_map(Step::Compatibility),
         1 => (0_u64..999_000).prop_map(|length_ms| Step::Outage { length_ms }),
         1 => any::<usize>().prop_map(|agent| Step::Access { agent }),
         1 => (any::<usize>(), 0_u64..2, 0_u64..100)
@@ -510,6 +514,7 @@ pub(super) fn propose(state: &State, number: usize, step: &Step) -> Option<Comma
             })
         }
         Step::AcceptHome { agent: n } => Operation::AcceptHome(AcceptHome { agent: agent(n)? }),
+        Step::ReplaceHome { agent: n } => replacement_step(state, agent(n)?),
         Step::LoseHome { agent: n } => {
             let agent = state.agent(&agent(n)?)?;
             let node = agent.placement.as_ref()?.node;
@@ -595,6 +600,12 @@ pub(super) fn propose(state: &State, number: usize, step: &Step) -> Option<Comma
         Step::Task { kind, which } => return super::tasks::propose(state, number, kind, which),
         Step::PurgeFleet { name } => return Some(super::bounds::next_of_purge(state, name)),
         Step::EndCertificates => Operation::EndCertificates(EndCertificates),
+        Step::Compatibility(chats_run_once) => {
+            Operation::SetCompatibility(crate::commands::SetCompatibility {
+                chats_run_once,
+                ..Default::default()
+            })
+        }
         Step::SeparateFleets { is_on } => {
             Operation::SeparateFleets(crate::commands::SeparateFleets { is_on })
         }
@@ -638,4 +649,18 @@ pub(super) fn propose(state: &State, number: usize, step: &Step) -> Option<Comma
         command.request = Some(Request { id, fingerprint: u64::from(*key) });
     }
     Some(command)
+}
+
+/// Ends the installation of a HOME, or else begins to replace the HOME of `agent`.
+fn replacement_step(state: &State, agent: AgentId) -> Operation {
+    use crate::{
+        commands::{AdvanceReplacement, ReplaceHome},
+        model::{NewHome, ReplacementProgress, ReplacementStage},
+    };
+    let Some(held) = state.agents().values().find(|it| it.is_getting_home()) else {
+        let source = NewHome::Upload;
+        return Operation::ReplaceHome(ReplaceHome { agent, id: 1, source, starts: false });
+    };
+    let progress = ReplacementProgress { stage: ReplacementStage::Copying, ..Default::default() };
+    Operation::AdvanceReplacement(AdvanceReplacement { agent: held.id.clone(), id: 1, progress })
 }

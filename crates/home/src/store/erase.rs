@@ -33,6 +33,7 @@ impl HomeStore {
         if self.copy_label().is_none_or(|copy| copy.uid < below_uid) {
             work.discard_copy()?;
         }
+        work.discard_uploads()?;
         work.discard_leftovers()?;
         work.discard_unlabelled_points()?;
         let trash = self.path("trash");

@@ -18,7 +18,7 @@ use super::{
 use crate::{Skip, archive, error::At};
 
 /// File that exists until the runtime has checked an imported HOME.
-const IMPORTED: &str = "imported";
+pub(super) const IMPORTED: &str = "imported";
 
 impl HomeStore {
     /// Makes a state the HOME of a stopped agent: `copy` or the name of a point.

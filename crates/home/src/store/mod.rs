@@ -5,7 +5,7 @@
 //! before an upgrade. `retention.rs` says how many points stay, and `moving.rs` receives the points
 //! of another node. `erase.rs` erases the states of purged agents, and `backup.rs` serves backups.
 //! `growth.rs` says how much room an update needs, `freeing.rs` makes room, and `files.rs` lists
-//! and removes single files of a HOME.
+//! and removes single files of a HOME. `uploads.rs` holds archives until their agents stop.
 
 mod backup;
 mod erase;
@@ -18,6 +18,7 @@ mod moving;
 mod points;
 mod retention;
 mod share;
+mod uploads;
 mod versions;
 mod work;
 
@@ -154,6 +155,12 @@ pub enum StoreError {
     /// Another operation has changed the copy since the update began.
     #[error("the copy was changed during its update; try again")]
     Changed,
+    /// Another archive is arriving for the same agent.
+    #[error("another import of this HOME is running: wait until it has ended")]
+    UploadRunning,
+    /// The agent has moved since an upload, or the upload was discarded.
+    #[error("the agent's node no longer has the upload: check the agent's files, and import again")]
+    UploadLost,
     /// An archive cannot become a HOME.
     #[error("the archive is not valid: {why}")]
     InvalidArchive {

@@ -101,6 +101,7 @@ impl HomeStore {
             work.delete_old_left(now)?;
         }
         work.keep_newest(LEFT.prefix, LEFT.count)?;
+        work.expire_uploads(now)?;
         work.discard_unlabelled_points()?;
         let trash = self.path("trash");
         Ok(work.trash.empty().at(&trash)?)
@@ -114,6 +115,7 @@ impl HomeStore {
         }
         let mut work = Work::start_unrecovered(self)?;
         work.delete_old_left(SystemTime::now())?;
+        work.expire_uploads(SystemTime::now())?;
         work.discard_copy()?;
         work.discard_leftovers()?;
         for (series, _) in PERIODS {

@@ -236,3 +236,33 @@ fn long_names_and_targets_keep_their_bytes() {
     fixture.store.import(&mut exported.as_slice(), 100, fixture.label(1)).unwrap();
     assert_eq!(fs::read_link(fixture.store.home().join(name)).unwrap().to_str(), Some(&*target));
 }
+
+#[test]
+fn an_upload_waits_beside_the_home_and_is_installed_once() {
+    let fixture = Fixture::new();
+    let store = &fixture.store;
+    let upload = |id, text| {
+        let bytes = archive(&[("note", EntryType::Regular, text)]);
+        store.unpack_upload(id, &mut bytes.as_slice(), 1 << 20, fixture.uid).unwrap();
+    };
+    let install = |id| store.install_upload(id, fixture.label(1));
+    let note = || fs::read_to_string(store.home().join("note")).unwrap();
+    upload(1, "old");
+    install(1).unwrap();
+    upload(2, "abandoned");
+    upload(3, "new");
+    assert!(matches!(install(2), Err(StoreError::UploadLost)));
+    assert_eq!(note(), "old");
+    // The next release must find the files under these names.
+    assert!(store.path("uploads/upload-3/note").exists());
+    let replaced = install(3).unwrap().unwrap();
+    store.write_receipt(3, &replaced).unwrap();
+    assert_eq!(fs::read_to_string(store.path("uploads/receipt-3")).unwrap(), replaced);
+    store.update_points(SystemTime::now()).unwrap();
+    assert_eq!((note(), store.receipt(3)), ("new".into(), Some(replaced)));
+    store.update_points(SystemTime::now() + Duration::from_secs(7_200)).unwrap();
+    assert_eq!(store.receipt(3), None);
+    upload(4, "purged");
+    store.erase(u32::MAX).unwrap();
+    assert!(!store.path("uploads").exists());
+}

@@ -53,15 +53,18 @@ pub(crate) async fn download_home(
     let replace = move |cancelled| {
         let restic = Restic::new(request.repository.clone().unwrap_or_default(), cancelled)?;
         let homes = replacing.homes();
-        let to = download(&agent);
-        let fetched = fetch_home(&restic, &request, &agent, &to);
-        let replaced = fetched.and_then(|directory| {
-            let replaced = homes.of(&agent).adopt_home(&directory, label);
-            homes.reread(&agent);
-            homes.label_home(&agent, label).and(replaced).map_err(not_stored)
-        });
-        clear(&to)?;
-        Ok(DownloadHomeResponse { replaced: replaced?.unwrap_or_default() })
+        let replaced = replacing.once(request.replacement, || {
+            let to = download(&agent);
+            let fetched = fetch_home(&restic, &request, &agent, &to);
+            let replaced = fetched.and_then(|directory| {
+                let replaced = homes.of(&agent).adopt_home(&directory, label);
+                homes.reread(&agent);
+                homes.label_home(&agent, label).and(replaced).map_err(not_stored)
+            });
+            clear(&to)?;
+            replaced.map(Option::unwrap_or_default)
+        })?;
+        Ok(DownloadHomeResponse { replaced })
     };
     in_background(replace).await.map_err(target_failed)
 }

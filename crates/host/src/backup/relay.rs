@@ -67,11 +67,20 @@ async fn hand_over(
     let channel: Channel =
         host.homes().channel(&HomeSource { node_id, address, ..Default::default() })?;
     let mut worker: AgentHostServiceClient<Channel> = AgentHostServiceClient::new(channel);
-    let DownloadHomeRequest { agent, uid, generation, .. } = request;
+    let DownloadHomeRequest { agent, uid, generation, replacement, .. } = request;
     let list: ListPointsRequest = ListPointsRequest { agent: agent.clone() };
     let before: Vec<Point> = worker.list_points(list.clone()).await?.into_inner().points;
     let point: String = DOWNLOADED.into();
-    worker.restore_point(RestorePointRequest { agent, point, source, uid, generation }).await?;
+    let restore = RestorePointRequest {
+        agent,
+        point,
+        source,
+        uid,
+        generation,
+        replacement,
+        is_upload: false,
+    };
+    worker.restore_point(restore).await?;
     // The worker saves the HOME while it fetches, and its response does not name that state.
     let after: Vec<Point> =
         worker.list_points(list).await.map(|it| it.into_inner().points).unwrap_or_default();

@@ -85,6 +85,26 @@ pub(crate) struct Replacing {
 }
 
 impl Replacing {
+    /// Calls `install`, which returns the name of the replaced state, only once for each
+    /// `replacement` but 0. A new leader repeats the call of a leader that died. This blocks.
+    pub(crate) fn once<E>(
+        &self,
+        replacement: u64,
+        install: impl FnOnce() -> Result<String, E>,
+    ) -> Result<String, E> {
+        let store = self.homes.of(&self.agent);
+        if let Some(replaced) = store.receipt(replacement) {
+            return Ok(replaced);
+        }
+        let replaced = install()?;
+        if replacement != 0
+            && let Err(error) = store.write_receipt(replacement, &replaced)
+        {
+            tracing::warn!(agent = %self.agent, %error, "a replaced HOME has no receipt");
+        }
+        Ok(replaced)
+    }
+
     /// Returns the HOMEs on this node.
     pub(crate) fn homes(&self) -> &NodeHomes {
         &self.homes

@@ -22,7 +22,7 @@ use tonic::{Code, Status, Streaming};
 use crate::{
     homes::{
         copying::{CopyError, Remote},
-        table::Replacing,
+        table::{NodeHomes, Replacing},
     },
     host::Host,
 };
@@ -112,7 +112,8 @@ impl Host {
 
     /// Keeps a stopped agent from starting, so that the caller can replace its HOME.
     pub(crate) async fn begin_replacing(&self, agent: &AgentId) -> Result<Replacing, Status> {
-        let not_changed = |why| status(Code::FailedPrecondition, "HOME_NOT_CHANGED", why, &[]);
+        let not_changed =
+            |why| status(Code::FailedPrecondition, "HOME_NOT_CHANGED", why, &[("retry", "later")]);
         // A HOME that is still on its way would arrive later, and take the place of the new HOME.
         let began = Instant::now();
         while self.is_arriving(agent) {
@@ -155,8 +156,8 @@ impl Host {
         let (runtime, cancelled) = (Handle::current(), CancellationToken::new());
         // Ends the transfer if the caller gives up.
         let _cancel = cancelled.clone().drop_guard();
-        blocking(move || {
-            let homes = replacing.homes();
+        let replacement = request.replacement;
+        let install = move |homes: &NodeHomes| {
             let mut state = request.point.as_str();
             if let Some(source) = &request.source {
                 let (uid, point) = (request.uid, state);
@@ -170,13 +171,17 @@ impl Host {
                 state = "copy";
             }
             let label = HomeLabel { uid: request.uid, generation: request.generation };
-            let installed = homes.of(&agent).install(state, label);
+            let installed = match request.is_upload {
+                true => homes.of(&agent).install_upload(replacement, label),
+                false => homes.of(&agent).install(state, label),
+            };
             homes.reread(&agent);
             let replaced = installed.map_err(|error| refused(&error))?.unwrap_or_default();
             homes.label_home(&agent, label).map_err(|error| refused(&error))?;
-            Ok(RestorePointResponse { replaced })
-        })
-        .await
+            Ok(replaced)
+        };
+        let once = move || replacing.once(replacement, || install(replacing.homes()));
+        Ok(RestorePointResponse { replaced: blocking(once).await? })
     }
 
     /// Sends a HOME as a tar archive.
@@ -207,7 +212,8 @@ impl Host {
         Ok(parts)
     }
 
-    /// Replaces the HOME of a stopped agent by the content of a tar archive.
+    /// Replaces the HOME of a stopped agent by the content of a tar archive, or only unpacks the
+    /// archive for a replacement.
     pub(crate) async fn import_home(
         &self,
         mut requests: Streaming<ImportHomeRequest>,
@@ -215,16 +221,26 @@ impl Host {
         let missing = || Status::invalid_argument("the first message must name the agent");
         let first = requests.message().await?.ok_or_else(missing)?;
         let agent = agent_of(first.agent)?;
-        let replacing = self.begin_replacing(&agent).await?;
         let label = HomeLabel { uid: first.uid, generation: first.generation };
         let runtime = Handle::current();
+        let mut archive = Archive { data: first.data, read: 0, requests, runtime };
+        let bytes_max: u64 = match first.bytes_max {
+            0 => HOME_IMPORT_BYTES_MAX,
+            bound => bound.min(HOME_IMPORT_BYTES_MAX),
+        };
+        if first.replacement != 0 {
+            let store = self.homes().of(&agent);
+            let unpack = move || {
+                let done =
+                    store.unpack_upload(first.replacement, &mut archive, bytes_max, label.uid);
+                done.map_err(|error| refused(&error))
+            };
+            let entries = blocking(unpack).await?;
+            return Ok(ImportHomeResponse { replaced: String::new(), entries });
+        }
+        let replacing = self.begin_replacing(&agent).await?;
         blocking(move || {
             let homes = replacing.homes();
-            let mut archive = Archive { data: first.data, read: 0, requests, runtime };
-            let bytes_max: u64 = match first.bytes_max {
-                0 => HOME_IMPORT_BYTES_MAX,
-                bound => bound.min(HOME_IMPORT_BYTES_MAX),
-            };
             let imported = homes.of(&agent).import(&mut archive, bytes_max, label);
             homes.reread(&agent);
             let imported = imported.map_err(|error| refused(&error))?;

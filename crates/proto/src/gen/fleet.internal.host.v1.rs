@@ -1637,6 +1637,12 @@ pub struct FindAgentResponse {
     /// True if the agent is about to leave the node, and is to run elsewhere.
     #[prost(bool, tag = "91")]
     pub is_moving: bool,
+    /// Says whether the agent's fleet repeats chats after a lost reply; absent if it does not choose.
+    #[prost(bool, optional, tag = "92")]
+    pub repeats_chats: ::core::option::Option<bool>,
+    /// The cluster's setting of that name.
+    #[prost(bool, tag = "93")]
+    pub chats_run_once: bool,
 }
 impl ::prost::Name for FindAgentResponse {
     const NAME: &'static str = "FindAgentResponse";
@@ -1727,6 +1733,9 @@ pub struct Assignment {
     /// True if other fleets reach only `spec.open_ports`, and the agent binds only its own ports.
     #[prost(bool, tag = "610")]
     pub is_separated: bool,
+    /// The cluster's setting of this name; absent if the leader is of release 0.4.0 or earlier.
+    #[prost(bool, optional, tag = "720")]
+    pub swap_beside_limit: ::core::option::Option<bool>,
 }
 impl ::prost::Name for Assignment {
     const NAME: &'static str = "Assignment";
@@ -2181,6 +2190,16 @@ pub struct Observation {
     /// True while an agent that does one turn at a time has an open message.
     #[prost(bool, tag = "60")]
     pub is_in_chat: bool,
+    /// Time by the node's clock at which a fact of the agent's condition last changed, in milliseconds
+    /// since 1970. 0 from a host of an earlier release.
+    #[prost(uint64, tag = "500")]
+    pub since_ms: u64,
+    /// True if the process has answered no readiness probe for 45 s.
+    #[prost(bool, tag = "501")]
+    pub is_unresponsive: bool,
+    /// Absent unless the agent's messages keep failing.
+    #[prost(message, optional, tag = "502")]
+    pub failing: ::core::option::Option<FailingMessages>,
 }
 /// Nested message and enum types in `Observation`.
 pub mod observation {
@@ -2244,6 +2263,29 @@ impl ::prost::Name for Observation {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "/fleet.internal.host.v1.Observation".into()
+    }
+}
+/// The messages of an agent that have failed in a row.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FailingMessages {
+    /// Number of the messages.
+    #[prost(uint32, tag = "1")]
+    pub count: u32,
+    /// Time of the latest failure by the node's clock, in milliseconds since 1970.
+    #[prost(uint64, tag = "2")]
+    pub at_ms: u64,
+    /// REASON_PROGRAM_FAILING, REASON_MODEL_FAILING or REASON_MESSAGES_FAILING.
+    #[prost(enumeration = "super::super::super::v1::agent_condition::Reason", tag = "3")]
+    pub reason: i32,
+}
+impl ::prost::Name for FailingMessages {
+    const NAME: &'static str = "FailingMessages";
+    const PACKAGE: &'static str = "fleet.internal.host.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.host.v1.FailingMessages".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.host.v1.FailingMessages".into()
     }
 }
 /// An agent's exit after which the host started the agent again.
@@ -2881,6 +2923,12 @@ pub struct RestorePointRequest {
     /// Generation of the agent's placement on this node.
     #[prost(uint64, tag = "5")]
     pub generation: u64,
+    /// Id of a replacement, which the host carries out only once; 0 for none.
+    #[prost(uint64, tag = "782")]
+    pub replacement: u64,
+    /// True to install the upload of that replacement instead of `point`.
+    #[prost(bool, tag = "783")]
+    pub is_upload: bool,
 }
 impl ::prost::Name for RestorePointRequest {
     const NAME: &'static str = "RestorePointRequest";
@@ -2964,6 +3012,10 @@ pub struct ImportHomeRequest {
     /// Largest size of all files, in bytes; 0 for the general limit. Only the first message has it.
     #[prost(uint64, tag = "450")]
     pub bytes_max: u64,
+    /// Id of a replacement for which the host only unpacks the files, while the agent may run; 0 to
+    /// replace the HOME at once. Only the first message has it.
+    #[prost(uint64, tag = "782")]
+    pub replacement: u64,
 }
 impl ::prost::Name for ImportHomeRequest {
     const NAME: &'static str = "ImportHomeRequest";
@@ -3183,6 +3235,9 @@ pub struct DownloadHomeRequest {
     /// The worker whose HOME is replaced instead of the called node's.
     #[prost(message, optional, tag = "170")]
     pub recipient: ::core::option::Option<HomeRecipient>,
+    /// Id of a replacement, which the host carries out only once; 0 for none.
+    #[prost(uint64, tag = "782")]
+    pub replacement: u64,
 }
 impl ::prost::Name for DownloadHomeRequest {
     const NAME: &'static str = "DownloadHomeRequest";
@@ -6509,6 +6564,9 @@ pub struct CheckPathResponse {
     /// True if the agent's last webhook failed, so that the leader wants to hear of a success.
     #[prost(bool, tag = "3")]
     pub is_failing: bool,
+    /// The generation of the agent of a stored path, if a keeper should copy its HOME.
+    #[prost(uint64, optional, tag = "4")]
+    pub copied_generation: ::core::option::Option<u64>,
 }
 impl ::prost::Name for CheckPathResponse {
     const NAME: &'static str = "CheckPathResponse";

@@ -53,6 +53,9 @@ pub struct TaskTerms {
     /// Tasks with a higher priority begin first.
     #[prost(int32, tag = "41")]
     pub priority: i32,
+    /// True if the submitter has stated `failures_max`, although the number is the default.
+    #[prost(bool, tag = "700")]
+    pub states_default_failures: bool,
 }
 impl ::prost::Name for TaskTerms {
     const NAME: &'static str = "TaskTerms";
@@ -724,6 +727,10 @@ pub struct HttpRequest {
     /// The body.
     #[prost(bytes = "vec", tag = "4")]
     pub body: ::prost::alloc::vec::Vec<u8>,
+    /// The generation of the agent that has accepted the request before a keeper had its HOME. Only a
+    /// later generation gets the request again.
+    #[prost(uint64, optional, tag = "5")]
+    pub accepted_by_generation: ::core::option::Option<u64>,
 }
 impl ::prost::Name for HttpRequest {
     const NAME: &'static str = "HttpRequest";
@@ -1239,6 +1246,9 @@ pub struct ClusterRecord {
     /// True if nodes keep the listeners of each fleet from the agents of other fleets.
     #[prost(bool, tag = "610")]
     pub separates_fleets: bool,
+    /// Absent if all settings are off.
+    #[prost(message, optional, tag = "700")]
+    pub compatibility: ::core::option::Option<Compatibility>,
 }
 impl ::prost::Name for ClusterRecord {
     const NAME: &'static str = "ClusterRecord";
@@ -2204,6 +2214,9 @@ pub struct AgentRecord {
     /// The latest attempts at tasks, if they have failed.
     #[prost(message, optional, tag = "40")]
     pub streak: ::core::option::Option<FailureStreak>,
+    /// The latest replacement of the agent's HOME. Absent if there was none.
+    #[prost(message, optional, tag = "782")]
+    pub replacement: ::core::option::Option<Replacement>,
 }
 impl ::prost::Name for AgentRecord {
     const NAME: &'static str = "AgentRecord";
@@ -3312,6 +3325,9 @@ pub struct Models {
     /// The defaults of the fleet's agents; absent for none.
     #[prost(message, optional, tag = "451")]
     pub defaults: ::core::option::Option<AgentDefaults>,
+    /// Says whether chats are repeated after a lost reply; absent if the fleet does not choose.
+    #[prost(bool, optional, tag = "700")]
+    pub repeats_chats: ::core::option::Option<bool>,
 }
 impl ::prost::Name for Models {
     const NAME: &'static str = "Models";
@@ -3732,6 +3748,116 @@ impl ::prost::Name for TenancyRecord {
         "/fleet.internal.storage.v1.TenancyRecord".into()
     }
 }
+/// Behaviours of release 0.3.0. An absent setting is off in a record, and unchanged in a command.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Compatibility {
+    /// An interrupted chat fails and does not run again, unless its fleet or request chooses.
+    #[prost(bool, optional, tag = "1")]
+    pub chats_run_once: ::core::option::Option<bool>,
+    /// The command line prints results as lines of text, and a replaced byte does not count as cut.
+    #[prost(bool, optional, tag = "2")]
+    pub results_as_text: ::core::option::Option<bool>,
+    /// A resting agent may have its memory limit once more in swap, and gets no default limit.
+    #[prost(bool, optional, tag = "3")]
+    pub swap_beside_limit: ::core::option::Option<bool>,
+    /// A command line that states no version counts as release 0.3.0 or earlier, and not as 0.4.0.
+    #[prost(bool, optional, tag = "4")]
+    pub cautious_updates: ::core::option::Option<bool>,
+}
+impl ::prost::Name for Compatibility {
+    const NAME: &'static str = "Compatibility";
+    const PACKAGE: &'static str = "fleet.internal.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.storage.v1.Compatibility".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.storage.v1.Compatibility".into()
+    }
+}
+/// The replacement of a HOME.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Replacement {
+    /// Random number of the replacement.
+    #[prost(uint64, tag = "1")]
+    pub id: u64,
+    /// Origin of the new HOME.
+    #[prost(message, optional, tag = "2")]
+    pub source: ::core::option::Option<NewHome>,
+    /// Stage and result.
+    #[prost(message, optional, tag = "3")]
+    pub progress: ::core::option::Option<ReplacementProgress>,
+    /// True if the agent runs after a success.
+    #[prost(bool, tag = "4")]
+    pub runs_after_success: bool,
+    /// True if the agent runs after a failure.
+    #[prost(bool, tag = "5")]
+    pub runs_after_failure: bool,
+}
+impl ::prost::Name for Replacement {
+    const NAME: &'static str = "Replacement";
+    const PACKAGE: &'static str = "fleet.internal.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.storage.v1.Replacement".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.storage.v1.Replacement".into()
+    }
+}
+/// Origin of a new HOME. An upload has no field.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct NewHome {
+    /// Node that has an earlier state.
+    #[prost(uint64, tag = "1")]
+    pub node: u64,
+    /// Name of that state.
+    #[prost(string, tag = "2")]
+    pub state: ::prost::alloc::string::String,
+    /// Id of a backup.
+    #[prost(string, tag = "3")]
+    pub backup: ::prost::alloc::string::String,
+}
+impl ::prost::Name for NewHome {
+    const NAME: &'static str = "NewHome";
+    const PACKAGE: &'static str = "fleet.internal.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.storage.v1.NewHome".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.storage.v1.NewHome".into()
+    }
+}
+/// Stage and result of the replacement of a HOME.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReplacementProgress {
+    /// 1 for installing, 2 for copying, 3 for done, 4 for uncopied, 5 for failed.
+    #[prost(uint32, tag = "1")]
+    pub stage: u32,
+    /// Node that has installed the HOME; 0 before.
+    #[prost(uint64, tag = "2")]
+    pub node: u64,
+    /// Name of the state that has the replaced HOME.
+    #[prost(string, tag = "3")]
+    pub replaced: ::prost::alloc::string::String,
+    /// gRPC status code of the failure.
+    #[prost(int32, tag = "4")]
+    pub code: i32,
+    /// Stable reason of the failure.
+    #[prost(string, tag = "5")]
+    pub reason: ::prost::alloc::string::String,
+    /// Description of the failure.
+    #[prost(string, tag = "6")]
+    pub message: ::prost::alloc::string::String,
+}
+impl ::prost::Name for ReplacementProgress {
+    const NAME: &'static str = "ReplacementProgress";
+    const PACKAGE: &'static str = "fleet.internal.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.storage.v1.ReplacementProgress".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.storage.v1.ReplacementProgress".into()
+    }
+}
 /// The commands of one log entry. Nodes apply them in order.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Batch {
@@ -3775,7 +3901,7 @@ pub struct Command {
     /// The change to apply.
     #[prost(
         oneof = "command::Operation",
-        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 50, 49, 80, 60, 61, 62, 200, 201, 202, 610, 203, 204, 210, 211, 212, 213, 214, 230, 231, 232, 233, 234, 235, 236, 237, 238, 239, 270, 271, 272, 370, 450, 451, 452"
+        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 50, 49, 80, 60, 61, 62, 200, 201, 202, 610, 720, 203, 204, 210, 211, 212, 213, 214, 782, 783, 230, 231, 232, 233, 234, 235, 236, 237, 238, 239, 270, 271, 272, 370, 450, 451, 452"
     )]
     pub operation: ::core::option::Option<command::Operation>,
 }
@@ -3931,6 +4057,9 @@ pub mod command {
         /// Switches the separation of fleets on or off.
         #[prost(bool, tag = "610")]
         SeparateFleets(bool),
+        /// Switches behaviours of release 0.3.0 on or off.
+        #[prost(message, tag = "720")]
+        SetCompatibility(super::Compatibility),
         /// Changes nothing but the audit.
         #[prost(message, tag = "203")]
         RecordAccess(super::RecordAccess),
@@ -3952,6 +4081,12 @@ pub mod command {
         /// Replaces the health of a node.
         #[prost(message, tag = "214")]
         SetHealth(super::SetHealth),
+        /// Begins the replacement of a HOME.
+        #[prost(message, tag = "782")]
+        ReplaceHome(super::ReplaceHome),
+        /// Records the next stage of the replacement of a HOME.
+        #[prost(message, tag = "783")]
+        AdvanceReplacement(super::AdvanceReplacement),
         /// Stores a task or a batch.
         #[prost(message, tag = "230")]
         SubmitTasks(super::SubmitTasks),
@@ -5486,5 +5621,54 @@ impl ::prost::Name for SetHealth {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "/fleet.internal.storage.v1.SetHealth".into()
+    }
+}
+/// Begins the replacement of a HOME.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReplaceHome {
+    /// The agent.
+    #[prost(message, optional, tag = "1")]
+    pub agent: ::core::option::Option<AgentRef>,
+    /// Random number of the replacement.
+    #[prost(uint64, tag = "2")]
+    pub id: u64,
+    /// Origin of the new HOME.
+    #[prost(message, optional, tag = "3")]
+    pub source: ::core::option::Option<NewHome>,
+    /// True if a stopped agent starts with the new HOME, too.
+    #[prost(bool, tag = "4")]
+    pub starts: bool,
+}
+impl ::prost::Name for ReplaceHome {
+    const NAME: &'static str = "ReplaceHome";
+    const PACKAGE: &'static str = "fleet.internal.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.storage.v1.ReplaceHome".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.storage.v1.ReplaceHome".into()
+    }
+}
+/// Records the next stage of the replacement of a HOME.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AdvanceReplacement {
+    /// The agent.
+    #[prost(message, optional, tag = "1")]
+    pub agent: ::core::option::Option<AgentRef>,
+    /// Number of the replacement.
+    #[prost(uint64, tag = "2")]
+    pub id: u64,
+    /// The new stage.
+    #[prost(message, optional, tag = "3")]
+    pub progress: ::core::option::Option<ReplacementProgress>,
+}
+impl ::prost::Name for AdvanceReplacement {
+    const NAME: &'static str = "AdvanceReplacement";
+    const PACKAGE: &'static str = "fleet.internal.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.storage.v1.AdvanceReplacement".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.storage.v1.AdvanceReplacement".into()
     }
 }

@@ -4,6 +4,7 @@
 /// An agent calls "$FLEET_URL/models/{route}" with "$FLEET_KEY" as its key. Its node replaces that
 /// key by the value of `secret`, so that the agent never has the provider's key.
 #[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct ModelRoute {
     /// Format of the calls. Required. The node translates nothing.
     #[prost(enumeration = "model_route::Api", tag = "1")]
@@ -124,6 +125,7 @@ impl ::prost::Name for ModelRoute {
 }
 /// Numbers of calls and tokens. A budget counts input, cached input, output and estimated tokens.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct TokenCounts {
     /// Tokens of prompts that the provider did not read from its cache.
     #[prost(uint64, tag = "1")]
@@ -171,6 +173,7 @@ impl ::prost::Name for TokenCounts {
 }
 /// The usage of one agent.
 #[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct AgentUsage {
     /// Resource name of the agent: "fleets/{fleet}/agents/{agent}".
     #[prost(string, tag = "1")]
@@ -214,6 +217,7 @@ impl ::prost::Name for AgentUsage {
 }
 /// The budget of a fleet.
 #[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct FleetBudget {
     /// Resource name of the fleet: "fleets/{fleet}".
     #[prost(string, tag = "1")]
@@ -240,6 +244,7 @@ impl ::prost::Name for FleetBudget {
 }
 /// Request for UsageService.ListUsage.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct ListUsageRequest {
     /// The fleet, "fleets/{fleet}", or "fleets/-" for all fleets.
     #[prost(string, tag = "1")]
@@ -277,6 +282,7 @@ impl ::prost::Name for ListUsageRequest {
 }
 /// Response of UsageService.ListUsage.
 #[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct ListUsageResponse {
     /// The agents, sorted by name.
     #[prost(message, repeated, tag = "1")]
@@ -307,6 +313,7 @@ impl ::prost::Name for ListUsageResponse {
 }
 /// The known problems of a route. Nodes judge a provider by the calls of agents, and send no probes.
 #[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct RouteHealth {
     /// Reason why the route does not work, in words. Empty if no reason is known.
     #[prost(string, tag = "1")]
@@ -330,6 +337,7 @@ impl ::prost::Name for RouteHealth {
 }
 /// The usage of one model on one route.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct ModelUsage {
     /// Name of the route. Empty if unknown, as for calls that an earlier release has counted.
     #[prost(string, tag = "1")]
@@ -353,6 +361,7 @@ impl ::prost::Name for ModelUsage {
 }
 /// One budget, with the usage of the present day or month.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct BudgetUsage {
     /// "tokens_per_day", "tokens_per_month", "cost_per_day" or "cost_per_month".
     #[prost(string, tag = "1")]
@@ -381,6 +390,7 @@ impl ::prost::Name for BudgetUsage {
 ///
 /// Set both `input` and `output`, or only `call`.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct ModelPrice {
     /// Price of a million tokens of prompts.
     #[prost(string, tag = "1")]
@@ -713,6 +723,7 @@ pub mod usage_service_server {
 }
 /// Consecutive ports that belong to one agent on its node.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct PortBlock {
     /// First port. It is a multiple of `size`.
     #[prost(uint32, tag = "1")]
@@ -733,6 +744,7 @@ impl ::prost::Name for PortBlock {
 }
 /// A range of ports. It includes both ends.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct PortRange {
     /// First port.
     #[prost(uint32, tag = "1")]
@@ -753,6 +765,7 @@ impl ::prost::Name for PortRange {
 }
 /// A runtime on a node.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct InstalledRuntime {
     /// Name of the runtime.
     #[prost(string, tag = "1")]
@@ -777,6 +790,7 @@ impl ::prost::Name for InstalledRuntime {
 /// For a node, this is the amount that it has, and 0 means unknown. For an agent, this is the amount
 /// that its node reserves for it, and 0 means not set.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct Resources {
     /// Memory, in bytes. An agent can reserve at most 1 PiB.
     #[prost(uint64, tag = "1")]
@@ -835,10 +849,45 @@ impl Role {
         }
     }
 }
+/// Says whether an agent gets a chat's message again after its reply was lost.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum ChatRepeats {
+    /// A request follows its fleet. A fleet repeats only the chats of the HTTP listener, and none
+    /// while the cluster has the setting `chats_run_once`.
+    Unspecified = 0,
+    /// No turn runs twice. The caller gets the reason REPLY_LOST.
+    Never = 1,
+    /// The agent gets the message again, and may run the turn a second time, with its tools.
+    AfterLoss = 2,
+}
+impl ChatRepeats {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "CHAT_REPEATS_UNSPECIFIED",
+            Self::Never => "CHAT_REPEATS_NEVER",
+            Self::AfterLoss => "CHAT_REPEATS_AFTER_LOSS",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "CHAT_REPEATS_UNSPECIFIED" => Some(Self::Unspecified),
+            "CHAT_REPEATS_NEVER" => Some(Self::Never),
+            "CHAT_REPEATS_AFTER_LOSS" => Some(Self::AfterLoss),
+            _ => None,
+        }
+    }
+}
 /// A named set of agents with shared defaults.
 ///
 /// An agent takes over the defaults of its fleet when it is created.
 #[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct Fleet {
     /// Resource name: "fleets/{fleet}". Output only.
     #[prost(string, tag = "1")]
@@ -959,6 +1008,9 @@ pub struct Fleet {
     /// The fleet's own agents may call each other only if the list has the fleet's own id.
     #[prost(string, repeated, tag = "230")]
     pub callers: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Choice for chats that state no `repeats`. A change applies at once, and restarts no agent.
+    #[prost(enumeration = "ChatRepeats", tag = "700")]
+    pub chat_repeats: i32,
     /// The most that the fleet may use; absent for a fleet without bounds.
     ///
     /// With bounds, only an admin may delete the fleet, or change `bounds`, `models`, the secrets of
@@ -984,6 +1036,7 @@ impl ::prost::Name for Fleet {
 }
 /// Decides with which HOME an agent starts on another node.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct HomePolicy {
     /// The rule. Default: MODE_FOLLOW.
     #[prost(enumeration = "home_policy::Mode", tag = "1")]
@@ -1063,6 +1116,7 @@ impl ::prost::Name for HomePolicy {
 }
 /// Request for FleetService.CreateFleet.
 #[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct CreateFleetRequest {
     /// Last part of the fleet's name: 1 to 40 characters from a-z, 0-9 and '-'. Required.
     #[prost(string, tag = "1")]
@@ -1088,6 +1142,7 @@ impl ::prost::Name for CreateFleetRequest {
 }
 /// Response of FleetService.CreateFleet.
 #[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct CreateFleetResponse {
     /// The new fleet.
     #[prost(message, optional, tag = "1")]
@@ -1105,6 +1160,7 @@ impl ::prost::Name for CreateFleetResponse {
 }
 /// Request for FleetService.GetFleet.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct GetFleetRequest {
     /// Resource name of the fleet: "fleets/{fleet}". Required.
     #[prost(string, tag = "1")]
@@ -1122,6 +1178,7 @@ impl ::prost::Name for GetFleetRequest {
 }
 /// Response of FleetService.GetFleet.
 #[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct GetFleetResponse {
     /// The fleet.
     #[prost(message, optional, tag = "1")]
@@ -1148,6 +1205,7 @@ impl ::prost::Name for GetFleetResponse {
 }
 /// Request for FleetService.ListFleets.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct ListFleetsRequest {
     /// Largest number of fleets to return, at most 1000. 0 stands for 500. A page can hold fewer
     /// fleets.
@@ -1169,6 +1227,7 @@ impl ::prost::Name for ListFleetsRequest {
 }
 /// Response of FleetService.ListFleets.
 #[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct ListFleetsResponse {
     /// The fleets, sorted by name.
     #[prost(message, repeated, tag = "1")]
@@ -1189,6 +1248,7 @@ impl ::prost::Name for ListFleetsResponse {
 }
 /// Request for FleetService.DeleteFleet.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct DeleteFleetRequest {
     /// Resource name of the fleet: "fleets/{fleet}". Required.
     #[prost(string, tag = "1")]
@@ -1211,6 +1271,7 @@ impl ::prost::Name for DeleteFleetRequest {
 }
 /// Response of FleetService.DeleteFleet.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct DeleteFleetResponse {
     /// Ids of the grants that still name the fleet.
     #[prost(string, repeated, tag = "1")]
@@ -1234,6 +1295,7 @@ impl ::prost::Name for DeleteFleetResponse {
 /// A fleet and its agents together have at most 4096 files with 1 MiB of content. Equal sets count
 /// once, because the cluster stores each set once.
 #[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct FileSet {
     /// Identifies the files. Responses have only this field, except for FleetService.GetFiles.
     ///
@@ -1257,6 +1319,7 @@ impl ::prost::Name for FileSet {
 }
 /// A file in an agent's HOME.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct File {
     /// Path below HOME, such as "workspace/SOUL.md": at most 255 bytes, without "." and "..".
     ///
@@ -1286,6 +1349,7 @@ impl ::prost::Name for File {
 }
 /// Request for FleetService.GetFiles.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct GetFilesRequest {
     /// Resource name of the fleet: "fleets/{fleet}". Required.
     #[prost(string, tag = "1")]
@@ -1306,6 +1370,7 @@ impl ::prost::Name for GetFilesRequest {
 }
 /// Response of FleetService.GetFiles.
 #[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct GetFilesResponse {
     /// The files, sorted by path.
     #[prost(message, optional, tag = "1")]
@@ -1323,6 +1388,7 @@ impl ::prost::Name for GetFilesResponse {
 }
 /// The most that a fleet may use. An amount of 0 stands for no bound.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct FleetBounds {
     /// Number of agents, including stopped agents.
     #[prost(uint32, tag = "1")]
@@ -1358,6 +1424,7 @@ impl ::prost::Name for FleetBounds {
 }
 /// Limits for the agents of a fleet, as in ResourceLimits. 0 stands for the runtime's limit.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct DefaultLimits {
     /// Memory, in bytes.
     #[prost(uint64, tag = "1")]
@@ -1390,6 +1457,7 @@ impl ::prost::Name for DefaultLimits {
 }
 /// Request for FleetService.PurgeFleet.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct PurgeFleetRequest {
     /// Resource name of the fleet: "fleets/{fleet}". Required.
     #[prost(string, tag = "1")]
@@ -1413,6 +1481,7 @@ impl ::prost::Name for PurgeFleetRequest {
 }
 /// Response of FleetService.PurgeFleet.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct PurgeFleetResponse {
     /// True once everything is erased, so that the name is free.
     #[prost(bool, tag = "1")]
@@ -2191,8 +2260,1806 @@ pub mod fleet_service_server {
         const NAME: &'static str = SERVICE_NAME;
     }
 }
+/// A HOME, a copy of it, or an earlier state, on one node. The server sets all fields.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct HomeState {
+    /// Resource name of the node: "nodes/{number}".
+    #[prost(string, tag = "1")]
+    pub node: ::prost::alloc::string::String,
+    /// Name that the operator gave the node.
+    #[prost(string, tag = "2")]
+    pub node_display_name: ::prost::alloc::string::String,
+    /// Name of the state on that node: "home" for the HOME of the node, "copy" for the copy, or the
+    /// name of an earlier state, such as "hourly-1766534400".
+    #[prost(string, tag = "3")]
+    pub state: ::prost::alloc::string::String,
+    /// Time at which the agent had this HOME. For a state "left-…", the time at which the node set
+    /// the state aside. Not set for a "home" that is not current; compare `generation` instead.
+    #[prost(message, optional, tag = "4")]
+    pub time: ::core::option::Option<::prost_types::Timestamp>,
+    /// Generation under which the agent last used this HOME.
+    #[prost(uint64, tag = "5")]
+    pub generation: u64,
+    /// Size of all files, in bytes. 0 if it is unknown.
+    #[prost(uint64, tag = "6")]
+    pub bytes: u64,
+    /// True for the HOME with which the agent runs or would start now.
+    #[prost(bool, tag = "7")]
+    pub current: bool,
+}
+impl ::prost::Name for HomeState {
+    const NAME: &'static str = "HomeState";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.HomeState".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.HomeState".into()
+    }
+}
+/// Request for HomeService.ListHomes.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct ListHomesRequest {
+    /// Resource name of the agent: "fleets/{fleet}/agents/{agent}". Required.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+}
+impl ::prost::Name for ListHomesRequest {
+    const NAME: &'static str = "ListHomesRequest";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.ListHomesRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.ListHomesRequest".into()
+    }
+}
+/// Response of HomeService.ListHomes.
+#[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct ListHomesResponse {
+    /// The states of the HOME, the current state first, and then the others from new to old.
+    /// States without a time come last.
+    #[prost(message, repeated, tag = "1")]
+    pub states: ::prost::alloc::vec::Vec<HomeState>,
+    /// Names of the nodes that did not answer. Their states are missing.
+    #[prost(string, repeated, tag = "2")]
+    pub silent_nodes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+impl ::prost::Name for ListHomesResponse {
+    const NAME: &'static str = "ListHomesResponse";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.ListHomesResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.ListHomesResponse".into()
+    }
+}
+/// Request for HomeService.AcceptHome.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct AcceptHomeRequest {
+    /// Resource name of the agent: "fleets/{fleet}/agents/{agent}". Required.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// Idempotency key; see CreateAgentRequest.
+    #[prost(string, tag = "2")]
+    pub request_id: ::prost::alloc::string::String,
+}
+impl ::prost::Name for AcceptHomeRequest {
+    const NAME: &'static str = "AcceptHomeRequest";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.AcceptHomeRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.AcceptHomeRequest".into()
+    }
+}
+/// Response of HomeService.AcceptHome.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct AcceptHomeResponse {
+    /// The state with which the agent starts and the work that it loses, in words. Empty if the agent
+    /// does not wait for its HOME.
+    #[prost(string, tag = "1")]
+    pub consequence: ::prost::alloc::string::String,
+}
+impl ::prost::Name for AcceptHomeResponse {
+    const NAME: &'static str = "AcceptHomeResponse";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.AcceptHomeResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.AcceptHomeResponse".into()
+    }
+}
+/// Request for HomeService.RestoreHome.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct RestoreHomeRequest {
+    /// Resource name of the agent: "fleets/{fleet}/agents/{agent}". Required.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// Node that has the state: "nodes/{node}", with the node's number or name. Required.
+    #[prost(string, tag = "2")]
+    pub node: ::prost::alloc::string::String,
+    /// Name of the state, as in HomeState. Required.
+    #[prost(string, tag = "3")]
+    pub state: ::prost::alloc::string::String,
+}
+impl ::prost::Name for RestoreHomeRequest {
+    const NAME: &'static str = "RestoreHomeRequest";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.RestoreHomeRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.RestoreHomeRequest".into()
+    }
+}
+/// Response of HomeService.RestoreHome.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct RestoreHomeResponse {
+    /// The replaced HOME. Absent if there was none.
+    #[prost(message, optional, tag = "1")]
+    pub replaced: ::core::option::Option<HomeState>,
+}
+impl ::prost::Name for RestoreHomeResponse {
+    const NAME: &'static str = "RestoreHomeResponse";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.RestoreHomeResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.RestoreHomeResponse".into()
+    }
+}
+/// Request for HomeService.ExportHome.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct ExportHomeRequest {
+    /// Resource name of the agent: "fleets/{fleet}/agents/{agent}". Required.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+}
+impl ::prost::Name for ExportHomeRequest {
+    const NAME: &'static str = "ExportHomeRequest";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.ExportHomeRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.ExportHomeRequest".into()
+    }
+}
+/// Response of HomeService.ExportHome.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct ExportHomeResponse {
+    /// Part of the archive.
+    #[prost(bytes = "vec", tag = "1")]
+    pub data: ::prost::alloc::vec::Vec<u8>,
+}
+impl ::prost::Name for ExportHomeResponse {
+    const NAME: &'static str = "ExportHomeResponse";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.ExportHomeResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.ExportHomeResponse".into()
+    }
+}
+/// Request for HomeService.ImportHome.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct ImportHomeRequest {
+    /// Resource name of the agent: "fleets/{fleet}/agents/{agent}". Required in the first message.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// Part of the archive.
+    #[prost(bytes = "vec", tag = "2")]
+    pub data: ::prost::alloc::vec::Vec<u8>,
+}
+impl ::prost::Name for ImportHomeRequest {
+    const NAME: &'static str = "ImportHomeRequest";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.ImportHomeRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.ImportHomeRequest".into()
+    }
+}
+/// Response of HomeService.ImportHome.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct ImportHomeResponse {
+    /// Number of files, directories and links that were written.
+    #[prost(uint64, tag = "1")]
+    pub entries: u64,
+    /// The replaced HOME. Absent if there was none.
+    #[prost(message, optional, tag = "2")]
+    pub replaced: ::core::option::Option<HomeState>,
+}
+impl ::prost::Name for ImportHomeResponse {
+    const NAME: &'static str = "ImportHomeResponse";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.ImportHomeResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.ImportHomeResponse".into()
+    }
+}
+/// Request for HomeService.PurgeHome.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct PurgeHomeRequest {
+    /// Resource name of the agent: "fleets/{fleet}/agents/{agent}". Required.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// Idempotency key; see CreateAgentRequest.
+    #[prost(string, tag = "2")]
+    pub request_id: ::prost::alloc::string::String,
+}
+impl ::prost::Name for PurgeHomeRequest {
+    const NAME: &'static str = "PurgeHomeRequest";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.PurgeHomeRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.PurgeHomeRequest".into()
+    }
+}
+/// Response of HomeService.PurgeHome.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct PurgeHomeResponse {
+    /// Names of the nodes that are up and have not erased the files yet.
+    #[prost(string, repeated, tag = "1")]
+    pub erasing_nodes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Names of the nodes that are down, and may still have files.
+    #[prost(string, repeated, tag = "2")]
+    pub down_nodes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Location of the present or the last target of backups; empty if the cluster never had one.
+    ///
+    /// The backups there still hold the HOME until their retention removes them.
+    #[prost(string, tag = "60")]
+    pub backup_location: ::prost::alloc::string::String,
+    /// True if the cluster knew no agent and no HOME of this name, as after a typing mistake. The nodes
+    /// look for files all the same. Always false in the response to a retry.
+    #[prost(bool, tag = "150")]
+    pub was_unknown: bool,
+}
+impl ::prost::Name for PurgeHomeResponse {
+    const NAME: &'static str = "PurgeHomeResponse";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.PurgeHomeResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.PurgeHomeResponse".into()
+    }
+}
+/// Request for HomeService.GetImportRules.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct GetImportRulesRequest {
+    /// Name of the runtime, such as "openclaw". Required.
+    #[prost(string, tag = "1")]
+    pub runtime: ::prost::alloc::string::String,
+}
+impl ::prost::Name for GetImportRulesRequest {
+    const NAME: &'static str = "GetImportRulesRequest";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.GetImportRulesRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.GetImportRulesRequest".into()
+    }
+}
+/// Response of HomeService.GetImportRules.
+///
+/// Paths are relative to `directory`. In paths and in dotted keys, "\*" stands for any name, and at the
+/// end of a name for any ending.
+#[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct GetImportRulesResponse {
+    /// Directory below HOME in which the runtime keeps its state, such as ".openclaw".
+    #[prost(string, tag = "1")]
+    pub directory: ::prost::alloc::string::String,
+    /// Path of the configuration file, by which a caller recognises that directory.
+    #[prost(string, tag = "2")]
+    pub config_file: ::prost::alloc::string::String,
+    /// Dotted keys that an agent does not take over, because they concern the previous machine.
+    #[prost(string, repeated, tag = "3")]
+    pub dropped_keys: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Values for keys that the configuration lacks: a JSON object. "{home}" stands for the new HOME.
+    ///
+    /// The key "\*" stands for each present entry, whose name replaces "{name}". A value below that key
+    /// is a directory, and applies only if the directory exists.
+    #[prost(string, tag = "4")]
+    pub defaults_json: ::prost::alloc::string::String,
+    /// Dotted keys whose values are directories that the agent needs.
+    #[prost(string, repeated, tag = "5")]
+    pub directory_keys: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Paths that an agent does not take over.
+    #[prost(string, repeated, tag = "6")]
+    pub left_out: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Paths of files that hold keys in plain text.
+    #[prost(string, repeated, tag = "7")]
+    pub key_files: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Paths of files that exist while the runtime runs, and after it was killed.
+    #[prost(string, repeated, tag = "8")]
+    pub lock_files: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Usual places below HOME for the directories at some dotted keys, by key.
+    #[prost(btree_map = "string, string", tag = "140")]
+    pub usual_places: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
+}
+impl ::prost::Name for GetImportRulesResponse {
+    const NAME: &'static str = "GetImportRulesResponse";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.GetImportRulesResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.GetImportRulesResponse".into()
+    }
+}
+/// Request for HomeService.ListHomeFiles.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct ListHomeFilesRequest {
+    /// Name of the agent, as "fleets/FLEET/agents/AGENT".
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// Path of a directory below HOME; empty for HOME itself.
+    #[prost(string, tag = "2")]
+    pub directory: ::prost::alloc::string::String,
+}
+impl ::prost::Name for ListHomeFilesRequest {
+    const NAME: &'static str = "ListHomeFilesRequest";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.ListHomeFilesRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.ListHomeFilesRequest".into()
+    }
+}
+/// Response of HomeService.ListHomeFiles.
+#[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct ListHomeFilesResponse {
+    /// The 200 largest entries of the directory, the largest first.
+    #[prost(message, repeated, tag = "1")]
+    pub files: ::prost::alloc::vec::Vec<HomeFile>,
+    /// Number of all entries.
+    #[prost(uint64, tag = "2")]
+    pub total_count: u64,
+    /// Room that all entries take, in bytes.
+    #[prost(uint64, tag = "3")]
+    pub total_bytes: u64,
+}
+impl ::prost::Name for ListHomeFilesResponse {
+    const NAME: &'static str = "ListHomeFilesResponse";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.ListHomeFilesResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.ListHomeFilesResponse".into()
+    }
+}
+/// A file or a directory in a HOME.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct HomeFile {
+    /// Path below HOME. The path of a directory ends with a slash.
+    #[prost(string, tag = "1")]
+    pub path: ::prost::alloc::string::String,
+    /// Room on the disk in bytes, for a directory with everything in it.
+    #[prost(uint64, tag = "2")]
+    pub bytes: u64,
+}
+impl ::prost::Name for HomeFile {
+    const NAME: &'static str = "HomeFile";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.HomeFile".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.HomeFile".into()
+    }
+}
+/// Request for HomeService.RemoveHomeFiles.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct RemoveHomeFilesRequest {
+    /// Name of the agent, as "fleets/FLEET/agents/AGENT".
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// Files or whole directories below HOME; at most 1,000. The last part of a path may have one
+    /// asterisk. Nothing is removed if a path names nothing.
+    #[prost(string, repeated, tag = "2")]
+    pub paths: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// True to remove all earlier states of the HOME, on all nodes.
+    #[prost(bool, tag = "3")]
+    pub earlier_states: bool,
+}
+impl ::prost::Name for RemoveHomeFilesRequest {
+    const NAME: &'static str = "RemoveHomeFilesRequest";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.RemoveHomeFilesRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.RemoveHomeFilesRequest".into()
+    }
+}
+/// Response of HomeService.RemoveHomeFiles.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct RemoveHomeFilesResponse {
+    /// Room that the files in `paths` took, in bytes.
+    #[prost(uint64, tag = "1")]
+    pub bytes: u64,
+    /// Number of removed earlier states, summed over the nodes.
+    #[prost(uint64, tag = "2")]
+    pub state_count: u64,
+    /// Nodes that may still have earlier states, each with the reason in words.
+    #[prost(string, repeated, tag = "3")]
+    pub failures: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+impl ::prost::Name for RemoveHomeFilesResponse {
+    const NAME: &'static str = "RemoveHomeFilesResponse";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.RemoveHomeFilesResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.RemoveHomeFilesResponse".into()
+    }
+}
+/// Request for HomeService.ReplaceHome.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct ReplaceHomeRequest {
+    /// Resource name of the agent: "fleets/{fleet}/agents/{agent}". Required.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// Node that has the state: "nodes/{node}", with the node's number or name.
+    #[prost(string, tag = "2")]
+    pub node: ::prost::alloc::string::String,
+    /// Name of the state, as in HomeState.
+    #[prost(string, tag = "3")]
+    pub state: ::prost::alloc::string::String,
+    /// Id of a backup, instead of `node` and `state`.
+    #[prost(string, tag = "4")]
+    pub backup_id: ::prost::alloc::string::String,
+    /// Idempotency key; see CreateAgentRequest.
+    #[prost(string, tag = "5")]
+    pub request_id: ::prost::alloc::string::String,
+    /// If true, the server only checks that it could begin a replacement or an upload for the agent.
+    #[prost(bool, tag = "6")]
+    pub validate_only: bool,
+}
+impl ::prost::Name for ReplaceHomeRequest {
+    const NAME: &'static str = "ReplaceHomeRequest";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.ReplaceHomeRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.ReplaceHomeRequest".into()
+    }
+}
+/// Response of HomeService.ReplaceHome.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct ReplaceHomeResponse {}
+impl ::prost::Name for ReplaceHomeResponse {
+    const NAME: &'static str = "ReplaceHomeResponse";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.ReplaceHomeResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.ReplaceHomeResponse".into()
+    }
+}
+/// Request for HomeService.UploadHome.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct UploadHomeRequest {
+    /// Resource name of the agent: "fleets/{fleet}/agents/{agent}". Required in the first message.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// Part of the archive.
+    #[prost(bytes = "vec", tag = "2")]
+    pub data: ::prost::alloc::vec::Vec<u8>,
+    /// If true in the first message, a stopped agent starts with the new HOME, too.
+    #[prost(bool, tag = "3")]
+    pub start: bool,
+}
+impl ::prost::Name for UploadHomeRequest {
+    const NAME: &'static str = "UploadHomeRequest";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.UploadHomeRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.UploadHomeRequest".into()
+    }
+}
+/// Response of HomeService.UploadHome.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct UploadHomeResponse {
+    /// Number of files, directories and links that were written.
+    #[prost(uint64, tag = "1")]
+    pub entries: u64,
+}
+impl ::prost::Name for UploadHomeResponse {
+    const NAME: &'static str = "UploadHomeResponse";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.UploadHomeResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.UploadHomeResponse".into()
+    }
+}
+/// The replacement of a HOME. The server sets all fields.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct HomeReplacement {
+    /// Stage of the replacement.
+    #[prost(enumeration = "home_replacement::Stage", tag = "1")]
+    pub stage: i32,
+    /// Name that the operator gave the node that installed the new HOME.
+    #[prost(string, tag = "2")]
+    pub node_display_name: ::prost::alloc::string::String,
+    /// Name of the state on that node that has the replaced HOME. Empty if there was no HOME.
+    #[prost(string, tag = "3")]
+    pub replaced_state: ::prost::alloc::string::String,
+    /// gRPC status code of the failure.
+    #[prost(int32, tag = "4")]
+    pub code: i32,
+    /// Stable reason of the failure, such as DISK_LOW.
+    #[prost(string, tag = "5")]
+    pub reason: ::prost::alloc::string::String,
+    /// Description of the failure, in words.
+    #[prost(string, tag = "6")]
+    pub message: ::prost::alloc::string::String,
+}
+/// Nested message and enum types in `HomeReplacement`.
+pub mod home_replacement {
+    /// Stage of a replacement.
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Stage {
+        /// Not set.
+        Unspecified = 0,
+        /// The agent stops, and its node installs the HOME. StartAgent and StopAgent take effect
+        /// afterwards.
+        Installing = 1,
+        /// The agent has the new HOME, and a second node copies it.
+        Copying = 2,
+        /// A second node has the new HOME, or the owner wants no copies.
+        Done = 3,
+        /// The agent has the new HOME, but no second node could copy it at that time.
+        Uncopied = 4,
+        /// The node could not install the HOME, or was lost before the copy.
+        Failed = 5,
+    }
+    impl Stage {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Unspecified => "STAGE_UNSPECIFIED",
+                Self::Installing => "STAGE_INSTALLING",
+                Self::Copying => "STAGE_COPYING",
+                Self::Done => "STAGE_DONE",
+                Self::Uncopied => "STAGE_UNCOPIED",
+                Self::Failed => "STAGE_FAILED",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "STAGE_UNSPECIFIED" => Some(Self::Unspecified),
+                "STAGE_INSTALLING" => Some(Self::Installing),
+                "STAGE_COPYING" => Some(Self::Copying),
+                "STAGE_DONE" => Some(Self::Done),
+                "STAGE_UNCOPIED" => Some(Self::Uncopied),
+                "STAGE_FAILED" => Some(Self::Failed),
+                _ => None,
+            }
+        }
+    }
+}
+impl ::prost::Name for HomeReplacement {
+    const NAME: &'static str = "HomeReplacement";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.HomeReplacement".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.HomeReplacement".into()
+    }
+}
+/// Generated client implementations.
+pub mod home_service_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// Lists, restores, exports and imports the HOMEs of agents.
+    ///
+    /// A HOME is the directory with everything that an agent remembers. Another node keeps a copy of it,
+    /// and earlier states: one for each hour of the last day and one for each day of the last week.
+    #[derive(Debug, Clone)]
+    pub struct HomeServiceClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl HomeServiceClient<tonic::transport::Channel> {
+        /// Attempt to create a new client by connecting to a given endpoint.
+        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
+        where
+            D: TryInto<tonic::transport::Endpoint>,
+            D::Error: Into<StdError>,
+        {
+            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
+            Ok(Self::new(conn))
+        }
+    }
+    impl<T> HomeServiceClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> HomeServiceClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            HomeServiceClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// Lists the HOME of an agent, its copies, and earlier states, on all nodes that answer.
+        pub async fn list_homes(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListHomesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListHomesResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Codec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.v1.HomeService/ListHomes",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("fleet.v1.HomeService", "ListHomes"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Allows an agent that waits for its HOME to start with the newest copy there is, or with an
+        /// empty HOME if there is none.
+        ///
+        /// The changes since that copy are lost to the agent. They stay on the node that was lost.
+        pub async fn accept_home(
+            &mut self,
+            request: impl tonic::IntoRequest<super::AcceptHomeRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::AcceptHomeResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Codec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.v1.HomeService/AcceptHome",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("fleet.v1.HomeService", "AcceptHome"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Replaces the HOME of a stopped agent by an earlier state.
+        ///
+        /// The replaced HOME becomes an earlier state itself, so that it can be restored in turn. Call
+        /// StopAgent first and StartAgent afterwards, or use ReplaceHome.
+        pub async fn restore_home(
+            &mut self,
+            request: impl tonic::IntoRequest<super::RestoreHomeRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RestoreHomeResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Codec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.v1.HomeService/RestoreHome",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("fleet.v1.HomeService", "RestoreHome"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Streams a HOME as a tar archive. Stop the agent first to get a consistent archive.
+        ///
+        /// For an agent that waits for a node or was deleted, the archive has the newest HOME or copy on a
+        /// node that is up.
+        pub async fn export_home(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ExportHomeRequest>,
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::ExportHomeResponse>>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Codec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.v1.HomeService/ExportHome",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("fleet.v1.HomeService", "ExportHome"));
+            self.inner.server_streaming(req, path, codec).await
+        }
+        /// Replaces the HOME of a stopped agent by the content of a tar archive.
+        ///
+        /// The replaced HOME becomes an earlier state.
+        pub async fn import_home(
+            &mut self,
+            request: impl tonic::IntoStreamingRequest<Message = super::ImportHomeRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ImportHomeResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Codec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.v1.HomeService/ImportHome",
+            );
+            let mut req = request.into_streaming_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("fleet.v1.HomeService", "ImportHome"));
+            self.inner.client_streaming(req, path, codec).await
+        }
+        /// Begins to replace the HOME of an agent by an earlier state, or by its HOME in a backup.
+        ///
+        /// The cluster stops the agent, installs the HOME, starts the agent again if it should run, and
+        /// waits for a copy. It does so even if the caller or the leader dies. After a failure, the agent
+        /// starts again, too. `Agent.home_replacement` shows the progress, and WaitService.WaitForAgents
+        /// with GOAL_HOME_REPLACED gives the verdict.
+        pub async fn replace_home(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ReplaceHomeRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ReplaceHomeResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Codec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.v1.HomeService/ReplaceHome",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("fleet.v1.HomeService", "ReplaceHome"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Like ReplaceHome, with the content of a tar archive.
+        ///
+        /// The agent keeps running until its node has the whole archive, so a broken upload changes nothing.
+        pub async fn upload_home(
+            &mut self,
+            request: impl tonic::IntoStreamingRequest<Message = super::UploadHomeRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::UploadHomeResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Codec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.v1.HomeService/UploadHome",
+            );
+            let mut req = request.into_streaming_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("fleet.v1.HomeService", "UploadHome"));
+            self.inner.client_streaming(req, path, codec).await
+        }
+        /// Returns how the files of a runtime from a machine without a cluster become an agent.
+        pub async fn get_import_rules(
+            &mut self,
+            request: impl tonic::IntoRequest<super::GetImportRulesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::GetImportRulesResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Codec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.v1.HomeService/GetImportRules",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("fleet.v1.HomeService", "GetImportRules"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Deletes an agent, and erases its HOME, the copies and the earlier states on all nodes.
+        ///
+        /// The agent may have been deleted before. A node that is down erases its files when it returns.
+        /// Repeat the call with the same `request_id` until `erasing_nodes` is empty.
+        pub async fn purge_home(
+            &mut self,
+            request: impl tonic::IntoRequest<super::PurgeHomeRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::PurgeHomeResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Codec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.v1.HomeService/PurgeHome",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("fleet.v1.HomeService", "PurgeHome"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Lists the largest files in a directory of a HOME. The agent need not run.
+        pub async fn list_home_files(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListHomeFilesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListHomeFilesResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Codec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.v1.HomeService/ListHomeFiles",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("fleet.v1.HomeService", "ListHomeFiles"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Removes files from the HOME of a parked or stopped agent, or the earlier states of a HOME.
+        ///
+        /// The call needs no room on any disk, and saves no earlier state first.
+        pub async fn remove_home_files(
+            &mut self,
+            request: impl tonic::IntoRequest<super::RemoveHomeFilesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RemoveHomeFilesResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Codec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.v1.HomeService/RemoveHomeFiles",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("fleet.v1.HomeService", "RemoveHomeFiles"));
+            self.inner.unary(req, path, codec).await
+        }
+    }
+}
+/// Generated server implementations.
+pub mod home_service_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with HomeServiceServer.
+    #[async_trait]
+    pub trait HomeService: std::marker::Send + std::marker::Sync + 'static {
+        /// Lists the HOME of an agent, its copies, and earlier states, on all nodes that answer.
+        async fn list_homes(
+            &self,
+            request: tonic::Request<super::ListHomesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListHomesResponse>,
+            tonic::Status,
+        >;
+        /// Allows an agent that waits for its HOME to start with the newest copy there is, or with an
+        /// empty HOME if there is none.
+        ///
+        /// The changes since that copy are lost to the agent. They stay on the node that was lost.
+        async fn accept_home(
+            &self,
+            request: tonic::Request<super::AcceptHomeRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::AcceptHomeResponse>,
+            tonic::Status,
+        >;
+        /// Replaces the HOME of a stopped agent by an earlier state.
+        ///
+        /// The replaced HOME becomes an earlier state itself, so that it can be restored in turn. Call
+        /// StopAgent first and StartAgent afterwards, or use ReplaceHome.
+        async fn restore_home(
+            &self,
+            request: tonic::Request<super::RestoreHomeRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RestoreHomeResponse>,
+            tonic::Status,
+        >;
+        /// Server streaming response type for the ExportHome method.
+        type ExportHomeStream: tonic::codegen::tokio_stream::Stream<
+                Item = std::result::Result<super::ExportHomeResponse, tonic::Status>,
+            >
+            + std::marker::Send
+            + 'static;
+        /// Streams a HOME as a tar archive. Stop the agent first to get a consistent archive.
+        ///
+        /// For an agent that waits for a node or was deleted, the archive has the newest HOME or copy on a
+        /// node that is up.
+        async fn export_home(
+            &self,
+            request: tonic::Request<super::ExportHomeRequest>,
+        ) -> std::result::Result<tonic::Response<Self::ExportHomeStream>, tonic::Status>;
+        /// Replaces the HOME of a stopped agent by the content of a tar archive.
+        ///
+        /// The replaced HOME becomes an earlier state.
+        async fn import_home(
+            &self,
+            request: tonic::Request<tonic::Streaming<super::ImportHomeRequest>>,
+        ) -> std::result::Result<
+            tonic::Response<super::ImportHomeResponse>,
+            tonic::Status,
+        >;
+        /// Begins to replace the HOME of an agent by an earlier state, or by its HOME in a backup.
+        ///
+        /// The cluster stops the agent, installs the HOME, starts the agent again if it should run, and
+        /// waits for a copy. It does so even if the caller or the leader dies. After a failure, the agent
+        /// starts again, too. `Agent.home_replacement` shows the progress, and WaitService.WaitForAgents
+        /// with GOAL_HOME_REPLACED gives the verdict.
+        async fn replace_home(
+            &self,
+            request: tonic::Request<super::ReplaceHomeRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ReplaceHomeResponse>,
+            tonic::Status,
+        >;
+        /// Like ReplaceHome, with the content of a tar archive.
+        ///
+        /// The agent keeps running until its node has the whole archive, so a broken upload changes nothing.
+        async fn upload_home(
+            &self,
+            request: tonic::Request<tonic::Streaming<super::UploadHomeRequest>>,
+        ) -> std::result::Result<
+            tonic::Response<super::UploadHomeResponse>,
+            tonic::Status,
+        >;
+        /// Returns how the files of a runtime from a machine without a cluster become an agent.
+        async fn get_import_rules(
+            &self,
+            request: tonic::Request<super::GetImportRulesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::GetImportRulesResponse>,
+            tonic::Status,
+        >;
+        /// Deletes an agent, and erases its HOME, the copies and the earlier states on all nodes.
+        ///
+        /// The agent may have been deleted before. A node that is down erases its files when it returns.
+        /// Repeat the call with the same `request_id` until `erasing_nodes` is empty.
+        async fn purge_home(
+            &self,
+            request: tonic::Request<super::PurgeHomeRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::PurgeHomeResponse>,
+            tonic::Status,
+        >;
+        /// Lists the largest files in a directory of a HOME. The agent need not run.
+        async fn list_home_files(
+            &self,
+            request: tonic::Request<super::ListHomeFilesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListHomeFilesResponse>,
+            tonic::Status,
+        >;
+        /// Removes files from the HOME of a parked or stopped agent, or the earlier states of a HOME.
+        ///
+        /// The call needs no room on any disk, and saves no earlier state first.
+        async fn remove_home_files(
+            &self,
+            request: tonic::Request<super::RemoveHomeFilesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RemoveHomeFilesResponse>,
+            tonic::Status,
+        >;
+    }
+    /// Lists, restores, exports and imports the HOMEs of agents.
+    ///
+    /// A HOME is the directory with everything that an agent remembers. Another node keeps a copy of it,
+    /// and earlier states: one for each hour of the last day and one for each day of the last week.
+    #[derive(Debug)]
+    pub struct HomeServiceServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> HomeServiceServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>> for HomeServiceServer<T>
+    where
+        T: HomeService,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/fleet.v1.HomeService/ListHomes" => {
+                    #[allow(non_camel_case_types)]
+                    struct ListHomesSvc<T: HomeService>(pub Arc<T>);
+                    impl<
+                        T: HomeService,
+                    > tonic::server::UnaryService<super::ListHomesRequest>
+                    for ListHomesSvc<T> {
+                        type Response = super::ListHomesResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ListHomesRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as HomeService>::list_homes(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ListHomesSvc(inner);
+                        let codec = crate::codec::Codec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.v1.HomeService/AcceptHome" => {
+                    #[allow(non_camel_case_types)]
+                    struct AcceptHomeSvc<T: HomeService>(pub Arc<T>);
+                    impl<
+                        T: HomeService,
+                    > tonic::server::UnaryService<super::AcceptHomeRequest>
+                    for AcceptHomeSvc<T> {
+                        type Response = super::AcceptHomeResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::AcceptHomeRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as HomeService>::accept_home(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = AcceptHomeSvc(inner);
+                        let codec = crate::codec::Codec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.v1.HomeService/RestoreHome" => {
+                    #[allow(non_camel_case_types)]
+                    struct RestoreHomeSvc<T: HomeService>(pub Arc<T>);
+                    impl<
+                        T: HomeService,
+                    > tonic::server::UnaryService<super::RestoreHomeRequest>
+                    for RestoreHomeSvc<T> {
+                        type Response = super::RestoreHomeResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::RestoreHomeRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as HomeService>::restore_home(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = RestoreHomeSvc(inner);
+                        let codec = crate::codec::Codec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.v1.HomeService/ExportHome" => {
+                    #[allow(non_camel_case_types)]
+                    struct ExportHomeSvc<T: HomeService>(pub Arc<T>);
+                    impl<
+                        T: HomeService,
+                    > tonic::server::ServerStreamingService<super::ExportHomeRequest>
+                    for ExportHomeSvc<T> {
+                        type Response = super::ExportHomeResponse;
+                        type ResponseStream = T::ExportHomeStream;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ExportHomeRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as HomeService>::export_home(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ExportHomeSvc(inner);
+                        let codec = crate::codec::Codec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.server_streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.v1.HomeService/ImportHome" => {
+                    #[allow(non_camel_case_types)]
+                    struct ImportHomeSvc<T: HomeService>(pub Arc<T>);
+                    impl<
+                        T: HomeService,
+                    > tonic::server::ClientStreamingService<super::ImportHomeRequest>
+                    for ImportHomeSvc<T> {
+                        type Response = super::ImportHomeResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<
+                                tonic::Streaming<super::ImportHomeRequest>,
+                            >,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as HomeService>::import_home(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ImportHomeSvc(inner);
+                        let codec = crate::codec::Codec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.client_streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.v1.HomeService/ReplaceHome" => {
+                    #[allow(non_camel_case_types)]
+                    struct ReplaceHomeSvc<T: HomeService>(pub Arc<T>);
+                    impl<
+                        T: HomeService,
+                    > tonic::server::UnaryService<super::ReplaceHomeRequest>
+                    for ReplaceHomeSvc<T> {
+                        type Response = super::ReplaceHomeResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ReplaceHomeRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as HomeService>::replace_home(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ReplaceHomeSvc(inner);
+                        let codec = crate::codec::Codec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.v1.HomeService/UploadHome" => {
+                    #[allow(non_camel_case_types)]
+                    struct UploadHomeSvc<T: HomeService>(pub Arc<T>);
+                    impl<
+                        T: HomeService,
+                    > tonic::server::ClientStreamingService<super::UploadHomeRequest>
+                    for UploadHomeSvc<T> {
+                        type Response = super::UploadHomeResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<
+                                tonic::Streaming<super::UploadHomeRequest>,
+                            >,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as HomeService>::upload_home(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = UploadHomeSvc(inner);
+                        let codec = crate::codec::Codec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.client_streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.v1.HomeService/GetImportRules" => {
+                    #[allow(non_camel_case_types)]
+                    struct GetImportRulesSvc<T: HomeService>(pub Arc<T>);
+                    impl<
+                        T: HomeService,
+                    > tonic::server::UnaryService<super::GetImportRulesRequest>
+                    for GetImportRulesSvc<T> {
+                        type Response = super::GetImportRulesResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::GetImportRulesRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as HomeService>::get_import_rules(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = GetImportRulesSvc(inner);
+                        let codec = crate::codec::Codec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.v1.HomeService/PurgeHome" => {
+                    #[allow(non_camel_case_types)]
+                    struct PurgeHomeSvc<T: HomeService>(pub Arc<T>);
+                    impl<
+                        T: HomeService,
+                    > tonic::server::UnaryService<super::PurgeHomeRequest>
+                    for PurgeHomeSvc<T> {
+                        type Response = super::PurgeHomeResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::PurgeHomeRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as HomeService>::purge_home(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = PurgeHomeSvc(inner);
+                        let codec = crate::codec::Codec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.v1.HomeService/ListHomeFiles" => {
+                    #[allow(non_camel_case_types)]
+                    struct ListHomeFilesSvc<T: HomeService>(pub Arc<T>);
+                    impl<
+                        T: HomeService,
+                    > tonic::server::UnaryService<super::ListHomeFilesRequest>
+                    for ListHomeFilesSvc<T> {
+                        type Response = super::ListHomeFilesResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ListHomeFilesRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as HomeService>::list_home_files(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ListHomeFilesSvc(inner);
+                        let codec = crate::codec::Codec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.v1.HomeService/RemoveHomeFiles" => {
+                    #[allow(non_camel_case_types)]
+                    struct RemoveHomeFilesSvc<T: HomeService>(pub Arc<T>);
+                    impl<
+                        T: HomeService,
+                    > tonic::server::UnaryService<super::RemoveHomeFilesRequest>
+                    for RemoveHomeFilesSvc<T> {
+                        type Response = super::RemoveHomeFilesResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::RemoveHomeFilesRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as HomeService>::remove_home_files(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = RemoveHomeFilesSvc(inner);
+                        let codec = crate::codec::Codec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
+            }
+        }
+    }
+    impl<T> Clone for HomeServiceServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "fleet.v1.HomeService";
+    impl<T> tonic::server::NamedService for HomeServiceServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
+    }
+}
 /// A supervised process.
 #[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct Agent {
     /// Resource name: "fleets/{fleet}/agents/{agent}". Output only.
     #[prost(string, tag = "1")]
@@ -2330,6 +4197,13 @@ pub struct Agent {
     /// only.
     #[prost(message, optional, tag = "270")]
     pub webhooks: ::core::option::Option<WebhookStatus>,
+    /// Whether the agent serves, and why not. Absent in the responses of calls that create agents, and
+    /// from a leader of release 0.4.0 or earlier. Output only.
+    #[prost(message, optional, tag = "500")]
+    pub condition: ::core::option::Option<AgentCondition>,
+    /// The latest replacement by HomeService.ReplaceHome or UploadHome. Output only.
+    #[prost(message, optional, tag = "782")]
+    pub home_replacement: ::core::option::Option<HomeReplacement>,
 }
 /// Nested message and enum types in `Agent`.
 pub mod agent {
@@ -2477,8 +4351,265 @@ impl ::prost::Name for Agent {
         "/fleet.v1.Agent".into()
     }
 }
+/// Says whether an agent serves. The server sets all fields.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct AgentCondition {
+    /// True if the cluster knows of nothing that keeps any customer from an answer.
+    #[prost(bool, tag = "1")]
+    pub serving: bool,
+    /// The most urgent finding. Later releases may add reasons.
+    #[prost(enumeration = "agent_condition::Reason", tag = "2")]
+    pub reason: i32,
+    /// Time since which the condition has held, as far as the node's daemon and the leader have seen
+    /// it. Absent for a stopped agent on which no node reports.
+    #[prost(message, optional, tag = "3")]
+    pub since: ::core::option::Option<::prost_types::Timestamp>,
+    /// The finding in words, which may change between releases. Empty for REASON_SERVING.
+    #[prost(string, tag = "4")]
+    pub message: ::prost::alloc::string::String,
+}
+/// Nested message and enum types in `AgentCondition`.
+pub mod agent_condition {
+    /// A finding about an agent.
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Reason {
+        /// Not set.
+        Unspecified = 0,
+        /// The cluster knows of no obstacle. A sleeping agent serves.
+        Serving = 1,
+        /// The owner has stopped or deleted the agent.
+        Stopped = 2,
+        /// The agent has no node.
+        Pending = 3,
+        /// The leader has no current report about the agent.
+        Unknown = 4,
+        /// The agent's node has not renewed its lease for 45 s.
+        NodeSilent = 5,
+        /// The agent waits for its start, or is not ready yet.
+        Starting = 6,
+        /// The agent starts again after an exit that nobody asked for.
+        Restarting = 7,
+        /// The agent's process has ended, and the node pauses before the next start.
+        Exited = 8,
+        /// The node could not launch the agent, and tries again.
+        StartHindered = 9,
+        /// The node no longer starts the agent.
+        Parked = 10,
+        /// The agent stops for a restart.
+        Stopping = 11,
+        /// The agent stops for a move.
+        Moving = 12,
+        /// The agent was ready, and fails its probe now.
+        Unready = 13,
+        /// The agent has answered no probe for 45 s, and stays ready because its node is busy.
+        Unresponsive = 14,
+        /// The agent has had work for 45 s, and its node has not woken it yet.
+        WaitsToWake = 15,
+        /// A budget of the agent or of its fleet is spent.
+        BudgetSpent = 16,
+        /// A budget in money applies, and the agent's model has no price.
+        PriceMissing = 17,
+        /// The agent's program keeps failing before it reads its message.
+        ProgramFailing = 18,
+        /// The agent's messages keep failing.
+        MessagesFailing = 19,
+        /// The agent's messages keep failing because its calls to a model fail.
+        ModelFailing = 20,
+        /// A channel does not work.
+        ChannelFailing = 21,
+        /// A customer's message has made no progress for 60 s.
+        MessageUnanswered = 22,
+        /// A channel waits for a person to link an account.
+        ChannelNotLinked = 23,
+        /// A channel is about to connect.
+        ChannelConnecting = 24,
+        /// The agent's tasks keep failing. It still serves, because the tasks may be at fault.
+        TasksFailing = 25,
+    }
+    impl Reason {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Unspecified => "REASON_UNSPECIFIED",
+                Self::Serving => "REASON_SERVING",
+                Self::Stopped => "REASON_STOPPED",
+                Self::Pending => "REASON_PENDING",
+                Self::Unknown => "REASON_UNKNOWN",
+                Self::NodeSilent => "REASON_NODE_SILENT",
+                Self::Starting => "REASON_STARTING",
+                Self::Restarting => "REASON_RESTARTING",
+                Self::Exited => "REASON_EXITED",
+                Self::StartHindered => "REASON_START_HINDERED",
+                Self::Parked => "REASON_PARKED",
+                Self::Stopping => "REASON_STOPPING",
+                Self::Moving => "REASON_MOVING",
+                Self::Unready => "REASON_UNREADY",
+                Self::Unresponsive => "REASON_UNRESPONSIVE",
+                Self::WaitsToWake => "REASON_WAITS_TO_WAKE",
+                Self::BudgetSpent => "REASON_BUDGET_SPENT",
+                Self::PriceMissing => "REASON_PRICE_MISSING",
+                Self::ProgramFailing => "REASON_PROGRAM_FAILING",
+                Self::MessagesFailing => "REASON_MESSAGES_FAILING",
+                Self::ModelFailing => "REASON_MODEL_FAILING",
+                Self::ChannelFailing => "REASON_CHANNEL_FAILING",
+                Self::MessageUnanswered => "REASON_MESSAGE_UNANSWERED",
+                Self::ChannelNotLinked => "REASON_CHANNEL_NOT_LINKED",
+                Self::ChannelConnecting => "REASON_CHANNEL_CONNECTING",
+                Self::TasksFailing => "REASON_TASKS_FAILING",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "REASON_UNSPECIFIED" => Some(Self::Unspecified),
+                "REASON_SERVING" => Some(Self::Serving),
+                "REASON_STOPPED" => Some(Self::Stopped),
+                "REASON_PENDING" => Some(Self::Pending),
+                "REASON_UNKNOWN" => Some(Self::Unknown),
+                "REASON_NODE_SILENT" => Some(Self::NodeSilent),
+                "REASON_STARTING" => Some(Self::Starting),
+                "REASON_RESTARTING" => Some(Self::Restarting),
+                "REASON_EXITED" => Some(Self::Exited),
+                "REASON_START_HINDERED" => Some(Self::StartHindered),
+                "REASON_PARKED" => Some(Self::Parked),
+                "REASON_STOPPING" => Some(Self::Stopping),
+                "REASON_MOVING" => Some(Self::Moving),
+                "REASON_UNREADY" => Some(Self::Unready),
+                "REASON_UNRESPONSIVE" => Some(Self::Unresponsive),
+                "REASON_WAITS_TO_WAKE" => Some(Self::WaitsToWake),
+                "REASON_BUDGET_SPENT" => Some(Self::BudgetSpent),
+                "REASON_PRICE_MISSING" => Some(Self::PriceMissing),
+                "REASON_PROGRAM_FAILING" => Some(Self::ProgramFailing),
+                "REASON_MESSAGES_FAILING" => Some(Self::MessagesFailing),
+                "REASON_MODEL_FAILING" => Some(Self::ModelFailing),
+                "REASON_CHANNEL_FAILING" => Some(Self::ChannelFailing),
+                "REASON_MESSAGE_UNANSWERED" => Some(Self::MessageUnanswered),
+                "REASON_CHANNEL_NOT_LINKED" => Some(Self::ChannelNotLinked),
+                "REASON_CHANNEL_CONNECTING" => Some(Self::ChannelConnecting),
+                "REASON_TASKS_FAILING" => Some(Self::TasksFailing),
+                _ => None,
+            }
+        }
+    }
+}
+impl ::prost::Name for AgentCondition {
+    const NAME: &'static str = "AgentCondition";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.AgentCondition".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.AgentCondition".into()
+    }
+}
+/// The answers that a gateway owes on one channel. The server sets all fields.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct ChannelDelivery {
+    /// True if the gateway keeps each message until the chat service has accepted the answer.
+    #[prost(bool, tag = "1")]
+    pub promised: bool,
+    /// Number of messages whose answers the chat service has not accepted yet.
+    #[prost(uint32, tag = "2")]
+    pub unanswered: u32,
+    /// Time of the last progress of the message that has stalled longest. Absent if none waits.
+    #[prost(message, optional, tag = "3")]
+    pub progress_time: ::core::option::Option<::prost_types::Timestamp>,
+    /// True if that message has made no progress for 60 s.
+    #[prost(bool, tag = "4")]
+    pub overdue: bool,
+    /// The step at which that message waits.
+    #[prost(enumeration = "channel_delivery::Cause", tag = "5")]
+    pub cause: i32,
+    /// The gateway's words about that step. May be empty.
+    #[prost(string, tag = "6")]
+    pub detail: ::prost::alloc::string::String,
+    /// Number of answers that the gateway has given up, because the service refused them for good or
+    /// they became too old. The count may begin again when the agent starts.
+    #[prost(uint32, tag = "7")]
+    pub refused: u32,
+    /// True if the service rejects the channel's password or token.
+    #[prost(bool, tag = "8")]
+    pub login_refused: bool,
+}
+/// Nested message and enum types in `ChannelDelivery`.
+pub mod channel_delivery {
+    /// The step at which a message waits.
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Cause {
+        /// No message waits, or the gateway names no known step.
+        Unspecified = 0,
+        /// The agent has not finished its turn.
+        Turn = 1,
+        /// The chat service has not accepted the answer.
+        Send = 2,
+        /// The gateway cannot decrypt or read the message.
+        Unreadable = 3,
+    }
+    impl Cause {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Unspecified => "CAUSE_UNSPECIFIED",
+                Self::Turn => "CAUSE_TURN",
+                Self::Send => "CAUSE_SEND",
+                Self::Unreadable => "CAUSE_UNREADABLE",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "CAUSE_UNSPECIFIED" => Some(Self::Unspecified),
+                "CAUSE_TURN" => Some(Self::Turn),
+                "CAUSE_SEND" => Some(Self::Send),
+                "CAUSE_UNREADABLE" => Some(Self::Unreadable),
+                _ => None,
+            }
+        }
+    }
+}
+impl ::prost::Name for ChannelDelivery {
+    const NAME: &'static str = "ChannelDelivery";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.ChannelDelivery".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.ChannelDelivery".into()
+    }
+}
 /// The stored and the failed webhooks of an agent. The counts begin with the agent's creation.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct WebhookStatus {
     /// Stored requests that wait for the agent now.
     #[prost(uint32, tag = "1")]
@@ -2529,6 +4660,7 @@ impl ::prost::Name for WebhookStatus {
 }
 /// The variables, secrets and files that an agent has from its fleet.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct FromFleet {
     /// Names of the fleet's variables that the agent does not set itself, sorted.
     #[prost(string, repeated, tag = "1")]
@@ -2555,6 +4687,7 @@ impl ::prost::Name for FromFleet {
 /// An unset property is left to the runtime. The key "fleet-cluster.model" of the configuration
 /// states properties.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct ModelProperties {
     /// Size of the context window, in tokens.
     #[prost(uint32, optional, tag = "1")]
@@ -2584,6 +4717,7 @@ impl ::prost::Name for ModelProperties {
 }
 /// A part of a runtime's tuning that an agent lacks. The server sets all fields.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct MissingTuning {
     /// Name of the part, such as "stall".
     #[prost(string, tag = "1")]
@@ -2607,6 +4741,7 @@ impl ::prost::Name for MissingTuning {
 }
 /// An agent's connection to a chat service. The server sets all fields.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct ChannelStatus {
     /// Name of the channel, such as "telegram", or "telegram/sales" for a further account.
     #[prost(string, tag = "1")]
@@ -2617,6 +4752,9 @@ pub struct ChannelStatus {
     /// Reason for the state, in the agent's words. May be empty.
     #[prost(string, tag = "3")]
     pub message: ::prost::alloc::string::String,
+    /// The answers that the gateway owes. Absent if the gateway or its node does not report them.
+    #[prost(message, optional, tag = "4")]
+    pub delivery: ::core::option::Option<ChannelDelivery>,
 }
 /// Nested message and enum types in `ChannelStatus`.
 pub mod channel_status {
@@ -2692,6 +4830,7 @@ impl ::prost::Name for ChannelStatus {
 }
 /// Acknowledgements that the loss of an agent's node could have undone. The server sets all fields.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct UncopiedAnswers {
     /// Number of these acknowledgements since the agent came to its node, or the node's daemon started.
     #[prost(uint64, tag = "1")]
@@ -2715,6 +4854,7 @@ impl ::prost::Name for UncopiedAnswers {
 }
 /// A copy of an agent's HOME. The server sets all fields.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct HomeCopy {
     /// Resource name of the node: "nodes/{number}".
     #[prost(string, tag = "1")]
@@ -2748,6 +4888,7 @@ impl ::prost::Name for HomeCopy {
 }
 /// The definition of an agent, as its owner writes it.
 #[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct AgentSpec {
     /// Name of the runtime that configures, starts and probes the agent, such as "openclaw" or "exec".
     /// Required.
@@ -3078,6 +5219,7 @@ impl ::prost::Name for AgentSpec {
 ///
 /// 0 stands for the fleet's limit, or else the runtime's. Without either, the agent has no limit.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct ResourceLimits {
     /// Memory and swap together, in bytes: 4 MiB to 1 PiB.
     #[prost(uint64, tag = "1")]
@@ -3113,6 +5255,7 @@ impl ::prost::Name for ResourceLimits {
 }
 /// The node and ports that are assigned to an agent. The server sets all fields.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct Placement {
     /// Resource name of the node: "nodes/{number}".
     #[prost(string, tag = "1")]
@@ -3158,6 +5301,7 @@ impl ::prost::Name for Placement {
 /// node with that HOME and `generation` is 0. The new agent uses that HOME if it is placed on that
 /// node.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct FormerPlacement {
     /// Resource name of the node: "nodes/{number}".
     #[prost(string, tag = "1")]
@@ -3181,6 +5325,7 @@ impl ::prost::Name for FormerPlacement {
 }
 /// Request for AgentService.CreateAgent.
 #[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct CreateAgentRequest {
     /// Fleet of the new agent: "fleets/{fleet}". Required.
     #[prost(string, tag = "1")]
@@ -3221,6 +5366,7 @@ impl ::prost::Name for CreateAgentRequest {
 }
 /// Response of AgentService.CreateAgent.
 #[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct CreateAgentResponse {
     /// The new agent.
     #[prost(message, optional, boxed, tag = "1")]
@@ -3238,6 +5384,7 @@ impl ::prost::Name for CreateAgentResponse {
 }
 /// Request for AgentService.BatchCreateAgents.
 #[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct BatchCreateAgentsRequest {
     /// Fleet of the new agents: "fleets/{fleet}". Required.
     ///
@@ -3278,6 +5425,7 @@ impl ::prost::Name for BatchCreateAgentsRequest {
 /// With long specs the response can exceed 4 MiB, the usual default limit of gRPC clients. Raise
 /// that limit in your client.
 #[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct BatchCreateAgentsResponse {
     /// The new agents, in the order of the requests.
     #[prost(message, repeated, tag = "1")]
@@ -3295,6 +5443,7 @@ impl ::prost::Name for BatchCreateAgentsResponse {
 }
 /// Request for AgentService.PlanAgents.
 #[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct PlanAgentsRequest {
     /// Fleets and agents to plan, in the order in which they would be created.
     ///
@@ -3321,6 +5470,7 @@ impl ::prost::Name for PlanAgentsRequest {
 }
 /// A new or existing fleet, together with agents to create in it.
 #[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct PlannedFleet {
     /// Last part of the fleet's name.
     #[prost(string, tag = "1")]
@@ -3351,6 +5501,7 @@ impl ::prost::Name for PlannedFleet {
 }
 /// Response of AgentService.PlanAgents.
 #[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct PlanAgentsResponse {
     /// The agents as they would be created, in the order of the requests.
     ///
@@ -3385,6 +5536,7 @@ impl ::prost::Name for PlanAgentsResponse {
 }
 /// An estimate of the time that the agents of a lost node need to come back.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct SlowestLoss {
     /// Name that the operator gave the lost node.
     #[prost(string, tag = "1")]
@@ -3408,6 +5560,7 @@ impl ::prost::Name for SlowestLoss {
 }
 /// Reason why a fleet or an agent cannot be created.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct Refusal {
     /// Last part of the fleet's name. Empty if the refusal concerns all fleets and agents together.
     #[prost(string, tag = "1")]
@@ -3441,6 +5594,7 @@ impl ::prost::Name for Refusal {
 }
 /// Request for AgentService.CreateFleetsAndAgents. Its encoded size is limited to 4 MiB.
 #[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct CreateFleetsAndAgentsRequest {
     /// Fleets and agents to create: at most 1000 fleets with 10,000 agents in total.
     ///
@@ -3470,6 +5624,7 @@ impl ::prost::Name for CreateFleetsAndAgentsRequest {
 /// With long specs the response can exceed 4 MiB, the usual default limit of gRPC clients. Raise
 /// that limit in your client.
 #[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct CreateFleetsAndAgentsResponse {
     /// The new agents, in the order of the requests.
     #[prost(message, repeated, tag = "1")]
@@ -3487,6 +5642,7 @@ impl ::prost::Name for CreateFleetsAndAgentsResponse {
 }
 /// Request for AgentService.GetAgent.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct GetAgentRequest {
     /// Resource name of the agent: "fleets/{fleet}/agents/{agent}". Required.
     #[prost(string, tag = "1")]
@@ -3504,6 +5660,7 @@ impl ::prost::Name for GetAgentRequest {
 }
 /// Response of AgentService.GetAgent.
 #[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct GetAgentResponse {
     /// The agent as it is now.
     #[prost(message, optional, tag = "1")]
@@ -3521,6 +5678,7 @@ impl ::prost::Name for GetAgentResponse {
 }
 /// Request for AgentService.ListAgents.
 #[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct ListAgentsRequest {
     /// Fleet to list: "fleets/{fleet}", or "fleets/-" for all fleets. Required.
     #[prost(string, tag = "1")]
@@ -3556,6 +5714,7 @@ impl ::prost::Name for ListAgentsRequest {
 }
 /// Response of AgentService.ListAgents.
 #[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct ListAgentsResponse {
     /// The agents, sorted by name.
     #[prost(message, repeated, tag = "1")]
@@ -3576,6 +5735,7 @@ impl ::prost::Name for ListAgentsResponse {
 }
 /// Request for AgentService.MoveAgent.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct MoveAgentRequest {
     /// Resource name of the agent: "fleets/{fleet}/agents/{agent}". Required.
     #[prost(string, tag = "1")]
@@ -3613,6 +5773,7 @@ impl ::prost::Name for MoveAgentRequest {
 }
 /// Response of AgentService.MoveAgent.
 #[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct MoveAgentResponse {
     /// The agent as it is now. It leaves its node after this response.
     #[prost(message, optional, tag = "1")]
@@ -3630,6 +5791,7 @@ impl ::prost::Name for MoveAgentResponse {
 }
 /// Request for AgentService.StartAgent.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct StartAgentRequest {
     /// Resource name of the agent: "fleets/{fleet}/agents/{agent}". Required.
     #[prost(string, tag = "1")]
@@ -3650,6 +5812,7 @@ impl ::prost::Name for StartAgentRequest {
 }
 /// Response of AgentService.StartAgent.
 #[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct StartAgentResponse {
     /// The agent as it is now.
     #[prost(message, optional, tag = "1")]
@@ -3667,6 +5830,7 @@ impl ::prost::Name for StartAgentResponse {
 }
 /// Request for AgentService.StopAgent.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct StopAgentRequest {
     /// Resource name of the agent: "fleets/{fleet}/agents/{agent}". Required.
     #[prost(string, tag = "1")]
@@ -3687,6 +5851,7 @@ impl ::prost::Name for StopAgentRequest {
 }
 /// Response of AgentService.StopAgent.
 #[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct StopAgentResponse {
     /// The agent as it is now.
     #[prost(message, optional, tag = "1")]
@@ -3704,6 +5869,7 @@ impl ::prost::Name for StopAgentResponse {
 }
 /// Request for AgentService.RestartAgent.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct RestartAgentRequest {
     /// Resource name of the agent: "fleets/{fleet}/agents/{agent}". Required.
     #[prost(string, tag = "1")]
@@ -3730,6 +5896,7 @@ impl ::prost::Name for RestartAgentRequest {
 }
 /// Response of AgentService.RestartAgent.
 #[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct RestartAgentResponse {
     /// The agent as it is now.
     #[prost(message, optional, tag = "1")]
@@ -3747,6 +5914,7 @@ impl ::prost::Name for RestartAgentResponse {
 }
 /// Request for AgentService.DeleteAgent.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct DeleteAgentRequest {
     /// Resource name of the agent: "fleets/{fleet}/agents/{agent}". Required.
     #[prost(string, tag = "1")]
@@ -3767,6 +5935,7 @@ impl ::prost::Name for DeleteAgentRequest {
 }
 /// Response of AgentService.DeleteAgent.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct DeleteAgentResponse {}
 impl ::prost::Name for DeleteAgentResponse {
     const NAME: &'static str = "DeleteAgentResponse";
@@ -3780,6 +5949,7 @@ impl ::prost::Name for DeleteAgentResponse {
 }
 /// Request for AgentService.BatchDeleteAgents.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct BatchDeleteAgentsRequest {
     /// Names of the agents to delete: "fleets/{fleet}/agents/{agent}", at most 1000.
     ///
@@ -3802,6 +5972,7 @@ impl ::prost::Name for BatchDeleteAgentsRequest {
 }
 /// Response of AgentService.BatchDeleteAgents.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct BatchDeleteAgentsResponse {}
 impl ::prost::Name for BatchDeleteAgentsResponse {
     const NAME: &'static str = "BatchDeleteAgentsResponse";
@@ -3815,6 +5986,7 @@ impl ::prost::Name for BatchDeleteAgentsResponse {
 }
 /// Request for AgentService.TailAgentLogs.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct TailAgentLogsRequest {
     /// Resource name of the agent: "fleets/{fleet}/agents/{agent}". Required.
     #[prost(string, tag = "1")]
@@ -3846,6 +6018,7 @@ impl ::prost::Name for TailAgentLogsRequest {
 }
 /// Response of AgentService.TailAgentLogs.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct TailAgentLogsResponse {
     /// Log text. It consists of whole lines wherever the agent wrote whole lines.
     #[prost(bytes = "vec", tag = "1")]
@@ -3863,6 +6036,7 @@ impl ::prost::Name for TailAgentLogsResponse {
 }
 /// Request for AgentService.ExplainAgent.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct ExplainAgentRequest {
     /// Resource name of the agent: "fleets/{fleet}/agents/{agent}". Required.
     #[prost(string, tag = "1")]
@@ -3880,6 +6054,7 @@ impl ::prost::Name for ExplainAgentRequest {
 }
 /// Response of AgentService.ExplainAgent.
 #[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct ExplainAgentResponse {
     /// The agent.
     #[prost(message, optional, tag = "1")]
@@ -3905,6 +6080,7 @@ impl ::prost::Name for ExplainAgentResponse {
 }
 /// A change that would let an agent be placed. The server sets all fields.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct Remedy {
     /// Node that the change concerns: "nodes/{number}". Empty if it concerns no single node.
     #[prost(string, tag = "1")]
@@ -3934,6 +6110,7 @@ impl ::prost::Name for Remedy {
 }
 /// Assessment of one node for one agent. The server sets all fields.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct NodeVerdict {
     /// Resource name of the node: "nodes/{number}".
     #[prost(string, tag = "1")]
@@ -3967,6 +6144,7 @@ impl ::prost::Name for NodeVerdict {
 }
 /// A field that is asked for and that an agent does not have yet.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct PendingField {
     /// The field, as in `Change.fields`.
     #[prost(string, tag = "1")]
@@ -3990,6 +6168,7 @@ impl ::prost::Name for PendingField {
 }
 /// Memory and processor time that all processes of an agent use.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct AgentLoad {
     /// Memory that the kernel charges to the agent, in bytes. Without a control group for
     /// memory, the resident memory of its processes.
@@ -5458,1432 +7637,9 @@ pub mod agent_service_server {
         const NAME: &'static str = SERVICE_NAME;
     }
 }
-/// A HOME, a copy of it, or an earlier state, on one node. The server sets all fields.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct HomeState {
-    /// Resource name of the node: "nodes/{number}".
-    #[prost(string, tag = "1")]
-    pub node: ::prost::alloc::string::String,
-    /// Name that the operator gave the node.
-    #[prost(string, tag = "2")]
-    pub node_display_name: ::prost::alloc::string::String,
-    /// Name of the state on that node: "home" for the HOME of the node, "copy" for the copy, or the
-    /// name of an earlier state, such as "hourly-1766534400".
-    #[prost(string, tag = "3")]
-    pub state: ::prost::alloc::string::String,
-    /// Time at which the agent had this HOME. For a state "left-…", the time at which the node set
-    /// the state aside. Not set for a "home" that is not current; compare `generation` instead.
-    #[prost(message, optional, tag = "4")]
-    pub time: ::core::option::Option<::prost_types::Timestamp>,
-    /// Generation under which the agent last used this HOME.
-    #[prost(uint64, tag = "5")]
-    pub generation: u64,
-    /// Size of all files, in bytes. 0 if it is unknown.
-    #[prost(uint64, tag = "6")]
-    pub bytes: u64,
-    /// True for the HOME with which the agent runs or would start now.
-    #[prost(bool, tag = "7")]
-    pub current: bool,
-}
-impl ::prost::Name for HomeState {
-    const NAME: &'static str = "HomeState";
-    const PACKAGE: &'static str = "fleet.v1";
-    fn full_name() -> ::prost::alloc::string::String {
-        "fleet.v1.HomeState".into()
-    }
-    fn type_url() -> ::prost::alloc::string::String {
-        "/fleet.v1.HomeState".into()
-    }
-}
-/// Request for HomeService.ListHomes.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct ListHomesRequest {
-    /// Resource name of the agent: "fleets/{fleet}/agents/{agent}". Required.
-    #[prost(string, tag = "1")]
-    pub name: ::prost::alloc::string::String,
-}
-impl ::prost::Name for ListHomesRequest {
-    const NAME: &'static str = "ListHomesRequest";
-    const PACKAGE: &'static str = "fleet.v1";
-    fn full_name() -> ::prost::alloc::string::String {
-        "fleet.v1.ListHomesRequest".into()
-    }
-    fn type_url() -> ::prost::alloc::string::String {
-        "/fleet.v1.ListHomesRequest".into()
-    }
-}
-/// Response of HomeService.ListHomes.
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct ListHomesResponse {
-    /// The states of the HOME, the current state first, and then the others from new to old.
-    /// States without a time come last.
-    #[prost(message, repeated, tag = "1")]
-    pub states: ::prost::alloc::vec::Vec<HomeState>,
-    /// Names of the nodes that did not answer. Their states are missing.
-    #[prost(string, repeated, tag = "2")]
-    pub silent_nodes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-}
-impl ::prost::Name for ListHomesResponse {
-    const NAME: &'static str = "ListHomesResponse";
-    const PACKAGE: &'static str = "fleet.v1";
-    fn full_name() -> ::prost::alloc::string::String {
-        "fleet.v1.ListHomesResponse".into()
-    }
-    fn type_url() -> ::prost::alloc::string::String {
-        "/fleet.v1.ListHomesResponse".into()
-    }
-}
-/// Request for HomeService.AcceptHome.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct AcceptHomeRequest {
-    /// Resource name of the agent: "fleets/{fleet}/agents/{agent}". Required.
-    #[prost(string, tag = "1")]
-    pub name: ::prost::alloc::string::String,
-    /// Idempotency key; see CreateAgentRequest.
-    #[prost(string, tag = "2")]
-    pub request_id: ::prost::alloc::string::String,
-}
-impl ::prost::Name for AcceptHomeRequest {
-    const NAME: &'static str = "AcceptHomeRequest";
-    const PACKAGE: &'static str = "fleet.v1";
-    fn full_name() -> ::prost::alloc::string::String {
-        "fleet.v1.AcceptHomeRequest".into()
-    }
-    fn type_url() -> ::prost::alloc::string::String {
-        "/fleet.v1.AcceptHomeRequest".into()
-    }
-}
-/// Response of HomeService.AcceptHome.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct AcceptHomeResponse {
-    /// The state with which the agent starts and the work that it loses, in words. Empty if the agent
-    /// does not wait for its HOME.
-    #[prost(string, tag = "1")]
-    pub consequence: ::prost::alloc::string::String,
-}
-impl ::prost::Name for AcceptHomeResponse {
-    const NAME: &'static str = "AcceptHomeResponse";
-    const PACKAGE: &'static str = "fleet.v1";
-    fn full_name() -> ::prost::alloc::string::String {
-        "fleet.v1.AcceptHomeResponse".into()
-    }
-    fn type_url() -> ::prost::alloc::string::String {
-        "/fleet.v1.AcceptHomeResponse".into()
-    }
-}
-/// Request for HomeService.RestoreHome.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct RestoreHomeRequest {
-    /// Resource name of the agent: "fleets/{fleet}/agents/{agent}". Required.
-    #[prost(string, tag = "1")]
-    pub name: ::prost::alloc::string::String,
-    /// Node that has the state: "nodes/{node}", with the node's number or name. Required.
-    #[prost(string, tag = "2")]
-    pub node: ::prost::alloc::string::String,
-    /// Name of the state, as in HomeState. Required.
-    #[prost(string, tag = "3")]
-    pub state: ::prost::alloc::string::String,
-}
-impl ::prost::Name for RestoreHomeRequest {
-    const NAME: &'static str = "RestoreHomeRequest";
-    const PACKAGE: &'static str = "fleet.v1";
-    fn full_name() -> ::prost::alloc::string::String {
-        "fleet.v1.RestoreHomeRequest".into()
-    }
-    fn type_url() -> ::prost::alloc::string::String {
-        "/fleet.v1.RestoreHomeRequest".into()
-    }
-}
-/// Response of HomeService.RestoreHome.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct RestoreHomeResponse {
-    /// The replaced HOME. Absent if there was none.
-    #[prost(message, optional, tag = "1")]
-    pub replaced: ::core::option::Option<HomeState>,
-}
-impl ::prost::Name for RestoreHomeResponse {
-    const NAME: &'static str = "RestoreHomeResponse";
-    const PACKAGE: &'static str = "fleet.v1";
-    fn full_name() -> ::prost::alloc::string::String {
-        "fleet.v1.RestoreHomeResponse".into()
-    }
-    fn type_url() -> ::prost::alloc::string::String {
-        "/fleet.v1.RestoreHomeResponse".into()
-    }
-}
-/// Request for HomeService.ExportHome.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct ExportHomeRequest {
-    /// Resource name of the agent: "fleets/{fleet}/agents/{agent}". Required.
-    #[prost(string, tag = "1")]
-    pub name: ::prost::alloc::string::String,
-}
-impl ::prost::Name for ExportHomeRequest {
-    const NAME: &'static str = "ExportHomeRequest";
-    const PACKAGE: &'static str = "fleet.v1";
-    fn full_name() -> ::prost::alloc::string::String {
-        "fleet.v1.ExportHomeRequest".into()
-    }
-    fn type_url() -> ::prost::alloc::string::String {
-        "/fleet.v1.ExportHomeRequest".into()
-    }
-}
-/// Response of HomeService.ExportHome.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct ExportHomeResponse {
-    /// Part of the archive.
-    #[prost(bytes = "vec", tag = "1")]
-    pub data: ::prost::alloc::vec::Vec<u8>,
-}
-impl ::prost::Name for ExportHomeResponse {
-    const NAME: &'static str = "ExportHomeResponse";
-    const PACKAGE: &'static str = "fleet.v1";
-    fn full_name() -> ::prost::alloc::string::String {
-        "fleet.v1.ExportHomeResponse".into()
-    }
-    fn type_url() -> ::prost::alloc::string::String {
-        "/fleet.v1.ExportHomeResponse".into()
-    }
-}
-/// Request for HomeService.ImportHome.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct ImportHomeRequest {
-    /// Resource name of the agent: "fleets/{fleet}/agents/{agent}". Required in the first message.
-    #[prost(string, tag = "1")]
-    pub name: ::prost::alloc::string::String,
-    /// Part of the archive.
-    #[prost(bytes = "vec", tag = "2")]
-    pub data: ::prost::alloc::vec::Vec<u8>,
-}
-impl ::prost::Name for ImportHomeRequest {
-    const NAME: &'static str = "ImportHomeRequest";
-    const PACKAGE: &'static str = "fleet.v1";
-    fn full_name() -> ::prost::alloc::string::String {
-        "fleet.v1.ImportHomeRequest".into()
-    }
-    fn type_url() -> ::prost::alloc::string::String {
-        "/fleet.v1.ImportHomeRequest".into()
-    }
-}
-/// Response of HomeService.ImportHome.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct ImportHomeResponse {
-    /// Number of files, directories and links that were written.
-    #[prost(uint64, tag = "1")]
-    pub entries: u64,
-    /// The replaced HOME. Absent if there was none.
-    #[prost(message, optional, tag = "2")]
-    pub replaced: ::core::option::Option<HomeState>,
-}
-impl ::prost::Name for ImportHomeResponse {
-    const NAME: &'static str = "ImportHomeResponse";
-    const PACKAGE: &'static str = "fleet.v1";
-    fn full_name() -> ::prost::alloc::string::String {
-        "fleet.v1.ImportHomeResponse".into()
-    }
-    fn type_url() -> ::prost::alloc::string::String {
-        "/fleet.v1.ImportHomeResponse".into()
-    }
-}
-/// Request for HomeService.PurgeHome.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct PurgeHomeRequest {
-    /// Resource name of the agent: "fleets/{fleet}/agents/{agent}". Required.
-    #[prost(string, tag = "1")]
-    pub name: ::prost::alloc::string::String,
-    /// Idempotency key; see CreateAgentRequest.
-    #[prost(string, tag = "2")]
-    pub request_id: ::prost::alloc::string::String,
-}
-impl ::prost::Name for PurgeHomeRequest {
-    const NAME: &'static str = "PurgeHomeRequest";
-    const PACKAGE: &'static str = "fleet.v1";
-    fn full_name() -> ::prost::alloc::string::String {
-        "fleet.v1.PurgeHomeRequest".into()
-    }
-    fn type_url() -> ::prost::alloc::string::String {
-        "/fleet.v1.PurgeHomeRequest".into()
-    }
-}
-/// Response of HomeService.PurgeHome.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct PurgeHomeResponse {
-    /// Names of the nodes that are up and have not erased the files yet.
-    #[prost(string, repeated, tag = "1")]
-    pub erasing_nodes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// Names of the nodes that are down, and may still have files.
-    #[prost(string, repeated, tag = "2")]
-    pub down_nodes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// Location of the present or the last target of backups; empty if the cluster never had one.
-    ///
-    /// The backups there still hold the HOME until their retention removes them.
-    #[prost(string, tag = "60")]
-    pub backup_location: ::prost::alloc::string::String,
-    /// True if the cluster knew no agent and no HOME of this name, as after a typing mistake. The nodes
-    /// look for files all the same. Always false in the response to a retry.
-    #[prost(bool, tag = "150")]
-    pub was_unknown: bool,
-}
-impl ::prost::Name for PurgeHomeResponse {
-    const NAME: &'static str = "PurgeHomeResponse";
-    const PACKAGE: &'static str = "fleet.v1";
-    fn full_name() -> ::prost::alloc::string::String {
-        "fleet.v1.PurgeHomeResponse".into()
-    }
-    fn type_url() -> ::prost::alloc::string::String {
-        "/fleet.v1.PurgeHomeResponse".into()
-    }
-}
-/// Request for HomeService.GetImportRules.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct GetImportRulesRequest {
-    /// Name of the runtime, such as "openclaw". Required.
-    #[prost(string, tag = "1")]
-    pub runtime: ::prost::alloc::string::String,
-}
-impl ::prost::Name for GetImportRulesRequest {
-    const NAME: &'static str = "GetImportRulesRequest";
-    const PACKAGE: &'static str = "fleet.v1";
-    fn full_name() -> ::prost::alloc::string::String {
-        "fleet.v1.GetImportRulesRequest".into()
-    }
-    fn type_url() -> ::prost::alloc::string::String {
-        "/fleet.v1.GetImportRulesRequest".into()
-    }
-}
-/// Response of HomeService.GetImportRules.
-///
-/// Paths are relative to `directory`. In paths and in dotted keys, "\*" stands for any name, and at the
-/// end of a name for any ending.
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct GetImportRulesResponse {
-    /// Directory below HOME in which the runtime keeps its state, such as ".openclaw".
-    #[prost(string, tag = "1")]
-    pub directory: ::prost::alloc::string::String,
-    /// Path of the configuration file, by which a caller recognises that directory.
-    #[prost(string, tag = "2")]
-    pub config_file: ::prost::alloc::string::String,
-    /// Dotted keys that an agent does not take over, because they concern the previous machine.
-    #[prost(string, repeated, tag = "3")]
-    pub dropped_keys: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// Values for keys that the configuration lacks: a JSON object. "{home}" stands for the new HOME.
-    ///
-    /// The key "\*" stands for each present entry, whose name replaces "{name}". A value below that key
-    /// is a directory, and applies only if the directory exists.
-    #[prost(string, tag = "4")]
-    pub defaults_json: ::prost::alloc::string::String,
-    /// Dotted keys whose values are directories that the agent needs.
-    #[prost(string, repeated, tag = "5")]
-    pub directory_keys: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// Paths that an agent does not take over.
-    #[prost(string, repeated, tag = "6")]
-    pub left_out: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// Paths of files that hold keys in plain text.
-    #[prost(string, repeated, tag = "7")]
-    pub key_files: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// Paths of files that exist while the runtime runs, and after it was killed.
-    #[prost(string, repeated, tag = "8")]
-    pub lock_files: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// Usual places below HOME for the directories at some dotted keys, by key.
-    #[prost(btree_map = "string, string", tag = "140")]
-    pub usual_places: ::prost::alloc::collections::BTreeMap<
-        ::prost::alloc::string::String,
-        ::prost::alloc::string::String,
-    >,
-}
-impl ::prost::Name for GetImportRulesResponse {
-    const NAME: &'static str = "GetImportRulesResponse";
-    const PACKAGE: &'static str = "fleet.v1";
-    fn full_name() -> ::prost::alloc::string::String {
-        "fleet.v1.GetImportRulesResponse".into()
-    }
-    fn type_url() -> ::prost::alloc::string::String {
-        "/fleet.v1.GetImportRulesResponse".into()
-    }
-}
-/// Request for HomeService.ListHomeFiles.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct ListHomeFilesRequest {
-    /// Name of the agent, as "fleets/FLEET/agents/AGENT".
-    #[prost(string, tag = "1")]
-    pub name: ::prost::alloc::string::String,
-    /// Path of a directory below HOME; empty for HOME itself.
-    #[prost(string, tag = "2")]
-    pub directory: ::prost::alloc::string::String,
-}
-impl ::prost::Name for ListHomeFilesRequest {
-    const NAME: &'static str = "ListHomeFilesRequest";
-    const PACKAGE: &'static str = "fleet.v1";
-    fn full_name() -> ::prost::alloc::string::String {
-        "fleet.v1.ListHomeFilesRequest".into()
-    }
-    fn type_url() -> ::prost::alloc::string::String {
-        "/fleet.v1.ListHomeFilesRequest".into()
-    }
-}
-/// Response of HomeService.ListHomeFiles.
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct ListHomeFilesResponse {
-    /// The 200 largest entries of the directory, the largest first.
-    #[prost(message, repeated, tag = "1")]
-    pub files: ::prost::alloc::vec::Vec<HomeFile>,
-    /// Number of all entries.
-    #[prost(uint64, tag = "2")]
-    pub total_count: u64,
-    /// Room that all entries take, in bytes.
-    #[prost(uint64, tag = "3")]
-    pub total_bytes: u64,
-}
-impl ::prost::Name for ListHomeFilesResponse {
-    const NAME: &'static str = "ListHomeFilesResponse";
-    const PACKAGE: &'static str = "fleet.v1";
-    fn full_name() -> ::prost::alloc::string::String {
-        "fleet.v1.ListHomeFilesResponse".into()
-    }
-    fn type_url() -> ::prost::alloc::string::String {
-        "/fleet.v1.ListHomeFilesResponse".into()
-    }
-}
-/// A file or a directory in a HOME.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct HomeFile {
-    /// Path below HOME. The path of a directory ends with a slash.
-    #[prost(string, tag = "1")]
-    pub path: ::prost::alloc::string::String,
-    /// Room on the disk in bytes, for a directory with everything in it.
-    #[prost(uint64, tag = "2")]
-    pub bytes: u64,
-}
-impl ::prost::Name for HomeFile {
-    const NAME: &'static str = "HomeFile";
-    const PACKAGE: &'static str = "fleet.v1";
-    fn full_name() -> ::prost::alloc::string::String {
-        "fleet.v1.HomeFile".into()
-    }
-    fn type_url() -> ::prost::alloc::string::String {
-        "/fleet.v1.HomeFile".into()
-    }
-}
-/// Request for HomeService.RemoveHomeFiles.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct RemoveHomeFilesRequest {
-    /// Name of the agent, as "fleets/FLEET/agents/AGENT".
-    #[prost(string, tag = "1")]
-    pub name: ::prost::alloc::string::String,
-    /// Files or whole directories below HOME; at most 1,000. The last part of a path may have one
-    /// asterisk. Nothing is removed if a path names nothing.
-    #[prost(string, repeated, tag = "2")]
-    pub paths: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// True to remove all earlier states of the HOME, on all nodes.
-    #[prost(bool, tag = "3")]
-    pub earlier_states: bool,
-}
-impl ::prost::Name for RemoveHomeFilesRequest {
-    const NAME: &'static str = "RemoveHomeFilesRequest";
-    const PACKAGE: &'static str = "fleet.v1";
-    fn full_name() -> ::prost::alloc::string::String {
-        "fleet.v1.RemoveHomeFilesRequest".into()
-    }
-    fn type_url() -> ::prost::alloc::string::String {
-        "/fleet.v1.RemoveHomeFilesRequest".into()
-    }
-}
-/// Response of HomeService.RemoveHomeFiles.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct RemoveHomeFilesResponse {
-    /// Room that the files in `paths` took, in bytes.
-    #[prost(uint64, tag = "1")]
-    pub bytes: u64,
-    /// Number of removed earlier states, summed over the nodes.
-    #[prost(uint64, tag = "2")]
-    pub state_count: u64,
-    /// Nodes that may still have earlier states, each with the reason in words.
-    #[prost(string, repeated, tag = "3")]
-    pub failures: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-}
-impl ::prost::Name for RemoveHomeFilesResponse {
-    const NAME: &'static str = "RemoveHomeFilesResponse";
-    const PACKAGE: &'static str = "fleet.v1";
-    fn full_name() -> ::prost::alloc::string::String {
-        "fleet.v1.RemoveHomeFilesResponse".into()
-    }
-    fn type_url() -> ::prost::alloc::string::String {
-        "/fleet.v1.RemoveHomeFilesResponse".into()
-    }
-}
-/// Generated client implementations.
-pub mod home_service_client {
-    #![allow(
-        unused_variables,
-        dead_code,
-        missing_docs,
-        clippy::wildcard_imports,
-        clippy::let_unit_value,
-    )]
-    use tonic::codegen::*;
-    use tonic::codegen::http::Uri;
-    /// Lists, restores, exports and imports the HOMEs of agents.
-    ///
-    /// A HOME is the directory with everything that an agent remembers. Another node keeps a copy of it,
-    /// and earlier states: one for each hour of the last day and one for each day of the last week.
-    #[derive(Debug, Clone)]
-    pub struct HomeServiceClient<T> {
-        inner: tonic::client::Grpc<T>,
-    }
-    impl HomeServiceClient<tonic::transport::Channel> {
-        /// Attempt to create a new client by connecting to a given endpoint.
-        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
-        where
-            D: TryInto<tonic::transport::Endpoint>,
-            D::Error: Into<StdError>,
-        {
-            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
-            Ok(Self::new(conn))
-        }
-    }
-    impl<T> HomeServiceClient<T>
-    where
-        T: tonic::client::GrpcService<tonic::body::Body>,
-        T::Error: Into<StdError>,
-        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
-        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
-    {
-        pub fn new(inner: T) -> Self {
-            let inner = tonic::client::Grpc::new(inner);
-            Self { inner }
-        }
-        pub fn with_origin(inner: T, origin: Uri) -> Self {
-            let inner = tonic::client::Grpc::with_origin(inner, origin);
-            Self { inner }
-        }
-        pub fn with_interceptor<F>(
-            inner: T,
-            interceptor: F,
-        ) -> HomeServiceClient<InterceptedService<T, F>>
-        where
-            F: tonic::service::Interceptor,
-            T::ResponseBody: Default,
-            T: tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-                Response = http::Response<
-                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                >,
-            >,
-            <T as tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
-        {
-            HomeServiceClient::new(InterceptedService::new(inner, interceptor))
-        }
-        /// Compress requests with the given encoding.
-        ///
-        /// This requires the server to support it otherwise it might respond with an
-        /// error.
-        #[must_use]
-        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.inner = self.inner.send_compressed(encoding);
-            self
-        }
-        /// Enable decompressing responses.
-        #[must_use]
-        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.inner = self.inner.accept_compressed(encoding);
-            self
-        }
-        /// Limits the maximum size of a decoded message.
-        ///
-        /// Default: `4MB`
-        #[must_use]
-        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
-            self.inner = self.inner.max_decoding_message_size(limit);
-            self
-        }
-        /// Limits the maximum size of an encoded message.
-        ///
-        /// Default: `usize::MAX`
-        #[must_use]
-        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
-            self.inner = self.inner.max_encoding_message_size(limit);
-            self
-        }
-        /// Lists the HOME of an agent, its copies, and earlier states, on all nodes that answer.
-        pub async fn list_homes(
-            &mut self,
-            request: impl tonic::IntoRequest<super::ListHomesRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ListHomesResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::codec::Codec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/fleet.v1.HomeService/ListHomes",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("fleet.v1.HomeService", "ListHomes"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// Allows an agent that waits for its HOME to start with the newest copy there is, or with an
-        /// empty HOME if there is none.
-        ///
-        /// The changes since that copy are lost to the agent. They stay on the node that was lost.
-        pub async fn accept_home(
-            &mut self,
-            request: impl tonic::IntoRequest<super::AcceptHomeRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::AcceptHomeResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::codec::Codec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/fleet.v1.HomeService/AcceptHome",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("fleet.v1.HomeService", "AcceptHome"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// Replaces the HOME of a stopped agent by an earlier state.
-        ///
-        /// The replaced HOME becomes an earlier state itself, so that it can be restored in turn. Call
-        /// StopAgent first and StartAgent afterwards.
-        pub async fn restore_home(
-            &mut self,
-            request: impl tonic::IntoRequest<super::RestoreHomeRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::RestoreHomeResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::codec::Codec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/fleet.v1.HomeService/RestoreHome",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("fleet.v1.HomeService", "RestoreHome"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// Streams a HOME as a tar archive. Stop the agent first to get a consistent archive.
-        ///
-        /// For an agent that waits for a node or was deleted, the archive has the newest HOME or copy on a
-        /// node that is up.
-        pub async fn export_home(
-            &mut self,
-            request: impl tonic::IntoRequest<super::ExportHomeRequest>,
-        ) -> std::result::Result<
-            tonic::Response<tonic::codec::Streaming<super::ExportHomeResponse>>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::codec::Codec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/fleet.v1.HomeService/ExportHome",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("fleet.v1.HomeService", "ExportHome"));
-            self.inner.server_streaming(req, path, codec).await
-        }
-        /// Replaces the HOME of a stopped agent by the content of a tar archive.
-        ///
-        /// The replaced HOME becomes an earlier state.
-        pub async fn import_home(
-            &mut self,
-            request: impl tonic::IntoStreamingRequest<Message = super::ImportHomeRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ImportHomeResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::codec::Codec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/fleet.v1.HomeService/ImportHome",
-            );
-            let mut req = request.into_streaming_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("fleet.v1.HomeService", "ImportHome"));
-            self.inner.client_streaming(req, path, codec).await
-        }
-        /// Returns how the files of a runtime from a machine without a cluster become an agent.
-        pub async fn get_import_rules(
-            &mut self,
-            request: impl tonic::IntoRequest<super::GetImportRulesRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::GetImportRulesResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::codec::Codec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/fleet.v1.HomeService/GetImportRules",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("fleet.v1.HomeService", "GetImportRules"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// Deletes an agent, and erases its HOME, the copies and the earlier states on all nodes.
-        ///
-        /// The agent may have been deleted before. A node that is down erases its files when it returns.
-        /// Repeat the call with the same `request_id` until `erasing_nodes` is empty.
-        pub async fn purge_home(
-            &mut self,
-            request: impl tonic::IntoRequest<super::PurgeHomeRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::PurgeHomeResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::codec::Codec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/fleet.v1.HomeService/PurgeHome",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("fleet.v1.HomeService", "PurgeHome"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// Lists the largest files in a directory of a HOME. The agent need not run.
-        pub async fn list_home_files(
-            &mut self,
-            request: impl tonic::IntoRequest<super::ListHomeFilesRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ListHomeFilesResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::codec::Codec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/fleet.v1.HomeService/ListHomeFiles",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("fleet.v1.HomeService", "ListHomeFiles"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// Removes files from the HOME of a parked or stopped agent, or the earlier states of a HOME.
-        ///
-        /// The call needs no room on any disk, and saves no earlier state first.
-        pub async fn remove_home_files(
-            &mut self,
-            request: impl tonic::IntoRequest<super::RemoveHomeFilesRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::RemoveHomeFilesResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::codec::Codec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/fleet.v1.HomeService/RemoveHomeFiles",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("fleet.v1.HomeService", "RemoveHomeFiles"));
-            self.inner.unary(req, path, codec).await
-        }
-    }
-}
-/// Generated server implementations.
-pub mod home_service_server {
-    #![allow(
-        unused_variables,
-        dead_code,
-        missing_docs,
-        clippy::wildcard_imports,
-        clippy::let_unit_value,
-    )]
-    use tonic::codegen::*;
-    /// Generated trait containing gRPC methods that should be implemented for use with HomeServiceServer.
-    #[async_trait]
-    pub trait HomeService: std::marker::Send + std::marker::Sync + 'static {
-        /// Lists the HOME of an agent, its copies, and earlier states, on all nodes that answer.
-        async fn list_homes(
-            &self,
-            request: tonic::Request<super::ListHomesRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ListHomesResponse>,
-            tonic::Status,
-        >;
-        /// Allows an agent that waits for its HOME to start with the newest copy there is, or with an
-        /// empty HOME if there is none.
-        ///
-        /// The changes since that copy are lost to the agent. They stay on the node that was lost.
-        async fn accept_home(
-            &self,
-            request: tonic::Request<super::AcceptHomeRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::AcceptHomeResponse>,
-            tonic::Status,
-        >;
-        /// Replaces the HOME of a stopped agent by an earlier state.
-        ///
-        /// The replaced HOME becomes an earlier state itself, so that it can be restored in turn. Call
-        /// StopAgent first and StartAgent afterwards.
-        async fn restore_home(
-            &self,
-            request: tonic::Request<super::RestoreHomeRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::RestoreHomeResponse>,
-            tonic::Status,
-        >;
-        /// Server streaming response type for the ExportHome method.
-        type ExportHomeStream: tonic::codegen::tokio_stream::Stream<
-                Item = std::result::Result<super::ExportHomeResponse, tonic::Status>,
-            >
-            + std::marker::Send
-            + 'static;
-        /// Streams a HOME as a tar archive. Stop the agent first to get a consistent archive.
-        ///
-        /// For an agent that waits for a node or was deleted, the archive has the newest HOME or copy on a
-        /// node that is up.
-        async fn export_home(
-            &self,
-            request: tonic::Request<super::ExportHomeRequest>,
-        ) -> std::result::Result<tonic::Response<Self::ExportHomeStream>, tonic::Status>;
-        /// Replaces the HOME of a stopped agent by the content of a tar archive.
-        ///
-        /// The replaced HOME becomes an earlier state.
-        async fn import_home(
-            &self,
-            request: tonic::Request<tonic::Streaming<super::ImportHomeRequest>>,
-        ) -> std::result::Result<
-            tonic::Response<super::ImportHomeResponse>,
-            tonic::Status,
-        >;
-        /// Returns how the files of a runtime from a machine without a cluster become an agent.
-        async fn get_import_rules(
-            &self,
-            request: tonic::Request<super::GetImportRulesRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::GetImportRulesResponse>,
-            tonic::Status,
-        >;
-        /// Deletes an agent, and erases its HOME, the copies and the earlier states on all nodes.
-        ///
-        /// The agent may have been deleted before. A node that is down erases its files when it returns.
-        /// Repeat the call with the same `request_id` until `erasing_nodes` is empty.
-        async fn purge_home(
-            &self,
-            request: tonic::Request<super::PurgeHomeRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::PurgeHomeResponse>,
-            tonic::Status,
-        >;
-        /// Lists the largest files in a directory of a HOME. The agent need not run.
-        async fn list_home_files(
-            &self,
-            request: tonic::Request<super::ListHomeFilesRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ListHomeFilesResponse>,
-            tonic::Status,
-        >;
-        /// Removes files from the HOME of a parked or stopped agent, or the earlier states of a HOME.
-        ///
-        /// The call needs no room on any disk, and saves no earlier state first.
-        async fn remove_home_files(
-            &self,
-            request: tonic::Request<super::RemoveHomeFilesRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::RemoveHomeFilesResponse>,
-            tonic::Status,
-        >;
-    }
-    /// Lists, restores, exports and imports the HOMEs of agents.
-    ///
-    /// A HOME is the directory with everything that an agent remembers. Another node keeps a copy of it,
-    /// and earlier states: one for each hour of the last day and one for each day of the last week.
-    #[derive(Debug)]
-    pub struct HomeServiceServer<T> {
-        inner: Arc<T>,
-        accept_compression_encodings: EnabledCompressionEncodings,
-        send_compression_encodings: EnabledCompressionEncodings,
-        max_decoding_message_size: Option<usize>,
-        max_encoding_message_size: Option<usize>,
-    }
-    impl<T> HomeServiceServer<T> {
-        pub fn new(inner: T) -> Self {
-            Self::from_arc(Arc::new(inner))
-        }
-        pub fn from_arc(inner: Arc<T>) -> Self {
-            Self {
-                inner,
-                accept_compression_encodings: Default::default(),
-                send_compression_encodings: Default::default(),
-                max_decoding_message_size: None,
-                max_encoding_message_size: None,
-            }
-        }
-        pub fn with_interceptor<F>(
-            inner: T,
-            interceptor: F,
-        ) -> InterceptedService<Self, F>
-        where
-            F: tonic::service::Interceptor,
-        {
-            InterceptedService::new(Self::new(inner), interceptor)
-        }
-        /// Enable decompressing requests with the given encoding.
-        #[must_use]
-        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.accept_compression_encodings.enable(encoding);
-            self
-        }
-        /// Compress responses with the given encoding, if the client supports it.
-        #[must_use]
-        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.send_compression_encodings.enable(encoding);
-            self
-        }
-        /// Limits the maximum size of a decoded message.
-        ///
-        /// Default: `4MB`
-        #[must_use]
-        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
-            self.max_decoding_message_size = Some(limit);
-            self
-        }
-        /// Limits the maximum size of an encoded message.
-        ///
-        /// Default: `usize::MAX`
-        #[must_use]
-        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
-            self.max_encoding_message_size = Some(limit);
-            self
-        }
-    }
-    impl<T, B> tonic::codegen::Service<http::Request<B>> for HomeServiceServer<T>
-    where
-        T: HomeService,
-        B: Body + std::marker::Send + 'static,
-        B::Error: Into<StdError> + std::marker::Send + 'static,
-    {
-        type Response = http::Response<tonic::body::Body>;
-        type Error = std::convert::Infallible;
-        type Future = BoxFuture<Self::Response, Self::Error>;
-        fn poll_ready(
-            &mut self,
-            _cx: &mut Context<'_>,
-        ) -> Poll<std::result::Result<(), Self::Error>> {
-            Poll::Ready(Ok(()))
-        }
-        fn call(&mut self, req: http::Request<B>) -> Self::Future {
-            match req.uri().path() {
-                "/fleet.v1.HomeService/ListHomes" => {
-                    #[allow(non_camel_case_types)]
-                    struct ListHomesSvc<T: HomeService>(pub Arc<T>);
-                    impl<
-                        T: HomeService,
-                    > tonic::server::UnaryService<super::ListHomesRequest>
-                    for ListHomesSvc<T> {
-                        type Response = super::ListHomesResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::ListHomesRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as HomeService>::list_homes(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ListHomesSvc(inner);
-                        let codec = crate::codec::Codec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/fleet.v1.HomeService/AcceptHome" => {
-                    #[allow(non_camel_case_types)]
-                    struct AcceptHomeSvc<T: HomeService>(pub Arc<T>);
-                    impl<
-                        T: HomeService,
-                    > tonic::server::UnaryService<super::AcceptHomeRequest>
-                    for AcceptHomeSvc<T> {
-                        type Response = super::AcceptHomeResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::AcceptHomeRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as HomeService>::accept_home(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = AcceptHomeSvc(inner);
-                        let codec = crate::codec::Codec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/fleet.v1.HomeService/RestoreHome" => {
-                    #[allow(non_camel_case_types)]
-                    struct RestoreHomeSvc<T: HomeService>(pub Arc<T>);
-                    impl<
-                        T: HomeService,
-                    > tonic::server::UnaryService<super::RestoreHomeRequest>
-                    for RestoreHomeSvc<T> {
-                        type Response = super::RestoreHomeResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::RestoreHomeRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as HomeService>::restore_home(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = RestoreHomeSvc(inner);
-                        let codec = crate::codec::Codec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/fleet.v1.HomeService/ExportHome" => {
-                    #[allow(non_camel_case_types)]
-                    struct ExportHomeSvc<T: HomeService>(pub Arc<T>);
-                    impl<
-                        T: HomeService,
-                    > tonic::server::ServerStreamingService<super::ExportHomeRequest>
-                    for ExportHomeSvc<T> {
-                        type Response = super::ExportHomeResponse;
-                        type ResponseStream = T::ExportHomeStream;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::ResponseStream>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::ExportHomeRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as HomeService>::export_home(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ExportHomeSvc(inner);
-                        let codec = crate::codec::Codec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.server_streaming(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/fleet.v1.HomeService/ImportHome" => {
-                    #[allow(non_camel_case_types)]
-                    struct ImportHomeSvc<T: HomeService>(pub Arc<T>);
-                    impl<
-                        T: HomeService,
-                    > tonic::server::ClientStreamingService<super::ImportHomeRequest>
-                    for ImportHomeSvc<T> {
-                        type Response = super::ImportHomeResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<
-                                tonic::Streaming<super::ImportHomeRequest>,
-                            >,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as HomeService>::import_home(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ImportHomeSvc(inner);
-                        let codec = crate::codec::Codec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.client_streaming(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/fleet.v1.HomeService/GetImportRules" => {
-                    #[allow(non_camel_case_types)]
-                    struct GetImportRulesSvc<T: HomeService>(pub Arc<T>);
-                    impl<
-                        T: HomeService,
-                    > tonic::server::UnaryService<super::GetImportRulesRequest>
-                    for GetImportRulesSvc<T> {
-                        type Response = super::GetImportRulesResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::GetImportRulesRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as HomeService>::get_import_rules(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = GetImportRulesSvc(inner);
-                        let codec = crate::codec::Codec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/fleet.v1.HomeService/PurgeHome" => {
-                    #[allow(non_camel_case_types)]
-                    struct PurgeHomeSvc<T: HomeService>(pub Arc<T>);
-                    impl<
-                        T: HomeService,
-                    > tonic::server::UnaryService<super::PurgeHomeRequest>
-                    for PurgeHomeSvc<T> {
-                        type Response = super::PurgeHomeResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::PurgeHomeRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as HomeService>::purge_home(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = PurgeHomeSvc(inner);
-                        let codec = crate::codec::Codec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/fleet.v1.HomeService/ListHomeFiles" => {
-                    #[allow(non_camel_case_types)]
-                    struct ListHomeFilesSvc<T: HomeService>(pub Arc<T>);
-                    impl<
-                        T: HomeService,
-                    > tonic::server::UnaryService<super::ListHomeFilesRequest>
-                    for ListHomeFilesSvc<T> {
-                        type Response = super::ListHomeFilesResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::ListHomeFilesRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as HomeService>::list_home_files(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ListHomeFilesSvc(inner);
-                        let codec = crate::codec::Codec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/fleet.v1.HomeService/RemoveHomeFiles" => {
-                    #[allow(non_camel_case_types)]
-                    struct RemoveHomeFilesSvc<T: HomeService>(pub Arc<T>);
-                    impl<
-                        T: HomeService,
-                    > tonic::server::UnaryService<super::RemoveHomeFilesRequest>
-                    for RemoveHomeFilesSvc<T> {
-                        type Response = super::RemoveHomeFilesResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::RemoveHomeFilesRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as HomeService>::remove_home_files(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = RemoveHomeFilesSvc(inner);
-                        let codec = crate::codec::Codec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                _ => {
-                    Box::pin(async move {
-                        let mut response = http::Response::new(
-                            tonic::body::Body::default(),
-                        );
-                        let headers = response.headers_mut();
-                        headers
-                            .insert(
-                                tonic::Status::GRPC_STATUS,
-                                (tonic::Code::Unimplemented as i32).into(),
-                            );
-                        headers
-                            .insert(
-                                http::header::CONTENT_TYPE,
-                                tonic::metadata::GRPC_CONTENT_TYPE,
-                            );
-                        Ok(response)
-                    })
-                }
-            }
-        }
-    }
-    impl<T> Clone for HomeServiceServer<T> {
-        fn clone(&self) -> Self {
-            let inner = self.inner.clone();
-            Self {
-                inner,
-                accept_compression_encodings: self.accept_compression_encodings,
-                send_compression_encodings: self.send_compression_encodings,
-                max_decoding_message_size: self.max_decoding_message_size,
-                max_encoding_message_size: self.max_encoding_message_size,
-            }
-        }
-    }
-    /// Generated gRPC service name
-    pub const SERVICE_NAME: &str = "fleet.v1.HomeService";
-    impl<T> tonic::server::NamedService for HomeServiceServer<T> {
-        const NAME: &'static str = SERVICE_NAME;
-    }
-}
 /// Request for BackupService.CreateBackup.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct CreateBackupRequest {}
 impl ::prost::Name for CreateBackupRequest {
     const NAME: &'static str = "CreateBackupRequest";
@@ -6897,6 +7653,7 @@ impl ::prost::Name for CreateBackupRequest {
 }
 /// Response of BackupService.CreateBackup.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct CreateBackupResponse {
     /// The next piece of the file.
     #[prost(bytes = "vec", tag = "1")]
@@ -6914,6 +7671,7 @@ impl ::prost::Name for CreateBackupResponse {
 }
 /// Request for BackupService.ConfirmBackup.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct ConfirmBackupRequest {
     /// Time of the state in the backup, as the file says. Required.
     #[prost(message, optional, tag = "1")]
@@ -6936,6 +7694,7 @@ impl ::prost::Name for ConfirmBackupRequest {
 }
 /// Response of BackupService.ConfirmBackup.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct ConfirmBackupResponse {}
 impl ::prost::Name for ConfirmBackupResponse {
     const NAME: &'static str = "ConfirmBackupResponse";
@@ -6949,6 +7708,7 @@ impl ::prost::Name for ConfirmBackupResponse {
 }
 /// The place to which backups go, with their schedule.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct BackupTarget {
     /// Location of the restic repository, at most 1024 bytes. Required.
     ///
@@ -6977,6 +7737,7 @@ impl ::prost::Name for BackupTarget {
 ///
 /// Periods without a backup do not count, so that age alone removes no backup.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct BackupRetention {
     /// Number of the latest backups; at least 1.
     #[prost(uint32, tag = "1")]
@@ -7005,6 +7766,7 @@ impl ::prost::Name for BackupRetention {
 ///
 /// An empty field retains its value while the location stays the same.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct BackupCredentials {
     /// Password of the repository, in one line. By default, the cluster's recovery code.
     #[prost(string, tag = "1")]
@@ -7037,6 +7799,7 @@ impl ::prost::Name for BackupCredentials {
 }
 /// The target and the latest results. The server sets all fields.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct BackupStatus {
     /// The target. Absent if there is none, so that no backup has the present HOMEs.
     #[prost(message, optional, tag = "1")]
@@ -7078,6 +7841,7 @@ impl ::prost::Name for BackupStatus {
 }
 /// An attempt to make a backup. The server sets all fields.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct BackupRun {
     /// The attempt began after all requests with a ticket up to this number.
     #[prost(uint64, tag = "1")]
@@ -7117,6 +7881,7 @@ impl ::prost::Name for BackupRun {
 }
 /// A backup at the target. The server sets all fields.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct Backup {
     /// Id of the backup, which is that of the restic snapshot with the cluster's state.
     #[prost(string, tag = "1")]
@@ -7153,6 +7918,7 @@ impl ::prost::Name for Backup {
 }
 /// Request for BackupService.SetBackupTarget.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct SetBackupTargetRequest {
     /// The new target. It replaces the present one as a whole. Required.
     #[prost(message, optional, tag = "1")]
@@ -7176,6 +7942,7 @@ impl ::prost::Name for SetBackupTargetRequest {
 }
 /// Response of BackupService.SetBackupTarget.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct SetBackupTargetResponse {
     /// Ticket of the first backup; see StartBackup.
     #[prost(uint64, tag = "1")]
@@ -7201,6 +7968,7 @@ impl ::prost::Name for SetBackupTargetResponse {
 }
 /// Request for BackupService.ClearBackupTarget.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct ClearBackupTargetRequest {
     /// Idempotency key; see ConfirmBackupRequest.
     #[prost(string, tag = "1")]
@@ -7218,6 +7986,7 @@ impl ::prost::Name for ClearBackupTargetRequest {
 }
 /// Response of BackupService.ClearBackupTarget.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct ClearBackupTargetResponse {}
 impl ::prost::Name for ClearBackupTargetResponse {
     const NAME: &'static str = "ClearBackupTargetResponse";
@@ -7231,6 +8000,7 @@ impl ::prost::Name for ClearBackupTargetResponse {
 }
 /// Request for BackupService.GetBackupStatus.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct GetBackupStatusRequest {}
 impl ::prost::Name for GetBackupStatusRequest {
     const NAME: &'static str = "GetBackupStatusRequest";
@@ -7244,6 +8014,7 @@ impl ::prost::Name for GetBackupStatusRequest {
 }
 /// Response of BackupService.GetBackupStatus.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct GetBackupStatusResponse {
     /// The target and the latest results.
     #[prost(message, optional, tag = "1")]
@@ -7261,6 +8032,7 @@ impl ::prost::Name for GetBackupStatusResponse {
 }
 /// Request for BackupService.StartBackup.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct StartBackupRequest {
     /// Idempotency key; see ConfirmBackupRequest.
     #[prost(string, tag = "1")]
@@ -7281,6 +8053,7 @@ impl ::prost::Name for StartBackupRequest {
 }
 /// Response of BackupService.StartBackup.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct StartBackupResponse {
     /// Number with which the caller recognises the result; see BackupRun.
     #[prost(uint64, tag = "1")]
@@ -7298,6 +8071,7 @@ impl ::prost::Name for StartBackupResponse {
 }
 /// Request for BackupService.ListBackups.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct ListBackupsRequest {}
 impl ::prost::Name for ListBackupsRequest {
     const NAME: &'static str = "ListBackupsRequest";
@@ -7311,6 +8085,7 @@ impl ::prost::Name for ListBackupsRequest {
 }
 /// Response of BackupService.ListBackups.
 #[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct ListBackupsResponse {
     /// All backups, the latest first. The retention limits their number, so there are no pages.
     #[prost(message, repeated, tag = "1")]
@@ -7328,6 +8103,7 @@ impl ::prost::Name for ListBackupsResponse {
 }
 /// Request for BackupService.RestoreHomeFromBackup.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct RestoreHomeFromBackupRequest {
     /// Resource name of the agent: "fleets/{fleet}/agents/{agent}". Required.
     #[prost(string, tag = "1")]
@@ -7351,6 +8127,7 @@ impl ::prost::Name for RestoreHomeFromBackupRequest {
 }
 /// Response of BackupService.RestoreHomeFromBackup.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct RestoreHomeFromBackupResponse {
     /// Id of the backup.
     #[prost(string, tag = "1")]
@@ -7374,6 +8151,7 @@ impl ::prost::Name for RestoreHomeFromBackupResponse {
 }
 /// Request for BackupService.DeleteBackups.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct DeleteBackupsRequest {
     /// Ids of 1 to 1000 backups. The latest backup, and the latest one that is complete and not
     /// damaged, cannot be deleted. Required.
@@ -7395,6 +8173,7 @@ impl ::prost::Name for DeleteBackupsRequest {
 }
 /// Response of BackupService.DeleteBackups.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct DeleteBackupsResponse {
     /// Ticket of the attempt that deletes the backups; see StartBackup.
     #[prost(uint64, tag = "1")]
@@ -8438,6 +9217,7 @@ pub mod backup_service_server {
 }
 /// Request for JoinService.CheckJoin.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct CheckJoinRequest {
     /// Public id of the join token.
     #[prost(string, tag = "1")]
@@ -8461,6 +9241,7 @@ impl ::prost::Name for CheckJoinRequest {
 }
 /// Response of JoinService.CheckJoin.
 #[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct CheckJoinResponse {
     /// The voters that answer the leader.
     #[prost(message, repeated, tag = "1")]
@@ -8481,6 +9262,7 @@ impl ::prost::Name for CheckJoinResponse {
 }
 /// Result of one voter's attempt to reach a machine.
 #[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct JoinCheck {
     /// The voter, with the addresses that the machine must reach.
     #[prost(message, optional, tag = "1")]
@@ -8510,6 +9292,7 @@ impl ::prost::Name for JoinCheck {
 }
 /// Request for JoinService.JoinCluster.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct JoinClusterRequest {
     /// Public id of the join token.
     #[prost(string, tag = "1")]
@@ -8554,6 +9337,7 @@ impl ::prost::Name for JoinClusterRequest {
 }
 /// Response of JoinService.JoinCluster.
 #[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct JoinClusterResponse {
     /// Id of the cluster.
     #[prost(string, tag = "1")]
@@ -8592,6 +9376,7 @@ impl ::prost::Name for JoinClusterResponse {
 }
 /// Secrets that a voter needs in order to act as leader.
 #[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct VoterSecrets {
     /// Private key of the cluster's CA, in PEM.
     #[prost(string, tag = "1")]
@@ -8615,6 +9400,7 @@ impl ::prost::Name for VoterSecrets {
 }
 /// A node through which others can reach the cluster.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct Member {
     /// Number of the node.
     #[prost(uint64, tag = "1")]
@@ -8644,6 +9430,7 @@ impl ::prost::Name for Member {
 }
 /// A key with which voters encrypt secrets.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct SealingKey {
     /// Number of the key. The active key with the highest number encrypts new values.
     #[prost(uint32, tag = "1")]
@@ -9062,6 +9849,7 @@ pub mod join_service_server {
 }
 /// A machine of the cluster. The server sets all fields.
 #[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct Node {
     /// Resource name: "nodes/{number}".
     #[prost(string, tag = "1")]
@@ -9291,6 +10079,7 @@ impl ::prost::Name for Node {
 }
 /// Present use of a node's memory and swap. The server sets all fields.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct NodeMemory {
     /// Memory that the node may use, in bytes.
     #[prost(uint64, tag = "1")]
@@ -9345,6 +10134,7 @@ impl ::prost::Name for NodeMemory {
 }
 /// Progress of a node's drain. The server sets all fields.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct Drain {
     /// Largest number of agents that move at the same time. 0 for no limit.
     #[prost(uint32, tag = "1")]
@@ -9384,6 +10174,7 @@ impl ::prost::Name for Drain {
 }
 /// Request for NodeService.GetNode.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct GetNodeRequest {
     /// Resource name of the node: "nodes/{node}", with the node's number or name. Required.
     #[prost(string, tag = "1")]
@@ -9401,6 +10192,7 @@ impl ::prost::Name for GetNodeRequest {
 }
 /// Response of NodeService.GetNode.
 #[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct GetNodeResponse {
     /// The node.
     #[prost(message, optional, tag = "1")]
@@ -9418,6 +10210,7 @@ impl ::prost::Name for GetNodeResponse {
 }
 /// Request for NodeService.ListNodes.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct ListNodesRequest {
     /// Largest number of nodes to return, at most 1000. 0 stands for 500. A page can hold fewer nodes.
     #[prost(int32, tag = "1")]
@@ -9438,6 +10231,7 @@ impl ::prost::Name for ListNodesRequest {
 }
 /// Response of NodeService.ListNodes.
 #[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct ListNodesResponse {
     /// The nodes, sorted by number.
     #[prost(message, repeated, tag = "1")]
@@ -9458,6 +10252,7 @@ impl ::prost::Name for ListNodesResponse {
 }
 /// Request for NodeService.CordonNode.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct CordonNodeRequest {
     /// Resource name of the node: "nodes/{node}", with the node's number or name. Required.
     #[prost(string, tag = "1")]
@@ -9480,6 +10275,7 @@ impl ::prost::Name for CordonNodeRequest {
 }
 /// Response of NodeService.CordonNode.
 #[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct CordonNodeResponse {
     /// The node as it is now.
     #[prost(message, optional, tag = "1")]
@@ -9497,6 +10293,7 @@ impl ::prost::Name for CordonNodeResponse {
 }
 /// Request for NodeService.UncordonNode.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct UncordonNodeRequest {
     /// Resource name of the node: "nodes/{node}", with the node's number or name. Required.
     #[prost(string, tag = "1")]
@@ -9519,6 +10316,7 @@ impl ::prost::Name for UncordonNodeRequest {
 }
 /// Response of NodeService.UncordonNode.
 #[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct UncordonNodeResponse {
     /// The node as it is now.
     #[prost(message, optional, tag = "1")]
@@ -9536,6 +10334,7 @@ impl ::prost::Name for UncordonNodeResponse {
 }
 /// Request for NodeService.DrainNode.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct DrainNodeRequest {
     /// Resource name of the node: "nodes/{node}", with the node's number or name. Required.
     #[prost(string, tag = "1")]
@@ -9573,6 +10372,7 @@ impl ::prost::Name for DrainNodeRequest {
 }
 /// Response of NodeService.DrainNode.
 #[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct DrainNodeResponse {
     /// The node as it is now. Its agents leave after this response.
     #[prost(message, optional, tag = "1")]
@@ -9590,6 +10390,7 @@ impl ::prost::Name for DrainNodeResponse {
 }
 /// Request for NodeService.RemoveNode.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct RemoveNodeRequest {
     /// Resource name of the node: "nodes/{node}", with the node's number or name. Required.
     #[prost(string, tag = "1")]
@@ -9615,6 +10416,7 @@ impl ::prost::Name for RemoveNodeRequest {
 }
 /// Response of NodeService.RemoveNode.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct RemoveNodeResponse {
     /// Resource names of the agents whose newest HOME is on the node: agents that wait for that HOME,
     /// and deleted agents. At most 1,000. Empty when the request is repeated.
@@ -9644,6 +10446,7 @@ impl ::prost::Name for RemoveNodeResponse {
 }
 /// Request for NodeService.PromoteNode.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct PromoteNodeRequest {
     /// Resource name of the node: "nodes/{node}", with the node's number or name. Required.
     #[prost(string, tag = "1")]
@@ -9666,6 +10469,7 @@ impl ::prost::Name for PromoteNodeRequest {
 }
 /// Response of NodeService.PromoteNode.
 #[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct PromoteNodeResponse {
     /// The node as it is now.
     ///
@@ -9687,6 +10491,7 @@ impl ::prost::Name for PromoteNodeResponse {
 }
 /// Request for NodeService.DemoteNode.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct DemoteNodeRequest {
     /// Resource name of the node: "nodes/{node}", with the node's number or name. Required.
     #[prost(string, tag = "1")]
@@ -9709,6 +10514,7 @@ impl ::prost::Name for DemoteNodeRequest {
 }
 /// Response of NodeService.DemoteNode.
 #[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct DemoteNodeResponse {
     /// The node as it is now.
     #[prost(message, optional, tag = "1")]
@@ -9726,6 +10532,7 @@ impl ::prost::Name for DemoteNodeResponse {
 }
 /// Request for NodeService.ConfirmNodeDead.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct ConfirmNodeDeadRequest {
     /// Resource name of the node: "nodes/{node}", with the node's number or name. Required.
     #[prost(string, tag = "1")]
@@ -9756,6 +10563,7 @@ impl ::prost::Name for ConfirmNodeDeadRequest {
 }
 /// Response of NodeService.ConfirmNodeDead.
 #[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct ConfirmNodeDeadResponse {
     /// The node, which is now fenced.
     #[prost(message, optional, tag = "1")]
@@ -9773,6 +10581,7 @@ impl ::prost::Name for ConfirmNodeDeadResponse {
 }
 /// Request for NodeService.HoldNode.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct HoldNodeRequest {
     /// Resource name of the node: "nodes/{node}", with the node's number or name. Required.
     #[prost(string, tag = "1")]
@@ -9800,6 +10609,7 @@ impl ::prost::Name for HoldNodeRequest {
 }
 /// Response of NodeService.HoldNode.
 #[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct HoldNodeResponse {
     /// The node, which is now held.
     #[prost(message, optional, tag = "1")]
@@ -9817,6 +10627,7 @@ impl ::prost::Name for HoldNodeResponse {
 }
 /// Request for NodeService.ReleaseNode.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct ReleaseNodeRequest {
     /// Resource name of the node: "nodes/{node}", with the node's number or name. Required.
     #[prost(string, tag = "1")]
@@ -9839,6 +10650,7 @@ impl ::prost::Name for ReleaseNodeRequest {
 }
 /// Response of NodeService.ReleaseNode.
 #[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct ReleaseNodeResponse {
     /// The node as it is now.
     #[prost(message, optional, tag = "1")]
@@ -9856,6 +10668,7 @@ impl ::prost::Name for ReleaseNodeResponse {
 }
 /// Request for NodeService.PlanNodeLoss.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct PlanNodeLossRequest {
     /// Resource name of the node: "nodes/{node}", with the node's number or name. Required.
     #[prost(string, tag = "1")]
@@ -9873,6 +10686,7 @@ impl ::prost::Name for PlanNodeLossRequest {
 }
 /// Response of NodeService.PlanNodeLoss.
 #[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct PlanNodeLossResponse {
     /// The node's agents, in the order in which they would be placed again.
     #[prost(message, repeated, tag = "1")]
@@ -9899,6 +10713,7 @@ impl ::prost::Name for PlanNodeLossResponse {
 }
 /// Consequence of a node's loss for one of its agents. The server sets all fields.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct AgentLoss {
     /// Resource name of the agent: "fleets/{fleet}/agents/{agent}".
     #[prost(string, tag = "1")]
@@ -9936,6 +10751,7 @@ impl ::prost::Name for AgentLoss {
 }
 /// Request for NodeService.ListNodePorts.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct ListNodePortsRequest {
     /// Resource name of the node: "nodes/{node}", with the node's number or name. Required.
     #[prost(string, tag = "1")]
@@ -9953,6 +10769,7 @@ impl ::prost::Name for ListNodePortsRequest {
 }
 /// Response of NodeService.ListNodePorts.
 #[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct ListNodePortsResponse {
     /// All ports of the node's range, sorted by port number.
     #[prost(message, repeated, tag = "1")]
@@ -9984,6 +10801,7 @@ impl ::prost::Name for ListNodePortsResponse {
 }
 /// Consecutive ports with the same use. The server sets all fields.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct NodePorts {
     /// The ports.
     #[prost(message, optional, tag = "1")]
@@ -10065,6 +10883,7 @@ impl ::prost::Name for NodePorts {
 }
 /// A lasting fault of a node.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct NodeCondition {
     /// Kind of the fault. Later releases may add kinds.
     #[prost(enumeration = "node_condition::Kind", tag = "1")]
@@ -11432,6 +12251,7 @@ pub mod node_service_server {
 }
 /// A stored message for an agent. The server sets all fields.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct Task {
     /// Resource name: "fleets/{fleet}/tasks/{task}".
     #[prost(string, tag = "1")]
@@ -11457,9 +12277,16 @@ pub struct Task {
     /// The agent's reply, or its words about a failed attempt: at most 64 KiB. Lists lack this field.
     #[prost(string, tag = "8")]
     pub result: ::prost::alloc::string::String,
-    /// True if `result` is only a beginning of the reply, or empty. GetTaskResult has the whole reply.
+    /// True if `result` is only a beginning of the reply, or empty. Without `result_as_text`, also
+    /// true if `result` is inexact. GetTaskResult has the whole and exact reply.
     #[prost(bool, tag = "9")]
     pub result_cut: bool,
+    /// True if U+FFFD in `result` may stand for bytes that are not UTF-8.
+    #[prost(bool, tag = "700")]
+    pub result_inexact: bool,
+    /// The cluster's setting Compatibility.results_as_text. Lists lack this field.
+    #[prost(bool, tag = "701")]
+    pub result_as_text: bool,
     /// True if the task has succeeded and another node has the agent's files from that moment.
     #[prost(bool, tag = "10")]
     pub copied: bool,
@@ -11467,7 +12294,7 @@ pub struct Task {
     #[prost(uint32, tag = "11")]
     pub attempts: u32,
     /// Most attempts that may fail. An attempt that a move or a change interrupts does not count.
-    /// Neither do up to 20 further failures during an outage.
+    /// Neither do up to 20 further failures during an outage, unless the submitter stated a number.
     #[prost(uint32, tag = "12")]
     pub attempts_max: u32,
     /// Name that the operator gave the node of the latest attempt.
@@ -11684,6 +12511,7 @@ impl ::prost::Name for Task {
 }
 /// Request for TaskService.SubmitTask.
 #[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct SubmitTaskRequest {
     /// Resource name of the fleet: "fleets/{fleet}". Required.
     #[prost(string, tag = "1")]
@@ -11712,6 +12540,10 @@ pub struct SubmitTaskRequest {
     /// If true, the task runs when the tasks in `after` have ended in any way.
     #[prost(bool, tag = "7")]
     pub even_if_failed: bool,
+    /// True for a question that follows the fleet's `chat_repeats`, like `ask` of MCP: with
+    /// CHAT_REPEATS_NEVER, the default of `attempts_max` is 1.
+    #[prost(bool, tag = "700")]
+    pub is_chat: bool,
     /// If true, each member of the group gets a task. A group may have 1,000 members.
     #[prost(bool, tag = "8")]
     pub each: bool,
@@ -11758,6 +12590,7 @@ impl ::prost::Name for SubmitTaskRequest {
 }
 /// Response of TaskService.SubmitTask.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct SubmitTaskResponse {
     /// Resource name of the task, or of the batch.
     #[prost(string, tag = "1")]
@@ -11784,6 +12617,7 @@ impl ::prost::Name for SubmitTaskResponse {
 }
 /// Request for TaskService.GetTask.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct GetTaskRequest {
     /// Resource name of the task. Required.
     #[prost(string, tag = "1")]
@@ -11801,6 +12635,7 @@ impl ::prost::Name for GetTaskRequest {
 }
 /// Response of TaskService.GetTask.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct GetTaskResponse {
     /// The task.
     #[prost(message, optional, tag = "1")]
@@ -11818,6 +12653,7 @@ impl ::prost::Name for GetTaskResponse {
 }
 /// Request for TaskService.WaitForTask.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct WaitForTaskRequest {
     /// Resource name of the task. Required.
     #[prost(string, tag = "1")]
@@ -11838,6 +12674,7 @@ impl ::prost::Name for WaitForTaskRequest {
 }
 /// Response of TaskService.WaitForTask.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct WaitForTaskResponse {
     /// The task. It has no `end_time` if the time was over first.
     #[prost(message, optional, tag = "1")]
@@ -11855,6 +12692,7 @@ impl ::prost::Name for WaitForTaskResponse {
 }
 /// Request for TaskService.ListTasks.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct ListTasksRequest {
     /// The fleet, "fleets/{fleet}", or "fleets/-" for all fleets.
     #[prost(string, tag = "1")]
@@ -11887,6 +12725,7 @@ impl ::prost::Name for ListTasksRequest {
 }
 /// Response of TaskService.ListTasks.
 #[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct ListTasksResponse {
     /// The tasks, the newest first.
     #[prost(message, repeated, tag = "1")]
@@ -11907,6 +12746,7 @@ impl ::prost::Name for ListTasksResponse {
 }
 /// Request for TaskService.GetTaskLog.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct GetTaskLogRequest {
     /// Resource name of the task. Required.
     #[prost(string, tag = "1")]
@@ -11927,6 +12767,7 @@ impl ::prost::Name for GetTaskLogRequest {
 }
 /// Response of TaskService.GetTaskLog.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct GetTaskLogResponse {
     /// The next bytes, at most 512 KiB. Empty at the end of the log.
     #[prost(bytes = "vec", tag = "1")]
@@ -11948,6 +12789,7 @@ impl ::prost::Name for GetTaskLogResponse {
 }
 /// Request for TaskService.CancelTask.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct CancelTaskRequest {
     /// Resource name of the task or the batch. Required. A task that has ended stays as it is.
     #[prost(string, tag = "1")]
@@ -11968,6 +12810,7 @@ impl ::prost::Name for CancelTaskRequest {
 }
 /// Response of TaskService.CancelTask.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct CancelTaskResponse {}
 impl ::prost::Name for CancelTaskResponse {
     const NAME: &'static str = "CancelTaskResponse";
@@ -11981,6 +12824,7 @@ impl ::prost::Name for CancelTaskResponse {
 }
 /// Request for TaskService.RetryTask.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct RetryTaskRequest {
     /// Resource name of the task, or of a batch whose failed and cancelled tasks are meant. Required.
     #[prost(string, tag = "1")]
@@ -12001,6 +12845,7 @@ impl ::prost::Name for RetryTaskRequest {
 }
 /// Response of TaskService.RetryTask.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct RetryTaskResponse {}
 impl ::prost::Name for RetryTaskResponse {
     const NAME: &'static str = "RetryTaskResponse";
@@ -12014,6 +12859,7 @@ impl ::prost::Name for RetryTaskResponse {
 }
 /// Selects tasks as ListTasksRequest does. A task must fit all fields.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct TaskFilter {
     /// The fleet, "fleets/{fleet}", or "fleets/-" for all fleets that the caller sees. Required.
     #[prost(string, tag = "1")]
@@ -12044,6 +12890,7 @@ impl ::prost::Name for TaskFilter {
 }
 /// The effect of a call on the tasks of a filter.
 #[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct TaskReport {
     /// Number of tasks that this call has cancelled or retried.
     #[prost(uint32, tag = "1")]
@@ -12073,6 +12920,7 @@ impl ::prost::Name for TaskReport {
 }
 /// The error that a call for a single task would have got.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct TaskRefusal {
     /// Resource name of the task.
     #[prost(string, tag = "1")]
@@ -12096,6 +12944,7 @@ impl ::prost::Name for TaskRefusal {
 }
 /// Request for TaskService.CancelTasks.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct CancelTasksRequest {
     /// The tasks. Required.
     #[prost(message, optional, tag = "1")]
@@ -12120,6 +12969,7 @@ impl ::prost::Name for CancelTasksRequest {
 }
 /// Response of TaskService.CancelTasks.
 #[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct CancelTasksResponse {
     /// The effect of the call.
     #[prost(message, optional, tag = "1")]
@@ -12137,6 +12987,7 @@ impl ::prost::Name for CancelTasksResponse {
 }
 /// Request for TaskService.RetryTasks.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct RetryTasksRequest {
     /// The tasks. Required.
     #[prost(message, optional, tag = "1")]
@@ -12161,6 +13012,7 @@ impl ::prost::Name for RetryTasksRequest {
 }
 /// Response of TaskService.RetryTasks.
 #[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct RetryTasksResponse {
     /// The effect of the call.
     #[prost(message, optional, tag = "1")]
@@ -12178,6 +13030,7 @@ impl ::prost::Name for RetryTasksResponse {
 }
 /// Request for TaskService.ListRecipients.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct ListRecipientsRequest {
     /// The fleet, "fleets/{fleet}", or "fleets/-" for all fleets.
     #[prost(string, tag = "1")]
@@ -12204,6 +13057,7 @@ impl ::prost::Name for ListRecipientsRequest {
 }
 /// Response of TaskService.ListRecipients.
 #[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct ListRecipientsResponse {
     /// The agents, sorted by name.
     #[prost(message, repeated, tag = "1")]
@@ -12224,6 +13078,7 @@ impl ::prost::Name for ListRecipientsResponse {
 }
 /// An agent that takes messages and tasks.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct Recipient {
     /// Resource name: "fleets/{fleet}/agents/{agent}".
     #[prost(string, tag = "1")]
@@ -12237,6 +13092,9 @@ pub struct Recipient {
     /// Number of its tasks that wait or run.
     #[prost(uint32, tag = "4")]
     pub open_tasks: u32,
+    /// True if new chats with the agent's group go to other members, because of Agent.condition.
+    #[prost(bool, tag = "500")]
+    pub is_avoided: bool,
 }
 impl ::prost::Name for Recipient {
     const NAME: &'static str = "Recipient";
@@ -12250,6 +13108,7 @@ impl ::prost::Name for Recipient {
 }
 /// Numbers of the tasks of a fleet that the cluster remembers.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct TaskCounts {
     /// Tasks that wait.
     #[prost(uint32, tag = "1")]
@@ -12279,6 +13138,7 @@ impl ::prost::Name for TaskCounts {
 }
 /// A file that goes into a task or comes out of a task.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct TaskFile {
     /// Relative path of at most 255 bytes, without ".", "..", backslashes and control characters.
     #[prost(string, tag = "1")]
@@ -12305,6 +13165,7 @@ impl ::prost::Name for TaskFile {
 }
 /// Request for TaskService.UploadTaskFiles.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct UploadTaskFilesRequest {
     /// Resource name of the fleet: "fleets/{fleet}". Required.
     #[prost(string, tag = "1")]
@@ -12331,6 +13192,7 @@ impl ::prost::Name for UploadTaskFilesRequest {
 }
 /// Response of TaskService.UploadTaskFiles.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct UploadTaskFilesResponse {}
 impl ::prost::Name for UploadTaskFilesResponse {
     const NAME: &'static str = "UploadTaskFilesResponse";
@@ -12344,6 +13206,7 @@ impl ::prost::Name for UploadTaskFilesResponse {
 }
 /// Request for TaskService.GetTaskResult.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct GetTaskResultRequest {
     /// Resource name of a task that has succeeded. Required.
     #[prost(string, tag = "1")]
@@ -12367,6 +13230,7 @@ impl ::prost::Name for GetTaskResultRequest {
 }
 /// Response of TaskService.GetTaskResult.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct GetTaskResultResponse {
     /// The next bytes, at most 512 KiB. Empty at the end.
     #[prost(bytes = "vec", tag = "1")]
@@ -12387,6 +13251,7 @@ impl ::prost::Name for GetTaskResultResponse {
 }
 /// Request for TaskService.ListTaskFiles.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct ListTaskFilesRequest {
     /// Resource name of a task that has succeeded. Required.
     #[prost(string, tag = "1")]
@@ -12404,6 +13269,7 @@ impl ::prost::Name for ListTaskFilesRequest {
 }
 /// Response of TaskService.ListTaskFiles.
 #[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct ListTaskFilesResponse {
     /// All files, sorted by name.
     #[prost(message, repeated, tag = "1")]
@@ -13673,6 +14539,7 @@ pub mod task_service_server {
 }
 /// Part of a request for AccessService.OpenConnection.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct OpenConnectionRequest {
     /// The first message is `start`. All others are `data`.
     #[prost(oneof = "open_connection_request::Part", tags = "1, 2")]
@@ -13703,6 +14570,7 @@ impl ::prost::Name for OpenConnectionRequest {
 }
 /// Names the port to which the caller connects.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct ConnectionStart {
     /// Resource name of the agent: "fleets/{fleet}/agents/{agent}". Required.
     #[prost(string, tag = "1")]
@@ -13729,6 +14597,7 @@ impl ::prost::Name for ConnectionStart {
 }
 /// Part of a response of AccessService.OpenConnection.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct OpenConnectionResponse {
     /// The first message is `opened`. All others are `data`.
     #[prost(oneof = "open_connection_response::Part", tags = "1, 2")]
@@ -13759,6 +14628,7 @@ impl ::prost::Name for OpenConnectionResponse {
 }
 /// Describes an open connection to an agent.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct ConnectionOpened {
     /// Name that the operator gave the agent's node.
     #[prost(string, tag = "1")]
@@ -13784,6 +14654,7 @@ impl ::prost::Name for ConnectionOpened {
 }
 /// Part of a request for AccessService.Exec.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct ExecRequest {
     /// The first message is `start`.
     #[prost(oneof = "exec_request::Part", tags = "1, 2, 3")]
@@ -13817,6 +14688,7 @@ impl ::prost::Name for ExecRequest {
 }
 /// Names a command to run beside an agent.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct ExecStart {
     /// Resource name of the agent: "fleets/{fleet}/agents/{agent}". Required.
     #[prost(string, tag = "1")]
@@ -13849,6 +14721,7 @@ impl ::prost::Name for ExecStart {
 }
 /// Size of a terminal.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct TerminalSize {
     /// Height, in lines.
     #[prost(uint32, tag = "1")]
@@ -13869,6 +14742,7 @@ impl ::prost::Name for TerminalSize {
 }
 /// Part of a response of AccessService.Exec.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct ExecResponse {
     /// Set together with `exit_code` if the command was killed because its agent stopped, restarted or
     /// moved. Says what happened to the agent, in words.
@@ -13906,6 +14780,7 @@ impl ::prost::Name for ExecResponse {
 }
 /// Request for AccessService.SendMessage.
 #[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct SendMessageRequest {
     /// Resource name of the agent: "fleets/{fleet}/agents/{agent}". Required.
     #[prost(string, tag = "1")]
@@ -13944,6 +14819,13 @@ pub struct SendMessageRequest {
     /// If true, a long or binary reply of a command-line agent arrives in `data`. Default: false.
     #[prost(bool, tag = "62")]
     pub accepts_data: bool,
+    /// Says whether the agent gets the message again after a lost reply. Default: the fleet's choice.
+    #[prost(enumeration = "ChatRepeats", tag = "70")]
+    pub repeats: i32,
+    /// Set by a client that sends repeats itself, so that a chat outlasts the called node. The node
+    /// then sends none, and tells its decision in the response header `fleet-repeats`.
+    #[prost(message, optional, tag = "71")]
+    pub attempt: ::core::option::Option<MessageAttempt>,
 }
 impl ::prost::Name for SendMessageRequest {
     const NAME: &'static str = "SendMessageRequest";
@@ -13955,8 +14837,31 @@ impl ::prost::Name for SendMessageRequest {
         "/fleet.v1.SendMessageRequest".into()
     }
 }
+/// One of a client's attempts to deliver a message.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct MessageAttempt {
+    /// True if an earlier attempt may have reached the agent. The node refuses such an attempt with
+    /// the reason REPLY_LOST unless repeats are allowed.
+    #[prost(bool, tag = "1")]
+    pub is_repeat: bool,
+    /// True for a chat of the HTTP listener.
+    #[prost(bool, tag = "2")]
+    pub is_http: bool,
+}
+impl ::prost::Name for MessageAttempt {
+    const NAME: &'static str = "MessageAttempt";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.MessageAttempt".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.MessageAttempt".into()
+    }
+}
 /// A file of a message.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct Attachment {
     /// Name of the file, without a folder. The node chooses a name if this field is empty.
     #[prost(string, tag = "1")]
@@ -13977,6 +14882,7 @@ impl ::prost::Name for Attachment {
 }
 /// Part of a response of AccessService.SendMessage.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct SendMessageResponse {
     /// With `reply`: the tokens and the cost of the turn. Absent if the node does not know them.
     #[prost(message, optional, tag = "60")]
@@ -13988,6 +14894,12 @@ pub struct SendMessageResponse {
     /// replace the text of `reply`, and are complete when `reply` arrives.
     #[prost(bytes = "vec", tag = "62")]
     pub data: ::prost::alloc::vec::Vec<u8>,
+    /// With `reply`: true if the message was sent again, so that the turn may have run twice.
+    #[prost(bool, tag = "70")]
+    pub is_repeated: bool,
+    /// With `reply`: true if the reply ends at the model's limit of output tokens.
+    #[prost(bool, tag = "71")]
+    pub is_cut: bool,
     /// The last message is `reply`.
     #[prost(oneof = "send_message_response::Part", tags = "1, 2")]
     pub part: ::core::option::Option<send_message_response::Part>,
@@ -14017,6 +14929,7 @@ impl ::prost::Name for SendMessageResponse {
 }
 /// Request for AccessService.ListTools.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct ListToolsRequest {
     /// Resource name of the agent: "fleets/{fleet}/agents/{agent}". Required.
     #[prost(string, tag = "1")]
@@ -14037,6 +14950,7 @@ impl ::prost::Name for ListToolsRequest {
 }
 /// Response of AccessService.ListTools.
 #[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct ListToolsResponse {
     /// The tools, sorted by name.
     #[prost(message, repeated, tag = "1")]
@@ -14054,6 +14968,7 @@ impl ::prost::Name for ListToolsResponse {
 }
 /// A tool of an agent.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct Tool {
     /// Name of the tool.
     #[prost(string, tag = "1")]
@@ -14074,6 +14989,7 @@ impl ::prost::Name for Tool {
 }
 /// Request for AccessService.InvokeTool.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct InvokeToolRequest {
     /// Resource name of the agent: "fleets/{fleet}/agents/{agent}". Required.
     #[prost(string, tag = "1")]
@@ -14107,6 +15023,7 @@ impl ::prost::Name for InvokeToolRequest {
 }
 /// Response of AccessService.InvokeTool.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct InvokeToolResponse {
     /// Result of the tool, as JSON.
     #[prost(string, tag = "1")]
@@ -14124,6 +15041,7 @@ impl ::prost::Name for InvokeToolResponse {
 }
 /// Request for AccessService.ResetConfig.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct ResetConfigRequest {
     /// Resource name of the agent: "fleets/{fleet}/agents/{agent}". Required.
     #[prost(string, tag = "1")]
@@ -14144,6 +15062,7 @@ impl ::prost::Name for ResetConfigRequest {
 }
 /// Response of AccessService.ResetConfig.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct ResetConfigResponse {
     /// Path below HOME under which the node keeps the earlier file.
     #[prost(string, tag = "1")]
@@ -14164,6 +15083,7 @@ impl ::prost::Name for ResetConfigResponse {
 }
 /// Request for AccessService.LinkChannel.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct LinkChannelRequest {
     /// Resource name of the agent: "fleets/{fleet}/agents/{agent}". Required.
     #[prost(string, tag = "1")]
@@ -14187,6 +15107,7 @@ impl ::prost::Name for LinkChannelRequest {
 }
 /// Part of a response of AccessService.LinkChannel.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct LinkChannelResponse {
     /// The last message is `linked`.
     #[prost(oneof = "link_channel_response::Part", tags = "1, 2")]
@@ -14217,6 +15138,7 @@ impl ::prost::Name for LinkChannelResponse {
 }
 /// A QR code. Draw it dark on light, with a light margin of four modules.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct QrCode {
     /// The 21 to 177 rows of the square, from the top: "1" is a dark module, and "0" a light module.
     #[prost(string, repeated, tag = "1")]
@@ -14234,6 +15156,7 @@ impl ::prost::Name for QrCode {
 }
 /// Request for AccessService.ListWaitingPersons.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct ListWaitingPersonsRequest {
     /// Resource name of the agent: "fleets/{fleet}/agents/{agent}". Required.
     #[prost(string, tag = "1")]
@@ -14251,6 +15174,7 @@ impl ::prost::Name for ListWaitingPersonsRequest {
 }
 /// Response of AccessService.ListWaitingPersons.
 #[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct ListWaitingPersonsResponse {
     /// The first 100 persons, in the agent's order.
     #[prost(message, repeated, tag = "1")]
@@ -14268,6 +15192,7 @@ impl ::prost::Name for ListWaitingPersonsResponse {
 }
 /// A person who has written to an agent, and gets no answer until somebody admits the person.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct WaitingPerson {
     /// Name of the channel, such as "whatsapp" or "whatsapp/sales".
     #[prost(string, tag = "1")]
@@ -14294,6 +15219,7 @@ impl ::prost::Name for WaitingPerson {
 }
 /// Request for AccessService.AdmitPerson.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct AdmitPersonRequest {
     /// Resource name of the agent: "fleets/{fleet}/agents/{agent}". Required.
     #[prost(string, tag = "1")]
@@ -14317,6 +15243,7 @@ impl ::prost::Name for AdmitPersonRequest {
 }
 /// Response of AccessService.AdmitPerson.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct AdmitPersonResponse {}
 impl ::prost::Name for AdmitPersonResponse {
     const NAME: &'static str = "AdmitPersonResponse";
@@ -14344,7 +15271,7 @@ pub mod access_service_client {
     /// Every node answers these calls. It forwards them straight to the agent's node, so callers need
     /// not know where the agent runs, and a change of the leader interrupts nothing. A call for an agent
     /// that does not run fails with the code UNAVAILABLE and the reason AGENT_AWAY. Such a call did not
-    /// reach the agent, so the caller can repeat it.
+    /// reach the agent, so the caller can repeat it, unless the metadata `outcome` is "unknown".
     #[derive(Debug, Clone)]
     pub struct AccessServiceClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -14798,7 +15725,7 @@ pub mod access_service_server {
     /// Every node answers these calls. It forwards them straight to the agent's node, so callers need
     /// not know where the agent runs, and a change of the leader interrupts nothing. A call for an agent
     /// that does not run fails with the code UNAVAILABLE and the reason AGENT_AWAY. Such a call did not
-    /// reach the agent, so the caller can repeat it.
+    /// reach the agent, so the caller can repeat it, unless the metadata `outcome` is "unknown".
     #[derive(Debug)]
     pub struct AccessServiceServer<T> {
         inner: Arc<T>,
@@ -15331,6 +16258,7 @@ pub mod access_service_server {
 ///
 /// An entry has names, and never values.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct AuditEntry {
     /// Resource name: "audit/{number}". Later entries have higher numbers.
     #[prost(string, tag = "1")]
@@ -15366,6 +16294,7 @@ impl ::prost::Name for AuditEntry {
 }
 /// Request for AuditService.ListAuditEntries. An empty filter matches all entries.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct ListAuditEntriesRequest {
     /// Only entries of this caller.
     #[prost(string, tag = "1")]
@@ -15395,6 +16324,7 @@ impl ::prost::Name for ListAuditEntriesRequest {
 }
 /// Response of AuditService.ListAuditEntries.
 #[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct ListAuditEntriesResponse {
     /// The entries, the latest first.
     #[prost(message, repeated, tag = "1")]
@@ -15719,6 +16649,7 @@ pub mod audit_service_server {
 }
 /// The way of a new definition to the agents of a fleet. The server sets all fields.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct Change {
     /// Resource name of the fleet: "fleets/{fleet}".
     #[prost(string, tag = "1")]
@@ -15844,6 +16775,7 @@ impl ::prost::Name for Change {
 }
 /// Effect of a change on one agent.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct ChangeEffect {
     /// Resource name of the agent: "fleets/{fleet}/agents/{agent}".
     #[prost(string, tag = "1")]
@@ -15924,6 +16856,7 @@ impl ::prost::Name for ChangeEffect {
 }
 /// Request for ChangeService.UpdateAgent.
 #[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct UpdateAgentRequest {
     /// The agent. The server reads `name`, `spec` and `etag`.
     ///
@@ -15946,6 +16879,10 @@ pub struct UpdateAgentRequest {
     /// cluster's value.
     #[prost(uint32, tag = "90")]
     pub trial_seconds: u32,
+    /// Version of the API that the client knows; 11 for these files. Fields of later versions keep
+    /// their values. With 0, the newest field that the request sets or names gives the version.
+    #[prost(uint32, tag = "700")]
+    pub api_version: u32,
 }
 impl ::prost::Name for UpdateAgentRequest {
     const NAME: &'static str = "UpdateAgentRequest";
@@ -15959,6 +16896,7 @@ impl ::prost::Name for UpdateAgentRequest {
 }
 /// Response of ChangeService.UpdateAgent.
 #[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct UpdateAgentResponse {
     /// The agent. It may still run with its previous definition.
     #[prost(message, optional, tag = "1")]
@@ -15985,6 +16923,7 @@ impl ::prost::Name for UpdateAgentResponse {
 }
 /// Request for ChangeService.UpdateFleet.
 #[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct UpdateFleetRequest {
     /// The fleet, with its `name`. The server ignores the fields marked "Output only".
     ///
@@ -16008,6 +16947,10 @@ pub struct UpdateFleetRequest {
     /// cluster's value.
     #[prost(uint32, tag = "90")]
     pub trial_seconds: u32,
+    /// Version of the API that the client knows; 11 for these files. Fields of later versions keep
+    /// their values. With 0, the newest field that the request sets or names gives the version.
+    #[prost(uint32, tag = "700")]
+    pub api_version: u32,
 }
 impl ::prost::Name for UpdateFleetRequest {
     const NAME: &'static str = "UpdateFleetRequest";
@@ -16021,6 +16964,7 @@ impl ::prost::Name for UpdateFleetRequest {
 }
 /// Response of ChangeService.UpdateFleet.
 #[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct UpdateFleetResponse {
     /// The fleet.
     #[prost(message, optional, tag = "1")]
@@ -16047,6 +16991,7 @@ impl ::prost::Name for UpdateFleetResponse {
 }
 /// Request for ChangeService.UpdateFleetAndAgents.
 #[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct UpdateFleetAndAgentsRequest {
     /// The new definition of the fleet, with its `name`. Required.
     ///
@@ -16073,6 +17018,10 @@ pub struct UpdateFleetAndAgentsRequest {
     /// that `fleet` lacks is cleared. The mask "name" leaves the fleet as it is.
     #[prost(message, optional, tag = "91")]
     pub fleet_mask: ::core::option::Option<::prost_types::FieldMask>,
+    /// Version of the API that the client knows; 11 for these files. Fields of later versions keep
+    /// their values. With 0, the newest field that the request sets or names gives the version.
+    #[prost(uint32, tag = "700")]
+    pub api_version: u32,
 }
 impl ::prost::Name for UpdateFleetAndAgentsRequest {
     const NAME: &'static str = "UpdateFleetAndAgentsRequest";
@@ -16086,6 +17035,7 @@ impl ::prost::Name for UpdateFleetAndAgentsRequest {
 }
 /// Response of ChangeService.UpdateFleetAndAgents.
 #[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct UpdateFleetAndAgentsResponse {
     /// Effects on the agents. Agents without an entry are not affected.
     #[prost(message, repeated, tag = "1")]
@@ -16116,6 +17066,7 @@ impl ::prost::Name for UpdateFleetAndAgentsResponse {
 }
 /// Request for ChangeService.GetChange.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct GetChangeRequest {
     /// Resource name of the fleet: "fleets/{fleet}". Required.
     #[prost(string, tag = "1")]
@@ -16136,6 +17087,7 @@ impl ::prost::Name for GetChangeRequest {
 }
 /// Response of ChangeService.GetChange.
 #[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct GetChangeResponse {
     /// The change. Absent if the fleet was never changed.
     #[prost(message, optional, tag = "1")]
@@ -16156,6 +17108,7 @@ impl ::prost::Name for GetChangeResponse {
 }
 /// Request for ChangeService.StopChange.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct StopChangeRequest {
     /// Resource name of the fleet: "fleets/{fleet}". Required.
     #[prost(string, tag = "1")]
@@ -16179,6 +17132,7 @@ impl ::prost::Name for StopChangeRequest {
 }
 /// Response of ChangeService.StopChange.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct StopChangeResponse {
     /// The change.
     #[prost(message, optional, tag = "1")]
@@ -16196,6 +17150,7 @@ impl ::prost::Name for StopChangeResponse {
 }
 /// Request for ChangeService.ResumeChange.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct ResumeChangeRequest {
     /// Resource name of the fleet: "fleets/{fleet}". Required.
     #[prost(string, tag = "1")]
@@ -16223,6 +17178,7 @@ impl ::prost::Name for ResumeChangeRequest {
 }
 /// Response of ChangeService.ResumeChange.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct ResumeChangeResponse {
     /// The change.
     #[prost(message, optional, tag = "1")]
@@ -16240,6 +17196,7 @@ impl ::prost::Name for ResumeChangeResponse {
 }
 /// Request for ChangeService.UndoChange.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct UndoChangeRequest {
     /// Resource name of the fleet: "fleets/{fleet}". Required.
     #[prost(string, tag = "1")]
@@ -16267,6 +17224,7 @@ impl ::prost::Name for UndoChangeRequest {
 }
 /// Response of ChangeService.UndoChange.
 #[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct UndoChangeResponse {
     /// The change that brings the previous definitions back.
     #[prost(message, optional, tag = "1")]
@@ -16290,6 +17248,7 @@ impl ::prost::Name for UndoChangeResponse {
 }
 /// Request for ChangeService.RestartFleet.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct RestartFleetRequest {
     /// Resource name of the fleet: "fleets/{fleet}". Required.
     #[prost(string, tag = "1")]
@@ -16320,6 +17279,7 @@ impl ::prost::Name for RestartFleetRequest {
 }
 /// Response of ChangeService.RestartFleet.
 #[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct RestartFleetResponse {
     /// Effects on the agents. A stopped agent stays stopped.
     #[prost(message, repeated, tag = "1")]
@@ -16340,6 +17300,7 @@ impl ::prost::Name for RestartFleetResponse {
 }
 /// Request for ChangeService.ListChanges.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct ListChangesRequest {
     /// Resource name of the fleet: "fleets/{fleet}". Required.
     #[prost(string, tag = "1")]
@@ -16357,6 +17318,7 @@ impl ::prost::Name for ListChangesRequest {
 }
 /// Response of ChangeService.ListChanges.
 #[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct ListChangesResponse {
     /// The changes, sorted by number.
     #[prost(message, repeated, tag = "1")]
@@ -17323,6 +18285,7 @@ pub mod change_service_server {
 }
 /// A task with the times at which the cluster submits it.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct Schedule {
     /// Resource name: "fleets/{fleet}/schedules/{schedule}". Required.
     #[prost(string, tag = "1")]
@@ -17384,6 +18347,9 @@ pub struct Schedule {
     /// in ListSchedules.
     #[prost(string, repeated, tag = "77")]
     pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Output only. True if the owner has stated `attempts_max`, so that an outage adds no attempts.
+    #[prost(bool, tag = "700")]
+    pub attempts_stated: bool,
 }
 impl ::prost::Name for Schedule {
     const NAME: &'static str = "Schedule";
@@ -17397,6 +18363,7 @@ impl ::prost::Name for Schedule {
 }
 /// Request for ScheduleService.SetSchedule.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct SetScheduleRequest {
     /// The schedule. Required.
     #[prost(message, optional, tag = "1")]
@@ -17410,6 +18377,10 @@ pub struct SetScheduleRequest {
     /// Idempotency key.
     #[prost(string, tag = "4")]
     pub request_id: ::prost::alloc::string::String,
+    /// Version of the API that the client knows; 11 for these files. Fields of later versions keep
+    /// their values. With 0, the newest field that the request sets or names gives the version.
+    #[prost(uint32, tag = "700")]
+    pub api_version: u32,
 }
 impl ::prost::Name for SetScheduleRequest {
     const NAME: &'static str = "SetScheduleRequest";
@@ -17423,6 +18394,7 @@ impl ::prost::Name for SetScheduleRequest {
 }
 /// Response of ScheduleService.SetSchedule.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct SetScheduleResponse {
     /// The next three times, as clocks in the schedule's zone show them.
     #[prost(string, repeated, tag = "1")]
@@ -17453,6 +18425,7 @@ impl ::prost::Name for SetScheduleResponse {
 }
 /// Request for ScheduleService.ListSchedules.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct ListSchedulesRequest {
     /// The fleet, "fleets/{fleet}", or "fleets/-" for all fleets.
     #[prost(string, tag = "1")]
@@ -17476,6 +18449,7 @@ impl ::prost::Name for ListSchedulesRequest {
 }
 /// Response of ScheduleService.ListSchedules.
 #[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct ListSchedulesResponse {
     /// The schedules, sorted by name.
     #[prost(message, repeated, tag = "1")]
@@ -17496,6 +18470,7 @@ impl ::prost::Name for ListSchedulesResponse {
 }
 /// Request for ScheduleService.PauseSchedule.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct PauseScheduleRequest {
     /// Resource name of the schedule. Required.
     #[prost(string, tag = "1")]
@@ -17519,6 +18494,7 @@ impl ::prost::Name for PauseScheduleRequest {
 }
 /// Response of ScheduleService.PauseSchedule.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct PauseScheduleResponse {}
 impl ::prost::Name for PauseScheduleResponse {
     const NAME: &'static str = "PauseScheduleResponse";
@@ -17532,6 +18508,7 @@ impl ::prost::Name for PauseScheduleResponse {
 }
 /// Request for ScheduleService.RunSchedule.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct RunScheduleRequest {
     /// Resource name of the schedule. Required.
     #[prost(string, tag = "1")]
@@ -17552,6 +18529,7 @@ impl ::prost::Name for RunScheduleRequest {
 }
 /// Response of ScheduleService.RunSchedule.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct RunScheduleResponse {
     /// Resource name of the task.
     #[prost(string, tag = "1")]
@@ -17569,6 +18547,7 @@ impl ::prost::Name for RunScheduleResponse {
 }
 /// Request for ScheduleService.DeleteSchedule.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct DeleteScheduleRequest {
     /// Resource name of the schedule. Required.
     #[prost(string, tag = "1")]
@@ -17589,6 +18568,7 @@ impl ::prost::Name for DeleteScheduleRequest {
 }
 /// Response of ScheduleService.DeleteSchedule.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct DeleteScheduleResponse {}
 impl ::prost::Name for DeleteScheduleResponse {
     const NAME: &'static str = "DeleteScheduleResponse";
@@ -18226,6 +19206,7 @@ pub mod schedule_service_server {
 }
 /// Request for ClusterService.GetClusterStatus.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct GetClusterStatusRequest {}
 impl ::prost::Name for GetClusterStatusRequest {
     const NAME: &'static str = "GetClusterStatusRequest";
@@ -18239,6 +19220,7 @@ impl ::prost::Name for GetClusterStatusRequest {
 }
 /// Response of ClusterService.GetClusterStatus.
 #[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct GetClusterStatusResponse {
     /// The status of the cluster.
     #[prost(message, optional, tag = "1")]
@@ -18256,6 +19238,7 @@ impl ::prost::Name for GetClusterStatusResponse {
 }
 /// Request for ClusterService.SetMovePolicy.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct SetMovePolicyRequest {
     /// The new policy. It replaces the current policy as a whole. Required.
     #[prost(message, optional, tag = "1")]
@@ -18278,6 +19261,7 @@ impl ::prost::Name for SetMovePolicyRequest {
 }
 /// Response of ClusterService.SetMovePolicy.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct SetMovePolicyResponse {
     /// The policy that is now in force.
     #[prost(message, optional, tag = "1")]
@@ -18295,6 +19279,7 @@ impl ::prost::Name for SetMovePolicyResponse {
 }
 /// Failover policy: decides when agents of lost nodes are placed on other nodes.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct MovePolicy {
     /// The rule in force. Required.
     #[prost(enumeration = "move_policy::Rule", tag = "1")]
@@ -18372,6 +19357,7 @@ impl ::prost::Name for MovePolicy {
 }
 /// Request for ClusterService.SetPlacementPolicy.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct SetPlacementPolicyRequest {
     /// The new policy. It replaces the current policy as a whole, so set every field. Required.
     #[prost(message, optional, tag = "1")]
@@ -18394,6 +19380,7 @@ impl ::prost::Name for SetPlacementPolicyRequest {
 }
 /// Response of ClusterService.SetPlacementPolicy.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct SetPlacementPolicyResponse {
     /// The policy that is now in force.
     #[prost(message, optional, tag = "1")]
@@ -18411,6 +19398,7 @@ impl ::prost::Name for SetPlacementPolicyResponse {
 }
 /// Policy for placement, rebalancing and the number of voters.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct PlacementPolicy {
     /// Share of a node's memory that agents may reserve in total, in percent: 1 to 1000.
     ///
@@ -18455,6 +19443,7 @@ impl ::prost::Name for PlacementPolicy {
 }
 /// Request for ClusterService.SeparateFleets.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct SeparateFleetsRequest {
     /// If true, the call ends the separation.
     #[prost(bool, tag = "1")]
@@ -18475,6 +19464,7 @@ impl ::prost::Name for SeparateFleetsRequest {
 }
 /// Response of ClusterService.SeparateFleets.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct SeparateFleetsResponse {}
 impl ::prost::Name for SeparateFleetsResponse {
     const NAME: &'static str = "SeparateFleetsResponse";
@@ -18486,8 +19476,76 @@ impl ::prost::Name for SeparateFleetsResponse {
         "/fleet.v1.SeparateFleetsResponse".into()
     }
 }
+/// Behaviours of release 0.3.0 that release 0.4.0 reversed. All are on after an upgrade from 0.3.0
+/// or earlier, and off in other clusters.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct Compatibility {
+    /// An interrupted chat fails and does not run again, unless its fleet or request chooses.
+    #[prost(bool, optional, tag = "1")]
+    pub chats_run_once: ::core::option::Option<bool>,
+    /// The command line prints results as lines of text, and a replaced byte does not count as cut.
+    #[prost(bool, optional, tag = "2")]
+    pub results_as_text: ::core::option::Option<bool>,
+    /// A resting agent may have its memory limit once more in swap, and gets no default limit.
+    #[prost(bool, optional, tag = "3")]
+    pub swap_beside_limit: ::core::option::Option<bool>,
+    /// A command line that states no version counts as release 0.3.0 or earlier, and not as 0.4.0.
+    #[prost(bool, optional, tag = "4")]
+    pub cautious_updates: ::core::option::Option<bool>,
+}
+impl ::prost::Name for Compatibility {
+    const NAME: &'static str = "Compatibility";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.Compatibility".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.Compatibility".into()
+    }
+}
+/// Request for ClusterService.SetCompatibility.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct SetCompatibilityRequest {
+    /// The settings to change. Absent settings keep their values.
+    #[prost(message, optional, tag = "1")]
+    pub compatibility: ::core::option::Option<Compatibility>,
+    /// Idempotency key.
+    #[prost(string, tag = "2")]
+    pub request_id: ::prost::alloc::string::String,
+}
+impl ::prost::Name for SetCompatibilityRequest {
+    const NAME: &'static str = "SetCompatibilityRequest";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.SetCompatibilityRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.SetCompatibilityRequest".into()
+    }
+}
+/// Response of ClusterService.SetCompatibility.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct SetCompatibilityResponse {
+    /// All settings after the call.
+    #[prost(message, optional, tag = "1")]
+    pub compatibility: ::core::option::Option<Compatibility>,
+}
+impl ::prost::Name for SetCompatibilityResponse {
+    const NAME: &'static str = "SetCompatibilityResponse";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.SetCompatibilityResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.SetCompatibilityResponse".into()
+    }
+}
 /// Request for ClusterService.PlanRebalance.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct PlanRebalanceRequest {
     /// Largest number of moves to plan, at most 1000. 0 stands for 1000.
     #[prost(uint32, tag = "1")]
@@ -18505,6 +19563,7 @@ impl ::prost::Name for PlanRebalanceRequest {
 }
 /// Response of ClusterService.PlanRebalance.
 #[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct PlanRebalanceResponse {
     /// The planned moves, in the order in which the server would make them.
     ///
@@ -18540,6 +19599,7 @@ impl ::prost::Name for PlanRebalanceResponse {
 }
 /// Move of one agent to a node with more room. The server sets all fields.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct AgentMove {
     /// Resource name of the agent: "fleets/{fleet}/agents/{agent}".
     #[prost(string, tag = "1")]
@@ -18569,6 +19629,7 @@ impl ::prost::Name for AgentMove {
 }
 /// Request for ClusterService.StartRebalance.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct StartRebalanceRequest {
     /// Largest number of agents to move, at most 1000.
     ///
@@ -18597,6 +19658,7 @@ impl ::prost::Name for StartRebalanceRequest {
 }
 /// Response of ClusterService.StartRebalance.
 #[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct StartRebalanceResponse {
     /// The moves that begin now.
     ///
@@ -18623,6 +19685,7 @@ impl ::prost::Name for StartRebalanceResponse {
 ///
 /// The amount is such that all agents still fit after the loss of the largest node.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct Headroom {
     /// The resource: "memory_bytes" (with swap), "resting_memory_bytes" (without swap, and only where
     /// the two differ), "cpu_millis" or "ports".
@@ -18655,6 +19718,7 @@ impl ::prost::Name for Headroom {
 }
 /// State of the cluster at one moment, as its leader sees it. The server sets all fields.
 #[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct ClusterStatus {
     /// Id of the cluster.
     #[prost(string, tag = "1")]
@@ -18735,6 +19799,9 @@ pub struct ClusterStatus {
     /// The 50 schedules with the nearest times, without their texts. Paused schedules come last.
     #[prost(message, repeated, tag = "232")]
     pub next_schedules: ::prost::alloc::vec::Vec<Schedule>,
+    /// The behaviours of release 0.3.0 that the cluster keeps.
+    #[prost(message, optional, tag = "700")]
+    pub compatibility: ::core::option::Option<Compatibility>,
 }
 impl ::prost::Name for ClusterStatus {
     const NAME: &'static str = "ClusterStatus";
@@ -18748,6 +19815,7 @@ impl ::prost::Name for ClusterStatus {
 }
 /// A problem that an operator should know about. The server sets all fields.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct Problem {
     /// Stable code of the problem.
     ///
@@ -18841,6 +19909,7 @@ impl ::prost::Name for Problem {
 }
 /// Request for ClusterService.ListVoters.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct ListVotersRequest {}
 impl ::prost::Name for ListVotersRequest {
     const NAME: &'static str = "ListVotersRequest";
@@ -18854,6 +19923,7 @@ impl ::prost::Name for ListVotersRequest {
 }
 /// Response of ClusterService.ListVoters.
 #[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct ListVotersResponse {
     /// The `host:port` of each voter's API, by the voter's display name.
     #[prost(btree_map = "string, string", tag = "1")]
@@ -18874,6 +19944,7 @@ impl ::prost::Name for ListVotersResponse {
 }
 /// Request for ClusterService.ListRuntimes.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct ListRuntimesRequest {}
 impl ::prost::Name for ListRuntimesRequest {
     const NAME: &'static str = "ListRuntimesRequest";
@@ -18887,6 +19958,7 @@ impl ::prost::Name for ListRuntimesRequest {
 }
 /// Response of ClusterService.ListRuntimes.
 #[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct ListRuntimesResponse {
     /// All runtimes, ordered by name.
     #[prost(message, repeated, tag = "1")]
@@ -18904,6 +19976,7 @@ impl ::prost::Name for ListRuntimesResponse {
 }
 /// A kind of agent. The server sets all fields.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct Runtime {
     /// Name of the runtime, such as "openclaw".
     #[prost(string, tag = "1")]
@@ -18933,6 +20006,7 @@ impl ::prost::Name for Runtime {
 }
 /// The form and the places of references to secrets in a configuration.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct SecretReferences {
     /// A reference as a JSON object, in which "{name}" stands for the name of the secret.
     #[prost(string, tag = "1")]
@@ -19206,6 +20280,31 @@ pub mod cluster_service_client {
                 .insert(GrpcMethod::new("fleet.v1.ClusterService", "SeparateFleets"));
             self.inner.unary(req, path, codec).await
         }
+        /// Chooses between the behaviours of releases 0.3.0 and 0.4.0. Needs the role admin.
+        pub async fn set_compatibility(
+            &mut self,
+            request: impl tonic::IntoRequest<super::SetCompatibilityRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::SetCompatibilityResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Codec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.v1.ClusterService/SetCompatibility",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("fleet.v1.ClusterService", "SetCompatibility"));
+            self.inner.unary(req, path, codec).await
+        }
         /// Returns the moves that a rebalance would make, without moving any agent.
         pub async fn plan_rebalance(
             &mut self,
@@ -19325,6 +20424,14 @@ pub mod cluster_service_server {
             request: tonic::Request<super::SeparateFleetsRequest>,
         ) -> std::result::Result<
             tonic::Response<super::SeparateFleetsResponse>,
+            tonic::Status,
+        >;
+        /// Chooses between the behaviours of releases 0.3.0 and 0.4.0. Needs the role admin.
+        async fn set_compatibility(
+            &self,
+            request: tonic::Request<super::SetCompatibilityRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::SetCompatibilityResponse>,
             tonic::Status,
         >;
         /// Returns the moves that a rebalance would make, without moving any agent.
@@ -19695,6 +20802,52 @@ pub mod cluster_service_server {
                     };
                     Box::pin(fut)
                 }
+                "/fleet.v1.ClusterService/SetCompatibility" => {
+                    #[allow(non_camel_case_types)]
+                    struct SetCompatibilitySvc<T: ClusterService>(pub Arc<T>);
+                    impl<
+                        T: ClusterService,
+                    > tonic::server::UnaryService<super::SetCompatibilityRequest>
+                    for SetCompatibilitySvc<T> {
+                        type Response = super::SetCompatibilityResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::SetCompatibilityRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as ClusterService>::set_compatibility(&inner, request)
+                                    .await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = SetCompatibilitySvc(inner);
+                        let codec = crate::codec::Codec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
                 "/fleet.v1.ClusterService/PlanRebalance" => {
                     #[allow(non_camel_case_types)]
                     struct PlanRebalanceSvc<T: ClusterService>(pub Arc<T>);
@@ -19828,6 +20981,7 @@ pub mod cluster_service_server {
 }
 /// One entry in the history of the cluster. The server sets all fields.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct Event {
     /// Resource name: "events/{number}". Later events have larger numbers.
     #[prost(string, tag = "1")]
@@ -19877,6 +21031,7 @@ impl ::prost::Name for Event {
 /// Empty filters match every event. If a request has several filters, an event must match all of
 /// them.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct ListEventsRequest {
     /// Lists only events of this agent: "fleets/{fleet}/agents/{agent}".
     #[prost(string, tag = "1")]
@@ -19909,6 +21064,7 @@ impl ::prost::Name for ListEventsRequest {
 }
 /// Response of EventService.ListEvents.
 #[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct ListEventsResponse {
     /// The events, the latest first.
     #[prost(message, repeated, tag = "1")]
@@ -20248,6 +21404,7 @@ pub mod event_service_server {
 }
 /// A grant without its token. The server sets all fields.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct Grant {
     /// Resource name: "grants/{grant}".
     #[prost(string, tag = "1")]
@@ -20277,6 +21434,7 @@ impl ::prost::Name for Grant {
 }
 /// Request for GrantService.CreateGrant.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct CreateGrantRequest {
     /// Name of the holder, which the audit shows: 1 to 40 of a-z, 0-9 and "-".
     #[prost(string, tag = "1")]
@@ -20312,6 +21470,7 @@ impl ::prost::Name for CreateGrantRequest {
 }
 /// Response of GrantService.CreateGrant.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct CreateGrantResponse {
     /// The grant.
     #[prost(message, optional, tag = "1")]
@@ -20332,6 +21491,7 @@ impl ::prost::Name for CreateGrantResponse {
 }
 /// Request for GrantService.ListGrants.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct ListGrantsRequest {
     /// Most grants in the response, at most 1,000. Default: 500.
     #[prost(int32, tag = "1")]
@@ -20352,6 +21512,7 @@ impl ::prost::Name for ListGrantsRequest {
 }
 /// Response of GrantService.ListGrants.
 #[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct ListGrantsResponse {
     /// The grants, sorted by name. An expired grant stays in the list for at least 30 days.
     #[prost(message, repeated, tag = "1")]
@@ -20375,6 +21536,7 @@ impl ::prost::Name for ListGrantsResponse {
 }
 /// Request for GrantService.RevokeGrant.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct RevokeGrantRequest {
     /// Resource name: "grants/{grant}".
     #[prost(string, tag = "1")]
@@ -20395,6 +21557,7 @@ impl ::prost::Name for RevokeGrantRequest {
 }
 /// Response of GrantService.RevokeGrant.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct RevokeGrantResponse {}
 impl ::prost::Name for RevokeGrantResponse {
     const NAME: &'static str = "RevokeGrantResponse";
@@ -20408,6 +21571,7 @@ impl ::prost::Name for RevokeGrantResponse {
 }
 /// Request for GrantService.EndCertificates.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct EndCertificatesRequest {
     /// Idempotency key.
     #[prost(string, tag = "1")]
@@ -20425,6 +21589,7 @@ impl ::prost::Name for EndCertificatesRequest {
 }
 /// Response of GrantService.EndCertificates.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct EndCertificatesResponse {
     /// Ways that remain open to root on a worker, in words.
     #[prost(string, repeated, tag = "1")]
@@ -20442,6 +21607,7 @@ impl ::prost::Name for EndCertificatesResponse {
 }
 /// Request for GrantService.GetCaller.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct GetCallerRequest {}
 impl ::prost::Name for GetCallerRequest {
     const NAME: &'static str = "GetCallerRequest";
@@ -20455,6 +21621,7 @@ impl ::prost::Name for GetCallerRequest {
 }
 /// Response of GrantService.GetCaller.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct GetCallerResponse {
     /// Name that the audit shows: the id of a grant, "root@NODE" for root on a voter, or
     /// "certificate".
@@ -21166,8 +22333,831 @@ pub mod grant_service_server {
         const NAME: &'static str = SERVICE_NAME;
     }
 }
+/// A file that a manifest names with the key `from`.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct ManifestFile {
+    /// The path as the manifest writes it, such as "skills/search/SKILL.md". `from: skills` stands for
+    /// all files whose paths begin with "skills/". Required, at most 1,024 bytes.
+    #[prost(string, tag = "1")]
+    pub path: ::prost::alloc::string::String,
+    /// The content.
+    #[prost(bytes = "vec", tag = "2")]
+    pub content: ::prost::alloc::vec::Vec<u8>,
+    /// True for a program. The manifest's key `executable` takes precedence.
+    #[prost(bool, tag = "3")]
+    pub executable: bool,
+}
+impl ::prost::Name for ManifestFile {
+    const NAME: &'static str = "ManifestFile";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.ManifestFile".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.ManifestFile".into()
+    }
+}
+/// One line of a plan.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct ManifestStep {
+    /// The kind of the step.
+    #[prost(enumeration = "manifest_step::Kind", tag = "1")]
+    pub kind: i32,
+    /// The fleet, or the agent or schedule as "{fleet}/{name}". For a file that several agents have,
+    /// it is the first agent with the number of the others.
+    #[prost(string, tag = "2")]
+    pub subject: ::prost::alloc::string::String,
+    /// Details for people. The wording may change.
+    #[prost(string, tag = "3")]
+    pub detail: ::prost::alloc::string::String,
+    /// Name of the node of a new agent; empty if it has none yet.
+    #[prost(string, tag = "4")]
+    pub node_display_name: ::prost::alloc::string::String,
+    /// The keys of an existing agent that change.
+    #[prost(string, repeated, tag = "5")]
+    pub keys: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// True if the change restarts or moves an existing agent.
+    #[prost(bool, tag = "6")]
+    pub restarts: bool,
+}
+/// Nested message and enum types in `ManifestStep`.
+pub mod manifest_step {
+    /// The kinds of steps.
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Kind {
+        /// Not set.
+        Unspecified = 0,
+        /// Creates a fleet.
+        CreateFleet = 1,
+        /// Changes settings of a fleet.
+        UpdateFleet = 2,
+        /// Creates an agent.
+        CreateAgent = 3,
+        /// Changes an agent.
+        UpdateAgent = 4,
+        /// Starts an agent.
+        StartAgent = 5,
+        /// Stops an agent.
+        StopAgent = 6,
+        /// Deletes an agent. Its HOME stays.
+        DeleteAgent = 7,
+        /// Creates a schedule.
+        CreateSchedule = 8,
+        /// Changes a schedule.
+        UpdateSchedule = 9,
+        /// Pauses a schedule.
+        PauseSchedule = 10,
+        /// Resumes a schedule.
+        ResumeSchedule = 11,
+        /// Deletes a schedule.
+        DeleteSchedule = 12,
+        /// Adds a file. Only plans list files.
+        AddFile = 13,
+        /// Changes a file.
+        UpdateFile = 14,
+        /// Removes a file.
+        RemoveFile = 15,
+        /// Waits for an earlier change that has values of the manifest.
+        WaitFor = 16,
+        /// Such a change has stopped, so ApplyManifest fails.
+        StaysStopped = 17,
+        /// The manifest changes a setting that an agent keeps for life, so ApplyManifest refuses it.
+        CannotChangeAgent = 18,
+        /// An agent of this name is being deleted, so ApplyManifest refuses the manifest.
+        CannotCreateAgent = 19,
+        /// The manifest does not name this agent or schedule, which stays without `prune`.
+        NotStated = 20,
+    }
+    impl Kind {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Unspecified => "KIND_UNSPECIFIED",
+                Self::CreateFleet => "KIND_CREATE_FLEET",
+                Self::UpdateFleet => "KIND_UPDATE_FLEET",
+                Self::CreateAgent => "KIND_CREATE_AGENT",
+                Self::UpdateAgent => "KIND_UPDATE_AGENT",
+                Self::StartAgent => "KIND_START_AGENT",
+                Self::StopAgent => "KIND_STOP_AGENT",
+                Self::DeleteAgent => "KIND_DELETE_AGENT",
+                Self::CreateSchedule => "KIND_CREATE_SCHEDULE",
+                Self::UpdateSchedule => "KIND_UPDATE_SCHEDULE",
+                Self::PauseSchedule => "KIND_PAUSE_SCHEDULE",
+                Self::ResumeSchedule => "KIND_RESUME_SCHEDULE",
+                Self::DeleteSchedule => "KIND_DELETE_SCHEDULE",
+                Self::AddFile => "KIND_ADD_FILE",
+                Self::UpdateFile => "KIND_UPDATE_FILE",
+                Self::RemoveFile => "KIND_REMOVE_FILE",
+                Self::WaitFor => "KIND_WAIT_FOR",
+                Self::StaysStopped => "KIND_STAYS_STOPPED",
+                Self::CannotChangeAgent => "KIND_CANNOT_CHANGE_AGENT",
+                Self::CannotCreateAgent => "KIND_CANNOT_CREATE_AGENT",
+                Self::NotStated => "KIND_NOT_STATED",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "KIND_UNSPECIFIED" => Some(Self::Unspecified),
+                "KIND_CREATE_FLEET" => Some(Self::CreateFleet),
+                "KIND_UPDATE_FLEET" => Some(Self::UpdateFleet),
+                "KIND_CREATE_AGENT" => Some(Self::CreateAgent),
+                "KIND_UPDATE_AGENT" => Some(Self::UpdateAgent),
+                "KIND_START_AGENT" => Some(Self::StartAgent),
+                "KIND_STOP_AGENT" => Some(Self::StopAgent),
+                "KIND_DELETE_AGENT" => Some(Self::DeleteAgent),
+                "KIND_CREATE_SCHEDULE" => Some(Self::CreateSchedule),
+                "KIND_UPDATE_SCHEDULE" => Some(Self::UpdateSchedule),
+                "KIND_PAUSE_SCHEDULE" => Some(Self::PauseSchedule),
+                "KIND_RESUME_SCHEDULE" => Some(Self::ResumeSchedule),
+                "KIND_DELETE_SCHEDULE" => Some(Self::DeleteSchedule),
+                "KIND_ADD_FILE" => Some(Self::AddFile),
+                "KIND_UPDATE_FILE" => Some(Self::UpdateFile),
+                "KIND_REMOVE_FILE" => Some(Self::RemoveFile),
+                "KIND_WAIT_FOR" => Some(Self::WaitFor),
+                "KIND_STAYS_STOPPED" => Some(Self::StaysStopped),
+                "KIND_CANNOT_CHANGE_AGENT" => Some(Self::CannotChangeAgent),
+                "KIND_CANNOT_CREATE_AGENT" => Some(Self::CannotCreateAgent),
+                "KIND_NOT_STATED" => Some(Self::NotStated),
+                _ => None,
+            }
+        }
+    }
+}
+impl ::prost::Name for ManifestStep {
+    const NAME: &'static str = "ManifestStep";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.ManifestStep".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.ManifestStep".into()
+    }
+}
+/// Request for ManifestService.PlanManifest.
+#[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct PlanManifestRequest {
+    /// The manifest in YAML or JSON, at most 4 MiB. YAML may have several documents. Required.
+    #[prost(string, tag = "1")]
+    pub manifest: ::prost::alloc::string::String,
+    /// The files that the manifest names, at most 16,384.
+    #[prost(message, repeated, tag = "2")]
+    pub files: ::prost::alloc::vec::Vec<ManifestFile>,
+    /// As in ApplyManifestRequest.
+    #[prost(bool, tag = "3")]
+    pub allow_overcommit: bool,
+    /// As in ApplyManifestRequest.
+    #[prost(uint32, optional, tag = "4")]
+    pub prune: ::core::option::Option<u32>,
+}
+impl ::prost::Name for PlanManifestRequest {
+    const NAME: &'static str = "PlanManifestRequest";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.PlanManifestRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.PlanManifestRequest".into()
+    }
+}
+/// Response of ManifestService.PlanManifest.
+#[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct PlanManifestResponse {
+    /// The steps.
+    #[prost(message, repeated, tag = "1")]
+    pub steps: ::prost::alloc::vec::Vec<ManifestStep>,
+    /// The first 200 warnings and remarks for people, such as secrets that have no value yet.
+    #[prost(string, repeated, tag = "2")]
+    pub notes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// True if a step has another kind than KIND_NOT_STATED.
+    #[prost(bool, tag = "3")]
+    pub has_changes: bool,
+    /// Number of agents and schedules that the manifest does not name, which `prune` must state.
+    #[prost(uint32, tag = "4")]
+    pub unstated_count: u32,
+}
+impl ::prost::Name for PlanManifestResponse {
+    const NAME: &'static str = "PlanManifestResponse";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.PlanManifestResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.PlanManifestResponse".into()
+    }
+}
+/// Request for ManifestService.ApplyManifest.
+#[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct ApplyManifestRequest {
+    /// The manifest in YAML or JSON, at most 4 MiB. YAML may have several documents. Required.
+    #[prost(string, tag = "1")]
+    pub manifest: ::prost::alloc::string::String,
+    /// The files that the manifest names, at most 16,384.
+    #[prost(message, repeated, tag = "2")]
+    pub files: ::prost::alloc::vec::Vec<ManifestFile>,
+    /// If true, creates agents even if not all would fit after the loss of the largest node.
+    #[prost(bool, tag = "3")]
+    pub allow_overcommit: bool,
+    /// Deletes the agents of the manifest's fleets that it does not name, and such schedules of fleets
+    /// with the key `schedules`. The value must be their number, unless none is left. They go last,
+    /// once all other agents of their fleets work, also with `no_wait`.
+    #[prost(uint32, optional, tag = "4")]
+    pub prune: ::core::option::Option<u32>,
+    /// If true, returns as soon as the cluster has accepted the steps.
+    #[prost(bool, tag = "5")]
+    pub no_wait: bool,
+    /// Longest time for all waits together, from 1 second to 7 days. Default: 1 hour.
+    #[prost(message, optional, tag = "6")]
+    pub timeout: ::core::option::Option<::prost_types::Duration>,
+    /// Time for which a new or changed agent must stay ready, from 1 second to 24 hours. Default: the
+    /// cluster's time for changed agents, and 2 seconds for new agents without a probe.
+    #[prost(message, optional, tag = "7")]
+    pub trial: ::core::option::Option<::prost_types::Duration>,
+    /// Most agents of a fleet that a change takes down at the same time. Default: a tenth.
+    #[prost(uint32, tag = "8")]
+    pub at_once: u32,
+}
+impl ::prost::Name for ApplyManifestRequest {
+    const NAME: &'static str = "ApplyManifestRequest";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.ApplyManifestRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.ApplyManifestRequest".into()
+    }
+}
+/// Response of ManifestService.ApplyManifest.
+#[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct ApplyManifestResponse {
+    /// The steps that this call has taken.
+    #[prost(message, repeated, tag = "1")]
+    pub steps: ::prost::alloc::vec::Vec<ManifestStep>,
+    /// The first 200 warnings and remarks for people.
+    #[prost(string, repeated, tag = "2")]
+    pub notes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+impl ::prost::Name for ApplyManifestResponse {
+    const NAME: &'static str = "ApplyManifestResponse";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.ApplyManifestResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.ApplyManifestResponse".into()
+    }
+}
+/// Request for ManifestService.ExportManifest.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct ExportManifestRequest {
+    /// Resource names of fleets: "fleets/{fleet}", at most 1,000. Default: all that the caller sees.
+    #[prost(string, repeated, tag = "1")]
+    pub names: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// If true, writes the definitions that the agents run with, without unfinished changes.
+    #[prost(bool, tag = "2")]
+    pub in_force: bool,
+    /// If true, writes JSON instead of YAML.
+    #[prost(bool, tag = "3")]
+    pub as_json: bool,
+}
+impl ::prost::Name for ExportManifestRequest {
+    const NAME: &'static str = "ExportManifestRequest";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.ExportManifestRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.ExportManifestRequest".into()
+    }
+}
+/// Response of ManifestService.ExportManifest.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct ExportManifestResponse {
+    /// The manifest. It contains its files.
+    #[prost(string, tag = "1")]
+    pub manifest: ::prost::alloc::string::String,
+    /// The first 200 warnings for people, such as values that agents do not have yet.
+    #[prost(string, repeated, tag = "2")]
+    pub notes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+impl ::prost::Name for ExportManifestResponse {
+    const NAME: &'static str = "ExportManifestResponse";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.ExportManifestResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.ExportManifestResponse".into()
+    }
+}
+/// Generated client implementations.
+pub mod manifest_service_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// Plans, applies and exports manifests, with the same code as the commands of these names.
+    ///
+    /// The server makes each step as a call in the caller's name. So the caller's rights and the bounds
+    /// of fleets hold, and the audit has each step that changed something. The server reads no path and
+    /// no variable that a manifest names.
+    #[derive(Debug, Clone)]
+    pub struct ManifestServiceClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl ManifestServiceClient<tonic::transport::Channel> {
+        /// Attempt to create a new client by connecting to a given endpoint.
+        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
+        where
+            D: TryInto<tonic::transport::Endpoint>,
+            D::Error: Into<StdError>,
+        {
+            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
+            Ok(Self::new(conn))
+        }
+    }
+    impl<T> ManifestServiceClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> ManifestServiceClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            ManifestServiceClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// Returns the steps that ApplyManifest would take, and changes nothing.
+        ///
+        /// The error for a faulty manifest lists the faults with their lines, and has the code and the
+        /// reason of the first one.
+        pub async fn plan_manifest(
+            &mut self,
+            request: impl tonic::IntoRequest<super::PlanManifestRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::PlanManifestResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Codec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.v1.ManifestService/PlanManifest",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("fleet.v1.ManifestService", "PlanManifest"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Makes fleets, agents and schedules as a manifest states them, and waits until the agents work.
+        ///
+        /// A dry run comes first, and nothing changes if it finds a fault. A failed wait gives the reasons
+        /// of WaitService. If the call ends early, begun changes go on and later steps are left out. The
+        /// call needs no request id: repeat it, and it does only what is left.
+        pub async fn apply_manifest(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ApplyManifestRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ApplyManifestResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Codec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.v1.ManifestService/ApplyManifest",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("fleet.v1.ManifestService", "ApplyManifest"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Writes existing fleets as a manifest, with their files and without the values of secrets.
+        pub async fn export_manifest(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ExportManifestRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ExportManifestResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Codec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.v1.ManifestService/ExportManifest",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("fleet.v1.ManifestService", "ExportManifest"));
+            self.inner.unary(req, path, codec).await
+        }
+    }
+}
+/// Generated server implementations.
+pub mod manifest_service_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with ManifestServiceServer.
+    #[async_trait]
+    pub trait ManifestService: std::marker::Send + std::marker::Sync + 'static {
+        /// Returns the steps that ApplyManifest would take, and changes nothing.
+        ///
+        /// The error for a faulty manifest lists the faults with their lines, and has the code and the
+        /// reason of the first one.
+        async fn plan_manifest(
+            &self,
+            request: tonic::Request<super::PlanManifestRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::PlanManifestResponse>,
+            tonic::Status,
+        >;
+        /// Makes fleets, agents and schedules as a manifest states them, and waits until the agents work.
+        ///
+        /// A dry run comes first, and nothing changes if it finds a fault. A failed wait gives the reasons
+        /// of WaitService. If the call ends early, begun changes go on and later steps are left out. The
+        /// call needs no request id: repeat it, and it does only what is left.
+        async fn apply_manifest(
+            &self,
+            request: tonic::Request<super::ApplyManifestRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ApplyManifestResponse>,
+            tonic::Status,
+        >;
+        /// Writes existing fleets as a manifest, with their files and without the values of secrets.
+        async fn export_manifest(
+            &self,
+            request: tonic::Request<super::ExportManifestRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ExportManifestResponse>,
+            tonic::Status,
+        >;
+    }
+    /// Plans, applies and exports manifests, with the same code as the commands of these names.
+    ///
+    /// The server makes each step as a call in the caller's name. So the caller's rights and the bounds
+    /// of fleets hold, and the audit has each step that changed something. The server reads no path and
+    /// no variable that a manifest names.
+    #[derive(Debug)]
+    pub struct ManifestServiceServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> ManifestServiceServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>> for ManifestServiceServer<T>
+    where
+        T: ManifestService,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/fleet.v1.ManifestService/PlanManifest" => {
+                    #[allow(non_camel_case_types)]
+                    struct PlanManifestSvc<T: ManifestService>(pub Arc<T>);
+                    impl<
+                        T: ManifestService,
+                    > tonic::server::UnaryService<super::PlanManifestRequest>
+                    for PlanManifestSvc<T> {
+                        type Response = super::PlanManifestResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::PlanManifestRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as ManifestService>::plan_manifest(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = PlanManifestSvc(inner);
+                        let codec = crate::codec::Codec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.v1.ManifestService/ApplyManifest" => {
+                    #[allow(non_camel_case_types)]
+                    struct ApplyManifestSvc<T: ManifestService>(pub Arc<T>);
+                    impl<
+                        T: ManifestService,
+                    > tonic::server::UnaryService<super::ApplyManifestRequest>
+                    for ApplyManifestSvc<T> {
+                        type Response = super::ApplyManifestResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ApplyManifestRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as ManifestService>::apply_manifest(&inner, request)
+                                    .await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ApplyManifestSvc(inner);
+                        let codec = crate::codec::Codec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.v1.ManifestService/ExportManifest" => {
+                    #[allow(non_camel_case_types)]
+                    struct ExportManifestSvc<T: ManifestService>(pub Arc<T>);
+                    impl<
+                        T: ManifestService,
+                    > tonic::server::UnaryService<super::ExportManifestRequest>
+                    for ExportManifestSvc<T> {
+                        type Response = super::ExportManifestResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ExportManifestRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as ManifestService>::export_manifest(&inner, request)
+                                    .await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ExportManifestSvc(inner);
+                        let codec = crate::codec::Codec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
+            }
+        }
+    }
+    impl<T> Clone for ManifestServiceServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "fleet.v1.ManifestService";
+    impl<T> tonic::server::NamedService for ManifestServiceServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
+    }
+}
 /// A place to which the leader sends word of problems.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct Notifier {
     /// Resource name: "notifiers/{notifier}".
     #[prost(string, tag = "1")]
@@ -21255,6 +23245,7 @@ impl ::prost::Name for Notifier {
 }
 /// The target of a notifier. The cluster encrypts it, and no call returns it.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct NotifierTarget {
     /// The kind of the target.
     #[prost(enumeration = "notifier::Kind", tag = "1")]
@@ -21282,6 +23273,7 @@ impl ::prost::Name for NotifierTarget {
 }
 /// Request of CreateNotifier.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct CreateNotifierRequest {
     /// Name of the new notifier.
     #[prost(string, tag = "1")]
@@ -21305,6 +23297,7 @@ impl ::prost::Name for CreateNotifierRequest {
 }
 /// Response of CreateNotifier.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct CreateNotifierResponse {
     /// The new notifier.
     #[prost(message, optional, tag = "1")]
@@ -21322,6 +23315,7 @@ impl ::prost::Name for CreateNotifierResponse {
 }
 /// Request of ListNotifiers.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct ListNotifiersRequest {}
 impl ::prost::Name for ListNotifiersRequest {
     const NAME: &'static str = "ListNotifiersRequest";
@@ -21335,6 +23329,7 @@ impl ::prost::Name for ListNotifiersRequest {
 }
 /// Response of ListNotifiers.
 #[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct ListNotifiersResponse {
     /// All notifiers, sorted by name.
     #[prost(message, repeated, tag = "1")]
@@ -21352,6 +23347,7 @@ impl ::prost::Name for ListNotifiersResponse {
 }
 /// Request of TestNotifier.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct TestNotifierRequest {
     /// Resource name of the notifier.
     #[prost(string, tag = "1")]
@@ -21369,6 +23365,7 @@ impl ::prost::Name for TestNotifierRequest {
 }
 /// Response of TestNotifier.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct TestNotifierResponse {}
 impl ::prost::Name for TestNotifierResponse {
     const NAME: &'static str = "TestNotifierResponse";
@@ -21382,6 +23379,7 @@ impl ::prost::Name for TestNotifierResponse {
 }
 /// Request of DeleteNotifier.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct DeleteNotifierRequest {
     /// Resource name of the notifier.
     #[prost(string, tag = "1")]
@@ -21402,6 +23400,7 @@ impl ::prost::Name for DeleteNotifierRequest {
 }
 /// Response of DeleteNotifier.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct DeleteNotifierResponse {}
 impl ::prost::Name for DeleteNotifierResponse {
     const NAME: &'static str = "DeleteNotifierResponse";
@@ -21959,6 +23958,7 @@ pub mod notifier_service_server {
 }
 /// A secret without its value. The server sets all fields.
 #[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct Secret {
     /// Resource name: "fleets/{fleet}/secrets/{secret}".
     #[prost(string, tag = "1")]
@@ -21998,6 +23998,7 @@ impl ::prost::Name for Secret {
 }
 /// Request for SecretService.SetSecret.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct SetSecretRequest {
     /// Resource name: "fleets/{fleet}/secrets/{secret}". Required.
     ///
@@ -22033,6 +24034,7 @@ impl ::prost::Name for SetSecretRequest {
 }
 /// Response of SecretService.SetSecret.
 #[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct SetSecretResponse {
     /// The secret without its value.
     ///
@@ -22055,6 +24057,7 @@ impl ::prost::Name for SetSecretResponse {
 }
 /// Request for SecretService.ListSecrets.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct ListSecretsRequest {
     /// Resource name of the fleet: "fleets/{fleet}", or "fleets/-" for all fleets. Required.
     #[prost(string, tag = "1")]
@@ -22083,6 +24086,7 @@ impl ::prost::Name for ListSecretsRequest {
 }
 /// Response of SecretService.ListSecrets.
 #[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct ListSecretsResponse {
     /// The secrets, sorted by fleet and name.
     #[prost(message, repeated, tag = "1")]
@@ -22103,6 +24107,7 @@ impl ::prost::Name for ListSecretsResponse {
 }
 /// Request for SecretService.DeleteSecret.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct DeleteSecretRequest {
     /// Resource name: "fleets/{fleet}/secrets/{secret}". Required.
     #[prost(string, tag = "1")]
@@ -22125,6 +24130,7 @@ impl ::prost::Name for DeleteSecretRequest {
 }
 /// Response of SecretService.DeleteSecret.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct DeleteSecretResponse {}
 impl ::prost::Name for DeleteSecretResponse {
     const NAME: &'static str = "DeleteSecretResponse";
@@ -22138,6 +24144,7 @@ impl ::prost::Name for DeleteSecretResponse {
 }
 /// Request for SecretService.ReplaceSealingKey.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct ReplaceSealingKeyRequest {
     /// Optional id of the request. The repetition of a completed request makes no further key.
     #[prost(string, tag = "1")]
@@ -22155,6 +24162,7 @@ impl ::prost::Name for ReplaceSealingKeyRequest {
 }
 /// Response of SecretService.ReplaceSealingKey.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct ReplaceSealingKeyResponse {
     /// The recovery code for later backups. Earlier backups keep their code.
     #[prost(string, tag = "1")]
@@ -22738,6 +24746,7 @@ pub mod secret_service_server {
 }
 /// A join token without its secret. The server sets all fields.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct Token {
     /// Resource name: "tokens/{token}".
     #[prost(string, tag = "1")]
@@ -22769,6 +24778,7 @@ impl ::prost::Name for Token {
 }
 /// Request for TokenService.CreateToken.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct CreateTokenRequest {
     /// Highest role that a node can get with this token. Default: ROLE_VOTER.
     ///
@@ -22799,6 +24809,7 @@ impl ::prost::Name for CreateTokenRequest {
 }
 /// Response of TokenService.CreateToken.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct CreateTokenResponse {
     /// The token without its secret.
     ///
@@ -22822,6 +24833,7 @@ impl ::prost::Name for CreateTokenResponse {
 }
 /// Request for TokenService.ListTokens.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct ListTokensRequest {
     /// Largest number of tokens to return, at most 1000. 0 stands for 500. A page can hold fewer
     /// tokens.
@@ -22843,6 +24855,7 @@ impl ::prost::Name for ListTokensRequest {
 }
 /// Response of TokenService.ListTokens.
 #[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct ListTokensResponse {
     /// The tokens, sorted by id.
     #[prost(message, repeated, tag = "1")]
@@ -22863,6 +24876,7 @@ impl ::prost::Name for ListTokensResponse {
 }
 /// Request for TokenService.RevokeToken.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct RevokeTokenRequest {
     /// Resource name of the token: "tokens/{token}". Required.
     #[prost(string, tag = "1")]
@@ -22885,6 +24899,7 @@ impl ::prost::Name for RevokeTokenRequest {
 }
 /// Response of TokenService.RevokeToken.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct RevokeTokenResponse {}
 impl ::prost::Name for RevokeTokenResponse {
     const NAME: &'static str = "RevokeTokenResponse";
@@ -23363,8 +25378,938 @@ pub mod token_service_server {
         const NAME: &'static str = SERVICE_NAME;
     }
 }
+/// Request for WaitService.WaitForAgents. State either `names` or `parent`.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct WaitForAgentsRequest {
+    /// Resource names of the agents: "fleets/{fleet}/agents/{agent}", at most 100,000.
+    #[prost(string, repeated, tag = "1")]
+    pub names: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// A fleet, "fleets/{fleet}", for all its present agents. It implies `skip_stopped`.
+    #[prost(string, tag = "2")]
+    pub parent: ::prost::alloc::string::String,
+    /// The goal that all agents must reach. Default: GOAL_READY.
+    #[prost(enumeration = "wait_for_agents_request::Goal", tag = "3")]
+    pub goal: i32,
+    /// Longest time to wait, at most 7 days. Default: 5 minutes.
+    #[prost(message, optional, tag = "4")]
+    pub timeout: ::core::option::Option<::prost_types::Duration>,
+    /// Time for which every agent must keep its process, at most 7 days. The first exit fails the
+    /// call. Zero asks for no trial. If the field is absent, `trial_without_probe` applies.
+    #[prost(message, optional, tag = "5")]
+    pub trial: ::core::option::Option<::prost_types::Duration>,
+    /// Time for which an agent without a probe must keep its process, at most 7 days. The third exit
+    /// fails the call. Default: 2 seconds.
+    #[prost(message, optional, tag = "6")]
+    pub trial_without_probe: ::core::option::Option<::prost_types::Duration>,
+    /// Those of `names` that the caller has not just created or started. Such an agent needs no trial
+    /// if it was placed long ago and still has its first process.
+    #[prost(string, repeated, tag = "7")]
+    pub earlier_names: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Names of channels that must be connected as well, at most 32.
+    #[prost(string, repeated, tag = "8")]
+    pub channels: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// If true, agents that are stopped or deleted need not become ready.
+    #[prost(bool, tag = "9")]
+    pub skip_stopped: bool,
+    /// If true, the call times out early: after 5 minutes without a further ready agent, or after 5
+    /// seconds if no remaining agent has a node.
+    #[prost(bool, tag = "10")]
+    pub end_when_stalled: bool,
+}
+/// Nested message and enum types in `WaitForAgentsRequest`.
+pub mod wait_for_agents_request {
+    /// A state that an agent can reach.
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Goal {
+        /// Not set. The server uses GOAL_READY.
+        Unspecified = 0,
+        /// The agent is ready and has passed its trial, as after `fleet-cluster agent create`.
+        Ready = 1,
+        /// Like GOAL_READY, and `Agent.condition` says that the agent serves its customers.
+        Serving = 2,
+        /// None of the agent's processes run.
+        Stopped = 3,
+        /// The agent does not exist.
+        Deleted = 4,
+        /// The agent has a node, and is not leaving it.
+        Placed = 5,
+        /// The agent has the HOME of its latest HomeService.ReplaceHome. If that replacement has failed,
+        /// the call fails with its reason.
+        HomeInstalled = 6,
+        /// Like GOAL_HOME_INSTALLED, and a second node has the new HOME if any node can keep a copy. An
+        /// agent that should run has also reached GOAL_READY.
+        HomeReplaced = 7,
+        /// Like GOAL_HOME_REPLACED, but the agent need not be ready.
+        HomeCopied = 8,
+    }
+    impl Goal {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Unspecified => "GOAL_UNSPECIFIED",
+                Self::Ready => "GOAL_READY",
+                Self::Serving => "GOAL_SERVING",
+                Self::Stopped => "GOAL_STOPPED",
+                Self::Deleted => "GOAL_DELETED",
+                Self::Placed => "GOAL_PLACED",
+                Self::HomeInstalled => "GOAL_HOME_INSTALLED",
+                Self::HomeReplaced => "GOAL_HOME_REPLACED",
+                Self::HomeCopied => "GOAL_HOME_COPIED",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "GOAL_UNSPECIFIED" => Some(Self::Unspecified),
+                "GOAL_READY" => Some(Self::Ready),
+                "GOAL_SERVING" => Some(Self::Serving),
+                "GOAL_STOPPED" => Some(Self::Stopped),
+                "GOAL_DELETED" => Some(Self::Deleted),
+                "GOAL_PLACED" => Some(Self::Placed),
+                "GOAL_HOME_INSTALLED" => Some(Self::HomeInstalled),
+                "GOAL_HOME_REPLACED" => Some(Self::HomeReplaced),
+                "GOAL_HOME_COPIED" => Some(Self::HomeCopied),
+                _ => None,
+            }
+        }
+    }
+}
+impl ::prost::Name for WaitForAgentsRequest {
+    const NAME: &'static str = "WaitForAgentsRequest";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.WaitForAgentsRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.WaitForAgentsRequest".into()
+    }
+}
+/// Response of WaitService.WaitForAgents.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct WaitForAgentsResponse {
+    /// Number of agents that have reached the goal. Skipped agents do not count.
+    #[prost(uint32, tag = "1")]
+    pub agent_count: u32,
+    /// Number of those agents whose replaced HOME is on one node only.
+    #[prost(uint32, tag = "2")]
+    pub uncopied_count: u32,
+}
+impl ::prost::Name for WaitForAgentsResponse {
+    const NAME: &'static str = "WaitForAgentsResponse";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.WaitForAgentsResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.WaitForAgentsResponse".into()
+    }
+}
+/// Request for WaitService.WaitForChange.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct WaitForChangeRequest {
+    /// Resource name of the fleet: "fleets/{fleet}". Required.
+    #[prost(string, tag = "1")]
+    pub fleet: ::prost::alloc::string::String,
+    /// Number of the change; 0 for the latest one.
+    #[prost(uint64, tag = "2")]
+    pub number: u64,
+    /// Longest time to wait, at most 7 days. Default: 1 hour.
+    #[prost(message, optional, tag = "3")]
+    pub timeout: ::core::option::Option<::prost_types::Duration>,
+}
+impl ::prost::Name for WaitForChangeRequest {
+    const NAME: &'static str = "WaitForChangeRequest";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.WaitForChangeRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.WaitForChangeRequest".into()
+    }
+}
+/// Response of WaitService.WaitForChange.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct WaitForChangeResponse {
+    /// The finished change. Absent if the fleet was never changed.
+    #[prost(message, optional, tag = "1")]
+    pub change: ::core::option::Option<Change>,
+}
+impl ::prost::Name for WaitForChangeResponse {
+    const NAME: &'static str = "WaitForChangeResponse";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.WaitForChangeResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.WaitForChangeResponse".into()
+    }
+}
+/// Request for WaitService.WaitForPurge.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct WaitForPurgeRequest {
+    /// The name that FleetService.PurgeFleet or HomeService.PurgeHome has got. Required.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// Longest time to wait, at most 7 days. Default: 5 minutes.
+    #[prost(message, optional, tag = "2")]
+    pub timeout: ::core::option::Option<::prost_types::Duration>,
+}
+impl ::prost::Name for WaitForPurgeRequest {
+    const NAME: &'static str = "WaitForPurgeRequest";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.WaitForPurgeRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.WaitForPurgeRequest".into()
+    }
+}
+/// Response of WaitService.WaitForPurge.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct WaitForPurgeResponse {
+    /// The result, without grants and secrets.
+    #[prost(message, optional, tag = "1")]
+    pub purge: ::core::option::Option<PurgeFleetResponse>,
+}
+impl ::prost::Name for WaitForPurgeResponse {
+    const NAME: &'static str = "WaitForPurgeResponse";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.WaitForPurgeResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.WaitForPurgeResponse".into()
+    }
+}
+/// Request for WaitService.WatchWait.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct WatchWaitRequest {
+    /// The wait. The caller needs the right to make the unary call. Required.
+    #[prost(oneof = "watch_wait_request::Wait", tags = "1, 2, 3")]
+    pub wait: ::core::option::Option<watch_wait_request::Wait>,
+}
+/// Nested message and enum types in `WatchWaitRequest`.
+pub mod watch_wait_request {
+    /// The wait. The caller needs the right to make the unary call. Required.
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Wait {
+        /// Waits like WaitForAgents.
+        #[prost(message, tag = "1")]
+        Agents(super::WaitForAgentsRequest),
+        /// Waits like WaitForChange.
+        #[prost(message, tag = "2")]
+        Change(super::WaitForChangeRequest),
+        /// Waits like WaitForPurge.
+        #[prost(message, tag = "3")]
+        Purge(super::WaitForPurgeRequest),
+    }
+}
+impl ::prost::Name for WatchWaitRequest {
+    const NAME: &'static str = "WatchWaitRequest";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.WatchWaitRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.WatchWaitRequest".into()
+    }
+}
+/// Response of WaitService.WatchWait.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct WatchWaitResponse {
+    /// The verdict so far.
+    #[prost(enumeration = "watch_wait_response::Verdict", tag = "1")]
+    pub verdict: i32,
+    /// The obstacle or the cause of the failure, in words. For agents, it concerns `agent`.
+    #[prost(string, tag = "2")]
+    pub message: ::prost::alloc::string::String,
+    /// Resource name of the agent that has failed, or else of an agent that is awaited.
+    #[prost(string, tag = "3")]
+    pub agent: ::prost::alloc::string::String,
+    /// Name that the operator gave the node of `agent`.
+    #[prost(string, tag = "4")]
+    pub node_display_name: ::prost::alloc::string::String,
+    /// Cause of an exit of `agent` since the previous message, in words. The node tries again.
+    #[prost(string, tag = "5")]
+    pub exit: ::prost::alloc::string::String,
+    /// Resource names of the first 20 agents that are awaited.
+    #[prost(string, repeated, tag = "6")]
+    pub waiting_names: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Number of agents that are awaited.
+    #[prost(uint32, tag = "7")]
+    pub waiting_count: u32,
+    /// Number of agents that have reached the goal.
+    #[prost(uint32, tag = "8")]
+    pub agent_count: u32,
+    /// True if all awaited agents are ready, and must only stay so.
+    #[prost(bool, tag = "9")]
+    pub on_trial: bool,
+    /// The awaited change.
+    #[prost(message, optional, tag = "10")]
+    pub change: ::core::option::Option<Change>,
+    /// The awaited purge.
+    #[prost(message, optional, tag = "11")]
+    pub purge: ::core::option::Option<PurgeFleetResponse>,
+    /// See WaitForAgentsResponse.
+    #[prost(uint32, tag = "12")]
+    pub uncopied_count: u32,
+}
+/// Nested message and enum types in `WatchWaitResponse`.
+pub mod watch_wait_response {
+    /// The result of a wait.
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Verdict {
+        /// Not set.
+        Unspecified = 0,
+        /// Further messages follow.
+        Waiting = 1,
+        /// The work has succeeded.
+        Done = 2,
+        /// The work has failed.
+        Failed = 3,
+        /// The wait is over, and the work goes on.
+        TimedOut = 4,
+    }
+    impl Verdict {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Unspecified => "VERDICT_UNSPECIFIED",
+                Self::Waiting => "VERDICT_WAITING",
+                Self::Done => "VERDICT_DONE",
+                Self::Failed => "VERDICT_FAILED",
+                Self::TimedOut => "VERDICT_TIMED_OUT",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "VERDICT_UNSPECIFIED" => Some(Self::Unspecified),
+                "VERDICT_WAITING" => Some(Self::Waiting),
+                "VERDICT_DONE" => Some(Self::Done),
+                "VERDICT_FAILED" => Some(Self::Failed),
+                "VERDICT_TIMED_OUT" => Some(Self::TimedOut),
+                _ => None,
+            }
+        }
+    }
+}
+impl ::prost::Name for WatchWaitResponse {
+    const NAME: &'static str = "WatchWaitResponse";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.WatchWaitResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.WatchWaitResponse".into()
+    }
+}
+/// Generated client implementations.
+pub mod wait_service_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// Waits until work is done, and gives the verdict that the command line gives.
+    ///
+    /// A unary call succeeds only if the work has succeeded. When its `timeout` is over, the call fails
+    /// with DEADLINE_EXCEEDED and the reason WAIT_TIMED_OUT, and the work goes on. If the leader is lost,
+    /// the called node continues the call at the next leader. No call changes anything.
+    #[derive(Debug, Clone)]
+    pub struct WaitServiceClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl WaitServiceClient<tonic::transport::Channel> {
+        /// Attempt to create a new client by connecting to a given endpoint.
+        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
+        where
+            D: TryInto<tonic::transport::Endpoint>,
+            D::Error: Into<StdError>,
+        {
+            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
+            Ok(Self::new(conn))
+        }
+    }
+    impl<T> WaitServiceClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> WaitServiceClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            WaitServiceClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// Waits until agents work, or have reached another goal.
+        ///
+        /// Fails with the reason AGENT_FAILED as soon as an agent is parked, is stopped or fails its trial.
+        pub async fn wait_for_agents(
+            &mut self,
+            request: impl tonic::IntoRequest<super::WaitForAgentsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::WaitForAgentsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Codec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.v1.WaitService/WaitForAgents",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("fleet.v1.WaitService", "WaitForAgents"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Waits until all agents have a change and are well.
+        ///
+        /// Fails with the reason CHANGE_FAILED if the change has stopped, or was undone or replaced.
+        pub async fn wait_for_change(
+            &mut self,
+            request: impl tonic::IntoRequest<super::WaitForChangeRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::WaitForChangeResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Codec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.v1.WaitService/WaitForChange",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("fleet.v1.WaitService", "WaitForChange"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Waits until the nodes have erased a purged fleet or agent.
+        ///
+        /// The call does not wait for nodes that are down. For a fleet, whose name stays locked, it then
+        /// fails with WAIT_TIMED_OUT. For an agent, it succeeds and names these nodes.
+        pub async fn wait_for_purge(
+            &mut self,
+            request: impl tonic::IntoRequest<super::WaitForPurgeRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::WaitForPurgeResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Codec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.v1.WaitService/WaitForPurge",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("fleet.v1.WaitService", "WaitForPurge"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Does the same as one of the other calls, and streams the progress, about once a second.
+        ///
+        /// The last message has the verdict. The stream breaks if the leader is lost.
+        pub async fn watch_wait(
+            &mut self,
+            request: impl tonic::IntoRequest<super::WatchWaitRequest>,
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::WatchWaitResponse>>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Codec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.v1.WaitService/WatchWait",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("fleet.v1.WaitService", "WatchWait"));
+            self.inner.server_streaming(req, path, codec).await
+        }
+    }
+}
+/// Generated server implementations.
+pub mod wait_service_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with WaitServiceServer.
+    #[async_trait]
+    pub trait WaitService: std::marker::Send + std::marker::Sync + 'static {
+        /// Waits until agents work, or have reached another goal.
+        ///
+        /// Fails with the reason AGENT_FAILED as soon as an agent is parked, is stopped or fails its trial.
+        async fn wait_for_agents(
+            &self,
+            request: tonic::Request<super::WaitForAgentsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::WaitForAgentsResponse>,
+            tonic::Status,
+        >;
+        /// Waits until all agents have a change and are well.
+        ///
+        /// Fails with the reason CHANGE_FAILED if the change has stopped, or was undone or replaced.
+        async fn wait_for_change(
+            &self,
+            request: tonic::Request<super::WaitForChangeRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::WaitForChangeResponse>,
+            tonic::Status,
+        >;
+        /// Waits until the nodes have erased a purged fleet or agent.
+        ///
+        /// The call does not wait for nodes that are down. For a fleet, whose name stays locked, it then
+        /// fails with WAIT_TIMED_OUT. For an agent, it succeeds and names these nodes.
+        async fn wait_for_purge(
+            &self,
+            request: tonic::Request<super::WaitForPurgeRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::WaitForPurgeResponse>,
+            tonic::Status,
+        >;
+        /// Server streaming response type for the WatchWait method.
+        type WatchWaitStream: tonic::codegen::tokio_stream::Stream<
+                Item = std::result::Result<super::WatchWaitResponse, tonic::Status>,
+            >
+            + std::marker::Send
+            + 'static;
+        /// Does the same as one of the other calls, and streams the progress, about once a second.
+        ///
+        /// The last message has the verdict. The stream breaks if the leader is lost.
+        async fn watch_wait(
+            &self,
+            request: tonic::Request<super::WatchWaitRequest>,
+        ) -> std::result::Result<tonic::Response<Self::WatchWaitStream>, tonic::Status>;
+    }
+    /// Waits until work is done, and gives the verdict that the command line gives.
+    ///
+    /// A unary call succeeds only if the work has succeeded. When its `timeout` is over, the call fails
+    /// with DEADLINE_EXCEEDED and the reason WAIT_TIMED_OUT, and the work goes on. If the leader is lost,
+    /// the called node continues the call at the next leader. No call changes anything.
+    #[derive(Debug)]
+    pub struct WaitServiceServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> WaitServiceServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>> for WaitServiceServer<T>
+    where
+        T: WaitService,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/fleet.v1.WaitService/WaitForAgents" => {
+                    #[allow(non_camel_case_types)]
+                    struct WaitForAgentsSvc<T: WaitService>(pub Arc<T>);
+                    impl<
+                        T: WaitService,
+                    > tonic::server::UnaryService<super::WaitForAgentsRequest>
+                    for WaitForAgentsSvc<T> {
+                        type Response = super::WaitForAgentsResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::WaitForAgentsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as WaitService>::wait_for_agents(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = WaitForAgentsSvc(inner);
+                        let codec = crate::codec::Codec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.v1.WaitService/WaitForChange" => {
+                    #[allow(non_camel_case_types)]
+                    struct WaitForChangeSvc<T: WaitService>(pub Arc<T>);
+                    impl<
+                        T: WaitService,
+                    > tonic::server::UnaryService<super::WaitForChangeRequest>
+                    for WaitForChangeSvc<T> {
+                        type Response = super::WaitForChangeResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::WaitForChangeRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as WaitService>::wait_for_change(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = WaitForChangeSvc(inner);
+                        let codec = crate::codec::Codec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.v1.WaitService/WaitForPurge" => {
+                    #[allow(non_camel_case_types)]
+                    struct WaitForPurgeSvc<T: WaitService>(pub Arc<T>);
+                    impl<
+                        T: WaitService,
+                    > tonic::server::UnaryService<super::WaitForPurgeRequest>
+                    for WaitForPurgeSvc<T> {
+                        type Response = super::WaitForPurgeResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::WaitForPurgeRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as WaitService>::wait_for_purge(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = WaitForPurgeSvc(inner);
+                        let codec = crate::codec::Codec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.v1.WaitService/WatchWait" => {
+                    #[allow(non_camel_case_types)]
+                    struct WatchWaitSvc<T: WaitService>(pub Arc<T>);
+                    impl<
+                        T: WaitService,
+                    > tonic::server::ServerStreamingService<super::WatchWaitRequest>
+                    for WatchWaitSvc<T> {
+                        type Response = super::WatchWaitResponse;
+                        type ResponseStream = T::WatchWaitStream;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::WatchWaitRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as WaitService>::watch_wait(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = WatchWaitSvc(inner);
+                        let codec = crate::codec::Codec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.server_streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
+            }
+        }
+    }
+    impl<T> Clone for WaitServiceServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "fleet.v1.WaitService";
+    impl<T> tonic::server::NamedService for WaitServiceServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
+    }
+}
 /// Request of Watch.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct WatchRequest {
     /// The last token of an earlier stream, to get what has changed after it. Empty for a snapshot.
     #[prost(string, tag = "1")]
@@ -23382,6 +26327,7 @@ impl ::prost::Name for WatchRequest {
 }
 /// A part of a snapshot, or some changes.
 #[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct WatchResponse {
     /// True if a snapshot begins with this response, so that the reader must forget all agents.
     ///
@@ -23425,6 +26371,7 @@ impl ::prost::Name for WatchResponse {
 }
 /// The facts about an agent that change. AgentService.GetAgent has all facts.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct AgentSummary {
     /// Resource name: "fleets/{fleet}/agents/{agent}".
     #[prost(string, tag = "1")]
@@ -23464,6 +26411,7 @@ impl ::prost::Name for AgentSummary {
 }
 /// Events with one cause, such as the loss of a node and the new placements of its agents.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct Happening {
     /// The event that names the cause, or else the first event.
     #[prost(message, optional, tag = "1")]
@@ -23488,6 +26436,7 @@ impl ::prost::Name for Happening {
 /// The course of a takeover. The agents that were placed at once have the event's time as their
 /// `place_time`.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
 pub struct Takeover {
     /// Time from the node's last sign of life until its strict agents had ended at the latest, in
     /// milliseconds.

@@ -6,6 +6,7 @@ use fleet_types::{
 };
 
 use super::{backups, records::*, *};
+use crate::convert::compatibility;
 use crate::storage as wire;
 
 pub(super) fn put_agent_ref(id: &AgentId) -> wire::AgentRef {
@@ -204,6 +205,8 @@ pub(super) fn put_operation(operation: &core::Operation) -> wire::command::Opera
         Op::CreateNotifier(o) => Wire::CreateNotifier(notifiers::put_notifier(&o.notifier)),
         Op::DeleteNotifier(o) => Wire::DeleteNotifier(o.name.to_string()),
         Op::Reseal(o) => Wire::Reseal(super::reseal::put(o)),
+        Op::ReplaceHome(o) => Wire::ReplaceHome(super::replacements::put_begin(o)),
+        Op::AdvanceReplacement(o) => Wire::AdvanceReplacement(super::replacements::put_advance(o)),
         Op::SetHealth(o) => Wire::SetHealth(health::put_command(o)),
         Op::RecordOutage(o) => Wire::RecordOutage(super::events::put_outage(o)),
         Op::RecordTold(o) => Wire::RecordTold(notifiers::put_record_told(o)),
@@ -227,6 +230,7 @@ pub(super) fn put_operation(operation: &core::Operation) -> wire::command::Opera
         Op::RevokeGrant(o) => Wire::RevokeGrant(o.name.to_string()),
         Op::EndCertificates(_) => Wire::EndCertificates(wire::EndCertificates {}),
         Op::SeparateFleets(o) => Wire::SeparateFleets(o.is_on),
+        Op::SetCompatibility(o) => Wire::SetCompatibility(compatibility::put_command(o)),
         Op::RecordAccess(_) => Wire::RecordAccess(wire::RecordAccess {}),
         Op::RecordUsage(o) => Wire::RecordUsage(super::usage::put_record_usage(o)),
         Op::RequestBackup(o) => Wire::RequestBackup(backups::put_request(o)),
@@ -634,6 +638,8 @@ pub(super) fn get_operation(operation: wire::command::Operation) -> Result<core:
             Op::DeleteNotifier(core::commands::DeleteNotifier { name: parse("notifier", &name)? })
         }
         Wire::Reseal(o) => Op::Reseal(super::reseal::get(o)?),
+        Wire::ReplaceHome(o) => Op::ReplaceHome(super::replacements::get_begin(o)?),
+        Wire::AdvanceReplacement(o) => Op::AdvanceReplacement(super::replacements::get_advance(o)?),
         Wire::SetHealth(o) => Op::SetHealth(health::get_command(o)?),
         Wire::RecordOutage(o) => Op::RecordOutage(super::events::get_outage(o)),
         Wire::RecordTold(o) => Op::RecordTold(notifiers::get_record_told(o)?),
@@ -667,6 +673,7 @@ pub(super) fn get_operation(operation: wire::command::Operation) -> Result<core:
         }
         Wire::EndCertificates(_) => Op::EndCertificates(core::commands::EndCertificates),
         Wire::SeparateFleets(is_on) => Op::SeparateFleets(core::commands::SeparateFleets { is_on }),
+        Wire::SetCompatibility(o) => Op::SetCompatibility(compatibility::get_command(o)),
         Wire::RecordAccess(_) => Op::RecordAccess(core::commands::RecordAccess),
         Wire::RecordUsage(o) => Op::RecordUsage(super::usage::get_record_usage(&o)?),
         Wire::RevokeToken(token) => {

@@ -16,6 +16,7 @@ mod keys;
 mod models;
 mod notifiers;
 mod records;
+mod replacements;
 mod reseal;
 mod rollouts;
 mod route_options;

@@ -10,6 +10,7 @@ use fleet_types::{
 use prost::Message;
 
 use super::*;
+use crate::convert::compatibility;
 use crate::storage as wire;
 
 pub(super) fn put_move_policy(policy: core::MovePolicy) -> wire::MovePolicy {
@@ -419,6 +420,7 @@ fn put_agent(a: &core::Agent) -> wire::AgentRecord {
         rolled: a.rolled.0,
         left_ms: a.left.0,
         takes_any_home: a.takes_any_home,
+        replacement: a.replacement.as_deref().map(super::replacements::put),
         inherits: a.inherits.map(homes::put_predecessor),
     }
 }
@@ -465,6 +467,7 @@ fn get_agent(a: wire::AgentRecord) -> Result<core::Agent> {
         rolled: Revision(a.rolled),
         left: Timestamp(a.left_ms),
         takes_any_home: a.takes_any_home,
+        replacement: a.replacement.map(super::replacements::get).transpose()?,
         inherits: a.inherits.map(homes::get_predecessor),
         created: Timestamp(a.created_ms),
         revision: Revision(a.revision),
@@ -594,6 +597,7 @@ pub fn encode_record(record: &core::Record) -> Vec<u8> {
             placement: Some(put_placement_policy(&c.placement)),
             backed_up_ms: c.backed_up.0,
             separates_fleets: c.separates_fleets,
+            compatibility: compatibility::put(c.compatibility),
             certificates_ended_ms: c.certificates_ended.map_or(0, |at| at.0),
             recovery: c.recovery.number,
             awaited_nodes: c.recovery.awaited.iter().map(|node| node.0).collect(),
@@ -682,6 +686,7 @@ pub fn decode_record(bytes: &[u8]) -> Result<core::Record> {
             created: Timestamp(c.created_ms),
             backed_up: Timestamp(c.backed_up_ms),
             separates_fleets: c.separates_fleets,
+            compatibility: compatibility::get(c.compatibility.unwrap_or_default()),
             certificates_ended: Some(Timestamp(c.certificates_ended_ms)).filter(|at| at.0 > 0),
             recovery: core::Recovery {
                 number: c.recovery,
