@@ -134,7 +134,7 @@ fn remains(state: &State, fleet: &FleetName) -> DeleteFleetResponse {
 
 impl Api {
     /// Returns the progress of a purge, and asks the nodes that must still erase files for news.
-    fn purge_progress(&self, state: &State, fleet: &FleetName) -> PurgeFleetResponse {
+    pub(crate) fn purge_progress(&self, state: &State, fleet: &FleetName) -> PurgeFleetResponse {
         let stopping =
             state.fleet_agents(fleet).filter(|it| state.is_of_purged_fleet(fleet, it.uid));
         let mut progress: PurgeFleetResponse = PurgeFleetResponse {

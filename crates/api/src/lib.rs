@@ -7,8 +7,10 @@
 //! - `backup/`, `cluster.rs`, `node/`, `fleet.rs`, `agent/`, `home.rs`, `event.rs`, `token.rs`
 //!   and `join.rs` are the services, with `grant.rs`, `audit.rs`, `usage.rs`, `task/` and
 //!   `schedule.rs`.
+//! - `manifest/` plans, applies and exports manifests, as a client of the other services.
 //! - `models.rs` checks the model routes in definitions.
 //! - `status/` finds the problems of the cluster, serves the metrics, and sends notifications.
+//! - `wait.rs` awaits agents, changes and purges. `replacement/` replaces HOMEs step by step.
 //! - `paging.rs` splits lists into pages.
 #![forbid(unsafe_code)]
 
@@ -17,6 +19,7 @@ mod audit;
 mod backup;
 mod budgets;
 mod change;
+mod client_version;
 mod cluster;
 mod event;
 mod files;
@@ -26,9 +29,11 @@ mod home;
 mod home_files;
 mod interruption;
 mod join;
+mod manifest;
 mod models;
 mod node;
 mod paging;
+mod replacement;
 mod schedule;
 mod secret;
 pub mod shutdown;
@@ -36,6 +41,7 @@ mod status;
 mod task;
 mod token;
 mod usage;
+mod wait;
 
 use std::sync::{
     Arc,
@@ -52,7 +58,11 @@ use fleet_control::{
 };
 use fleet_core::{Operation, Outcome, Request as Idempotency, State};
 use fleet_definition::Runtimes;
-use fleet_proto::{host::shutdown_service_server::ShutdownServiceServer, resource, v1};
+use fleet_proto::{
+    host::shutdown_service_server::ShutdownServiceServer,
+    resource,
+    v1::{self, manifest_service_server::ManifestServiceServer},
+};
 use fleet_raft::{Node, ReadError};
 use fleet_types::{Revision, limits};
 use prost::Name;
@@ -183,6 +193,7 @@ impl Api {
 /// Starts the tasks that watch the cluster while this node leads, or hears no leader.
 pub fn start_watching(api: &Arc<Api>, timers: fleet_runtime::Timers) {
     tokio::spawn(overview::keep_current(api.clone()));
+    tokio::spawn(replacement::keep_carrying(api.clone()));
     tokio::spawn(notifier::watch_majority(api.clone(), timers));
     tokio::spawn(notifier::keep_telling(api.clone(), timers));
 }
@@ -222,6 +233,17 @@ pub fn add_services(routes: &mut RoutesBuilder, api: &Arc<Api>) {
         task_service_server::TaskServiceServer,
         schedule_service_server::ScheduleServiceServer,
         notifier_service_server::NotifierServiceServer
+    );
+    routes.add_service(
+        v1::wait_service_server::WaitServiceServer::new(wait::Service::new(api.clone()))
+            .accept_compressed(CompressionEncoding::Gzip)
+            .max_decoding_message_size(4 * limits::MESSAGE_BYTES_MAX),
+    );
+    routes.add_service(
+        ManifestServiceServer::new(manifest::Manifests::new(api.clone()))
+            .accept_compressed(CompressionEncoding::Gzip)
+            .max_decoding_message_size(4 * limits::MESSAGE_BYTES_MAX)
+            .max_encoding_message_size(4 * limits::MESSAGE_BYTES_MAX),
     );
     overview::add_services(routes, api);
 }

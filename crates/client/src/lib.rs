@@ -12,22 +12,27 @@
 
 pub mod addresses;
 mod api;
+mod calls;
 mod certificate_errors;
 mod channel;
+pub mod chat;
 mod connector;
 mod context;
 mod grant;
 pub mod identity;
 mod join;
 mod liveness;
+pub mod lookup;
 pub mod outbound;
 pub mod private_file;
 mod relay;
 pub mod sessions;
 pub mod task_files;
 mod token;
+pub mod wait;
 
 pub use api::{Client, OUTCOME_WARNING, with_unknown_outcome};
+pub use calls::{call_method, is_unanswered};
 pub use certificate_errors::is_refused_by_clock;
 pub use channel::{
     STREAMS_MAX, cause, connect_any_member, connect_for_one_call, connect_node, connect_to_agents,

@@ -24,7 +24,10 @@ const TECHNICAL: [&str; 7] =
     ["notifier_id", "request_id", "etag", "agent_id", "fleet_id", "grant_id", "data"];
 
 /// Messages whose own fields the audit names. The audit names any other message as a whole.
-const ENTERED: [&str; 9] = [
+const ENTERED: [&str; 12] = [
+    "WaitForAgentsRequest",
+    "WaitForChangeRequest",
+    "WaitForPurgeRequest",
     "TaskFilter",
     "Schedule",
     "Agent",
@@ -48,7 +51,7 @@ pub struct Names {
 }
 
 /// Returns the descriptor of a method by its path, `/package.Service/Method`.
-fn method(path: &str) -> Option<&'static MethodDescriptor> {
+pub fn method(path: &str) -> Option<&'static MethodDescriptor> {
     static BY_PATH: LazyLock<HashMap<String, MethodDescriptor>> = LazyLock::new(|| {
         let mut all: HashMap<String, MethodDescriptor> = HashMap::new();
         for service in pool().services() {

@@ -20,12 +20,15 @@ const PUBLIC_ERRORS: &[&str] = &[
     "crates/host/src/host/points.rs",
     "crates/server/src/access",
     "crates/api/src",
+    "crates/manifest/src/plan",
+    "crates/manifest/src/refusal.rs",
     "crates/control/src/auth",
     "crates/control/src/network",
     "crates/control/src/leader/keys.rs",
     "crates/control/src/leader/tasks/cron.rs",
     "crates/control/src/leader/tasks/files",
     "crates/client/src/task_files.rs",
+    "crates/client/src/wait/mod.rs",
     "crates/control/src/proposer.rs",
 ];
 /// Reasons in [`PUBLIC_ERRORS`] that only commands of the cluster itself can get.
@@ -267,6 +270,23 @@ fn the_page_of_limits_has_the_numbers_of_the_code() {
         row(
             "agents in the manifests of one command",
             &[MANIFEST_AGENTS_MAX, MANIFEST_AGENTS_BYTES_MAX],
+        ),
+        row("manifest in a call", &[MANIFEST_CALL_BYTES_MAX, MANIFEST_CALL_VALUES_MAX]),
+        row(
+            "agents in the manifest of a call",
+            &[AGENTS_PER_PLAN_MAX, MANIFEST_CALL_AGENTS_BYTES_MAX],
+        ),
+        row(
+            "files beside that manifest",
+            &[MANIFEST_CALL_FILES_MAX, MANIFEST_CALL_FILES_BYTES_MAX],
+        ),
+        row(
+            "existing fleets, agents and files that such a call reads",
+            &[MANIFEST_CALL_READ_BYTES_MAX],
+        ),
+        row(
+            "open calls for manifests, and those of one fleet",
+            &[MANIFEST_CALLS_MAX, MANIFEST_CALLS_PER_FLEET_MAX],
         ),
         row("ports of an agent", &[PORT_BLOCK_MAX]),
         row("priority of an agent", &[*PRIORITIES.start(), *PRIORITIES.end()]),

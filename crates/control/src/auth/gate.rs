@@ -56,7 +56,7 @@ use crate::{
         deadline,
         forwarding::{Destination, ForwardedCall, Forwarder},
         methods::{Answerer, Callers, METRICS, Method},
-        outcome, unread,
+        outcome, plain_http, unread, waits,
     },
     proposer::not_leader,
 };
@@ -437,6 +437,16 @@ pub struct Gated<S> {
 
 type Answer = Pin<Box<dyn Future<Output = Result<Response<Body>, Infallible>> + Send>>;
 
+fn serve_with<S>(services: S) -> Serve
+where
+    S: Service<Request<Body>, Response = Response<Body>, Error = Infallible> + Send + 'static,
+    S::Future: Send,
+{
+    Box::new(move |request| {
+        outcome::of_served(services.oneshot(request)).map(|Ok(response)| response).boxed()
+    })
+}
+
 impl<S> Service<Request<Body>> for Gated<S>
 where
     S: Service<Request<Body>, Response = Response<Body>, Error = Infallible>
@@ -458,6 +468,9 @@ where
         // timers.
         let is_public = self.gate.admits == Admits::Operators;
         let request = if is_public { request.map(unread::read_to_end) } else { request };
+        if let Some(refusal) = plain_http::refusal(&request) {
+            return Box::pin(std::future::ready(Ok(refusal)));
+        }
         let limit = deadline::of(request.headers()).filter(|_| is_public);
         let finish =
             if request.uri().path() == METRICS { as_plain_http } else { std::convert::identity };
@@ -466,15 +479,22 @@ where
             Err(refusal) => return Box::pin(std::future::ready(Ok(finish(refusal.into_http())))),
         };
         let ready = self.inner.clone();
-        let mut inner = std::mem::replace(&mut self.inner, ready);
-        let serve: Serve = Box::new(move |request| {
-            let served = outcome::of_served(async move { inner.call(request).await });
-            served.map(|Ok(response)| response).boxed()
-        });
-        let answer = self.gate.clone().answer(admitted, request, serve);
-        let answer: Answer = Box::pin(
-            answer.map(move |answer| Ok(finish(answer.unwrap_or_else(Status::into_http)))),
-        );
+        let inner = std::mem::replace(&mut self.inner, ready);
+        let gate = self.gate.clone();
+        // A worker cannot check a token, and must not hold the requests of unknown callers.
+        let can_check = gate.raft.is_some() || !matches!(admitted, Admitted::Token(_));
+        let answer: Answer = if is_public && can_check && waits::is_first_stop(&request) {
+            let attempt = move |request| {
+                let gate = gate.clone();
+                let serve = serve_with(inner.clone());
+                let admitted = gate.admit(&request);
+                async move { gate.answer(admitted?, request, serve).await }.boxed()
+            };
+            Box::pin(waits::repeat(request, attempt).map(Ok))
+        } else {
+            let answer = gate.answer(admitted, request, serve_with(inner));
+            Box::pin(answer.map(move |answer| Ok(finish(answer.unwrap_or_else(Status::into_http)))))
+        };
         match limit {
             Some(limit) => deadline::within(limit, answer),
             None => answer,
@@ -527,6 +547,7 @@ mod tests {
         let mut gated = gate.layer(tower::service_fn(silent));
         let mut ask = || {
             let request = Request::builder().uri("/fleet.v1.JoinService/JoinCluster");
+            let request = request.header("content-type", "application/grpc");
             gated.call(request.body(Body::empty()).unwrap())
         };
         let refused = |answer: Result<Response<Body>, _>| {

@@ -103,9 +103,15 @@ const RIGHTS: &[(&str, Roles, Scope)] = &[
     ("HomeService/RestoreHome", DEPLOY, Named),
     ("HomeService/ExportHome", DEPLOY, Named),
     ("HomeService/ImportHome", DEPLOY, Named),
+    ("HomeService/ReplaceHome", DEPLOY, Named),
+    ("HomeService/UploadHome", DEPLOY, Named),
     ("HomeService/ListHomeFiles", DEPLOY, Named),
     ("HomeService/RemoveHomeFiles", DEPLOY, Named),
     ("HomeService/PurgeHome", DEPLOY, Named),
+    // Each step of a manifest passes the gate again, as a call that names its fleet.
+    ("ManifestService/PlanManifest", DEPLOY, Listed),
+    ("ManifestService/ApplyManifest", DEPLOY, Listed),
+    ("ManifestService/ExportManifest", DEPLOY, Listed),
     ("NodeService/GetNode", READ, Listed),
     ("NodeService/ListNodes", READ, Listed),
     ("NodeService/ListNodePorts", READ, Cluster),
@@ -139,12 +145,17 @@ const RIGHTS: &[(&str, Roles, Scope)] = &[
     ("TaskService/CancelTasks", SEND_OR_STEER, Listed),
     ("TaskService/RetryTasks", SEND_OR_STEER, Listed),
     ("UsageService/ListUsage", READ_OR_OWN, Listed),
+    ("WaitService/WaitForAgents", FIND, Named),
+    ("WaitService/WaitForChange", READ, Named),
+    ("WaitService/WaitForPurge", DEPLOY, Named),
+    ("WaitService/WatchWait", ANY, Named),
     ("WatchService/Watch", READ, Listed),
 ];
 
 /// Methods that open an agent, a HOME or the whole state. The audit gets their entries before they
 /// begin, because they commit no command that could carry an entry.
-const OPENING: [&str; 12] = [
+const OPENING: [&str; 13] = [
+    "UploadHome",
     "LinkChannel",
     "AdmitPerson",
     "OpenConnection",
@@ -217,6 +228,11 @@ pub(super) fn check_providers(
 }
 
 impl Caller {
+    /// Refuses a caller whose role may not call the method with this path.
+    pub fn check_role_for(&self, path: &str) -> Result<(), Status> {
+        Rights::of(path).check_role(self)
+    }
+
     /// Returns the names of the public methods that the caller may call.
     pub fn methods(&self) -> Vec<String> {
         METHODS

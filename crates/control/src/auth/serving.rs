@@ -74,7 +74,9 @@ impl Gate {
             BY_ADMIN.scope(by_admin, AUDIT.scope(RefCell::new(note), serve(request)))
         };
         let is_for_agent = Method::of(&path).answerer == Answerer::CalledNode;
-        if is_for_agent || has_stream(&path) {
+        // A wait can outlast its grant, and its answer has no values.
+        let is_wait = path.starts_with("/fleet.v1.WaitService/");
+        if is_for_agent || is_wait || has_stream(&path) {
             let revoked = self.clone().revoked(caller).boxed();
             let response: Response<Body> =
                 Box::pin(revocable::answer(request, serve, revoked)).await;

@@ -104,6 +104,7 @@ pub(crate) const METHODS: &[Method<'static>] = &[
     row("/fleet.v1.ClusterService/SetMovePolicy", Operators, Leader),
     row("/fleet.v1.ClusterService/SetPlacementPolicy", Operators, Leader),
     row("/fleet.v1.ClusterService/SeparateFleets", Operators, Leader),
+    row("/fleet.v1.ClusterService/SetCompatibility", Operators, Leader),
     row("/fleet.v1.ClusterService/PlanRebalance", Operators, Leader),
     row("/fleet.v1.ClusterService/StartRebalance", Operators, Leader),
     row("/fleet.v1.EventService/ListEvents", Operators, Leader),
@@ -125,10 +126,15 @@ pub(crate) const METHODS: &[Method<'static>] = &[
     row("/fleet.v1.HomeService/RestoreHome", Operators, Leader),
     row("/fleet.v1.HomeService/ExportHome", Operators, Leader),
     row("/fleet.v1.HomeService/ImportHome", Operators, Leader),
+    row("/fleet.v1.HomeService/ReplaceHome", Operators, Leader),
+    row("/fleet.v1.HomeService/UploadHome", Operators, Leader),
     row("/fleet.v1.HomeService/GetImportRules", Operators, Leader),
     row("/fleet.v1.HomeService/PurgeHome", Operators, Leader),
     row("/fleet.v1.JoinService/JoinCluster", Anyone, Leader),
     row("/fleet.v1.JoinService/CheckJoin", Anyone, Leader),
+    row("/fleet.v1.ManifestService/PlanManifest", Operators, Leader),
+    row("/fleet.v1.ManifestService/ApplyManifest", Operators, LeaderOnOwnConnection),
+    row("/fleet.v1.ManifestService/ExportManifest", Operators, Leader),
     row("/fleet.v1.NodeService/GetNode", Operators, Leader),
     row("/fleet.v1.NodeService/ListNodes", Operators, Leader),
     row("/fleet.v1.NodeService/CordonNode", Operators, Leader),
@@ -172,6 +178,10 @@ pub(crate) const METHODS: &[Method<'static>] = &[
     row("/fleet.v1.TokenService/ListTokens", Operators, Leader),
     row("/fleet.v1.TokenService/RevokeToken", Operators, Leader),
     row("/fleet.v1.UsageService/ListUsage", Operators, Leader),
+    row("/fleet.v1.WaitService/WaitForAgents", Operators, LeaderOnOwnConnection),
+    row("/fleet.v1.WaitService/WaitForChange", Operators, LeaderOnOwnConnection),
+    row("/fleet.v1.WaitService/WaitForPurge", Operators, LeaderOnOwnConnection),
+    row("/fleet.v1.WaitService/WatchWait", Operators, LeaderOnOwnConnection),
     row("/fleet.v1.WatchService/Watch", Operators, LeaderOnOwnConnection),
     // Health and reflection.
     row("/grpc.health.v1.Health/Check", Anyone, CalledNode),
@@ -256,6 +266,11 @@ impl<'a> Method<'a> {
         let is_for_leader = is_public || path == METRICS;
         row(path, Operators, if is_for_leader { Leader } else { CalledNode })
     }
+}
+
+/// Returns whether the request of the method at a path has the value of a secret.
+pub fn takes_secret(path: &str) -> bool {
+    Method::of(path).answerer == LeaderNotViaWorker
 }
 
 /// Returns a path without the name of its method.

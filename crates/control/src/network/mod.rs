@@ -6,6 +6,8 @@
 //! - `connection_limits.rs` keeps a single machine from taking all connections.
 //! - `deadline.rs` answers a call before its caller gives up.
 //! - `outcome.rs` says when a call without a leader may have taken effect.
+//! - `plain_http.rs` refuses requests that are no gRPC.
+//! - `waits.rs` repeats a wait at the next leader.
 //! - `unread.rs` reads the rest of a request that was answered early.
 //! - `reachability.rs` finds out whether nodes can be called.
 //! - `ports.rs` tries single ports, also from other nodes.
@@ -20,7 +22,9 @@ pub mod echo;
 pub mod forwarding;
 pub mod methods;
 pub(crate) mod outcome;
+pub(crate) mod plain_http;
 pub mod ports;
 pub mod providers;
 pub mod reachability;
 pub(crate) mod unread;
+pub mod waits;

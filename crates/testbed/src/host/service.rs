@@ -87,7 +87,10 @@ impl AgentHostService for ScriptedHost {
         &self,
         _: Request<host::ListPointsRequest>,
     ) -> Answer<host::ListPointsResponse> {
-        no_files()
+        let point = |name: &str| host::Point { name: name.into(), ..Default::default() };
+        Ok(Response::new(host::ListPointsResponse {
+            points: ["sound", "damaged"].map(point).into(),
+        }))
     }
 
     async fn tidy_home(&self, _: Request<host::TidyHomeRequest>) -> Answer<host::TidyHomeResponse> {
@@ -96,9 +99,13 @@ impl AgentHostService for ScriptedHost {
 
     async fn restore_point(
         &self,
-        _: Request<host::RestorePointRequest>,
+        request: Request<host::RestorePointRequest>,
     ) -> Answer<host::RestorePointResponse> {
-        no_files()
+        if request.get_ref().point != "sound" {
+            return no_files();
+        }
+        tokio::time::sleep(std::time::Duration::from_secs(3)).await;
+        Ok(Response::new(host::RestorePointResponse { replaced: "left-1".into() }))
     }
 
     async fn export_home(

@@ -1,0 +1,227 @@
+//! `fleet.v1.WaitService`: runs the waits of `fleet_client::wait` on the leader's state.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+use fleet_client::wait::{Source, Verdict, Visit, Wait, Waiting, into_result, shorten};
+use fleet_control::{auth::caller::Caller, network::waits::WAITED_HEADER, proposer::not_leader};
+use fleet_core::{Rejection, State};
+use fleet_proto::{
+    error::{from_rejection, invalid_field, status},
+    resource,
+    v1::{
+        self, PurgeFleetResponse, WatchWaitResponse, change_service_server::ChangeService,
+        wait_service_server::WaitService,
+    },
+};
+use fleet_runtime::clock;
+use futures::{
+    StreamExt,
+    stream::{self, BoxStream},
+};
+use tonic::{Code, Request, Response, Status};
+
+use crate::Api;
+
+/// Most agents that are read at once, because commands wait while the state is read.
+const READ_MAX: usize = 250;
+/// Most open waits of one caller: a quarter of the streams between two nodes.
+const WAITS_PER_CALLER_MAX: usize = 256;
+
+/// The state and the reports of this node, while it leads.
+struct Leader(Arc<Api>);
+
+impl Source for Leader {
+    const PAUSE: Duration = Duration::from_millis(50);
+
+    fn now_seconds(&self) -> u64 {
+        clock::now().0 / 1_000
+    }
+
+    async fn names(&self, parent: &str) -> Result<Vec<String>, Status> {
+        let fleet = resource::parse_fleet("parent", parent)?;
+        let names = self.0.raft.read(|state| {
+            state.fleets().get(&fleet)?;
+            Some(state.fleet_agents(&fleet).map(|agent| resource::agent(&agent.id)).collect())
+        });
+        names.ok_or_else(|| from_rejection(&Rejection::FleetUnknown(fleet)))
+    }
+
+    async fn agents(&self, names: &[String], visit: &mut Visit<'_>) -> Result<(), Status> {
+        let api = &self.0;
+        if !api.raft.status().is_leader {
+            return Err(not_leader(None));
+        }
+        for names in names.chunks(READ_MAX) {
+            api.raft.read(|state| {
+                names.iter().try_for_each(|name| {
+                    let agent = state.agent(&resource::parse_agent("names", name)?);
+                    visit(name, agent.map(|agent| api.show_agent(state, agent)).as_ref())
+                })
+            })?;
+            tokio::task::yield_now().await;
+        }
+        Ok(())
+    }
+
+    async fn change(&self, request: v1::GetChangeRequest) -> Result<Option<v1::Change>, Status> {
+        Ok(self.0.get_change(Request::new(request)).await?.into_inner().change)
+    }
+
+    async fn purge(&self, name: &str) -> Result<PurgeFleetResponse, Status> {
+        let api = &self.0;
+        let Ok(agent) = resource::parse_agent("name", name) else {
+            let fleet = resource::parse_fleet("name", name)?;
+            return api.read(|state| api.purge_progress(state, &fleet)).await;
+        };
+        let home = api.read(|state| api.home_purge_progress(state, &agent)).await?;
+        Ok(PurgeFleetResponse {
+            done: home.erasing_nodes.is_empty() && home.down_nodes.is_empty(),
+            erasing_nodes: home.erasing_nodes,
+            down_nodes: home.down_nodes,
+            backup_location: home.backup_location,
+            ..PurgeFleetResponse::default()
+        })
+    }
+}
+
+/// Refuses a name that nobody has purged, because a wait for it would succeed at once.
+fn check_purged(state: &State, name: &str) -> Result<(), Status> {
+    let is_purged = if let Ok(id) = resource::parse_agent("name", name) {
+        state.purges().contains_key(&id)
+            || state.agent(&id).is_none() && state.home_of(&id).is_none()
+    } else {
+        let fleet = resource::parse_fleet("name", name)?;
+        let was_purged = state.tenancy(&fleet).is_some_and(|it| it.purge > 0);
+        state.is_purging(&fleet) || was_purged && !state.fleets().contains_key(&fleet)
+    };
+    if is_purged {
+        return Ok(());
+    }
+    let why = format!("nobody has purged {name}: call PurgeFleet or PurgeHome first");
+    Err(status(Code::FailedPrecondition, "NOT_PURGED", why, &[]))
+}
+
+/// A wait that counts against the limit of its caller.
+struct Open {
+    api: Arc<Api>,
+    waiting: Waiting<Leader>,
+    _slot: Arc<()>,
+}
+
+impl Open {
+    async fn next(&mut self) -> Result<WatchWaitResponse, Status> {
+        let response = self.waiting.next().await?;
+        if response.verdict() != Verdict::Waiting {
+            // A former leader that is cut off has old reports.
+            self.api.linearize().await?;
+        }
+        Ok(response)
+    }
+}
+
+/// The service.
+pub(crate) struct Service {
+    api: Arc<Api>,
+    /// One value for each caller, of which each open wait holds a reference.
+    slots: Mutex<BTreeMap<String, Arc<()>>>,
+}
+
+impl Service {
+    pub(crate) fn new(api: Arc<Api>) -> Self {
+        Self { api, slots: Mutex::default() }
+    }
+
+    fn take_slot(&self, caller: &Caller) -> Result<Arc<()>, Status> {
+        let mut slots = self.slots.lock().expect("no holder panics");
+        slots.retain(|_, slot| Arc::strong_count(slot) > 1);
+        let slot = slots.entry(caller.name()).or_default();
+        if Arc::strong_count(slot) > WAITS_PER_CALLER_MAX {
+            let why = format!(
+                "{} has {WAITS_PER_CALLER_MAX} open waits: name several agents in one call",
+                caller.name()
+            );
+            return Err(status(Code::ResourceExhausted, "TOO_MANY_WAITS", why, &[]));
+        }
+        Ok(slot.clone())
+    }
+
+    async fn open(&self, caller: &Caller, wait: Wait) -> Result<Box<Open>, Status> {
+        let slot = self.take_slot(caller)?;
+        self.api.linearize().await?;
+        if let Wait::Purge(purge) = &wait {
+            self.api.raft.read(|state| check_purged(state, &purge.name))?;
+        }
+        let waiting = Waiting::begin(Leader(self.api.clone()), wait).await?;
+        Ok(Box::new(Open { api: self.api.clone(), waiting, _slot: slot }))
+    }
+
+    async fn success(&self, request: Request<Wait>) -> Result<WatchWaitResponse, Status> {
+        let caller = Caller::of(&request)?;
+        let waited = request.metadata().get(WAITED_HEADER);
+        let waited_ms = waited.and_then(|it| it.to_str().ok()?.parse().ok()).unwrap_or(0);
+        let mut wait = request.into_inner();
+        shorten(&mut wait, Duration::from_millis(waited_ms))?;
+        let mut open = self.open(&caller, wait).await?;
+        loop {
+            let response = open.next().await?;
+            if response.verdict() != Verdict::Waiting {
+                return into_result(response);
+            }
+        }
+    }
+}
+
+#[tonic::async_trait]
+impl WaitService for Service {
+    async fn wait_for_agents(
+        &self,
+        request: Request<v1::WaitForAgentsRequest>,
+    ) -> Result<Response<v1::WaitForAgentsResponse>, Status> {
+        let WatchWaitResponse { agent_count, uncopied_count, .. } =
+            self.success(request.map(Wait::Agents)).await?;
+        Ok(Response::new(v1::WaitForAgentsResponse { agent_count, uncopied_count }))
+    }
+
+    async fn wait_for_change(
+        &self,
+        request: Request<v1::WaitForChangeRequest>,
+    ) -> Result<Response<v1::WaitForChangeResponse>, Status> {
+        let change = self.success(request.map(Wait::Change)).await?.change;
+        Ok(Response::new(v1::WaitForChangeResponse { change }))
+    }
+
+    async fn wait_for_purge(
+        &self,
+        request: Request<v1::WaitForPurgeRequest>,
+    ) -> Result<Response<v1::WaitForPurgeResponse>, Status> {
+        let purge = self.success(request.map(Wait::Purge)).await?.purge;
+        Ok(Response::new(v1::WaitForPurgeResponse { purge }))
+    }
+
+    type WatchWaitStream = BoxStream<'static, Result<WatchWaitResponse, Status>>;
+
+    async fn watch_wait(
+        &self,
+        request: Request<v1::WatchWaitRequest>,
+    ) -> Result<Response<Self::WatchWaitStream>, Status> {
+        let caller = Caller::of(&request)?;
+        let missing = || invalid_field("WAIT_INVALID", "wait", "", "state agents, change or purge");
+        let wait = request.into_inner().wait.ok_or_else(missing)?;
+        caller.check_role_for(match wait {
+            Wait::Agents(_) => "/fleet.v1.WaitService/WaitForAgents",
+            Wait::Change(_) => "/fleet.v1.WaitService/WaitForChange",
+            Wait::Purge(_) => "/fleet.v1.WaitService/WaitForPurge",
+        })?;
+        let step = |open: Option<Box<Open>>| async move {
+            let mut open = open?;
+            let response = open.next().await;
+            let goes_on = response.as_ref().is_ok_and(|it| it.verdict() == Verdict::Waiting);
+            Some((response, goes_on.then_some(open)))
+        };
+        Ok(Response::new(stream::unfold(Some(self.open(&caller, wait).await?), step).boxed()))
+    }
+}
