@@ -4,6 +4,8 @@ use std::fs;
 
 use cluster_tests::{CALM, Cluster, host_of, until};
 
+use crate::replacements::{await_line, begin};
+
 #[test]
 fn a_move_waits_for_new_files_and_for_work_and_ends_when_the_agent_serves() {
     let cluster = Cluster::formed(3, CALM);
@@ -16,20 +18,14 @@ fn a_move_waits_for_new_files_and_for_work_and_ends_when_the_agent_serves() {
     let from = host_of(&cluster.agent("f/a"));
     let to = 6 - leader - from;
     let pid = cluster.agent("f/a")["pid"].clone();
-    let assert_waits = |command: &str, reason: &str| {
-        until(30, reason, || {
-            let said = cluster.cli(&["agent", command, "f/a", "--timeout", "1s"]);
-            assert!(said.code != 0 && said.err.contains("has not begun"), "{said:?}");
-            said.err.contains(reason).then_some(())
-        });
-        assert_eq!(cluster.agent("f/a")["pid"], pid);
-    };
     until(30, "a copy", || cluster.agent("f/a")["homeCopies"].get(0).cloned());
 
     // The copy is young, but lacks the new files.
     cluster.part(from, to);
     exec("mkdir new; cd new; seq 2000 | xargs touch");
-    assert_waits("move", "a current copy of its HOME");
+    let said = cluster.cli(&["agent", "move", "f/a", "--timeout", "1s"]);
+    assert!(said.code == 7 && said.err.contains("a current copy of its HOME"), "{said:?}");
+    assert_eq!(cluster.agent("f/a")["pid"], pid);
     cluster.unpart(from, to);
 
     let works = cluster.shared().join("works");
@@ -39,15 +35,14 @@ fn a_move_waits_for_new_files_and_for_work_and_ends_when_the_agent_serves() {
         operator.run(&["agent", "exec", "f/a", "--", "sh", "-c", &work], "")
     });
     until(30, "the work", || works.exists().then_some(()));
-    assert_waits("restart", "`--now` skips the wait");
-    assert_waits("move", "first finishes its work (open requests");
-    let said = cluster.cli(&["agent", "move", "f/a", "--timeout", "10s"]);
-    assert!(said.err.matches("has not begun").count() > 1, "no progress in a pipe: {said:?}");
+    let mut mover = begin(&cluster, &["agent", "move", "f/a"]);
+    await_line(&mut mover, "first finishes its work (open requests");
+    assert_eq!(cluster.agent("f/a")["pid"], pid);
     let said = cluster.cli(&["change", "resume", "f", "--now"]);
     assert!(said.code != 0 && said.err.contains("no running change"), "{said:?}");
     assert_eq!(exec("echo served"), "served\n");
     fs::remove_file(works).unwrap();
-    cluster.ok(&["agent", "move", "f/a"]);
+    assert!(mover.wait().unwrap().success());
     assert_eq!(cluster.agent("f/a")["state"], "STATE_READY");
     assert_eq!(worker.join().unwrap().code, 0);
     assert_eq!(exec("ls new | wc -l; touch broken"), "2000\n");
@@ -61,4 +56,19 @@ fn a_move_waits_for_new_files_and_for_work_and_ends_when_the_agent_serves() {
     cluster.ok(&["node", "uncordon", &format!("n{to}")]);
     let moved = operator.run(&["agent", "move", "f/a"], "");
     assert!(moved.code == 1 && moved.err.contains("does not serve there"), "{moved:?}");
+}
+
+#[test]
+fn a_short_timeout_interrupts_a_busy_agent() {
+    let cluster = Cluster::formed(2, CALM);
+    cluster.ok(&["fleet", "create", "f"]);
+    cluster.create_sleeper("f/a");
+    for command in ["restart", "move"] {
+        let work = "echo working >&2; sleep 900";
+        let mut worker = begin(&cluster, &["agent", "exec", "f/a", "--", "sh", "-c", work]);
+        await_line(&mut worker, "working");
+        let said = cluster.cli(&["agent", command, "f/a", "--timeout", "12"]);
+        assert_eq!(said.code, 0, "{said:?}");
+        assert!(!worker.wait().unwrap().success());
+    }
 }

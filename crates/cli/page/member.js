@@ -13,7 +13,7 @@ const RETRY_MS = 3000;
 
 /** @type {Record<string, string>} The warning before each order that interrupts an agent. */
 const WARNINGS = {
-  Restart: "The agent interrupts its work, and answers nobody until it is back. It keeps its files.",
+  Restart: "The agent gets up to 150 seconds to finish its work. Then it answers nobody until it is back. It keeps its files.",
   Stop: "Customers get no answers until you start the agent again. It keeps its files.",
 };
 
@@ -73,8 +73,8 @@ export function memberScreen(resource, left) {
   };
   const order = async (verb) => {
     if (WARNINGS[verb] && !await askFirst(`${verb} ${title}?`, WARNINGS[verb], `${verb} now`)) return;
-    refill(outcome);
-    await act(resource, { method: `${verb}Agent` }).catch((error) => refill(outcome, explain(error)));
+    refill(outcome, verb === "Restart" && "Waiting until the agent is idle. Keep this page open.");
+    await act(resource, { method: `${verb}Agent` }).then(() => refill(outcome), (error) => refill(outcome, explain(error)));
     await poll().catch((error) => fail(explain(error)));
   };
   const poll = async () => {

@@ -14,7 +14,7 @@ use fleet_types::limits::EVICTIONS_MAX;
 use crate::{
     args::{Global, Wait},
     client::{call, client, request_id, wait_for},
-    commands::agent::interrupt::{CALL_MAX, or_progress, ready_agents, wait_moved},
+    commands::agent::interrupt::{CALL_MAX, IdleWait, ready_agents, wait_moved},
     lookup::display_agent,
     output::{columns, print},
 };
@@ -48,16 +48,14 @@ async fn begin(client: &Client, command: &Rebalance, begun: &mut Vec<AgentMove>)
     let client: Client = client.with_attempt(CALL_MAX);
     let mut moves_max: u32 = command.moves;
     for _ in 0..EVICTIONS_MAX {
-        let request: StartRebalanceRequest = StartRebalanceRequest {
-            moves_max,
-            request_id: request_id(),
-            wait_for_idle: !command.now && !command.wait.no_wait,
-        };
-        let ask = || async {
-            or_progress(call!(client, ClusterServiceClient::start_rebalance, request).await)
+        let idle = IdleWait::new(command.now, command.wait);
+        let ask = async |wait_for_idle| {
+            let request =
+                StartRebalanceRequest { moves_max, request_id: request_id(), wait_for_idle };
+            call!(client, ClusterServiceClient::start_rebalance, request).await
         };
         let answer: StartRebalanceResponse =
-            wait_for(command.wait.timeout, "a move has not begun", ask).await?;
+            wait_for(command.wait.timeout, "a move has not begun", || idle.ask(&ask)).await?;
         begun.extend(answer.moves);
         moves_max = answer.moves_waiting;
         if moves_max == 0 {

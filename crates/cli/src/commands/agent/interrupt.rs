@@ -4,24 +4,27 @@ use std::{collections::BTreeSet, process::ExitCode, time::Duration};
 
 use anyhow::{Context as _, Result, ensure};
 use clap::Parser;
-use fleet_client::Client;
+use fleet_client::{
+    Client,
+    wait::{Goal, duration},
+};
 use fleet_proto::{
     error::reason,
     v1::{
-        Agent, MoveAgentRequest, Placement, RestartAgentRequest,
+        Agent, MoveAgentRequest, Placement, RestartAgentRequest, WaitForAgentsRequest,
         agent::{DesiredState, State},
         agent_service_client::AgentServiceClient,
         channel_status,
     },
 };
+use tokio::time::Instant;
 use tonic::Status;
 
 use super::{
     Named,
-    awaited::Awaited,
+    awaited::wait_all,
     ready::{self, wait_ready},
     several,
-    trial::Proof,
 };
 use crate::{
     args::Wait,
@@ -33,6 +36,8 @@ use crate::{
 
 /// Longest time for one call, in which the cluster waits for a copy or an idle moment.
 pub const CALL_MAX: Duration = Duration::from_secs(30);
+/// Time for which one call waits for an idle moment, with the pause before the call.
+const IDLE_STEP: Duration = Duration::from_millis(2_200);
 
 /// Arguments of `agent move`.
 #[derive(Parser)]
@@ -68,37 +73,65 @@ pub struct Restart {
     named: Named,
 }
 
-/// Turns a refusal that only asks for patience into progress for [`wait_for`].
-pub fn or_progress<T>(answer: Result<T, Status>) -> Result<Result<T, String>> {
-    answer.map(Ok).or_else(|status| match reason(&status).as_deref() {
-        Some("HOME_NOT_COPIED") => Ok(Err(status.message().to_owned())),
-        Some("AGENT_BUSY") => Ok(Err(format!("{}; `--now` skips the wait", status.message()))),
-        _ => Err(status.into()),
-    })
+/// The time for which a command waits for idle moments before it interrupts agents.
+#[derive(Clone, Copy)]
+pub struct IdleWait {
+    began: Instant,
+    limit: Duration,
+}
+
+impl IdleWait {
+    /// Takes half of the timeout, so that a command with a short timeout still acts.
+    pub fn new(now: bool, wait: Wait) -> Self {
+        let seconds = if now || wait.no_wait { 0 } else { wait.timeout };
+        Self { began: Instant::now(), limit: Duration::from_secs(seconds) / 2 }
+    }
+
+    /// Returns whether a further call may wait for an idle moment.
+    pub fn goes_on(self) -> bool {
+        self.began.elapsed() + IDLE_STEP <= self.limit
+    }
+
+    /// Makes a call, which gets the value for `wait_for_idle`. Turns a refusal that only asks for
+    /// patience into progress for [`wait_for`].
+    pub async fn ask<T>(
+        self,
+        call: impl AsyncFn(bool) -> Result<T, Status>,
+    ) -> Result<Result<T, String>> {
+        // Even a late call begins with the flag, which also shortens the wait for a copy.
+        let mut answer = call(!self.limit.is_zero()).await;
+        let is_busy = answer.as_ref().is_err_and(|it| reason(it).as_deref() == Some("AGENT_BUSY"));
+        if is_busy && !self.goes_on() {
+            answer = call(false).await;
+        }
+        answer.map(Ok).or_else(|status| match reason(&status).as_deref() {
+            Some("HOME_NOT_COPIED") => Ok(Err(status.message().to_owned())),
+            Some("AGENT_BUSY") => Ok(Err(format!(
+                "{}; this command acts within {} s, and `--now` skips the wait",
+                status.message(),
+                self.limit.saturating_sub(self.began.elapsed()).as_secs()
+            ))),
+            _ => Err(status.into()),
+        })
+    }
 }
 
 async fn read(client: &Client, name: &str) -> Result<Agent> {
     Ok(get_agent(client, name).await?.agent.unwrap_or_default())
 }
 
-fn connected_channels(agent: &Agent) -> BTreeSet<&str> {
-    let connected =
-        agent.channels.iter().filter(|it| it.state() == channel_status::State::Connected);
-    connected.map(|it| it.name.as_str()).collect()
-}
-
 /// Waits until an agent is ready and has the channels that it had `before`. Returns its placement.
 async fn wait_serving(client: &Client, before: &Agent, wait: Wait) -> Result<Placement> {
-    wait_ready(client, &before.name, wait).await?;
-    let look = || async {
-        let now: Agent = read(client, &before.name).await?;
-        Ok(match connected_channels(before).difference(&connected_channels(&now)).next() {
-            Some(channel) => Err(format!("its channel {channel} is not connected")),
-            None => now.placement.clone().ok_or_else(|| ready::now(&now)),
-        })
-    };
-    wait_for(wait.timeout, &format!("agent {} does not serve", display_agent(&before.name)), look)
-        .await
+    let mut now = wait_ready(client, &before.name, wait).await?;
+    let connected =
+        before.channels.iter().filter(|it| it.state() == channel_status::State::Connected);
+    let mut request = ready::request(&before.name, Goal::Ready, wait)?;
+    request.channels = connected.map(|it| it.name.clone()).collect();
+    request.trial = duration(0);
+    if !request.channels.is_empty() {
+        now = ready::reach(client, request, "does not serve").await?;
+    }
+    Ok(now.placement.unwrap_or_default())
 }
 
 /// Returns the agents that are ready now.
@@ -116,25 +149,25 @@ pub async fn wait_moved(client: &Client, mut names: BTreeSet<String>, wait: Wait
     if !unplaced.is_empty() {
         eprintln!("warning: these agents do not run, and wait for a node: {}", some_of(&unplaced));
     }
-    let awaited: Awaited =
-        Awaited { new: names, others: BTreeSet::new(), proof: Proof::stated(None)? };
-    awaited.wait(client, Duration::from_secs(wait.timeout)).await
+    let moved = WaitForAgentsRequest { names: names.into_iter().collect(), ..Default::default() };
+    wait_all(client, moved, wait.timeout).await
 }
 
 async fn restart_one(client: &Client, agent: String, args: &Restart) -> Result<String> {
     let (id, name) = parse_agent(&agent)?;
     let wait: Wait = args.named.wait;
-    let wait_for_idle: bool = !args.now && !wait.no_wait;
-    if !wait_for_idle {
-        warn_of_interruption(client, &id).await;
-    }
     let before: Agent = read(client, &name).await?;
-    let request: RestartAgentRequest =
-        RestartAgentRequest { name, request_id: request_id(), wait_for_idle };
+    let idle = IdleWait::new(args.now, wait);
+    let request = RestartAgentRequest { name, request_id: request_id(), wait_for_idle: false };
     let patient: Client = client.with_attempt(CALL_MAX);
-    let ask =
-        || async { or_progress(call!(patient, AgentServiceClient::restart_agent, request).await) };
-    wait_for(wait.timeout, "the restart has not begun", ask).await?;
+    let ask = async |wait_for_idle| {
+        let request = RestartAgentRequest { wait_for_idle, ..request.clone() };
+        if !request.wait_for_idle {
+            warn_of_interruption(client, &id).await;
+        }
+        call!(patient, AgentServiceClient::restart_agent, request).await.map(drop)
+    };
+    wait_for(wait.timeout, "the restart has not begun", || Box::pin(idle.ask(&ask))).await?;
     if wait.no_wait {
         return Ok(format!("agent {agent} will restart"));
     }
@@ -150,14 +183,10 @@ pub async fn restart(client: &Client, args: &Restart) -> Result<ExitCode> {
 /// Waits until an agent has left its node, and serves unless its owner has stopped it.
 async fn wait_arrived(client: &Client, before: &Agent, wait: Wait) -> Result<Placement> {
     let agent: String = display_agent(&before.name);
-    let look = || async {
-        let now: Agent = read(client, &before.name).await?;
-        let placement: Option<Placement> = now.placement.clone().filter(|it| !it.evicting);
-        Ok(placement.map(|it| (it, now.desired_state())).ok_or_else(|| ready::now(&now)))
-    };
-    let (placement, desired) =
-        wait_for(wait.timeout, &format!("agent {agent} has not moved"), look).await?;
-    if desired == DesiredState::Stopped {
+    let placed = ready::request(&before.name, Goal::Placed, wait)?;
+    let now = ready::reach(client, placed, "has not moved").await?;
+    let placement = now.placement.clone().unwrap_or_default();
+    if now.desired_state() == DesiredState::Stopped {
         return Ok(placement);
     }
     let node: String = placement.node_display_name;
@@ -177,23 +206,24 @@ pub async fn move_agent(client: &Client, args: &Move) -> Result<()> {
         eprintln!("no operator has chosen the node of agent {agent}");
         return Ok(());
     }
-    let wait_for_idle: bool = !args.now && !wait.no_wait;
-    if !wait_for_idle && !args.release {
-        warn_of_interruption(client, &id).await;
-    }
+    let idle = IdleWait::new(args.now, *wait);
     let to: Option<&str> = args.node.as_deref().or(args.to.as_deref());
     let request: MoveAgentRequest = MoveAgentRequest {
         name,
         node: to.map(node_name).unwrap_or_default(),
         request_id: request_id(),
-        wait_for_idle,
+        wait_for_idle: false,
         release: args.release,
     };
     let patient: Client = client.with_attempt(CALL_MAX);
-    let ask = || async {
-        or_progress(call!(patient, AgentServiceClient::move_agent, request).await.map(drop))
+    let ask = async |wait_for_idle| {
+        let request = MoveAgentRequest { wait_for_idle, ..request.clone() };
+        if !request.wait_for_idle && !args.release {
+            warn_of_interruption(client, &id).await;
+        }
+        call!(patient, AgentServiceClient::move_agent, request).await.map(drop)
     };
-    wait_for(wait.timeout, "the move has not begun", ask).await?;
+    wait_for(wait.timeout, "the move has not begun", || Box::pin(idle.ask(&ask))).await?;
     if args.release || wait.no_wait {
         let result: &str = if args.release { "may be rebalanced again" } else { "will move" };
         eprintln!("agent {agent} {result}");

@@ -2,8 +2,12 @@
 
 use std::time::Duration;
 
-use fleet_client::Client;
+use fleet_client::{
+    Client,
+    chat::{Chat, Options},
+};
 use fleet_proto::{
+    error::reason,
     json::to_json,
     v1::{
         AdmitPersonRequest, LinkChannelRequest, ListWaitingPersonsRequest,
@@ -12,13 +16,17 @@ use fleet_proto::{
         agent_service_client::AgentServiceClient,
     },
 };
-use futures::{StreamExt, TryFutureExt, TryStreamExt};
+use futures::{Stream, StreamExt, TryFutureExt, TryStreamExt};
 use serde::Deserialize;
 use serde_json::json;
-use tonic::{Status, Streaming};
+use tonic::Status;
 
 use super::answers::Content;
-use crate::client::{call, request_id};
+use crate::{
+    args::Wait,
+    client::{call, request_id},
+    commands::agent::interrupt::IdleWait,
+};
 
 /// Longest wait for the beginning of an agent's answer. A node tries for 4 minutes to wake an agent.
 const WAKING_MAX: Duration = Duration::from_secs(270);
@@ -37,11 +45,25 @@ pub(super) enum Action {
 }
 
 /// Passes on the messages of a call, which begins only when the stream is read.
-fn relay<T: prost::Message + 'static>(
+fn relay<T: prost::Message + 'static, S: Stream<Item = Result<T, Status>> + Send + 'static>(
     message: &'static str,
-    call: impl Future<Output = Result<Streaming<T>, Status>> + Send + 'static,
+    call: impl Future<Output = Result<S, Status>> + Send + 'static,
 ) -> Content {
     Content::Streamed(call.try_flatten_stream().map_ok(move |it| to_json(message, &it)).boxed())
+}
+
+/// Restarts an agent at an idle moment, like `agent restart` with its default timeout.
+async fn restart(client: &Client, name: String, request_id: String) -> Result<(), Status> {
+    let idle = IdleWait::new(false, Wait { no_wait: false, timeout: 300 });
+    let mut request = RestartAgentRequest { name, request_id, wait_for_idle: true };
+    loop {
+        match call!(client, AgentServiceClient::restart_agent, request).await {
+            Err(it) if reason(&it).as_deref() == Some("AGENT_BUSY") => {
+                request.wait_for_idle = idle.goes_on();
+            }
+            answer => return answer.map(drop),
+        }
+    }
 }
 
 /// Carries out an action on the agent with the resource name `name`.
@@ -57,11 +79,7 @@ pub(super) async fn run(client: &Client, name: String, action: Action) -> Result
             let request: StopAgentRequest = StopAgentRequest { name, request_id };
             call!(client, AgentServiceClient::stop_agent, request).await?;
         }
-        Action::RestartAgent {} => {
-            let request: RestartAgentRequest =
-                RestartAgentRequest { name, request_id, wait_for_idle: false };
-            call!(client, AgentServiceClient::restart_agent, request).await?;
-        }
+        Action::RestartAgent {} => restart(&patient, name, request_id).await?,
         Action::AdmitPerson { channel, id } => {
             let request: AdmitPersonRequest = AdmitPersonRequest { name, channel, id };
             call!(patient, AccessServiceClient::admit_person, request).await?;
@@ -75,8 +93,11 @@ pub(super) async fn run(client: &Client, name: String, action: Action) -> Result
         Action::SendMessage { text } => {
             let request: SendMessageRequest =
                 SendMessageRequest { name, text, request_id, ..Default::default() };
+            let options = Options { shows_deltas: true, ..Options::default() };
+            let mut chat = Chat::new(client.clone(), request, options);
             return Ok(relay("fleet.v1.SendMessageResponse", async move {
-                call!(patient, AccessServiceClient::send_message, request).await
+                chat.open().await?;
+                Ok(chat.into_answers())
             }));
         }
         Action::LinkChannel { channel, relink } => {
